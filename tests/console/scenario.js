@@ -229,6 +229,21 @@ async function restore() {
   await look(page, 'restore');
 }
 
+async function undoADeletion() {
+  await ask('kafka', 'delete_records', { topic: LONG_TOPIC, before: 60 });
+  await see(page, 'If that was a mistake');
+  await click(page, 'Undo…');
+  const dialog = page.getByRole('dialog');
+  await dialog.getByLabel('Client properties').fill(credentials('source-secret'));
+  await click(dialog, 'Preview');
+  await see(dialog, /tarn mirror undo prod audit\.x+ --since/);
+  await see(dialog, 'Append the records deleted since');
+  await look(page, 'undo');
+  await dialog.getByLabel('to confirm').fill('prod');
+  await complete('Undo', 'The records are back');
+  assert.equal((await ask('kafka', 'offset', { topic: LONG_TOPIC, partition: 0, at: 'latest' })).offset, 120);
+}
+
 async function closeTheTabDuringAPromote() {
   const dialog = await preview(page, 'Promote', 'clicks');
   await dialog.getByLabel('to confirm').fill('prod');
@@ -344,6 +359,6 @@ async function failBack() {
 }
 
 await run([
-  loginIsRequired, createAndAdd, namesStayText, aWrongPasswordIsNoDisaster, problemsComeFirst, verifyAndDrill, restore,
+  loginIsRequired, createAndAdd, namesStayText, aWrongPasswordIsNoDisaster, problemsComeFirst, verifyAndDrill, restore, undoADeletion,
   closeTheTabDuringAPromote, permissionsAreTheBrokers, thePromoteHasCompleted, theSourceAndThisNodeDie, failOver, failBack,
 ]);

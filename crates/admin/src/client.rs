@@ -581,6 +581,11 @@ impl Admin {
             };
             merge(&mut rows, described);
         }
+        // Each leader notices a deletion at its own time, and an undo must begin at the first.
+        notices.sort_by_key(|row: &NoticeRow| {
+            let is_deletion = row.notice.cause == tarn_mirror_model::notice::Cause::Deletion;
+            row.notice.since_ms.filter(|_| is_deletion)
+        });
         // Each Tarn broker reports what all of them know.
         let mut seen = BTreeSet::new();
         notices.retain(|n: &NoticeRow| {

@@ -206,6 +206,12 @@ impl Drill<'_> {
         created
     }
 
+    /// Creates only the topics, next to any others under the prefix.
+    pub(crate) async fn snapshot(&mut self, topics: &BTreeSet<Str>) -> Result<(), AdminError> {
+        self.id = Uuid::random();
+        self.make_topics(topics).await
+    }
+
     /// Reports the end of the test that the caller ran against the drill, and fails if that did.
     pub fn report_test(&self, status: ExitStatus) -> Result<(), AdminError> {
         self.report(Phase::Run {

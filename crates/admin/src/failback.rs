@@ -8,29 +8,29 @@
 
 mod acls;
 mod advice;
-mod batches;
+pub(crate) mod batches;
 mod boundary;
-mod checkpoint;
-mod configs;
+pub(crate) mod checkpoint;
+pub(crate) mod configs;
 mod connections;
 mod copier;
 mod fence;
 mod follow;
-mod groups;
+pub(crate) mod groups;
 mod kafka_offset;
 mod key_table;
 mod lanes;
 mod outcomes;
 mod partition;
 mod plan;
-mod records;
+pub(crate) mod records;
 mod report;
 mod resume;
 mod spanning;
 mod state;
 mod survey;
 mod tables;
-mod target;
+pub(crate) mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -27,6 +27,7 @@ mod format;
 mod groups;
 mod health;
 mod history;
+mod key_slices;
 mod lag;
 mod loss;
 mod mirrors;
@@ -44,6 +45,7 @@ mod throughput;
 mod topic_results;
 mod topics;
 mod truncated;
+pub mod undo;
 mod verdict;
 mod verify;
 mod verify_report;
@@ -81,7 +83,7 @@ pub use topics::{Selection, Topics};
 pub use truncated::{
     ExportReport, ExportTarget, PlannedTruncation, Truncation, TruncationPreview, Truncations,
 };
-pub use verdict::{MirrorVerdict, Situation, steps_after_failover};
+pub use verdict::{MirrorVerdict, Situation, UndoOffer, steps_after_failover};
 pub use verify::{VerifyOptions, VerifyStart};
 pub use verify_report::{Verdict, VerifyReport};
 

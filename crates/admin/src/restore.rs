@@ -38,7 +38,10 @@ const MB: u64 = 1_000_000;
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
     /// The restore uses the last point at or before this time, in epoch ms.
+    /// With `since_ms`, `i64::MAX` stands for a new point.
     pub time_ms: i64,
+    /// What was deleted after this time is restored too, with the configs of this time.
+    pub since_ms: Option<i64>,
     /// The prefix of the new topics and groups.
     pub prefix: String,
     /// Topic configs that replace those of the point.
@@ -75,6 +78,9 @@ pub struct PlannedPartition {
 pub struct RestorePlan {
     /// The time of the point, in epoch ms.
     pub point_ms: i64,
+    /// The time of the point from which deletions are undone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<i64>,
     /// The new topics.
     pub topics: Vec<String>,
     /// Their partitions.
@@ -86,11 +92,22 @@ pub struct RestorePlan {
     #[serde(skip)]
     request: MirrorArchiveRequest,
     #[serde(skip)]
-    logs: Vec<RestoredPartition>,
+    pub(crate) logs: Vec<RestoredPartition>,
     #[serde(skip)]
-    offsets: Vec<DrillGroup>,
+    pub(crate) offsets: Vec<DrillGroup>,
     #[serde(skip)]
     force: bool,
+}
+
+impl RestorePlan {
+    /// Limits the plan to `topics`, without their groups and under another prefix.
+    pub(crate) fn narrow(&mut self, topics: &BTreeSet<Str>, prefix: &str) {
+        self.request.prefix = prefix.into();
+        self.request.topics.retain(|topic| topics.contains(topic));
+        self.topics = Vec::from_iter(topics.iter().map(|topic| format!("{prefix}{topic}")));
+        self.logs.retain(|log| topics.contains(&log.topic_name));
+        self.offsets.clear();
+    }
 }
 
 fn as_drill_group(group: RestoredGroup) -> DrillGroup {
@@ -147,6 +164,17 @@ impl Admin {
         topics: &Topics,
         options: &RestoreOptions,
     ) -> Result<RestorePlan, AdminError> {
+        self.plan_logs(mirror, topics, options, false).await
+    }
+
+    /// As [`Admin::plan_restore`]. An undo needs the logs beyond the consistent point too.
+    pub(crate) async fn plan_logs(
+        &self,
+        mirror: &str,
+        topics: &Topics,
+        options: &RestoreOptions,
+        ends_at_high_watermark: bool,
+    ) -> Result<RestorePlan, AdminError> {
         let (names, prefix) = (
             self.restorable(mirror, topics, options).await?,
             &options.prefix,
@@ -159,6 +187,8 @@ impl Admin {
         let request = MirrorArchiveRequest {
             archive_id: options.from.as_deref().unwrap_or_default().into(),
             time_ms: options.time_ms,
+            since_ms: options.since_ms.map_or(0, |since_ms| since_ms.max(1)),
+            ends_at_high_watermark,
             restore_id: Uuid::random(),
             restore_time_ms: tarn_types::now_ms(),
             prefix: prefix.into(),
@@ -167,6 +197,9 @@ impl Admin {
             ..request(mirror, ArchiveAction::Plan)
         };
         let response = self.call_own(&request).await?;
+        if options.since_ms.is_some() && response.since_ms == 0 {
+            return Err(AdminError::Unsupported("--since"));
+        }
         let Some(&point_ms) = response.point_times.first().filter(|_| !names.is_empty()) else {
             let text = "The restore point has no topic that you can restore".into();
             return Err(AdminError::Precondition(text));
@@ -183,6 +216,7 @@ impl Admin {
         let groups = response.groups.iter();
         Ok(RestorePlan {
             point_ms,
+            since_ms: options.since_ms.and(Some(response.since_ms)),
             topics: Vec::from_iter(names.iter().map(|it| format!("{prefix}{it}"))),
             partitions: partitions.collect(),
             groups: Vec::from_iter(groups.map(|it| format!("{prefix}{}", it.group_id))),
@@ -190,6 +224,7 @@ impl Admin {
             request: MirrorArchiveRequest {
                 archive_id: response.archive_id,
                 time_ms: point_ms,
+                since_ms: response.since_ms,
                 ..request
             },
             logs: response.partitions,
@@ -236,6 +271,7 @@ type Built = BTreeMap<(usize, i32), RestoredPartition>;
 
 fn named(log: &RestoredPartition) -> RestorePartition {
     RestorePartition {
+        is_tiered: log.is_tiered,
         topic_name: log.topic_name.clone(),
         partition_index: log.partition_index,
         ..Default::default()

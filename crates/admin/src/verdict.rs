@@ -9,6 +9,7 @@ use std::fmt;
 use serde::Serialize;
 
 use self::sentences::Facts;
+pub use self::sentences::UndoOffer;
 pub use self::situation::Situation;
 use crate::client::Admin;
 use crate::describe::{Description, NoticeRow, PartitionRow};
@@ -30,6 +31,9 @@ pub struct MirrorVerdict {
     pub advice: String,
     /// The next command.
     pub command: Option<String>,
+    /// What to undo, if that is the next command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undo: Option<UndoOffer>,
 }
 
 impl fmt::Display for MirrorVerdict {
@@ -67,6 +71,7 @@ impl MirrorVerdict {
             loss: facts.loss(),
             advice,
             command,
+            undo: facts.undo(),
         }
     }
 

@@ -12,11 +12,20 @@ mod connect;
 mod error;
 mod folder;
 mod manifest;
+mod outline;
+mod part;
 pub mod point;
+mod point_list;
+mod positions;
 mod reader;
+mod restorable;
+mod retry;
 pub mod summary;
 #[cfg(test)]
 mod tests;
+mod tier_copy;
+mod transport;
+mod undelete;
 mod upload;
 
 pub use bucket::{Bucket, BucketStats};
@@ -26,4 +35,7 @@ pub use error::ArchiveError;
 pub use folder::{ArchiveFolder, PartitionFolder};
 pub use manifest::{Manifest, Object, ObjectId};
 pub use reader::Downloads;
+pub use restorable::Restorable;
+pub use retry::retrying;
+pub use tier_copy::TierCopy;
 pub use upload::{OBJECT_BYTES, Upload, Uploaded};

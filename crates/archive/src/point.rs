@@ -56,6 +56,55 @@ pub struct PointTopic {
     pub tie: Option<u32>,
     /// All of its partitions, in order.
     pub partitions: Vec<PointPartition>,
+    /// From format level 5. They are stored after the point, where earlier releases ignore them.
+    #[serde(skip)]
+    pub details: Option<TopicDetails>,
+}
+
+/// What else was known about a topic in a point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicDetails {
+    /// How it related to the source.
+    pub standing: Standing,
+    /// The highest leader epoch of its partitions.
+    pub leader_epoch: i32,
+}
+
+/// How a topic related to the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// It was at most a few seconds behind.
+    Current,
+    /// It had what the source had at this time, in epoch ms.
+    CompleteUntil(i64),
+    /// It had not caught up since its leaders began to fetch.
+    LagUnknown,
+    /// It had failed over.
+    Writable,
+}
+
+impl PointTopic {
+    /// `None` in a point of an earlier release.
+    pub fn standing(&self) -> Option<Standing> {
+        self.details.map(|details| details.standing)
+    }
+
+    /// Whether a compacted partition was waiting for a repair. It may have keys that the source
+    /// had deleted, and a restore cannot check how far it has been compacted since.
+    pub fn awaited_repair(&self) -> bool {
+        let mut partitions = self.partitions.iter();
+        partitions.any(|partition| partition.compacted_to == i64::MAX)
+    }
+
+    /// No restored batch of `partition` has a higher leader epoch. A log that was empty has no
+    /// last epoch, but can be restored with the records that it had deleted.
+    pub fn epoch_bound(&self, partition: &PointPartition) -> i32 {
+        let has_records = partition.start_offset < partition.end_offset;
+        match self.details {
+            Some(details) if has_records && partition.last_epoch < 0 => details.leader_epoch,
+            _ => partition.last_epoch,
+        }
+    }
 }
 
 /// A partition in a point.
@@ -112,7 +161,11 @@ pub struct PointOffset {
 impl Point {
     /// The bytes of its file.
     pub fn encode(&self) -> Result<Bytes, ArchiveError> {
-        let bytes = codec::encode(KIND, self)?;
+        let details = Vec::from_iter(self.topics.iter().map(|topic| topic.details));
+        let bytes = match details.iter().any(Option::is_some) {
+            true => codec::encode(KIND, &(self, details))?,
+            false => codec::encode(KIND, self)?,
+        };
         if bytes.len() as u64 > POINT_BYTES_MAX {
             let text = format!("a restore point of {} bytes is too large", bytes.len());
             return Err(ArchiveError::Request(text.into()));
@@ -122,7 +175,13 @@ impl Point {
 
     /// `name` is for the error.
     pub fn decode(name: &str, bytes: &[u8]) -> Result<Point, ArchiveError> {
-        let point: Point = codec::decode(KIND, name, bytes)?;
+        let (mut point, details): (Point, Vec<_>) = match codec::decode(KIND, name, bytes) {
+            Ok(with_details) => with_details,
+            Err(_) => (codec::decode(KIND, name, bytes)?, Vec::new()),
+        };
+        for (topic, details) in point.topics.iter_mut().zip(details) {
+            topic.details = details;
+        }
         let is_valid = |it: &PointPartition| {
             [0, it.start_offset, it.end_offset, it.high_watermark].is_sorted()
         };
@@ -144,5 +203,28 @@ impl Point {
     pub fn topic(&self, name: &str) -> Option<&PointTopic> {
         let at = self.topics.binary_search_by_key(&name, |it| &it.name);
         self.topics.get(at.ok()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_that_does_not_know_the_details_gets_the_rest_of_a_point() {
+        let plain = Point {
+            topics: vec![PointTopic::default()],
+            ..Point::default()
+        };
+        let mut detailed = plain.clone();
+        detailed.topics[0].details = Some(TopicDetails {
+            standing: Standing::CompleteUntil(7),
+            leader_epoch: 3,
+        });
+        for point in [&plain, &detailed] {
+            let bytes = point.encode().unwrap();
+            assert_eq!(Point::decode("p", &bytes).unwrap(), *point);
+            assert_eq!(codec::decode::<Point>(KIND, "p", &bytes).unwrap(), plain);
+        }
     }
 }

@@ -11,6 +11,7 @@ mod recovery;
 pub(crate) mod restore;
 mod status;
 mod table;
+pub(crate) mod undo;
 
 pub(crate) use history::{history, history_notes};
 pub(crate) use recovery::{

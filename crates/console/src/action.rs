@@ -19,6 +19,7 @@ pub(crate) enum Verb {
     Drill,
     DeleteDrill,
     Restore,
+    Undo,
     Promote,
     Failover,
     Failback,
@@ -61,8 +62,12 @@ pub(crate) struct ActionRequest {
     #[serde(default)]
     pub(crate) options: Vec<FailbackOption>,
     pub(crate) prefix: Option<String>,
-    /// The time of a restore, in epoch ms.
+    /// The time that a restore or an undo goes back to, in epoch ms.
     pub(crate) time_ms: Option<i64>,
+    /// An undo returns what was deleted after this time.
+    pub(crate) since_ms: Option<i64>,
+    /// An undo to a time keeps the values with timestamps after this one.
+    pub(crate) keep_after_ms: Option<i64>,
     #[serde(default)]
     pub(crate) consistent: bool,
     #[serde(default)]
@@ -85,19 +90,25 @@ impl ActionRequest {
             (
                 "config",
                 self.config.is_some(),
-                is(&[Create, Configure, Failback, Restore]),
+                is(&[Create, Configure, Failback, Restore, Undo]),
             ),
             ("unset", !self.unset.is_empty(), is(&[Configure])),
             ("user", self.user.is_some(), is(&[Configure])),
-            ("options", !self.options.is_empty(), is(&[Failback])),
+            (
+                "options",
+                !self.options.is_empty(),
+                is(&[Failback]) || (is(&[Undo]) && self.options == [FailbackOption::AcceptRemoval]),
+            ),
             (
                 "prefix",
                 self.prefix.is_some(),
                 is(&[Drill, DeleteDrill, Restore]),
             ),
-            ("timeMs", self.time_ms.is_some(), is(&[Restore])),
+            ("timeMs", self.time_ms.is_some(), is(&[Restore, Undo])),
+            ("sinceMs", self.since_ms.is_some(), is(&[Undo])),
+            ("keepAfterMs", self.keep_after_ms.is_some(), is(&[Undo])),
             ("consistent", self.consistent, is(&[Failover])),
-            ("force", self.force, is(&[Drill, Promote, Restore])),
+            ("force", self.force, is(&[Drill, Promote, Restore, Undo])),
         ] {
             if is_set && !applies {
                 return Err(ApiError::usage(format!(

@@ -26,6 +26,7 @@ fn subcommand(verb: Verb) -> &'static str {
         Verb::Drill => "drill create",
         Verb::DeleteDrill => "drill delete",
         Verb::Restore => "restore",
+        Verb::Undo => "undo",
         Verb::Promote => "promote",
         Verb::Failover => "failover",
         Verb::Failback => "failback",
@@ -65,7 +66,7 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
     };
     let has_file = it.config.is_some() || it.password.is_some();
     let file = match it.action {
-        Verb::Failback => (
+        Verb::Failback | Verb::Undo => (
             "--to-command-config",
             has_file.then_some("kafka.properties"),
         ),
@@ -73,11 +74,15 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
         _ => ("--config-file", has_file.then_some("mirror.properties")),
     };
     let time = it.time_ms.map(tarn_admin::utc_ms);
+    let since = it.since_ms.map(tarn_admin::utc_ms);
+    let keep_after = it.keep_after_ms.map(tarn_admin::utc_ms);
     let topic_configs = it.properties().ok().filter(|_| it.action == Verb::Restore);
     let topic_configs = topic_configs.iter().flatten();
     let topic_configs = Vec::from_iter(topic_configs.map(|(key, value)| format!("{key}={value}")));
     let values = [
         ("--to", time.as_deref()),
+        ("--since", since.as_deref()),
+        ("--keep-after", keep_after.as_deref()),
         source,
         file,
         ("--prefix", it.prefix.as_deref()),

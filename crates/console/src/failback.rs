@@ -20,7 +20,7 @@ use crate::error::{ApiError, Kind};
 use crate::json::first;
 
 /// Below the limit of a request.
-const PREVIEW_TIME_MAX: Duration = Duration::from_secs(45);
+pub(crate) const PREVIEW_TIME_MAX: Duration = Duration::from_secs(45);
 /// Previews and failbacks at a time. Each holds batches and tables in the node's memory.
 const RUNNING_MAX: usize = 2;
 
@@ -88,7 +88,10 @@ impl Failbacks {
         Ok((plan, preview))
     }
 
-    async fn options(&self, request: &ActionRequest) -> Result<FailbackOptions, ApiError> {
+    pub(crate) async fn options(
+        &self,
+        request: &ActionRequest,
+    ) -> Result<FailbackOptions, ApiError> {
         let written = request.properties()?.into_iter().collect();
         let credentials = Credentials::new(written, Arc::default());
         let security = credentials.current().await.map_err(|error| {
@@ -107,7 +110,7 @@ impl Failbacks {
     }
 
     /// A failback compresses and compares records, which would stall the console's only thread.
-    async fn on_own_thread<T: Send + 'static>(
+    pub(crate) async fn on_own_thread<T: Send + 'static>(
         &self,
         work: impl AsyncFnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {

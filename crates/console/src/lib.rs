@@ -19,6 +19,7 @@ mod reports;
 mod routes;
 mod sessions;
 mod status;
+mod undo;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

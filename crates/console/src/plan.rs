@@ -18,6 +18,7 @@ use crate::client::Client;
 use crate::error::ApiError;
 use crate::failback::{FailbackPlan, Failbacks};
 use crate::json::first;
+use crate::undo::UndoPlan;
 use crate::{configure, reports};
 
 /// Plans that a session keeps.
@@ -39,6 +40,7 @@ enum Work {
     Drill(BTreeSet<String>),
     DeleteDrill(Vec<DrillTopic>),
     Restore(Box<RestorePlan>),
+    Undo(Box<UndoPlan>),
 }
 
 pub(crate) struct Plan {
@@ -105,6 +107,10 @@ impl Plan {
                 let (plan, preview) = failbacks.plan(client, &request, events).await?;
                 (Work::Failback(Box::new(plan)), preview)
             }
+            Verb::Undo => {
+                let (plan, preview) = UndoPlan::new(failbacks, client, &request, events).await?;
+                (Work::Undo(Box::new(plan)), preview)
+            }
             Verb::Add => change(admin, &request, Action::Add).await?,
             Verb::Pause => change(admin, &request, Action::Pause).await?,
             Verb::Resume => change(admin, &request, Action::Resume).await?,
@@ -127,7 +133,7 @@ impl Plan {
     pub(crate) fn confirmation(&self) -> Option<&str> {
         let is_irreversible = match &self.work {
             Work::Change(plan) => plan.is_irreversible(),
-            Work::Promote(_) | Work::Failback(_) | Work::DeleteDrill(_) => true,
+            Work::Promote(_) | Work::Failback(_) | Work::Undo(_) | Work::DeleteDrill(_) => true,
             Work::Create(_)
             | Work::Configure(_)
             | Work::Verify(_)
@@ -143,6 +149,7 @@ impl Plan {
             self.work,
             Work::Promote(_)
                 | Work::Failback(_)
+                | Work::Undo(_)
                 | Work::Verify(_)
                 | Work::Drill(_)
                 | Work::Restore(_)
@@ -181,6 +188,7 @@ impl Plan {
                 *report = json!({"nextSteps": [step]});
             }
             Work::Failback(plan) => plan.run(events, cancellation.clone(), report).await?,
+            Work::Undo(plan) => plan.run(events, cancellation.clone(), report).await?,
             Work::Verify(topics) => {
                 let options = VerifyOptions {
                     rejects_failed: true,
@@ -271,6 +279,7 @@ async fn restore(admin: &Admin, request: &ActionRequest) -> Planned {
             .ok_or_else(|| ApiError::usage("Specify the time to restore to"))?,
         prefix: request.prefix().into(),
         configs: request.properties()?,
+        since_ms: None,
         from: None,
         force: request.force,
     };

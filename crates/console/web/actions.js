@@ -121,8 +121,8 @@ class ActionDialog {
     ];
   }
 
-  failbackFields() {
-    const boxes = FAILBACK_OPTIONS.map(([option, label, hint]) => {
+  failbackFields(options = FAILBACK_OPTIONS) {
+    const boxes = options.map(([option, label, hint]) => {
       const onchange = (/** @type {Event} */ event) => {
         const others = this.request.options?.filter((it) => it !== option) ?? [];
         this.request.options = inputOf(event).checked ? [...others, option] : others;
@@ -133,13 +133,32 @@ class ActionDialog {
     return [boxes, this.field('Client properties for Kafka, if it needs TLS or SASL', 'config', 'security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512')];
   }
 
-  restoreFields() {
+  /**
+   * @param {string} label
+   * @param {'timeMs' | 'sinceMs' | 'keepAfterMs'} name
+   */
+  timeField(label, name, required = false) {
     const oninput = (/** @type {Event} */ event) => {
-      this.request.timeMs = Date.parse(`${inputOf(event).value}Z`) || undefined;
+      this.request[name] = Date.parse(`${inputOf(event).value}Z`) || undefined;
     };
-    const value = this.request.timeMs && new Date(this.request.timeMs).toJSON().slice(0, 19);
+    const ms = this.request[name];
+    const value = ms && new Date(ms).toJSON().slice(0, 19);
+    return h('label.field', {}, label, h('input', { type: 'datetime-local', step: 1, required, oninput, value }));
+  }
+
+  undoFields() {
     return [
-      h('label.field', {}, 'Time (UTC)', h('input', { type: 'datetime-local', step: 1, required: true, oninput, value })),
+      this.timeField('Return what was deleted since (UTC, optional)', 'sinceMs'),
+      this.timeField('Or roll compacted topics back to (UTC)', 'timeMs'),
+      this.timeField('In a rollback, keep values written after (UTC, optional)', 'keepAfterMs'),
+      this.checkbox('Force', 'force', 'Repeat a finished rollback, and leave out transactions that are still open.'),
+      this.failbackFields(FAILBACK_OPTIONS.filter(([option]) => option === 'acceptRemoval')),
+    ];
+  }
+
+  restoreFields() {
+    return [
+      this.timeField('Time (UTC)', 'timeMs', true),
       this.field('Prefix', 'prefix', 'restore.'),
       this.field('Topic configs that replace those of that time (optional)', 'config', 'retention.ms=-1'),
       this.checkbox('Force', 'force', 'Leave out groups whose offsets cannot be set.'),
@@ -171,6 +190,7 @@ class ActionDialog {
       this.hasTopics && this.topicFields(),
       action === 'failback' && this.failbackFields(),
       action === 'restore' && this.restoreFields(),
+      action === 'undo' && this.undoFields(),
       action === 'drill' && this.field('Prefix', 'prefix', 'drill.'),
       action === 'drill' && this.checkbox('Force', 'force', 'Leave out groups whose offsets cannot be copied.'),
       action === 'promote' && this.checkbox('Force', 'force', 'Continue although groups, ACLs or configs cannot be synced.'),

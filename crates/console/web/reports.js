@@ -113,6 +113,30 @@ function failbackReport(it) {
   ];
 }
 
+/** @param {Undo} undo */
+function undoReport(undo) {
+  return [
+    undo.warnings.rows.map((text) => note('warn', text)),
+    more(undo.warnings),
+    !undo.verified && undo.topics.rows.map(({ topic, steps }) => h('div', {}, h('h3', {}, `${topic} on ${undo.target}`), stepList(steps.map(capitalized)))),
+    partitions(undo.partitions, [
+      ['Partition', partitionName, 'wide'],
+      ['Old start', (row) => number(row.startOffset), 'number'],
+      ['Old end', (row) => number(row.endOffset), 'number'],
+      ['New start', (row) => number(row.newStartOffset), 'number'],
+      ['Returned', (row) => number(row.records), 'number'],
+    ]),
+    undo.groups.total > 0 && table(undo.groups.rows, [
+      ['Group', (row) => row.group, 'wide'],
+      ['Partition', partitionName],
+      ['Moved to', (row) => number(row.newOffset), 'number'],
+      ['Reads again', (row) => number(row.readAgain), 'number'],
+      ['Unread', (row) => number(row.unread), 'number'],
+    ]),
+    more(undo.groups),
+  ];
+}
+
 /** @param {Restore} it */
 function restoreReport(it) {
   return [
@@ -158,6 +182,7 @@ export function report(it, action, isConsistent) {
     it.loss && (action === 'promote' ? lossWarnings(it.loss) : lossReport(it.loss)),
     it.failback && failbackReport(it.failback),
     it.restore && restoreReport(it.restore),
+    it.undo && undoReport(it.undo),
     it.truncation && truncationReport(it.truncation),
     it.verification && verification(it.verification),
     names('Configs', it.configs),

@@ -55,7 +55,7 @@ export function restoreTab({ mirror }) {
   const history = use(`${mirrorPath(mirror, 'history')}?kind=deletion,archive&limit=20`, EVERY_MS);
   return [
     card('Restore points', Boolean(archive.data?.points) && actionButton('restore', mirror), loaded(archive, points)),
-    card('Deletions, restores and purges', null, loaded(history, timeline)),
+    card('Deletions, restores and purges', actionButton('undo', mirror, 'plain', { all: false }), loaded(history, timeline)),
     card('Space', null, loaded(archive, space)),
   ];
 }

@@ -70,7 +70,7 @@ function readiness(mirror, { data, error, isStale }) {
  * @param {CheckResource} check
  */
 export function verdict(mirror, check) {
-  const { situation, state } = mirror.verdict;
+  const { situation, state, undo } = mirror.verdict;
   const [{ tone, actions }, ready] = [SITUATIONS[situation], readiness(mirror, check)];
   const worst = tone === 'good' && ready ? ready[0] : tone;
   /** @type {Partial<ActionRequest>} */
@@ -81,7 +81,9 @@ export function verdict(mirror, check) {
       situation === 'lagging' && mirror.trend !== null && h('p', {}, `At the current rate, ${mirror.trend}.`),
       situation === 'lagging' && mirror.limit !== null && h('p', {}, `The copy is limited by ${mirror.limit}.`),
       ready && h('p', {}, badge(...ready))),
-    h('div.tools', {}, actions.map(([action, style]) => actionButton(action, mirror.mirror, style, preset))));
+    h('div.tools', {},
+      undo && actionButton('undo', mirror.mirror, 'primary', { all: false, topics: undo.topics, sinceMs: undo.sinceMs ?? undefined }),
+      actions.map(([action, style]) => actionButton(action, mirror.mirror, style, preset))));
 }
 
 /**

@@ -3,7 +3,7 @@
 type Tone = 'good' | 'warn' | 'bad' | 'info' | 'muted';
 type Child = Node | string | number | false | null | undefined | Child[];
 type States = Record<string, number>;
-type Verb = 'create' | 'configure' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'restore' | 'promote' | 'failover' | 'failback';
+type Verb = 'create' | 'configure' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'restore' | 'undo' | 'promote' | 'failover' | 'failback';
 type FailbackOption = 'resumeMirroring' | 'reconcileTables' | 'copyConfigs' | 'copyAcls' | 'acceptRemoval';
 type Situation = 'empty' | 'healthy' | 'needsAttention' | 'lagging' | 'paused' | 'stalled' | 'rejected' | 'credentialsUnusable'
   | 'partlyUnreachable' | 'sourceDown' | 'failedOver' | 'splitBrain' | 'failingBack' | 'failedBack';
@@ -22,7 +22,7 @@ interface Lag {
   throttledPartitions: number;
 }
 
-interface Verdict { situation: Situation; state: string; loss: string | null; advice: string; command: string | null }
+interface Verdict { situation: Situation; state: string; loss: string | null; advice: string; command: string | null; undo?: { topics: string[]; sinceMs: number | null } }
 interface Config { key: string; value: string | null }
 
 interface Mirror extends Lag {
@@ -95,6 +95,15 @@ interface Restore {
   bytes: number;
   partitions: Rows<{ topic: string; partition: number; startOffset: number; endOffset: number; bytes: number }>;
   groups: Rows<string>;
+}
+
+interface Undo {
+  target: string;
+  verified: boolean;
+  topics: Rows<{ topic: string; steps: string[] }>;
+  partitions: Rows<{ topic: string; partition: number; startOffset: number; endOffset: number; newStartOffset: number; records: number }>;
+  groups: Rows<{ group: string; topic: string; partition: number; newOffset: number | null; readAgain: number; unread: number }>;
+  warnings: Rows<string>;
 }
 
 interface MirrorEvent {
@@ -180,6 +189,7 @@ interface ActionReport {
   nextSteps?: string[];
   failback?: Failback;
   restore?: Restore;
+  undo?: Undo;
   lag?: number | null;
   unset?: Rows<string>;
   configs?: Rows<string>;
@@ -206,6 +216,8 @@ interface ActionRequest {
   options?: FailbackOption[];
   prefix?: string;
   timeMs?: number;
+  sinceMs?: number;
+  keepAfterMs?: number;
   consistent?: boolean;
   force?: boolean;
 }

@@ -47,6 +47,12 @@ export const VERBS = {
     done: 'The topics and groups were restored, and accept writes.',
     help: 'Creates writable copies of topics and their groups as they were at an earlier time, under a prefix. Mirroring continues.',
   },
+  undo: {
+    label: 'Undo',
+    done: 'The records are back in their topics.',
+    help: 'Appends deleted records, or the earlier values of a table, to the original topics at the source. After a failover they go to the topics here. '
+      + 'Producers can keep running. After an interruption, run it again.',
+  },
   promote: {
     label: 'Promote',
     done: 'The topics were promoted and accept writes.',

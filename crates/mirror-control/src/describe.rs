@@ -14,7 +14,7 @@ use std::time::Duration;
 use tarn_client::ConnectFault;
 use tarn_metadata::{DesiredState, Image, Membership, TopicImage};
 use tarn_mirror_model::config::{BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_INCLUDE};
-use tarn_mirror_model::notice::{Cause, Notice, Subject, fault_prefix};
+use tarn_mirror_model::notice::{Cause, Notice, Subject, fault_prefix, lost_topic_remedy};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_source::seam::{DataPlane, FetchProgress, Reachability};
@@ -124,6 +124,15 @@ impl Describer {
         let unused = status.unused.iter().map(|(config, text)| {
             Notice::new(Cause::UnusedConfig, Subject::Mirror(config.clone()), text)
         });
+        let lost = status.lost_topics.iter().filter_map(|(topic, id)| {
+            let member = image.membership(topic)?;
+            let is_current = member.topic_id == *id && member.desired != DesiredState::Stopped;
+            let text = format!(
+                "the source has lost it. {}",
+                lost_topic_remedy(mirror, topic)
+            );
+            is_current.then(|| Notice::of_topic(Cause::LostTopic, topic, text))
+        });
         source
             .chain(status.problems.notices())
             .chain(unused)
@@ -131,6 +140,7 @@ impl Describer {
             .chain(carried)
             .take(NOTICES_MAX)
             .chain(unknown_retention(&image, mirror))
+            .chain(lost)
             .collect()
     }
 }

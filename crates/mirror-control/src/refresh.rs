@@ -54,6 +54,8 @@ pub struct MirrorStatus {
     pub wanted: BTreeMap<Str, WantedStatus>,
     /// What single steps or topics met.
     pub problems: Problems,
+    /// The topics that the source has deleted or recreated, with their ids on the destination.
+    pub lost_topics: BTreeMap<Str, tarn_wire::Uuid>,
     /// Settings of the source that by intent have no effect here, each with the reason.
     pub unused: BTreeMap<Str, String>,
     /// Fences at the source.

@@ -3,6 +3,12 @@
 /// The start of the names of the groups that hold the checkpoints of failbacks.
 pub const CHECKPOINT_GROUP_PREFIX: &str = "tarn-failback-";
 
+/// Whether a group holds the progress of a failback or an undo, and not that of an application.
+pub fn is_checkpoint_group(group: &str) -> bool {
+    group.starts_with(CHECKPOINT_GROUP_PREFIX)
+        || group.starts_with(crate::archive::UNDO_GROUP_PREFIX)
+}
+
 /// The actions of FailbackMirrorTopics, with their numbers on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]

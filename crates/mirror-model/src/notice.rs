@@ -166,6 +166,13 @@ impl From<Notice> for MirrorNotice {
     }
 }
 
+/// What to do about a topic that the source has lost. It discards the records of neither cluster.
+pub fn lost_topic_remedy(mirror: &str, topic: &str) -> String {
+    format!(
+        "Tarn has the only copy of its records. To return them: tarn mirror undo {mirror} {topic}"
+    )
+}
+
 /// The start of the error message of a partition whose leader cannot use the source.
 pub fn fault_prefix(fault: ConnectFault) -> &'static str {
     match fault {

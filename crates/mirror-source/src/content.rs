@@ -61,8 +61,9 @@ impl fmt::Display for Difference {
             f,
             "the source has a different history: its records at {} do not match the mirrored ones \
              at {}; nothing was truncated. The source was restored from a backup, or its topic \
-             was recreated. Compare both logs, then fail over the topic (--remove); to mirror the \
-             source's version, delete the destination topic and add it again",
+             was recreated. Tarn may have the only copy of its records. To keep them, fail over \
+             the topic. To discard them and mirror the source's version, delete the destination \
+             topic and add it again",
             self.theirs, self.ours
         )
     }

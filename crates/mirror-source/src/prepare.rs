@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_mirror_model::partition::{FailureKind, PrepareReason};
-use tarn_replica::{Partition, ReplicaManager};
+use tarn_replica::{Partition, ReadError, ReplicaManager, read_log};
 use tarn_wire::{Str, Uuid};
 use tracing::info;
 
@@ -259,8 +259,7 @@ impl Preparation<'_> {
     }
 
     async fn gap_offsets(&self, offsets: Range<i64>) -> Result<i64, Stop> {
-        let local = self.local.clone();
-        on_disk(move || Ok(gaps::count(local.log(), offsets))).await
+        on_disk(gaps::count(self.local.log().clone(), offsets)).await
     }
 
     /// The plan for a log that has records.
@@ -393,10 +392,10 @@ impl Preparation<'_> {
             (Some(ours), Some(theirs)) if ours != theirs => Err(Stop::Fail(
                 FailureKind::Permanent,
                 format!(
-                    "topic {} was recreated at the source: its id was {ours} and is now {theirs}; \
-                     fail over the topic (--remove), delete it on the destination, and add it \
-                     again",
-                    name.topic
+                    "topic {} was recreated at the source: its id was {ours} and is now {theirs}. \
+                     {}",
+                    name.topic,
+                    tarn_mirror_model::notice::lost_topic_remedy(&name.mirror, &name.topic)
                 ),
             )),
             _ => Ok(leader),
@@ -428,8 +427,10 @@ impl Preparation<'_> {
                 seen_epoch,
             } => {
                 let (local, origin) = (self.local.clone(), self.request.origin);
-                let is_outdated =
-                    move || failover_order::failed_over_after(&local, &origin, seen_epoch);
+                let mut checked = seen_epoch;
+                let is_outdated = move || {
+                    failover_order::failed_over_after(&local, &origin, seen_epoch, &mut checked)
+                };
                 Ok(match on_disk(is_outdated).await? {
                     true => Lookup::NoRecord,
                     false => Lookup::Epoch(last_mirror_epoch),
@@ -486,16 +487,14 @@ impl Preparation<'_> {
     /// Whether our log holds nothing but control records and empty batches from `offset` on.
     async fn only_markers_from(&self, offset: i64) -> Result<bool, Stop> {
         let local = self.local.clone();
+        let mut at = offset;
         on_disk(move || {
             let log = local.log();
             let end = log.log_end_offset();
-            let mut at = offset;
             while at < end {
-                let slice = log
-                    .read_waiting(at, SCAN_BYTES, end)
-                    .map_err(|e| e.to_string())?;
+                let slice = log.read(at, SCAN_BYTES, end, true)?;
                 let Some(slice) = slice else { break };
-                let bytes = slice.read().map_err(|e| e.to_string())?;
+                let bytes = slice.read()?;
                 let mut next = at;
                 for batch in tarn_records::batches(&bytes) {
                     let Ok(batch) = batch else { break };
@@ -547,11 +546,8 @@ async fn standing(
 
 /// Runs file work on the pool for it.
 async fn on_disk<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+    work: impl FnMut() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, Stop> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(e)) => Err(Stop::Fail(FailureKind::Limited, e)),
-        Err(e) => Err(Stop::Retry(e.to_string())),
-    }
+    let result = read_log(work).await;
+    result.map_err(|reason| Stop::Fail(FailureKind::Limited, reason))
 }

@@ -197,10 +197,10 @@ fn a_restore_undoes_each_mistake_without_a_bucket() {
     let at = &tarn.bootstrap();
     site.mirror(&tarn);
     site.make_mistakes(&tarn);
-    let notice = format!("tarn mirror restore m {} --to", site.purged);
+    let notice = format!("tarn mirror undo m {} --since", site.purged);
     let status = await_output(at, "status m", &notice);
     assert!(
-        !status.contains(&format!("restore m {}", site.table)),
+        !status.contains(&format!("undo m {}", site.table)),
         "{status}"
     );
     await_output(at, "history m --kind deletion", &site.expired);

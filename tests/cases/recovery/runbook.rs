@@ -127,9 +127,7 @@ impl Site {
                     crate::archive::succeeds(&dr.bootstrap, line);
                 }
                 kafka.call("delete_topic", json!({"topic": "audit"}));
-                for topic in ["audit", "restore.audit"] {
-                    dr.call("delete_topic", json!({"topic": topic}));
-                }
+                dr.call("delete_topic", json!({"topic": "audit"}));
             }
             "applications start" => {
                 self.applications = Some(Applications::start(self.scratch.path()));

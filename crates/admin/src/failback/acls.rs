@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use tarn_metadata::acl::{Acl, AclResourceType, Operation, Permission};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::acl_rules::{AclRules, Selection};
-use tarn_mirror_model::failback::CHECKPOINT_GROUP_PREFIX;
+use tarn_mirror_model::failback::is_checkpoint_group;
 use tarn_mirror_model::promotion::fence::drop_fences;
 use tarn_wire::messages as m;
 use tarn_wire::{ErrorCode, Str};
@@ -78,7 +78,7 @@ fn differences(
     let of_applications = |mut acls: Vec<Acl>| {
         drop_fences(&mut acls);
         acls.retain(|acl| match acl.resource_type {
-            Group if acl.resource_name.starts_with(CHECKPOINT_GROUP_PREFIX) => false,
+            Group if is_checkpoint_group(&acl.resource_name) => false,
             Topic | Group | TransactionalId => acl.concerns(topics),
             _ => false,
         });

@@ -19,20 +19,20 @@ const FORWARD_GZIP_BYTES: usize = 4 << 10;
 /// An upper bound of what a record or a header needs besides its keys and values.
 const FIELD_OVERHEAD: usize = 32;
 
-pub(super) struct Batch {
-    pub(super) header: BatchHeader,
-    pub(super) bytes: Bytes,
+pub(crate) struct Batch {
+    pub(crate) header: BatchHeader,
+    pub(crate) bytes: Bytes,
     /// Whether a read_committed consumer receives its records.
-    pub(super) is_visible: bool,
+    pub(crate) is_visible: bool,
 }
 
 impl Batch {
-    pub(super) fn records(&self) -> Result<RecordIter, RecordsError> {
+    pub(crate) fn records(&self) -> Result<RecordIter, RecordsError> {
         tarn_records::records(&self.bytes, DECOMPRESSED_BYTES_MAX_DEFAULT)
     }
 
     /// The number of visible records at or above `offset`.
-    pub(super) fn count_from(&self, offset: i64) -> Result<i64, RecordsError> {
+    pub(crate) fn count_from(&self, offset: i64) -> Result<i64, RecordsError> {
         if !self.is_visible || self.header.last_offset() < offset {
             return Ok(0);
         }
@@ -45,14 +45,14 @@ impl Batch {
         counts.sum()
     }
 
-    pub(super) fn end(&self) -> Position {
+    pub(crate) fn end(&self) -> Position {
         Position {
             offset: self.header.next_offset(),
             epoch: self.header.leader_epoch,
         }
     }
 
-    pub(super) fn digest(&self, rules: &TopicRules) -> Result<u32, RecordsError> {
+    pub(crate) fn digest(&self, rules: &TopicRules) -> Result<u32, RecordsError> {
         let mut digest = Digest::new(rules);
         for record in self.records()? {
             digest.add(&record?);
@@ -62,7 +62,7 @@ impl Batch {
 }
 
 /// The whole batches of a read_committed fetch. `aborted` has producer IDs and first offsets.
-pub(super) fn parse(bytes: &Bytes, aborted: &[(i64, i64)]) -> Result<Vec<Batch>, RecordsError> {
+pub(crate) fn parse(bytes: &Bytes, aborted: &[(i64, i64)]) -> Result<Vec<Batch>, RecordsError> {
     let mut upcoming = aborted.to_vec();
     upcoming.sort_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
     let (mut aborting, mut batches) = (BTreeSet::new(), Vec::new());
@@ -89,19 +89,19 @@ pub(super) fn parse(bytes: &Bytes, aborted: &[(i64, i64)]) -> Result<Vec<Batch>,
 
 /// What the configs of a topic mean for its copy.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct TopicRules {
+pub(crate) struct TopicRules {
     /// The largest batch that Kafka accepts.
-    pub(super) max_batch_bytes: usize,
+    pub(crate) max_batch_bytes: usize,
     /// A lower limit for the batches that are built from several.
-    pub(super) merged_bytes_max: Option<usize>,
+    pub(crate) merged_bytes_max: Option<usize>,
     /// False if Kafka uses LogAppendTime.
-    pub(super) keeps_timestamps: bool,
+    pub(crate) keeps_timestamps: bool,
     /// False if Kafka converts batches to a codec of its own, which changes their size.
-    pub(super) keeps_compression: bool,
+    pub(crate) keeps_compression: bool,
     /// On either cluster.
-    pub(super) is_compacted: bool,
+    pub(crate) is_compacted: bool,
     /// It is compacted on Tarn, so applications read it as the latest value of each key.
-    pub(super) is_table: bool,
+    pub(crate) is_table: bool,
 }
 
 impl TopicRules {
@@ -112,7 +112,7 @@ impl TopicRules {
     }
 
     /// A fetch size whose uncompressed records fit one merged batch.
-    pub(super) fn fetch_bytes(&self) -> i32 {
+    pub(crate) fn fetch_bytes(&self) -> i32 {
         (self.merged_bytes() / 16 * 15).max(FORWARD_BYTES) as i32
     }
 
@@ -132,7 +132,7 @@ impl TopicRules {
 }
 
 /// A checksum of the timestamps, keys, values and headers of records, in their order.
-pub(super) struct Digest {
+pub(crate) struct Digest {
     crc: Crc32c,
     pending: Vec<u8>,
     has_timestamps: bool,
@@ -141,7 +141,7 @@ pub(super) struct Digest {
 impl Digest {
     const PENDING_BYTES: usize = 16 << 10;
 
-    pub(super) fn new(rules: &TopicRules) -> Digest {
+    pub(crate) fn new(rules: &TopicRules) -> Digest {
         Digest {
             crc: Crc32c::new(),
             pending: Vec::new(),
@@ -149,7 +149,7 @@ impl Digest {
         }
     }
 
-    pub(super) fn add(&mut self, record: &Record) {
+    pub(crate) fn add(&mut self, record: &Record) {
         if self.has_timestamps {
             self.number(record.timestamp);
         }
@@ -175,20 +175,20 @@ impl Digest {
         self.pending.extend_from_slice(field.unwrap_or_default());
     }
 
-    pub(super) fn finish(mut self) -> u32 {
+    pub(crate) fn finish(mut self) -> u32 {
         self.crc.update(&self.pending);
         self.crc.value()
     }
 }
 
 /// A batch to produce.
-pub(super) struct Outgoing {
-    pub(super) bytes: Bytes,
-    pub(super) intent: Intent,
+pub(crate) struct Outgoing {
+    pub(crate) bytes: Bytes,
+    pub(crate) intent: Intent,
 }
 
 /// The producer ID and the next sequence number.
-pub(super) type Producer = (i64, i32);
+pub(crate) type Producer = (i64, i32);
 
 struct Packer<'a> {
     rules: &'a TopicRules,
@@ -199,7 +199,7 @@ struct Packer<'a> {
 }
 
 /// Packs the visible records from offset `from` on.
-pub(super) fn pack(
+pub(crate) fn pack(
     batches: &[Batch],
     from: i64,
     producer: Producer,
@@ -231,7 +231,7 @@ pub(super) fn pack(
 }
 
 /// Packs what `select` makes of the visible records.
-pub(super) fn pack_selected(
+pub(crate) fn pack_selected(
     batches: &[Batch],
     select: impl Fn(Record) -> Option<Record>,
     producer: Producer,

@@ -40,24 +40,24 @@ pub(super) fn producer_id(target: u32, failed_over_at_ms: i64) -> i64 {
 
 /// An offset on Tarn, with the leader epoch of the batch before it or -1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Position {
-    pub(super) offset: i64,
-    pub(super) epoch: i32,
+pub(crate) struct Position {
+    pub(crate) offset: i64,
+    pub(crate) epoch: i32,
 }
 
 /// A batch that may have been produced. It is stored first, so that a later run recognizes the
 /// batch even if Tarn has compacted its records since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Intent {
+pub(crate) struct Intent {
     /// The position after its last record.
-    pub(super) end: Position,
-    pub(super) records: i32,
-    pub(super) digest: u32,
+    pub(crate) end: Position,
+    pub(crate) records: i32,
+    pub(crate) digest: u32,
 }
 
 impl Intent {
     /// The sequence number after the batch, if it starts at `sequence`. They wrap around to 0.
-    pub(super) fn next_sequence(&self, sequence: i32) -> i32 {
+    pub(crate) fn next_sequence(&self, sequence: i32) -> i32 {
         sequence.wrapping_add(self.records) & i32::MAX
     }
 }

@@ -28,27 +28,41 @@ const LOCAL_CONFIGS: [&str; 5] = [
     "min.insync.replicas",
 ];
 
+/// Whether a topic config only makes sense on the cluster where it is set.
+pub(crate) fn is_local(name: &str) -> bool {
+    is_tiering_config(name) || LOCAL_CONFIGS.iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// The effective configs of one topic.
 #[derive(Clone, Default)]
-pub(super) struct TopicConfigs {
+pub(crate) struct TopicConfigs {
     values: BTreeMap<Str, Str>,
     set_on_topic: BTreeSet<Str>,
 }
 
 impl TopicConfigs {
-    pub(super) fn insert(&mut self, name: &Str, value: &Str, is_set_on_topic: bool) {
+    pub(crate) fn insert(&mut self, name: &Str, value: &Str, is_set_on_topic: bool) {
         if is_set_on_topic {
             self.set_on_topic.insert(name.detach());
         }
         self.values.insert(name.detach(), value.detach());
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(Str::as_str)
     }
 
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.set_on_topic.contains(name)
+    }
+
+    pub(crate) fn has_policy(&self, policy: &str) -> bool {
+        let policies = self.get("cleanup.policy").unwrap_or_default();
+        policies.split(',').any(|listed| listed.trim() == policy)
+    }
+
     /// The configs that are set on the topic.
-    pub(super) fn overrides(&self) -> Vec<(Str, Str)> {
+    pub(crate) fn overrides(&self) -> Vec<(Str, Str)> {
         let names = self.set_on_topic.iter();
         Vec::from_iter(names.map(|name| (name.clone(), self.values[name].clone())))
     }
@@ -61,19 +75,16 @@ impl TopicConfigs {
     }
 
     fn portable(&self) -> impl Iterator<Item = (&Str, &Str)> {
-        let is_local = |name: &Str| {
-            is_tiering_config(name) || LOCAL_CONFIGS.iter().any(|it| name.starts_with(it))
-        };
         self.values.iter().filter(move |(name, _)| !is_local(name))
     }
 }
 
 /// A config of Tarn's topic that Kafka's topic does not have.
-pub(super) struct ConfigDifference {
-    pub(super) name: Str,
+pub(crate) struct ConfigDifference {
+    pub(crate) name: Str,
     /// Tarn's effective value; `None` if this Kafka does not have the config.
-    pub(super) settable: Option<Str>,
-    pub(super) sentence: String,
+    pub(crate) settable: Option<Str>,
+    pub(crate) sentence: String,
 }
 
 fn is_loss(effect: Effect) -> bool {
@@ -81,7 +92,7 @@ fn is_loss(effect: Effect) -> bool {
 }
 
 /// The differences with which Kafka removes records that Tarn would keep.
-pub(super) fn removals(tarn: &TopicConfigs, kafka: &TopicConfigs) -> Vec<Difference> {
+pub(crate) fn removals(tarn: &TopicConfigs, kafka: &TopicConfigs) -> Vec<Difference> {
     let mut differences = compare_topic(&tarn.effective(), &kafka.effective());
     differences.retain(|difference| difference.effect.removes_records());
     differences
@@ -89,7 +100,7 @@ pub(super) fn removals(tarn: &TopicConfigs, kafka: &TopicConfigs) -> Vec<Differe
 
 /// The configs that somebody has set on either topic, or whose defaults lose data on Kafka. One
 /// that is set only on Kafka and that the mirror never copies is not a difference.
-pub(super) fn differences(
+pub(crate) fn differences(
     tarn: &TopicConfigs,
     kafka: &TopicConfigs,
     exclusions: &Exclusions,
@@ -135,7 +146,7 @@ fn is_same_value(one: &str, other: &str) -> bool {
 /// The configs of a topic that is created on Kafka, given Kafka's `defaults` if they are known.
 /// It gets the configs that are set on Tarn's topic, and Tarn's effective value wherever Kafka's
 /// default would remove or reject records.
-pub(super) fn for_creation(tarn: &TopicConfigs, defaults: Option<TopicConfigs>) -> TopicConfigs {
+pub(crate) fn for_creation(tarn: &TopicConfigs, defaults: Option<TopicConfigs>) -> TopicConfigs {
     let are_defaults_known = defaults.is_some();
     let mut kafka = defaults.unwrap_or_default();
     for (name, value) in tarn.portable() {
@@ -160,7 +171,7 @@ pub(super) fn for_creation(tarn: &TopicConfigs, defaults: Option<TopicConfigs>) 
     kafka
 }
 
-pub(super) async fn read(
+pub(crate) async fn read(
     brokers: &Brokers,
     topics: Vec<Str>,
 ) -> Result<BTreeMap<Str, TopicConfigs>> {
@@ -201,7 +212,7 @@ async fn describe(brokers: &Brokers, topics: &[Str]) -> Result<BTreeMap<Str, Top
 }
 
 /// Sets Tarn's values on Kafka's topic, or only has Kafka validate that.
-pub(super) async fn set(
+pub(crate) async fn set(
     kafka: &Brokers,
     topic: &Str,
     differences: &[ConfigDifference],

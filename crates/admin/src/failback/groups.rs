@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tarn_client::{Bound, Retention};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
-use tarn_mirror_model::failback::CHECKPOINT_GROUP_PREFIX;
+use tarn_mirror_model::failback::is_checkpoint_group;
 use tarn_wire::{ErrorCode, Str};
 
 use super::checkpoint::{Checkpoint, TRANSLATIONS_MAX, translation_id};
@@ -20,7 +20,7 @@ use crate::error::AdminError;
 use crate::overlap::{OVERLAP_MAX, overlap};
 
 /// The groups that the mirror syncs, on the topics of the failback.
-pub(super) struct Groups {
+pub(crate) struct Groups {
     include: Patterns,
     exclude: Patterns,
     /// Sorted.
@@ -31,7 +31,7 @@ pub(super) struct Groups {
 type Translated = BTreeMap<(Key, i64), (KafkaOffset, bool)>;
 
 impl Groups {
-    pub(super) fn new(config: &MirrorConfig, topics: Vec<Str>) -> Result<Groups> {
+    pub(crate) fn new(config: &MirrorConfig, topics: Vec<Str>) -> Result<Groups> {
         let (include, exclude) = config.group_lists();
         Ok(Groups {
             include: Patterns::new(&include).map_err(AdminError::failed)?,
@@ -41,7 +41,7 @@ impl Groups {
     }
 
     /// The `wanted` groups that have offsets on Tarn.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         tarn: &Brokers,
         wanted: &(dyn Fn(&Group) -> bool + Sync),
@@ -50,7 +50,7 @@ impl Groups {
         groups.retain(|group| {
             let id = &group.id;
             let is_synced = self.include.matches(id) && !self.exclude.matches(id);
-            is_synced && !id.starts_with(CHECKPOINT_GROUP_PREFIX) && wanted(group)
+            is_synced && !is_checkpoint_group(id) && wanted(group)
         });
         let found = overlap(groups.into_iter().map(|group| async move {
             let mut offsets = match group.is_share_group {
@@ -278,7 +278,11 @@ async fn apply(
 }
 
 /// Returns false if the group has members.
-async fn commit_unless_active(kafka: &Brokers, group: &Str, offsets: &Offsets) -> Result<bool> {
+pub(crate) async fn commit_unless_active(
+    kafka: &Brokers,
+    group: &Str,
+    offsets: &Offsets,
+) -> Result<bool> {
     match kafka.commit(group, offsets, Retention::Default).await {
         Err(AdminError::Rejected {
             code: ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::REBALANCE_IN_PROGRESS,

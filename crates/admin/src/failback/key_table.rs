@@ -1,16 +1,10 @@
 //! Compares the latest value of each key in two logs, in bounded memory. Pure.
-//!
-//! Only hashes are kept. If a log has too many keys, they are divided into slices by their hash,
-//! and each slice takes one pass over both logs.
 
-use std::collections::{BTreeSet, HashMap};
-use std::hash::{BuildHasher, RandomState};
-use std::num::NonZeroU64;
+use std::collections::BTreeSet;
 
 use tarn_records::Record;
 
-/// About 50 MB.
-pub(super) const KEYS_MAX: usize = 900_000;
+use crate::key_slices::{KEYS_MAX, KeySlices, Latest};
 
 #[derive(Clone, Copy)]
 pub(super) enum Side {
@@ -18,37 +12,10 @@ pub(super) enum Side {
     Kafka,
 }
 
-/// The latest record of a key in one log.
-#[derive(Clone, Copy)]
-struct Latest {
-    /// -1 if the log has none.
-    offset: i64,
-    /// `None` for a tombstone too.
-    value: Option<NonZeroU64>,
-}
-
-const ABSENT: Latest = Latest {
-    offset: -1,
-    value: None,
-};
-
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Entry {
     tarn: Latest,
     kafka: Latest,
-}
-
-/// The keys whose hash leaves this remainder.
-#[derive(Clone, Copy)]
-struct Slice {
-    remainder: u64,
-    modulus: u64,
-}
-
-impl Slice {
-    fn contains(self, hash: [u64; 2]) -> bool {
-        hash[0] % self.modulus == self.remainder
-    }
 }
 
 /// What decides whether two different values are a difference.
@@ -90,76 +57,29 @@ impl Differences {
     }
 }
 
-pub(super) struct KeyTable {
-    hashers: [RandomState; 2],
-    keys_max: usize,
-    /// The last one is that of the current pass.
-    slices: Vec<Slice>,
-    entries: HashMap<[u64; 2], Entry>,
-}
+pub(super) struct KeyTable(KeySlices<Entry>);
 
 impl KeyTable {
     pub(super) fn new() -> KeyTable {
-        let all = Slice {
-            remainder: 0,
-            modulus: 1,
-        };
-        KeyTable {
-            hashers: [RandomState::new(), RandomState::new()],
-            keys_max: KEYS_MAX,
-            slices: vec![all],
-            entries: HashMap::new(),
-        }
+        KeyTable(KeySlices::new(KEYS_MAX))
     }
 
     pub(super) fn needs_pass(&self) -> bool {
-        !self.slices.is_empty()
+        self.0.needs_pass()
     }
 
     /// Takes the next committed record of one log.
     pub(super) fn add(&mut self, side: Side, record: &Record) {
-        let Some(key) = record.key.as_deref() else {
-            return;
-        };
-        let hash = self.hashers.each_ref().map(|hasher| hasher.hash_one(key));
-        if !self.slices.last().is_some_and(|slice| slice.contains(hash)) {
-            return;
-        }
-        let hash_value = |value: &[u8]| NonZeroU64::MIN | self.hashers[0].hash_one(value);
-        let latest = Latest {
-            offset: record.offset,
-            value: record.value.as_deref().map(hash_value),
-        };
-        let entry = self.entries.entry(hash).or_insert(Entry {
-            tarn: ABSENT,
-            kafka: ABSENT,
-        });
-        match side {
+        self.0.update(record, |entry, latest| match side {
             Side::Tarn => entry.tarn = latest,
             Side::Kafka => entry.kafka = latest,
-        }
-        if self.entries.len() > self.keys_max {
-            self.split();
-        }
-    }
-
-    /// Leaves half of the current slice to a later pass.
-    fn split(&mut self) {
-        let Some(whole) = self.slices.pop() else {
-            return;
-        };
-        let modulus = whole.modulus * 2;
-        let kept = Slice { modulus, ..whole };
-        let remainder = whole.remainder + whole.modulus;
-        self.slices.extend([Slice { remainder, modulus }, kept]);
-        self.entries.retain(|hash, _| kept.contains(*hash));
+        });
     }
 
     /// Ends the pass, after both logs were added.
     pub(super) fn end_pass(&mut self, extent: &Extent) -> Differences {
-        self.slices.pop();
         let mut differences = Differences::default();
-        for (_, entry) in self.entries.drain() {
+        for entry in self.0.end_pass() {
             if !extent.differs(entry) {
                 continue;
             }
@@ -185,10 +105,7 @@ mod tests {
 
     /// Each word is `KEY=VALUE`, a tombstone `KEY`, or `-` for a removed record.
     fn compare(tarn: &str, kafka: &str, extent: &Extent, keys_max: usize) -> (Vec<i64>, Vec<i64>) {
-        let mut table = KeyTable {
-            keys_max,
-            ..KeyTable::new()
-        };
+        let mut table = KeyTable(KeySlices::new(keys_max));
         let mut all = Differences::default();
         while table.needs_pass() {
             for (side, log) in [(Side::Tarn, tarn), (Side::Kafka, kafka)] {
@@ -205,7 +122,7 @@ mod tests {
                     table.add(side, &record);
                 }
             }
-            assert!(table.entries.len() <= keys_max + 8);
+            assert!(table.0.len() <= keys_max + 8);
             let found = table.end_pass(extent);
             all.values.extend(found.values);
             all.deletions.extend(found.deletions);

@@ -14,25 +14,25 @@ use crate::error::AdminError;
 use crate::overlap::overlap;
 
 #[derive(Default)]
-pub(super) struct Fetched {
-    pub(super) batches: Vec<Batch>,
+pub(crate) struct Fetched {
+    pub(crate) batches: Vec<Batch>,
     /// The producer ID and the first offset of the aborted transactions that overlap the batches.
-    pub(super) aborted: Vec<(i64, i64)>,
-    pub(super) last_stable: i64,
-    pub(super) high_watermark: i64,
+    pub(crate) aborted: Vec<(i64, i64)>,
+    pub(crate) last_stable: i64,
+    pub(crate) high_watermark: i64,
     /// The log start offset, if the requested offset is below it. Nothing else is set then.
-    pub(super) deleted_to: Option<i64>,
+    pub(crate) deleted_to: Option<i64>,
 }
 
 impl Brokers {
     /// One read_committed fetch from the leader of the first read. Returns a result for each read
     /// that this broker leads, with its index. Only the first is sure to get a batch.
-    pub(super) async fn fetch(&self, reads: &[Read]) -> Result<Vec<(usize, Fetched)>> {
+    pub(crate) async fn fetch(&self, reads: &[Read]) -> Result<Vec<(usize, Fetched)>> {
         self.retrying(|| self.fetch_once(reads)).await
     }
 
     /// As [`Brokers::fetch`], for one partition. Concurrent calls share their requests.
-    pub(super) async fn read(&self, key: &Key, offset: i64, max_bytes: i32) -> Result<Fetched> {
+    pub(crate) async fn read(&self, key: &Key, offset: i64, max_bytes: i32) -> Result<Fetched> {
         let read = Read {
             key: key.clone(),
             offset,
@@ -98,7 +98,7 @@ impl Brokers {
     }
 
     /// Sends one batch to each partition with acks=all. Does not retry.
-    pub(super) async fn produce(&self, batches: &BTreeMap<Key, Bytes>) -> Result<()> {
+    pub(crate) async fn produce(&self, batches: &BTreeMap<Key, Bytes>) -> Result<()> {
         let mut requests = Vec::new();
         for (leader, batches) in self.by_leader(batches.clone(), |(key, _)| key)? {
             requests.push(self.produce_at(leader, batches));

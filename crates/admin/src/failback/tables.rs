@@ -12,11 +12,12 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::batches::{Batch, Producer, pack_selected};
 use super::checkpoint;
 use super::copier::{Copier, select};
-use super::key_table::{Differences, Extent, KEYS_MAX, KeyTable, Side};
+use super::key_table::{Differences, Extent, KeyTable, Side};
 use super::lanes::Lane;
 use super::partition::{Partition, SCAN_BYTES};
 use crate::brokers::{Brokers, Result, label};
 use crate::error::AdminError;
+use crate::key_slices::KEYS_MAX;
 use crate::overlap::overlap;
 
 /// The tables of one lane that are reconciled at a time. Each holds a fetch response.

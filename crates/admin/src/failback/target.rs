@@ -26,7 +26,7 @@ const SOURCE_PROBE_LIMIT: Duration = Duration::from_secs(3);
 const QUOTA_SECONDS_PER_BATCH: f64 = 2.0;
 
 /// Connects to Kafka. Every later connection must lead to the same cluster.
-pub(super) async fn connect(
+pub(crate) async fn connect(
     bootstrap: &str,
     security: &ClientSecurity,
     allowed_addresses: &[String],
@@ -90,7 +90,7 @@ async fn cluster_id(cluster: &Cluster) -> tarn_client::Result<Option<Str>> {
 
 /// The largest batch that every consumer can read under its quota. `None` if Kafka has no such
 /// quota, or does not show its quotas to this principal.
-pub(super) async fn bytes_within_quotas(kafka: &Brokers) -> Option<usize> {
+pub(crate) async fn bytes_within_quotas(kafka: &Brokers) -> Option<usize> {
     let request = m::DescribeClientQuotasRequest::default();
     let entries = kafka.cluster.call_any(&request).await.ok()?.entries?;
     let quotas = entries.iter().flat_map(|entry| &entry.values);
@@ -99,48 +99,48 @@ pub(super) async fn bytes_within_quotas(kafka: &Brokers) -> Option<usize> {
     sizes.min()
 }
 
-pub(super) struct Topic {
-    pub(super) partitions: i32,
+pub(crate) struct Topic {
+    pub(crate) partitions: i32,
     replicas: usize,
     /// The configs to create it with.
     configs: Vec<(Str, Str)>,
     /// 0 if Kafka does not have the topic.
-    pub(super) kafka_partitions: i32,
+    pub(crate) kafka_partitions: i32,
     /// The ID on Kafka if the topic is new there, and otherwise on Tarn.
-    pub(super) id: Uuid,
+    pub(crate) id: Uuid,
     /// Kafka does not have the topic that was mirrored, so the whole log is copied.
-    pub(super) is_new: bool,
-    pub(super) rules: TopicRules,
-    pub(super) differences: Vec<ConfigDifference>,
+    pub(crate) is_new: bool,
+    pub(crate) rules: TopicRules,
+    pub(crate) differences: Vec<ConfigDifference>,
     /// The differences with which Kafka removes records that Tarn would keep.
-    pub(super) removals: Vec<Difference>,
-    pub(super) kafka_retention_ms: Option<i64>,
+    pub(crate) removals: Vec<Difference>,
+    pub(crate) kafka_retention_ms: Option<i64>,
 }
 
 impl Topic {
-    pub(super) fn lacks_partitions(&self) -> bool {
+    pub(crate) fn lacks_partitions(&self) -> bool {
         self.kafka_partitions < self.partitions
     }
 
-    pub(super) fn has_settable_configs(&self) -> bool {
+    pub(crate) fn has_settable_configs(&self) -> bool {
         let mut differences = self.differences.iter();
         differences.any(|difference| difference.settable.is_some())
     }
 }
 
-pub(super) type TargetTopics = BTreeMap<Str, Topic>;
+pub(crate) type TargetTopics = BTreeMap<Str, Topic>;
 
 /// What a comparison needs besides the two clusters.
-pub(super) struct Comparison {
+pub(crate) struct Comparison {
     /// Whether Kafka is the cluster that was mirrored.
-    pub(super) is_same_cluster: bool,
+    pub(crate) is_same_cluster: bool,
     /// The topics that are in no mirror.
-    pub(super) new_topics: BTreeSet<Str>,
-    pub(super) exclusions: Exclusions,
-    pub(super) merged_bytes_max: Option<usize>,
+    pub(crate) new_topics: BTreeSet<Str>,
+    pub(crate) exclusions: Exclusions,
+    pub(crate) merged_bytes_max: Option<usize>,
 }
 
-pub(super) async fn compare(
+pub(crate) async fn compare(
     tarn: &Brokers,
     kafka: &Brokers,
     comparison: &Comparison,
@@ -180,7 +180,7 @@ pub(super) async fn compare(
 
 /// Finds Kafka's leaders again, and rejects those below the `epochs` that were mirrored. With a
 /// deposed leader, Kafka would seem to have lost records, and they would be copied twice.
-pub(super) async fn confirm_leaders(
+pub(crate) async fn confirm_leaders(
     kafka: &Brokers,
     topics: &TargetTopics,
     epochs: Vec<(&Key, i32)>,
@@ -241,23 +241,27 @@ async fn existing(kafka: &Brokers, wanted: &BTreeMap<Str, TopicInfo>) -> Result<
     Ok(found)
 }
 
-fn rules(tarn: &TopicConfigs, kafka: &TopicConfigs, merged_bytes_max: Option<usize>) -> TopicRules {
+pub(crate) fn rules(
+    tarn: &TopicConfigs,
+    kafka: &TopicConfigs,
+    merged_bytes_max: Option<usize>,
+) -> TopicRules {
     let limits = ["max.message.bytes", "segment.bytes"].into_iter();
     let limit = limits.filter_map(|key| kafka.get(key)?.parse().ok()).min();
     let compacts = |configs: &TopicConfigs| configs.get("cleanup.policy") != Some("delete");
-    let policies = tarn.get("cleanup.policy").unwrap_or_default();
+
     TopicRules {
         max_batch_bytes: limit.unwrap_or(1_000_000),
         merged_bytes_max,
         keeps_timestamps: kafka.get("message.timestamp.type") != Some("LogAppendTime"),
         keeps_compression: kafka.get("compression.type") == Some("producer"),
         is_compacted: compacts(tarn) || compacts(kafka),
-        is_table: policies.split(',').any(|policy| policy.trim() == "compact"),
+        is_table: tarn.has_policy("compact"),
     }
 }
 
 /// Creates the topics and the partitions that Kafka lacks.
-pub(super) async fn create_missing(kafka: &Brokers, topics: &TargetTopics) -> Result<()> {
+pub(crate) async fn create_missing(kafka: &Brokers, topics: &TargetTopics) -> Result<()> {
     let lacking = topics.iter().filter(|(_, topic)| topic.lacks_partitions());
     let created = overlap(lacking.map(|(name, topic)| async move {
         match topic.kafka_partitions {
@@ -269,7 +273,7 @@ pub(super) async fn create_missing(kafka: &Brokers, topics: &TargetTopics) -> Re
 }
 
 /// Sets Tarn's values on Kafka's topics, or only has Kafka validate that.
-pub(super) async fn set_configs(
+pub(crate) async fn set_configs(
     kafka: &Brokers,
     topics: &TargetTopics,
     validate_only: bool,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use tarn_mirror_model::archive::undo_since_ms;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::{count, subject};
@@ -14,6 +15,16 @@ use crate::lag::Lag;
 
 /// Topics that a command names. For more it has a placeholder.
 const NAMED_MAX: usize = 10;
+
+/// The arguments of the undo that returns what the mirror reports as lost.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UndoOffer {
+    /// The topics.
+    pub topics: Vec<String>,
+    /// A time before the first deletion, in epoch ms; `None` if only whole topics are lost.
+    pub since_ms: Option<i64>,
+}
 
 /// What is known about one mirror.
 pub(super) struct Facts<'a> {
@@ -223,8 +234,59 @@ impl Facts<'_> {
         format!("tarn mirror {verb} {} {selection}", self.mirror)
     }
 
+    /// `None` if nothing is reported as lost, or if something else must be done first.
+    pub(super) fn undo(&self) -> Option<UndoOffer> {
+        use Situation::{FailedOver, Lagging, NeedsAttention, Paused, Stalled};
+        let mut topics = self.topics_with_notice(Cause::Deletion);
+        topics.extend(self.topics_with_notice(Cause::LostTopic));
+        topics = &topics & &self.topics();
+        // One undo writes to one cluster.
+        let mirrored = &topics - &self.failed_over_topics();
+        if !mirrored.is_empty() {
+            topics = mirrored;
+        }
+        let is_possible = matches!(
+            self.situation,
+            NeedsAttention | Lagging | Paused | Stalled | FailedOver
+        );
+        if topics.is_empty() || !is_possible || self.outage().is_some() {
+            return None;
+        }
+        let notices = self.notices.iter().map(|row| &row.notice);
+        let deletions = notices.filter(|notice| {
+            notice.cause == Cause::Deletion && topics.contains(notice.item.as_str())
+        });
+        Some(UndoOffer {
+            since_ms: deletions
+                .filter_map(|notice| notice.since_ms)
+                .min()
+                .map(undo_since_ms),
+            topics: topics.into_iter().map(String::from).collect(),
+        })
+    }
+
+    fn undo_command(&self, offer: &UndoOffer) -> String {
+        let mirror = self.mirror;
+        // Without a time, an undo applies only to the topics with a notice.
+        if offer.topics.len() > NAMED_MAX {
+            return format!("tarn mirror undo {mirror} --all");
+        }
+        let since = offer
+            .since_ms
+            .map(|time_ms| format!(" --since {}", utc(time_ms)));
+        format!(
+            "tarn mirror undo {mirror} {}{}",
+            offer.topics.join(" "),
+            since.unwrap_or_default()
+        )
+    }
+
     /// What to do, and the command for it. `address` is this cluster's, for clients.
     pub(super) fn advice(&self, address: &str) -> (String, Option<String>) {
+        if let Some(offer) = self.undo() {
+            let advice = "Records were deleted. If that was a mistake, return them:";
+            return (advice.into(), Some(self.undo_command(&offer)));
+        }
         let of_all = |verb| self.command(verb, &self.topics());
         let resume = |health| self.command("resume", &self.topics_with_health(health));
         let failback = |cause| self.command("failback", &self.topics_with_notice(cause));

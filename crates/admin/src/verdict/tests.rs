@@ -83,6 +83,11 @@ fn each_situation_names_its_next_command_and_only_a_disaster_has_no_safer_step()
         (vec![ok()], Some(Cause::SourceUnavailable), Healthy, Some("promote"), true),
         (vec![ok()], Some(Cause::SourceUnreplicated), NeedsAttention, None, true),
         (vec![behind(100), behind(-1)], None, Lagging, Some("promote"), true),
+        (vec![ok()], Some(Cause::Deletion), NeedsAttention, Some("undo"), true),
+        (vec![row("a", Failed)], Some(Cause::LostTopic), Stalled, Some("undo"), true),
+        (vec![stopped("a")], Some(Cause::Deletion), FailedOver, Some("undo"), false),
+        (vec![paused(), faulty(NoResponse)], Some(Cause::Deletion), SourceDown, Some("failover"),
+            false),
     ];
     for (rows, cause, situation, verb, warns) in cases {
         let verdict = verdict(&rows, cause.as_slice());

@@ -64,6 +64,8 @@ pub struct LogView {
     end_offset: i64,
     compacted_to: i64,
     copied_to: i64,
+    /// The offsets that the log has jumped over, newest first. `None` if the view ends at a jump.
+    skipped: Option<Vec<Range<i64>>>,
     /// The log, and its count of truncations.
     pub(super) live: Option<(Arc<PartitionLog>, u64)>,
 }
@@ -93,6 +95,25 @@ fn load(folder: &Path, removal: &Removal) -> Result<Vec<Part>, LogError> {
 impl PartitionLog {
     /// The log as it was at `time`, with deleted segments back to `from_offset`.
     pub fn view(self: &Arc<Self>, time: TimeMs, from_offset: i64) -> Result<LogView, LogError> {
+        self.earlier_view(time, from_offset, None)
+    }
+
+    /// As [`Self::view`], but it also goes back across offsets that the log has jumped over,
+    /// because they were deleted before it could copy them.
+    pub fn view_across_gaps(
+        self: &Arc<Self>,
+        time: TimeMs,
+        from_offset: i64,
+    ) -> Result<LogView, LogError> {
+        self.earlier_view(time, from_offset, Some(Vec::new()))
+    }
+
+    fn earlier_view(
+        self: &Arc<Self>,
+        time: TimeMs,
+        from_offset: i64,
+        skipped: Option<Vec<Range<i64>>>,
+    ) -> Result<LogView, LogError> {
         let key = self.archive_key().unwrap_or_default();
         let (view, removals) = {
             let w = self.lock_writer();
@@ -106,6 +127,7 @@ impl PartitionLog {
                 end_offset: self.log_end_offset(),
                 compacted_to: self.compaction_bound(),
                 copied_to: i64::MAX,
+                skipped,
                 live: Some((Arc::clone(self), w.truncations)),
             };
             (view, self.state.removals().of(&key))
@@ -144,7 +166,12 @@ impl LogView {
                 }
                 RemovalKind::Deleted => {}
                 RemovalKind::Truncated if removal.time_ms <= time.0 => {
-                    if start <= self.start_offset() {
+                    let first = self.start_offset();
+                    let is_jump = start == 0 && end <= first && from_offset < first;
+                    if is_jump && let Some(skipped) = &mut self.skipped {
+                        skipped.push(end.max(from_offset)..first);
+                        self.parts.splice(..0, segments()?);
+                    } else if start <= first {
                         break;
                     }
                 }
@@ -173,7 +200,15 @@ impl LogView {
     /// It has all batches from this offset on.
     pub fn start_offset(&self) -> i64 {
         let first = self.parts.first();
-        first.map_or(self.end_offset, |it| it.base_offset)
+        let first = first.map_or(self.end_offset, |part| part.base_offset);
+        let gaps = self.skipped.iter().flatten();
+        gaps.map(|gap| gap.start).fold(first, i64::min)
+    }
+
+    /// The number of offsets that [`PartitionLog::view_across_gaps`] has gone across.
+    pub fn skipped_offsets(&self) -> i64 {
+        let gaps = self.skipped.iter().flatten();
+        gaps.map(|gap| gap.end - gap.start).sum()
     }
 
     /// The log end offset.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use tarn_metadata::{DesiredState, Image, Membership};
 use tarn_mirror_model::config::DeletionPolicy;
+use tarn_mirror_model::notice::lost_topic_remedy;
 use tarn_mirror_model::words::count;
 use tarn_mirror_source::seam::{SourceTopic, TopicAnswer};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
@@ -75,6 +76,16 @@ pub(crate) struct RefreshPlan {
 }
 
 impl RefreshPlan {
+    /// Adds the topics that this plan fails, and forgets those that are healthy or gone.
+    pub(crate) fn update_lost_topics(&self, image: &Image, lost: &mut BTreeMap<Str, Uuid>) {
+        lost.retain(|_, id| image.topic_by_id(id).is_some());
+        for name in &self.healthy {
+            lost.remove(name);
+        }
+        let failed = self.fail.iter().filter_map(|(id, _)| image.topic_by_id(id));
+        lost.extend(failed.map(|topic| (topic.name.clone(), topic.id)));
+    }
+
     /// Records an absence and returns whether it is confirmed.
     fn is_missing(
         &mut self,
@@ -132,9 +143,9 @@ pub(crate) fn plan(
                 };
                 if plan.is_missing(name, absences, rule) {
                     let text = format!(
-                        "The source topic was re-created: it now has only {}; fail over '{name}' \
-                         (--remove), delete it on the destination, and add it again",
-                        count(topic.partitions.len(), "partition")
+                        "The source topic was re-created: it now has only {}. {}",
+                        count(topic.partitions.len(), "partition"),
+                        lost_topic_remedy(mirror, name)
                     );
                     plan.fail.push((member.topic_id, text));
                 } else {
@@ -166,9 +177,9 @@ fn present(image: &Image, member: &Membership, topic: &SourceTopic, plan: &mut R
                 member.topic_id,
                 format!(
                     "The source topic was re-created: its id is now {id} and was {} when it was \
-                     added; fail over '{}' (--remove), delete it on the destination, and add it \
-                     again",
-                    member.source_topic_id, member.topic
+                     added. {}",
+                    member.source_topic_id,
+                    lost_topic_remedy(&member.mirror, &member.topic)
                 ),
             ));
             return;

@@ -350,6 +350,7 @@ impl Refresher {
             plan.recheck
                 .iter()
                 .for_each(|it| running.triggers.topic(it));
+            plan.update_lost_topics(&image, &mut running.status.lock().lost_topics);
         }
         for (topic_id, text) in &plan.fail {
             self.life

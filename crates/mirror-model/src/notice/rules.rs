@@ -333,6 +333,17 @@ causes! {
         summary: "Topics that are not compacted because their mirror predates format 3:",
         remedy: "Finalize the upgrade, and set mirror.local.compaction.",
     }
+    Recall {
+        name: "recall",
+        kind: "recall",
+        attention: Attention::Problem,
+        check: Some((Item::Disk, CheckStatus::Warn)),
+        visibility: Visibility::Topic,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "Topics that are not compacted until their remote records are back on disk:",
+        remedy: "Keep every replica online, with disk space for the whole log.",
+    }
     Difference {
         name: "difference",
         kind: "verify",
@@ -463,8 +474,19 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics that lost records in the last hour which their retention would have kept:",
-        remedy: "If it was a mistake, use tarn mirror restore. If it is routine, add the topic to \
+        remedy: "If it was a mistake, use tarn mirror undo. If it is routine, add the topic to \
                  mirror.archive.expected.deletions.",
+    }
+    LostTopic {
+        name: "lost-topic",
+        kind: "lost-topic",
+        attention: Attention::Problem,
+        check: None,
+        visibility: Visibility::Topic,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "The topic was deleted or recreated at the source, so Tarn has the only copy",
+        remedy: "If it was a mistake, use tarn mirror undo.",
     }
     Archive {
         name: "archive",

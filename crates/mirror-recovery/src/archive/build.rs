@@ -5,14 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
+use tarn_archive::ArchiveError;
 use tarn_archive::point::{PointPartition, PointTopic};
 use tarn_log::{LogDirState, LogError, RestoredLog};
+use tarn_metadata::archive::DURABLE_ARCHIVE_FORMAT;
 use tarn_mirror_control::commands::drill::marker_epoch;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::task::blocking;
+use tarn_tiering::{TieringError, staging};
 use tarn_types::TopicIdPartition;
+use tarn_wire::messages::mirror_archive_request::RestorePartition;
 use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 use tarn_wire::{Str, Uuid};
@@ -24,23 +27,23 @@ use super::Archive;
 use super::catalog::{LoadedPoint, rejected};
 use super::plan::{restored, topic_of};
 use super::sources::{self, Unavailable};
+use super::transfer::{OUTAGE_MAX, Progress, Transfer};
 use crate::drill::{self, Ending};
 
 const RESTORES_MAX: usize = 8;
 const LOGS_AT_ONCE: usize = 2;
-const DOWNLOADS_PER_LOG: usize = 3;
 /// A restore that the tool has not asked about for this long is given up.
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 /// Retention, the cleaner or an upload can spoil an attempt.
 const ATTEMPTS_MAX: u32 = 4;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-type Progress = Arc<Mutex<RestoredPartition>>;
-
 struct Restore {
     asked: Instant,
     /// The ids of the new topics.
     topic_ids: BTreeSet<String>,
+    /// Those of them whose objects are copied within the bucket.
+    tiered: BTreeSet<Uuid>,
     logs: BTreeMap<(Str, i32), Progress>,
     cancel: CancellationToken,
 }
@@ -68,9 +71,20 @@ struct Job {
     point: PointPartition,
     name: Str,
     id: Uuid,
+    is_tiered: bool,
     ending: Ending,
     progress: Progress,
     cancel: CancellationToken,
+}
+
+/// Whether another attempt would only repeat the transfer, and fail in the same way.
+fn is_final(why: &Unavailable) -> bool {
+    match why {
+        Unavailable::Archive(error) | Unavailable::Tiering(TieringError::Bucket(error)) => {
+            matches!(error, ArchiveError::Request(_) | ArchiveError::Denied(_))
+        }
+        _ => false,
+    }
 }
 
 impl Archive {
@@ -100,6 +114,7 @@ impl Archive {
         let restore = all.entry(request.restore_id).or_insert_with(|| Restore {
             asked: Instant::now(),
             topic_ids: BTreeSet::new(),
+            tiered: BTreeSet::new(),
             logs: BTreeMap::new(),
             cancel: self.broker.tasks.child_token(),
         });
@@ -109,7 +124,8 @@ impl Archive {
             let key = (asked.topic_name.detach(), asked.partition_index);
             if !restore.logs.contains_key(&key) {
                 let topic = topic_of(&image, loaded, &asked.topic_name)?;
-                let job = self.job_of(loaded, request, (topic, asked.partition_index), restore)?;
+                let job = self.job_of(loaded, request, topic, asked, restore)?;
+                restore.tiered.extend(job.is_tiered.then_some(job.id));
                 restore.topic_ids.insert(job.id.to_string());
                 restore.logs.insert(key.clone(), job.progress.clone());
                 let own = self.clone();
@@ -126,9 +142,11 @@ impl Archive {
         &self,
         loaded: &Arc<LoadedPoint>,
         request: &Request,
-        (topic, index): (&PointTopic, i32),
+        topic: &PointTopic,
+        asked: &RestorePartition,
         restore: &Restore,
     ) -> Result<Job, MirrorError> {
+        let index = asked.partition_index;
         let point = usize::try_from(index)
             .ok()
             .and_then(|at| topic.partitions.get(at));
@@ -141,8 +159,9 @@ impl Archive {
             point: point.clone(),
             name,
             id,
+            is_tiered: asked.is_tiered && self.broker.image().allows_format(DURABLE_ARCHIVE_FORMAT),
             ending: Ending {
-                epoch: marker_epoch(point.last_epoch)?,
+                epoch: marker_epoch(topic.epoch_bound(point))?,
                 offset_gap: 0,
                 commits: point.commits.clone(),
                 source_cluster_id: loaded.point.source_cluster_id.as_str().into(),
@@ -164,8 +183,23 @@ impl Archive {
             match asked {
                 Some(asked) if asked.elapsed() < ABANDONED_AFTER => {
                     tokio::time::sleep_until(asked + ABANDONED_AFTER).await;
+                    self.renew_tiers(restore_id).await;
                 }
                 _ => return self.give_up(restore_id).await,
+            }
+        }
+    }
+
+    async fn renew_tiers(&self, restore_id: Uuid) {
+        let tiered = self
+            .restores
+            .all
+            .lock()
+            .get(&restore_id)
+            .map(|restore| restore.tiered.clone());
+        for topic_id in tiered.unwrap_or_default() {
+            if let Err(error) = staging::renew(&self.broker.controller, topic_id).await {
+                tracing::warn!(%error, "cannot record that a restore is still running");
             }
         }
     }
@@ -194,7 +228,7 @@ impl Archive {
             attempts += 1;
             match self.build_log(&job).await {
                 Ok(()) => break,
-                Err(why) if attempts >= ATTEMPTS_MAX => {
+                Err(why) if attempts >= ATTEMPTS_MAX || is_final(&why) => {
                     job.progress.lock().obstacle = Some(why.to_string().into());
                     break;
                 }
@@ -215,10 +249,7 @@ impl Archive {
     /// Creates the log in the directory that has its segments, if any does. Blocks on disk.
     fn begin_log(&self, job: &Job) -> Result<(Arc<LogDirState>, RestoredLog), Unavailable> {
         let is_own = job.loaded.foreign.is_none();
-        let local = is_own.then(|| {
-            self.local_source(job.key, job.loaded.time_ms, &job.point)
-                .ok()
-        });
+        let local = is_own.then(|| self.local_source(job.key, &job.loaded, &job.point).ok());
         let dir = match local.flatten() {
             Some(local) => local.dir,
             None => self.emptiest_dir()?,
@@ -239,28 +270,28 @@ impl Archive {
         })
         .await?;
         job.progress.lock().done_bytes = 0;
+        let mut offsets = point.start_offset..point.end_offset;
         if local_start > point.start_offset {
-            let found = self.remote_source(&job.loaded, job.key).await?;
-            let (folder, manifest) = found.ok_or(Unavailable::Missing(point.start_offset))?;
-            let objects = sources::objects(&manifest, time_ms, point, local_start)?;
-            let downloads = objects.into_iter().map(|object| {
-                let folder = folder.clone();
-                async move { (folder.object(&object).await, object) }
-            });
-            let mut downloads = stream::iter(Vec::from_iter(downloads)).buffered(DOWNLOADS_PER_LOG);
-            while let Some((bytes, object)) = downloads.next().await {
-                if job.cancel.is_cancelled() {
-                    return Ok(());
-                }
-                let (bytes, offsets) = (
-                    bytes?,
-                    object.offsets.start..object.offsets.end.min(local_start),
-                );
-                log = blocking(move || log.add_batches(&bytes, offsets).map(|()| log)).await?;
-                job.progress.lock().done_bytes += object.bytes.cast_signed();
+            let load = self.remote_source(&job.loaded, job.key, OUTAGE_MAX);
+            let Some(source) = job.cancel.run_until_cancelled(load).await else {
+                return Ok(());
+            };
+            let source = source?.ok_or(Unavailable::Missing(point.start_offset))?;
+            let mut transfer = Transfer {
+                objects: sources::objects(&source, time_ms, point, local_start)?,
+                folder: source.folder,
+                progress: job.progress.clone(),
+                cancel: job.cancel.clone(),
+            };
+            if let Some(remote) = self.remote.as_ref().filter(|_| job.is_tiered) {
+                let key = TopicIdPartition::new(job.id, job.key.partition);
+                let copy =
+                    transfer.copy_to_tier(remote, &self.broker.controller, key, offsets.start);
+                offsets.start = copy.await?;
             }
+            log = transfer.download(log).await?;
         }
-        let (offsets, ending) = (point.start_offset..point.end_offset, job.ending.clone());
+        let ending = job.ending.clone();
         let image = self.broker.image();
         let finish = move || {
             let mut aborted = 0;
@@ -291,7 +322,7 @@ impl Archive {
         let (live, end_offset) = (self.live_log(job.key), job.point.end_offset);
         let _no_cleaning = live.as_ref().map(|it| it.pause_cleaner());
         let is_own = job.loaded.foreign.is_none();
-        let local = is_own.then(|| self.local_source(job.key, job.loaded.time_ms, &job.point));
+        let local = is_own.then(|| self.local_source(job.key, &job.loaded, &job.point));
         match local {
             Some(Ok(local)) => {
                 log.add_view(&local.view, local.start_offset..end_offset)?;

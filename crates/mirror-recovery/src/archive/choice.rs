@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use tarn_archive::point::Point;
+use tarn_archive::point::{Point, Standing};
 use tarn_mirror_control::error::MirrorError;
+use tarn_security::acl::Rights;
 use tarn_wire::Str;
 use tarn_wire::messages::MirrorArchiveRequest as Request;
 
-use super::catalog::{Catalog, LoadedPoint, rejected};
+use super::catalog::{Catalog, FALLBACK_MS_MAX, LoadedPoint, rejected};
 use super::{Archive, time_text};
 
 /// A time may be this far ahead of the broker's clock, and a point this far before the time
@@ -15,8 +16,6 @@ use super::{Archive, time_text};
 const TIME_TOLERANCE_MS: i64 = 120_000;
 /// How many points are tried. An election spoils only those that are taken during it.
 const CANDIDATES_MAX: usize = 30;
-/// They are at most this much older than the first.
-const FALLBACK_MS_MAX: i64 = 300_000;
 
 /// How well a point serves a restore, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,14 +25,31 @@ enum Fitness {
     Exact,
 }
 
-fn fitness(point: &Point, topics: &[Str]) -> Fitness {
+/// The point of a restore.
+pub(super) struct Choice {
+    pub catalog: Catalog,
+    pub loaded: Arc<LoadedPoint>,
+    pub warnings: Vec<String>,
+}
+
+fn fitness(point: &Point, request: &Request) -> Fitness {
     let of_topic = |name: &Str| match point.topic(name) {
         None => Fitness::LacksTopic,
+        // An earlier point would lack the last records before a deletion.
+        Some(_) if request.since_ms != 0 => Fitness::Exact,
+        Some(topic) if topic.awaited_repair() => Fitness::Inexact,
+        // Only points from before its failover can be consistent.
+        Some(topic) if topic.standing() == Some(Standing::Writable) => Fitness::Exact,
         Some(it) if it.inconsistent_because.is_some() => Fitness::Inexact,
         Some(_) if point.groups_missing_because.is_some() => Fitness::Inexact,
         Some(_) => Fitness::Exact,
     };
-    topics.iter().map(of_topic).min().unwrap_or(Fitness::Exact)
+    request
+        .topics
+        .iter()
+        .map(of_topic)
+        .min()
+        .unwrap_or(Fitness::Exact)
 }
 
 pub(super) fn available(catalog: &Catalog, mirror: &str) -> String {
@@ -53,6 +69,34 @@ pub(super) fn available(catalog: &Catalog, mirror: &str) -> String {
 }
 
 impl Archive {
+    /// The point for the times of a plan. With a start and without an end, it ends now.
+    pub(super) async fn choose(
+        self: &Arc<Self>,
+        rights: &Rights,
+        request: &Request,
+    ) -> Result<Choice, MirrorError> {
+        let mut request = request.clone();
+        if request.since_ms != 0 && request.time_ms == i64::MAX {
+            let fresh_ms = self.fresh_point(&request).await?;
+            request.time_ms = fresh_ms.unwrap_or(self.broker.now_ms());
+        }
+        let catalog = self.catalog(rights, &request).await?;
+        let (mut loaded, warning) = self.choose_point(&catalog, &request).await?;
+        let mut warnings = Vec::from_iter(warning);
+        if request.since_ms != 0 {
+            let (extended, warning) = self
+                .choose_start(rights, &request, &catalog, &loaded)
+                .await?;
+            loaded = extended;
+            warnings.extend(warning);
+        }
+        Ok(Choice {
+            catalog,
+            loaded,
+            warnings,
+        })
+    }
+
     /// The newest point that is not after the requested time, or a slightly earlier one that serves
     /// the topics better. The text is a warning.
     pub(super) async fn choose_point(
@@ -70,7 +114,7 @@ impl Archive {
             )));
         };
         let load = |time_ms| self.load_point(mirror, time_ms, catalog.foreign.clone());
-        let rank = |it: &LoadedPoint| fitness(&it.point, &request.topics);
+        let rank = |it: &LoadedPoint| fitness(&it.point, request);
         let mut best = load(newest_ms).await?;
         let newest = rank(&best);
         let is_near = |ms: &i64| newest_ms != request.time_ms && newest_ms - ms <= FALLBACK_MS_MAX;
@@ -95,10 +139,40 @@ impl Archive {
             )),
             _ => Some(format!(
                 "The point of {chosen} is used, because later ones may have incomplete \
-                 transactions or lack groups. To use the last one anyway: --to {}",
+                 transactions, await a repair or lack groups. To use the last one anyway: --to {}",
                 jiff::Timestamp::from_millisecond(newest_ms).unwrap_or_default()
             )),
         };
         Ok((best, warning))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_archive::point::{PointPartition, PointTopic};
+
+    use super::*;
+
+    #[test]
+    fn a_point_of_a_log_that_awaits_a_repair_is_inexact() {
+        let request = Request {
+            topics: vec!["t".into()],
+            ..Default::default()
+        };
+        for (compacted_to, expected) in [(5, Fitness::Exact), (i64::MAX, Fitness::Inexact)] {
+            let topic = PointTopic {
+                name: "t".into(),
+                partitions: vec![PointPartition {
+                    compacted_to,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let point = Point {
+                topics: vec![topic],
+                ..Default::default()
+            };
+            assert_eq!(fitness(&point, &request), expected);
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use tarn_archive::Object;
-use tarn_archive::point::{Point, PointPartition, PointTopic};
+use tarn_archive::point::{Point, PointPartition, PointTopic, Standing};
 use tarn_controller::Ctx;
 use tarn_metadata::Image;
 use tarn_mirror_control::commands::restore::{self, RestoredTopic};
@@ -23,8 +23,8 @@ use tarn_wire::messages::mirror_archive_response::{
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 use tarn_wire::{Str, Uuid};
 
-use super::catalog::{LoadedPoint, in_time, rejected};
-use super::choice::available;
+use super::catalog::{LoadedPoint, RETRY_LIMIT, rejected};
+use super::choice::{Choice, available};
 use super::sources::{self, Unavailable};
 use super::{Archive, time_text};
 
@@ -42,19 +42,28 @@ pub(super) fn topic_of<'a>(
     name: &str,
 ) -> Result<&'a PointTopic, MirrorError> {
     let (time, name) = (time_text(loaded.time_ms), tarn_client::text_cut(name));
+    let first_ms = loaded
+        .since
+        .as_ref()
+        .map_or(loaded.time_ms, |since| since.time_ms);
     let topic = loaded.point.topic(name).ok_or_else(|| {
+        if loaded.since.is_some() {
+            return rejected(format!(
+                "topic {name} is not in the points of both {} and {time} with the same ID; tarn \
+                 mirror restore --list shows its points, and --to restores one",
+                time_text(first_ms)
+            ));
+        }
         rejected(format!(
             "topic {name} is not in the point of {time}, because it was not mirrored or had a \
              partition without a leader; --list shows the topics and their points"
         ))
     })?;
     match image.purged_ms(Uuid(topic.id)) {
-        purged_ms if loaded.foreign.is_none() && purged_ms >= loaded.time_ms => {
-            Err(rejected(format!(
-                "topic {name} was purged at {}; only later points can be restored",
-                time_text(purged_ms)
-            )))
-        }
+        purged_ms if loaded.foreign.is_none() && purged_ms >= first_ms => Err(rejected(format!(
+            "topic {name} was purged at {}; only later points can be restored",
+            time_text(purged_ms)
+        ))),
         _ => Ok(topic),
     }
 }
@@ -76,31 +85,38 @@ pub(super) fn restored(request: &Request, topic: &PointTopic) -> RestoredTopic {
         original_id: Uuid(topic.id),
         configs: stored.chain(given).collect(),
         replication_factor: topic.replication_factor.into(),
-        last_epochs: topic.partitions.iter().map(|it| it.last_epoch).collect(),
+        last_epochs: topic
+            .partitions
+            .iter()
+            .map(|log| topic.epoch_bound(log))
+            .collect(),
     }
 }
 
-/// The groups with offsets on `topics`, and how many the caller may not see.
+/// The groups with offsets on `topics`, and a warning if the caller may not see all.
 fn groups(
     rights: &Rights,
     prefix: &str,
     point: &Point,
     topics: &[&PointTopic],
-) -> (Vec<RestoredGroup>, usize) {
+) -> (Vec<RestoredGroup>, Option<String>) {
     let by_id = BTreeMap::from_iter(topics.iter().map(|it| (it.id, *it)));
     let (mut groups, mut hidden) = (Vec::new(), 0);
     for group in &point.groups {
         let offsets = Vec::from_iter(group.offsets.iter().filter_map(|it| {
             let topic = by_id.get(&it.topic_id)?;
             let partition = topic.partitions.get(usize::try_from(it.partition).ok()?)?;
-            let is_kept = it.offset <= partition.end_offset;
+            let offset = it
+                .offset
+                .clamp(partition.start_offset, partition.end_offset);
+            let is_kept = offset == it.offset;
             let metadata = if is_kept { it.metadata.as_str() } else { "" };
             // A consumer would wait for an epoch that the restored partition does not have.
             let has_epoch = is_kept && it.leader_epoch <= partition.last_epoch;
             Some(RestoredOffset {
                 topic_name: topic.name.as_str().into(),
                 partition_index: it.partition,
-                offset: it.offset.min(partition.end_offset),
+                offset,
                 leader_epoch: if has_epoch { it.leader_epoch } else { -1 },
                 metadata: metadata.into(),
                 ..Default::default()
@@ -123,7 +139,11 @@ fn groups(
             ..Default::default()
         });
     }
-    (groups, hidden)
+    let warning = (hidden > 0).then(|| {
+        let hidden = words::subject(hidden, "group", ["is", "are"]);
+        format!("{hidden} omitted: you lack READ on their restored groups")
+    });
+    (groups, warning)
 }
 
 /// What is not exact about the selected topics of a point.
@@ -140,6 +160,7 @@ fn warnings(rights: &Rights, point: &Point, topics: &[&PointTopic]) -> Vec<Strin
             listed(&names)
         )
     }));
+    warnings.extend(copy_warnings(topics));
     let selected = BTreeSet::from_iter(topics.iter().map(|it| it.id));
     let ties = BTreeSet::from_iter(topics.iter().filter_map(|it| it.tie));
     let partners = point
@@ -174,6 +195,55 @@ fn warnings(rights: &Rights, point: &Point, topics: &[&PointTopic]) -> Vec<Strin
     warnings
 }
 
+/// What the mirror knew to be missing or wrong in its copy of `topics`.
+fn copy_warnings(topics: &[&PointTopic]) -> Vec<String> {
+    let mut unrepaired = Vec::new();
+    let mut behind = Vec::new();
+    let mut complete_ms = Some(i64::MAX);
+    for topic in topics {
+        if topic.awaited_repair() {
+            unrepaired.push(topic.name.as_str());
+        }
+        complete_ms = match topic.standing() {
+            Some(Standing::CompleteUntil(time_ms)) => complete_ms.min(Some(time_ms)),
+            Some(Standing::LagUnknown) => None,
+            Some(Standing::Current | Standing::Writable) | None => continue,
+        };
+        behind.push(topic.name.as_str());
+    }
+    let mut warnings = Vec::new();
+    if !unrepaired.is_empty() {
+        warnings.push(format!(
+            "The mirror had yet to repair {}, so the point may have keys that the source had \
+             deleted, or lack values",
+            listed(&unrepaired)
+        ));
+    }
+    if !behind.is_empty() {
+        let lack = match complete_ms {
+            Some(time_ms) => format!("what the source accepted after {}", time_text(time_ms)),
+            None => "records of any age".to_owned(),
+        };
+        warnings.push(format!(
+            "The mirror was behind in {}, so the point may lack {lack}",
+            listed(&behind)
+        ));
+    }
+    warnings
+}
+
+fn gap_warning(partitions: &[RestoredPartition]) -> Option<String> {
+    let first = partitions.iter().find(|log| log.skipped_offsets > 0)?;
+    let offsets: i64 = partitions.iter().map(|log| log.skipped_offsets).sum();
+    Some(format!(
+        "The archive lacks {}, for example in {}-{}. Unless a broker is down, they were deleted \
+         before they could be mirrored",
+        words::count(offsets, "offset"),
+        first.topic_name,
+        first.partition_index
+    ))
+}
+
 fn listed(names: &[&str]) -> String {
     const NAMED_MAX: usize = 10;
     match names.split_at_checked(NAMED_MAX) {
@@ -190,7 +260,13 @@ fn choose(
     remote: impl Fn(i64) -> Result<Vec<Object>, Unavailable>,
 ) -> Result<RestoredPartition, String> {
     let mut found = Vec::from_iter(probes.iter().filter(|it| it.1.obstacle.is_none()));
-    found.sort_by_key(|it| (it.1.start_offset, !placed.contains(it.0)));
+    found.sort_by_key(|it| {
+        (
+            it.1.start_offset,
+            it.1.skipped_offsets,
+            !placed.contains(it.0),
+        )
+    });
     let local = found.first().map(|it| it.1);
     let local_start = local.map_or(point.end_offset, |it| it.start_offset);
     let objects = match local_start > point.start_offset {
@@ -203,8 +279,17 @@ fn choose(
         false => Vec::new(),
     };
     // A broker that begins later would need more of the bucket, which has not been checked.
-    let is_whole = local.is_none() || (!objects.is_empty() && remote(point.end_offset).is_ok());
-    found.retain(|it| it.1.start_offset == local_start);
+    let is_whole = local.is_none()
+        || (!objects.is_empty()
+            && remote(point.end_offset).is_ok_and(|all| !all.iter().any(Object::is_gap)));
+    // A replica that was behind has jumped over more offsets, and would build another log.
+    let is_whole = is_whole && found.iter().all(|(_, probe)| probe.skipped_offsets == 0);
+    let skipped_locally = local.map_or(0, |probe| probe.skipped_offsets);
+    found.retain(|(_, probe)| {
+        probe.start_offset == local_start && probe.skipped_offsets == skipped_locally
+    });
+    let gaps = objects.iter().filter(|object| object.is_gap());
+    let gaps = gaps.map(|gap| gap.offsets.end.min(local_start) - gap.offsets.start);
     let mut builders = Vec::from_iter(found.iter().map(|it| *it.0).take(placed.len()));
     builders.sort_by_key(|id| placed.iter().position(|it| it == id).unwrap_or(usize::MAX));
     let mut replicas = builders.clone();
@@ -226,6 +311,7 @@ fn choose(
         replicas: NodeId::numbers(&replicas),
         bytes: remote_bytes + local.map_or(0, |it| it.bytes),
         remote_bytes,
+        skipped_offsets: skipped_locally + gaps.sum::<i64>(),
         oldest_timestamp_ms: oldest_remote
             .or(local.map(|it| it.oldest_timestamp_ms))
             .unwrap_or(-1),
@@ -242,20 +328,19 @@ impl Archive {
                 .partitions
                 .get(usize::try_from(asked.partition_index).ok()?)?;
             let key = TopicIdPartition::new(Uuid(topic.id), asked.partition_index);
-            let found = self
-                .local_source(key, loaded.time_ms, point)
-                .and_then(|it| {
-                    let first = it.view.batch_from(it.start_offset)?;
-                    Ok(RestoredPartition {
-                        start_offset: it.start_offset,
-                        bytes: it
-                            .view
-                            .size_bytes(it.start_offset..point.end_offset)?
-                            .cast_signed(),
-                        oldest_timestamp_ms: first.map_or(-1, |it| it.max_timestamp),
-                        ..Default::default()
-                    })
-                });
+            let found = self.local_source(key, loaded, point).and_then(|it| {
+                let first = it.view.batch_from(it.start_offset)?;
+                Ok(RestoredPartition {
+                    start_offset: it.start_offset,
+                    bytes: it
+                        .view
+                        .size_bytes(it.start_offset..point.end_offset)?
+                        .cast_signed(),
+                    skipped_offsets: it.view.skipped_offsets(),
+                    oldest_timestamp_ms: first.map_or(-1, |it| it.max_timestamp),
+                    ..Default::default()
+                })
+            });
             let found = match found {
                 Ok(found) => found,
                 Err(Unavailable::Missing(_)) => return None,
@@ -288,8 +373,11 @@ impl Archive {
                 ..Default::default()
             })
         });
+        let since = loaded.since.as_ref();
         let request = Request {
             mirror_name: loaded.mirror.clone(),
+            since_ms: since.map_or(0, |since| since.time_ms),
+            ends_at_high_watermark: since.is_some_and(|since| since.ends_at_high_watermark),
             action: ArchiveAction::Probe as i8,
             time_ms: loaded.time_ms,
             partitions: partitions.collect(),
@@ -323,12 +411,13 @@ impl Archive {
                 .any(|it| it.obstacle.is_none() && it.start_offset == point.start_offset);
         let manifest = match is_local {
             true => Ok(None),
-            false => in_time(self.remote_source(loaded, key)).await,
+            false => {
+                self.unless_silent(self.remote_source(loaded, key, RETRY_LIMIT))
+                    .await
+            }
         };
         let remote = |end_offset| match &manifest {
-            Ok(Some((_, manifest))) => {
-                sources::objects(manifest, loaded.time_ms, point, end_offset)
-            }
+            Ok(Some(source)) => sources::objects(source, loaded.time_ms, point, end_offset),
             Ok(None) => Err(Unavailable::Missing(point.start_offset)),
             Err(error) => Err(error.clone().into()),
         };
@@ -427,8 +516,10 @@ impl Archive {
         rights: &Rights,
         request: &Request,
     ) -> Result<Response, MirrorError> {
-        let catalog = self.catalog(rights, request).await?;
-        let (loaded, skipped) = self.choose_point(&catalog, request).await?;
+        let choice = self.choose(rights, request).await?;
+        let Choice {
+            catalog, loaded, ..
+        } = choice;
         let time_ms = loaded.time_ms;
         let (image, names) = (self.broker.image(), BTreeSet::from_iter(&request.topics));
         let topics = names
@@ -469,17 +560,15 @@ impl Archive {
         {
             warnings.extend(self.check_retention(request, topic, partitions, time_ms)?);
         }
-        warnings.extend(skipped);
+        warnings.extend(self.plan_space(&loaded, &new, &mut partitions).await?);
+        warnings.extend(choice.warnings);
+        warnings.extend(gap_warning(&partitions));
         let (groups, hidden) = groups(rights, &request.prefix, &loaded.point, &topics);
-        if hidden > 0 {
-            let hidden = words::subject(hidden, "group", ["is", "are"]);
-            warnings.push(format!(
-                "{hidden} omitted: you lack READ on their restored groups"
-            ));
-        }
+        warnings.extend(hidden);
         Ok(Response {
             archive_id: catalog.foreign.as_ref().map_or("", |it| it.name()).into(),
             point_times: vec![time_ms],
+            since_ms: loaded.since.as_ref().map_or(0, |since| since.time_ms),
             partitions,
             groups,
             warnings: warnings
@@ -489,5 +578,43 @@ impl Archive {
                 .collect(),
             ..Default::default()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_archive::point::TopicDetails;
+
+    use super::*;
+
+    #[test]
+    fn a_plan_warns_of_what_the_mirror_knew() {
+        for (standing, compacted_to, expected) in [
+            (Standing::Current, 5, None),
+            (Standing::Writable, 5, None),
+            (Standing::Current, i64::MAX, Some("had yet to repair t")),
+            (
+                Standing::CompleteUntil(9_000),
+                5,
+                Some("after 1970-01-01T00:00:09Z"),
+            ),
+            (Standing::LagUnknown, 5, Some("records of any age")),
+        ] {
+            let topic = PointTopic {
+                name: "t".into(),
+                partitions: vec![PointPartition {
+                    compacted_to,
+                    ..Default::default()
+                }],
+                details: Some(TopicDetails {
+                    standing,
+                    leader_epoch: 0,
+                }),
+                ..Default::default()
+            };
+            let warnings = copy_warnings(&[&topic]);
+            assert_eq!(warnings.len(), usize::from(expected.is_some()));
+            assert!(expected.is_none_or(|words| warnings[0].contains(words)));
+        }
     }
 }

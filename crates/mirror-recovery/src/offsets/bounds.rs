@@ -8,9 +8,11 @@ use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::config::start::start_time_ms;
+use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::{blocking, join_all};
 use tarn_mirror_model::transition::PartitionRecord;
+use tarn_mirror_source::seam::DataPlane;
 use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::messages::read_mirror_bounds_request::{PartitionHold, RequestedScan};
 use tarn_wire::messages::read_mirror_bounds_response::{MirrorBounds, ScannedLog};
@@ -150,12 +152,16 @@ fn standing(desired: DesiredState, record: &PartitionRecord) -> Standing {
 }
 
 /// The mirror's partitions that this broker leads.
-fn led(sync: &GroupSync, mirror: &str) -> Vec<(TopicIdPartition, Standing)> {
+fn led(sync: &GroupSync, mirror: &str, is_for_archive: bool) -> Vec<(TopicIdPartition, Standing)> {
     let (mut all, image) = (sync.life.map_records(mirror, standing), sync.broker.image());
     let stopped = image.members_of(mirror).filter(|it| it.1.stopped);
     for topic in stopped.filter_map(|it| image.topic_by_id(&it.1.topic_id)) {
         all.extend(led_by(topic, sync.broker.id()).filter_map(|index| {
-            let end = topic.partition(index)?.mirror.failover?.offset;
+            let failover = topic.partition(index)?.mirror.failover;
+            // The archive also needs the partitions that were added after the failover.
+            let end = failover
+                .map(|failover| failover.offset)
+                .or(is_for_archive.then_some(0))?;
             Some((
                 TopicIdPartition::new(topic.id, index),
                 Standing::Finished(end),
@@ -187,6 +193,27 @@ fn read_bounds(
     }
 }
 
+/// A log that has failed over, as it is now.
+fn writable_bounds(log: &PartitionLog, key: TopicIdPartition) -> MirrorBounds {
+    let mut bounds = bounds_of(log, key, None, false);
+    bounds.stable_offset = log.last_stable_offset();
+    bounds.has_transactions = log.active_producers().iter().any(|producer| {
+        producer.coordinator_epoch >= 0 || producer.current_txn_start_offset.is_some()
+    });
+    bounds
+}
+
+fn complete_until_ms(image: &Image, data: &dyn DataPlane, key: TopicIdPartition) -> Option<i64> {
+    let member = image.membership(&image.topic_by_id(&key.topic_id)?.name)?;
+    let partition = MirrorPartition {
+        mirror: member.mirror.clone(),
+        topic: member.topic.clone(),
+        topic_id: key.topic_id,
+        partition: key.partition,
+    };
+    data.progress(&partition)?.complete_until_ms
+}
+
 /// Serves ReadMirrorBounds.
 pub(super) async fn led_here(
     sync: &GroupSync,
@@ -195,7 +222,7 @@ pub(super) async fn led_here(
     if request.sets_holds {
         scans::hold(&sync.broker, &request.mirror_name, &request.holds);
     }
-    let led = led(sync, &request.mirror_name);
+    let led = led(sync, &request.mirror_name, request.is_for_archive);
     let (broker, data) = (sync.broker.clone(), sync.data.clone());
     blocking(move || {
         let mut requested = request.scans;
@@ -209,6 +236,18 @@ pub(super) async fn led_here(
             let Some(log) = local_log(&broker, key) else {
                 continue;
             };
+            if request.is_for_archive {
+                let bounds = match standing {
+                    Standing::Finished(_) => writable_bounds(&log, key),
+                    _ => MirrorBounds {
+                        complete_until_ms: complete_until_ms(&broker.image(), &*data, key)
+                            .unwrap_or(-1),
+                        ..bounds_of(&log, key, None, false)
+                    },
+                };
+                response.partitions.push(bounds);
+                continue;
+            }
             let (bounds, end) = read_bounds(&log, key, standing);
             if let (Some(end), Ok(at)) = (end, requested.binary_search_by_key(&key, key_of)) {
                 let is_final = matches!(standing, Standing::Finished(_));
@@ -235,12 +274,14 @@ pub(super) async fn led_here(
     .await
 }
 
-/// What the tracker adds to a request for bounds.
+/// What the tracker or the archive adds to a request for bounds.
 #[derive(Default)]
 pub(crate) struct Extras {
     pub scans: Vec<RequestedScan>,
     /// `None` leaves the holds as they are.
     pub holds: Option<Vec<PartitionHold>>,
+    /// The bounds are for a restore point.
+    pub is_for_archive: bool,
 }
 
 /// Asks the leaders of the topics' partitions.
@@ -266,6 +307,7 @@ fn requests(
     let new = || ReadMirrorBoundsRequest {
         mirror_name: mirror.clone(),
         sets_holds: extras.holds.is_some(),
+        is_for_archive: extras.is_for_archive,
         ..Default::default()
     };
     let topics = topic_ids.iter().filter_map(|id| image.topic_by_id(id));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tarn_coordinator::partition_for_key;
 use tarn_mirror_control::broker::Broker;
+use tarn_mirror_model::archive::UNDO_GROUP_PREFIX;
 use tarn_mirror_model::task::join_all;
 use tarn_types::{BoxFuture, NodeId, topics};
 use tarn_wire::messages::read_group_offsets_response::StoredGroup;
@@ -121,7 +122,11 @@ impl Coordinators<'_> {
         for (partitions, answer) in join_all(led.into_iter().map(read)).await {
             let (unavailable, why) = match answer {
                 Ok(answer) => {
-                    let groups = answer.groups.into_iter();
+                    // The progress of an undo is never synced, copied or reported.
+                    let groups = answer
+                        .groups
+                        .into_iter()
+                        .filter(|group| !group.group_id.starts_with(UNDO_GROUP_PREFIX));
                     here.groups
                         .extend(groups.map(|it| (it.group_id.detach(), it)));
                     (answer.unavailable_partitions, NO_COORDINATOR.to_owned())

@@ -21,6 +21,8 @@ fields
     Bytes int64 0+
 # To stay within its bounds, it has discarded what the points before this time need.
     DiscardedMs int64 0+
+# The free space of each log directory.
+    FreeBytes []int64 0+ tag=30
 # Of describe. A name that was created again has one entry for each id.
   Topics []ArchiveTopic 0+
     TopicName string 0+
@@ -52,6 +54,10 @@ fields
     DirectoryId uuid 0+
     LinkedBytes int64 0+
     AbortedTransactions int32 0+
+# Of plan: the log does not fit on disk, so its older part is copied within the bucket.
+    IsTiered bool 0+ tag=30
+# Of probe and plan, with SinceMs: deleted offsets that the archive never had.
+    SkippedOffsets int64 0+ tag=10
 # Of plan.
   Groups []RestoredGroup 0+
     GroupId string 0+
@@ -66,3 +72,5 @@ fields
 # Of purge: what is not erased yet.
   Pending []string 0+
   Point bytes 0+
+# Of plan: the point that was chosen for SinceMs.
+  SinceMs int64 0+ tag=10

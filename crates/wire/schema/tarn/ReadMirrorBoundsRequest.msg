@@ -18,3 +18,5 @@ fields
     Partition int32 0+
     CompactBelow int64 0+
     DeleteBelow int64 0+
+# For a restore point: a log that has failed over is described as it is now.
+  IsForArchive bool 0+ tag=3

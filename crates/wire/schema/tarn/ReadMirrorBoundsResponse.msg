@@ -22,6 +22,10 @@ fields
     SourceLogStartOffset int64 0+ tag=1 default=-1
 # Only records below it can have made the cleaner drop older ones.
     CompactionBound int64 0+ tag=2
+# With IsForArchive: the copy has what the source had at this time, in epoch ms; -1 if unknown.
+    CompleteUntilMs int64 0+ tag=3 default=-1
+# With IsForArchive, after a failover: transactional producers have written to the log.
+    HasTransactions bool 0+ tag=4
   Scans []ScannedLog 0+ tag=0
     TopicId uuid 0+
     Partition int32 0+

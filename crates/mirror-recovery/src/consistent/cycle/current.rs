@@ -22,7 +22,7 @@ pub(crate) struct KeptGroupOffset {
 }
 
 /// The topics of a mirror at one time.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct CurrentPoint {
     /// Epoch ms. Nothing that happened later is in it.
     pub time_ms: i64,
@@ -127,6 +127,7 @@ impl Cycle<'_> {
                 inconsistent_because: inconsistent.get(name.as_str()).cloned(),
                 tie: tie_of.get(name.as_str()).copied(),
                 partitions: partitions.collect::<Option<_>>()?,
+                details: None,
             })
         });
         let mut topics = Vec::from_iter(topics);

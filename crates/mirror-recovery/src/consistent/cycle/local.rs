@@ -176,6 +176,7 @@ impl Cycle<'_> {
         let extras = Extras {
             scans: scans.map(scan).collect(),
             holds: holds.map(|holds| holds.iter().map(hold).collect()),
+            is_for_archive: false,
         };
         let ids = Vec::from_iter(self.offsets.outputs.values().map(|it| it.0));
         let (sync, mirror) = (self.round.sync, self.round.mirror);

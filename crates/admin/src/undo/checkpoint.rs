@@ -1,0 +1,269 @@
+//! What an undo stores on Tarn, as the metadata of committed offsets. A [`Checkpoint`] belongs to a
+//! staging partition and is deleted with it. A [`Receipt`] stays with the original partition.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use tarn_types::TimeMs;
+
+/// The upper half of the producer IDs of an undo: "taru" in ASCII.
+const PRODUCER_MARK: i64 = 0x7461_7275;
+/// Older ranges are merged, so that a receipt fits the default of `offset.metadata.max.bytes`.
+const RANGES_MAX: usize = 32;
+
+pub(super) fn producer_id(identity: &[u8]) -> i64 {
+    (PRODUCER_MARK << 32) | i64::from(tarn_records::crc32c(identity))
+}
+
+pub(super) fn is_undo(producer_id: i64) -> bool {
+    producer_id >> 32 == PRODUCER_MARK
+}
+
+/// What has happened to a topic. All times are in epoch ms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(
+    tag = "kind",
+    rename_all = "camelCase",
+    rename_all_fields = "camelCase"
+)]
+pub enum Mistake {
+    /// DeleteRecords or retention has removed records.
+    Deletion {
+        /// The restore point before that; `None` if the mirror topic still has the records.
+        since_ms: Option<i64>,
+    },
+    /// The topic was deleted, and perhaps created again.
+    LostTopic,
+    /// A compacted topic got wrong values or tombstones.
+    BadValues {
+        /// The restore point with the right ones.
+        point_ms: i64,
+        /// Records with a later timestamp are right too.
+        keep_after_ms: Option<i64>,
+    },
+}
+
+/// The plan for one topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Task {
+    pub(super) mistake: Mistake,
+    pub(super) planned_ms: i64,
+    /// Only the latest value of each key is returned.
+    pub(super) is_table: bool,
+    /// When the topic failed over. If it has, Tarn is the target.
+    pub(super) failover_ms: Option<i64>,
+    /// `None` until the target has the topic.
+    pub(super) target_id: Option<[u8; 16]>,
+    /// Its number of partitions before the undo.
+    pub(super) target_partitions: i32,
+    pub(super) mirror_topic: MirrorTopic,
+    pub(super) extent: Extent,
+}
+
+/// The topic on Tarn, as it must be created again if the source has lost it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct MirrorTopic {
+    pub(super) id: [u8; 16],
+    pub(super) replicas: i16,
+    /// The configs that the mirror does not sync.
+    pub(super) configs: Vec<(String, String)>,
+}
+
+/// What the retention of the target must allow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Extent {
+    /// The timestamp of the oldest batch.
+    pub(super) oldest_ms: Option<i64>,
+    /// About the size of the largest partition.
+    pub(super) bytes: i64,
+}
+
+impl Extent {
+    /// A negative timestamp is unknown.
+    pub(super) fn add_partition(&mut self, TimeMs(oldest_ms): TimeMs, bytes: i64) {
+        if oldest_ms >= 0 {
+            self.oldest_ms = Some(oldest_ms.min(self.oldest_ms.unwrap_or(i64::MAX)));
+        }
+        self.bytes = self.bytes.max(bytes);
+    }
+}
+
+/// The copy of one partition. It may be stored late, because the target's log has the rest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct CopyState {
+    /// The original offsets to return, in ascending order.
+    pub(super) lost: Vec<Range<i64>>,
+    /// The target's high watermark in the plan. What others write from here on is never replaced.
+    pub(super) planned_end: i64,
+    pub(super) producer_id: i64,
+    pub(super) sequence: i32,
+    /// The original offsets below it have been returned.
+    pub(super) next: i64,
+    /// The target has been read up to this offset.
+    pub(super) target_next: i64,
+    /// The records that have been read back.
+    pub(super) records: i64,
+    /// The offsets on the target that contain them.
+    pub(super) copy: Option<Range<i64>>,
+    /// How many of them precede the first record of another producer.
+    pub(super) contiguous: i64,
+    /// The records that the target has appended a second time.
+    pub(super) duplicates: i64,
+}
+
+impl CopyState {
+    pub(super) fn is_lost(&self, offset: i64) -> bool {
+        self.lost.iter().any(|range| range.contains(&offset))
+    }
+
+    /// The rest of the first lost range that ends after `offset`.
+    pub(super) fn lost_from(&self, offset: i64) -> Option<Range<i64>> {
+        let range = self.lost.iter().find(|range| range.end > offset)?;
+        Some(range.start.max(offset)..range.end)
+    }
+
+    /// From the first lost offset to the end of the last range.
+    pub(super) fn span(&self) -> Range<i64> {
+        let ends = self.lost.first().zip(self.lost.last());
+        ends.map_or(0..0, |(first, last)| first.start..last.end)
+    }
+
+    /// The number of lost offsets below `offset`.
+    pub(super) fn lost_below(&self, offset: i64) -> i64 {
+        self.lost
+            .iter()
+            .map(|range| offset.clamp(range.start, range.end) - range.start)
+            .sum()
+    }
+
+    /// Counts a batch that has been read back from these offsets of the target.
+    pub(super) fn add_returned(&mut self, offsets: Range<i64>) {
+        let first = self.copy.as_ref().map_or(offsets.start, |copy| copy.start);
+        if first + self.contiguous == offsets.start {
+            self.contiguous = offsets.end - first;
+        }
+        self.records += offsets.end - offsets.start;
+        self.copy = Some(first..offsets.end);
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Checkpoint {
+    pub(super) task: Task,
+    pub(super) state: CopyState,
+    /// The target has the whole topic and its groups. Only the cleanup is left.
+    pub(super) is_verified: bool,
+}
+
+/// What finished undos have done to a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Receipt {
+    /// The deleted offsets that have been returned, in ascending order.
+    returned: Vec<Range<i64>>,
+    /// The point of the last rollback.
+    pub(super) rolled_back_to_ms: Option<i64>,
+    /// When an undo was planned that returned the topic's predecessor.
+    pub(super) replaced_ms: Option<i64>,
+    /// The failover after which it was stored.
+    failover_ms: Option<i64>,
+}
+
+impl Receipt {
+    /// What applies to a topic in this failover, or in none. What was returned after another one
+    /// has been truncated since, and its offsets are used again.
+    pub(super) fn current(stored: Option<Receipt>, failover_ms: Option<i64>) -> Receipt {
+        let applies =
+            |receipt: &Receipt| receipt.failover_ms.is_none() || receipt.failover_ms == failover_ms;
+        Receipt {
+            failover_ms,
+            ..stored.filter(applies).unwrap_or_default()
+        }
+    }
+
+    /// The parts of `deleted` that have not been returned.
+    pub(super) fn outstanding(&self, mut deleted: Range<i64>) -> Vec<Range<i64>> {
+        let mut parts = Vec::new();
+        for returned in &self.returned {
+            parts.push(deleted.start..returned.start.min(deleted.end));
+            deleted.start = deleted.start.max(returned.end);
+        }
+        parts.push(deleted);
+        parts.retain(|part| !part.is_empty());
+        parts
+    }
+
+    pub(super) fn add_returned(&mut self, offsets: &[Range<i64>]) {
+        self.returned.extend_from_slice(offsets);
+        self.returned.sort_by_key(|range| range.start);
+        self.returned.dedup_by(|next, previous| {
+            let touches = next.start <= previous.end;
+            if touches {
+                previous.end = previous.end.max(next.end);
+            }
+            touches
+        });
+        while self.returned.len() > RANGES_MAX {
+            let oldest = self.returned.remove(0);
+            self.returned[0].start = oldest.start;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_is_returned_once() {
+        let mut receipt = Receipt::default();
+        receipt.add_returned(&[10..20, 40..50]);
+        receipt.add_returned(&[10..20, 20..25]);
+        assert_eq!(receipt.returned, [10..25, 40..50]);
+        assert_eq!(receipt.outstanding(0..60), [0..10, 25..40, 50..60]);
+        assert_eq!(receipt.outstanding(5..30), [5..10, 25..30]);
+        assert!(receipt.outstanding(12..25).is_empty());
+        receipt.add_returned(&Vec::from_iter(
+            (50..150).map(|number| 2 * number..2 * number + 1),
+        ));
+        assert_eq!(receipt.returned.len(), RANGES_MAX);
+        assert!(receipt.outstanding(12..25).is_empty());
+    }
+
+    #[test]
+    fn a_receipt_from_after_a_failover_ends_with_it() {
+        for (stored_ms, current_ms, applies) in [
+            (None, None, true),
+            (None, Some(1), true),
+            (Some(1), Some(1), true),
+            (Some(1), None, false),
+            (Some(1), Some(2), false),
+        ] {
+            let mut stored = Receipt::current(None, stored_ms);
+            stored.add_returned(&[0..5, 5..10]);
+            assert_eq!(
+                Receipt::current(Some(stored), current_ms)
+                    .outstanding(0..10)
+                    .is_empty(),
+                applies
+            );
+        }
+    }
+
+    #[test]
+    fn a_record_of_another_producer_ends_the_contiguous_part() {
+        let mut state = CopyState::default();
+        for offsets in [100..110, 110..115, 116..120, 120..130] {
+            state.add_returned(offsets);
+        }
+        assert_eq!(
+            (state.records, state.contiguous, state.copy),
+            (29, 15, Some(100..130))
+        );
+    }
+}

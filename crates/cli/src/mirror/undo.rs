@@ -1,0 +1,107 @@
+//! `tarn mirror undo`. The doc comments of the arguments are the help text.
+
+use std::path::PathBuf;
+
+use tarn_admin::undo::{UndoOptions, UndoScope};
+
+use super::arguments::Target;
+use super::session::Session;
+use crate::error::CliError;
+use crate::options::Confirm;
+use crate::terminal::Interrupts;
+use crate::values::STRICT_TIME;
+use crate::{properties, render};
+
+/// Return deleted records, a deleted topic or the earlier values of a table to the source.
+///
+/// The records are appended to the original topics, and get new offsets. After a failover they go
+/// to Tarn's topics. Producers can keep running. Without a time, it undoes what the status reports.
+/// After an interruption, run it again. --timeout is how long a failing request is retried.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  tarn mirror undo prod orders --dry-run
+  tarn mirror undo prod orders payments --since 2h --to-command-config kafka.properties
+  tarn mirror undo prod prices --to 2026-12-24T18:00:00Z --keep-after 2026-12-24T18:20:00Z")]
+#[command(override_usage = "tarn mirror undo [OPTIONS] <MIRROR> <TOPIC...|--all>")]
+pub(super) struct Undo {
+    #[command(flatten)]
+    target: Target,
+    /// Return what was deleted after this time: an age such as 2h, or a time such as
+    /// 2026-12-24T18:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser())]
+    #[arg(conflicts_with_all = ["to", "keep_after"])]
+    since: Option<i64>,
+    /// Give each key of a compacted topic its value of this time, which replaces newer ones.
+    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser())]
+    to: Option<i64>,
+    /// With --to, keep the values whose timestamps are after this time.
+    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser(), requires = "to")]
+    keep_after: Option<i64>,
+    /// Another address of the source [default: the mirror's bootstrap.servers]
+    #[arg(long, value_name = "HOST:PORT")]
+    to_bootstrap_server: Option<String>,
+    /// Client properties (TLS, SASL) for the source.
+    #[arg(long, value_name = "FILE")]
+    to_command_config: Option<PathBuf>,
+    /// Continue although retention or compaction will remove records.
+    #[arg(long)]
+    accept_removal: bool,
+    /// Repeat a finished --to or an abandoned undo, and leave out transactions that are still open.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+impl Session<'_> {
+    pub(super) async fn undo(&self, arguments: &Undo) -> Result<(), CliError> {
+        let console = self.console;
+        let mirror = &arguments.target.mirror;
+        self.begin_change(mirror, arguments.confirm.dry_run);
+        let options = UndoOptions {
+            scope: match (arguments.to, arguments.since) {
+                (Some(to_ms), _) => UndoScope::Rollback {
+                    to_ms,
+                    keep_after_ms: arguments.keep_after,
+                },
+                (None, Some(since_ms)) => UndoScope::Since(since_ms),
+                (None, None) => UndoScope::Reported,
+            },
+            bootstrap: arguments.to_bootstrap_server.clone(),
+            security: properties::client_config(
+                "--to-command-config",
+                arguments.to_command_config.as_deref(),
+            )?,
+            allowed_addresses: Vec::new(),
+            retry_limit: self.step_limit(),
+            accept_removal: arguments.accept_removal,
+            force: arguments.force,
+        };
+        let mut undo = self
+            .admin
+            .plan_undo(mirror, &arguments.target.topics()?, options)
+            .await?;
+        let plan = undo.report();
+        for warning in &plan.warnings {
+            self.admin.events().warn(warning);
+        }
+        let text = render::undo::plan(&plan, console.layout);
+        let asks = arguments.confirm.dry_run || !plan.topics.is_empty();
+        if asks && !console.ask("Append these records?", &arguments.confirm, &plan, &text)? {
+            return Ok(());
+        }
+        let outcome = undo
+            .run(&Interrupts::listen_with_hangup()?.cancellation)
+            .await;
+        let report = undo.report();
+        for warning in report
+            .warnings
+            .iter()
+            .filter(|warning| !plan.warnings.contains(warning))
+        {
+            self.admin.events().warn(warning);
+        }
+        console.report(&report, &render::undo::result(&report, console.layout));
+        Ok(outcome?)
+    }
+}

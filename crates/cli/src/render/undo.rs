@@ -1,0 +1,99 @@
+//! The plan and the result of an undo as text.
+
+use std::ops::Range;
+
+use tarn_admin::undo::{GroupEffect, UndoReport, UndonePartition};
+use tarn_mirror_model::words::count;
+
+use super::table::{Layout, number};
+
+fn offsets(Range { start, end }: Range<i64>) -> String {
+    match start < end {
+        true => format!("{start}-{}", end - 1),
+        false => "-".to_owned(),
+    }
+}
+
+fn tables(report: &UndoReport, layout: Layout) -> String {
+    let cells = |row: &&UndonePartition| {
+        let new = match row.new_end_offset {
+            _ if !report.verified => format!("from {}", row.new_start_offset),
+            end => offsets(row.new_start_offset..end.unwrap_or(0)),
+        };
+        [
+            row.topic.clone(),
+            row.partition.to_string(),
+            offsets(row.start_offset..row.end_offset),
+            new,
+        ]
+    };
+    let heads = ["TOPIC", "PARTITION", "OLD-OFFSETS", "NEW-OFFSETS"];
+    let size = |row: &&UndonePartition| row.end_offset - row.start_offset;
+    let partitions = layout.ordered_table(heads, &report.partitions, size, cells);
+    if report.groups.is_empty() {
+        return format!("\n{partitions}");
+    }
+    let cells = |row: &&GroupEffect| {
+        [
+            row.group.clone(),
+            row.topic.clone(),
+            row.partition.to_string(),
+            number(row.new_offset),
+            number(row.read_again),
+            number(row.unread),
+            if row.may_miss { "yes" } else { "no" }.to_owned(),
+        ]
+    };
+    let heads = [
+        "GROUP",
+        "TOPIC",
+        "PARTITION",
+        "MOVED-TO",
+        "READS-AGAIN",
+        "UNREAD",
+        "MAY-MISS",
+    ];
+    let groups = layout.ordered_table(
+        heads,
+        &report.groups,
+        |row| (row.may_miss, row.read_again),
+        cells,
+    );
+    format!("\n{partitions}\n{groups}")
+}
+
+pub(crate) fn plan(report: &UndoReport, layout: Layout) -> String {
+    let unchanged = layout.lines("Nothing to undo: ", &report.unchanged);
+    if report.topics.is_empty() {
+        return unchanged;
+    }
+    let steps = report.topics.iter().flat_map(|topic| {
+        topic
+            .steps
+            .iter()
+            .map(|step| format!("{}: {step}", topic.topic))
+    });
+    format!(
+        "{unchanged}On {}:\n{}{}",
+        report.target,
+        layout.lines("  ", steps),
+        tables(report, layout)
+    )
+}
+
+pub(crate) fn result(report: &UndoReport, layout: Layout) -> String {
+    if report.topics.is_empty() {
+        return plan(report, layout);
+    }
+    let records: i64 = report.partitions.iter().map(|row| row.records).sum();
+    let returned = format!(
+        "Returned {} to {} on {}",
+        count(records, "record"),
+        count(report.topics.len(), "topic"),
+        report.target
+    );
+    match report.verified {
+        true => format!("{returned}\n{}", tables(report, layout)),
+        false => format!("{returned} so far. The undo is not complete.\n"),
+    }
+}

@@ -1,0 +1,173 @@
+//! The point of a restore that undoes deletions: its logs begin as in an earlier point, which also
+//! gives the configs, and end as in a later one, which also gives the groups.
+
+use std::sync::Arc;
+
+use tarn_archive::ArchiveFolder;
+use tarn_archive::point::{Point, PointTopic};
+use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_model::archive::ArchiveAction;
+use tarn_security::acl::Rights;
+use tarn_types::TopicIdPartition;
+use tarn_wire::Uuid;
+use tarn_wire::messages::MirrorArchiveRequest as Request;
+
+use super::catalog::{Catalog, LoadedPoint, Since, rejected};
+use super::{Archive, time_text};
+
+/// Extends the topics of `later` back to `earlier`, and drops those that it does not have.
+fn extend(later: &mut Point, earlier: &Point, since: &mut Since) {
+    later.topics.retain_mut(|topic| {
+        let is_same = |before: &&PointTopic| before.id == topic.id;
+        let Some(before) = earlier.topic(&topic.name).filter(is_same) else {
+            return false;
+        };
+        topic.configs.clone_from(&before.configs);
+        if since.ends_at_high_watermark {
+            topic.inconsistent_because = None;
+            topic.tie = None;
+        }
+        for (index, partition) in topic.partitions.iter_mut().enumerate() {
+            let key = TopicIdPartition::new(Uuid(topic.id), index as i32);
+            since.later_starts.insert(key, partition.start_offset);
+            let start = before
+                .partitions
+                .get(index)
+                .map_or(0, |log| log.start_offset);
+            partition.start_offset = partition.start_offset.min(start);
+            if since.ends_at_high_watermark {
+                partition.end_offset = partition.high_watermark;
+                partition.commits.clear();
+            }
+        }
+        true
+    });
+}
+
+impl Archive {
+    /// The point that a plan has chosen. The request has its exact times.
+    pub(super) async fn planned_point(
+        self: &Arc<Self>,
+        request: &Request,
+        foreign: Option<ArchiveFolder>,
+    ) -> Result<Arc<LoadedPoint>, MirrorError> {
+        let mirror = &request.mirror_name;
+        if request.since_ms == 0 {
+            return self.load_point(mirror, request.time_ms, foreign).await;
+        }
+        let has_same_start = |since: &Since| {
+            since.time_ms == request.since_ms
+                && since.ends_at_high_watermark == request.ends_at_high_watermark
+        };
+        let cached = self.last_extended_point.lock().clone();
+        if let Some(cached) = cached
+            && cached.mirror == *mirror
+            && cached.time_ms == request.time_ms
+            && cached.foreign.as_ref().map(ArchiveFolder::name)
+                == foreign.as_ref().map(ArchiveFolder::name)
+            && cached.since.as_ref().is_some_and(has_same_start)
+        {
+            return Ok(cached);
+        }
+        let earlier = self
+            .load_point(mirror, request.since_ms, foreign.clone())
+            .await?;
+        let later = self
+            .load_point(mirror, request.time_ms, foreign.clone())
+            .await?;
+        let mut point = later.point.clone();
+        if point.topics.iter().any(|topic| topic.details.is_none()) {
+            let text = "--since needs a point from after the upgrade was finalized; run tarn \
+                        features upgrade";
+            return Err(rejected(text.to_owned()));
+        }
+        let mut since = Since {
+            time_ms: request.since_ms,
+            ends_at_high_watermark: request.ends_at_high_watermark,
+            ..Since::default()
+        };
+        extend(&mut point, &earlier.point, &mut since);
+        let extended = Arc::new(LoadedPoint {
+            mirror: mirror.detach(),
+            time_ms: request.time_ms,
+            foreign,
+            point,
+            since: Some(since),
+        });
+        *self.last_extended_point.lock() = Some(extended.clone());
+        Ok(extended)
+    }
+
+    /// Has the coordinator take a point, and returns its time. `None` if the mirror takes none.
+    pub(super) async fn fresh_point(
+        self: &Arc<Self>,
+        request: &Request,
+    ) -> Result<Option<i64>, MirrorError> {
+        let mirror = &request.mirror_name;
+        if !request.archive_id.is_empty() || !self.takes_points(&self.broker.image(), mirror) {
+            return Ok(None);
+        }
+        let request = Request {
+            mirror_name: mirror.clone(),
+            action: ArchiveAction::TakePoint as i8,
+            ..Default::default()
+        };
+        let mut reason = "the mirror's coordinator is moving".to_owned();
+        for response in self.ask_brokers(&request).await.into_values() {
+            match response.map(|response| response.point_times.first().copied()) {
+                Ok(Some(time_ms)) => return Ok(Some(time_ms)),
+                Ok(None) => {}
+                Err(error) => reason = error.to_string(),
+            }
+        }
+        let text = format!("cannot take a restore point: {reason}");
+        Err(tarn_mirror_control::error::unavailable(text))
+    }
+
+    /// Chooses the earlier point for `later`. The text is a warning.
+    pub(super) async fn choose_start(
+        self: &Arc<Self>,
+        rights: &Rights,
+        request: &Request,
+        catalog: &Catalog,
+        later: &LoadedPoint,
+    ) -> Result<(Arc<LoadedPoint>, Option<String>), MirrorError> {
+        if request.since_ms > later.time_ms {
+            let end = time_text(later.time_ms);
+            return Err(rejected(format!(
+                "--since must not be after the last point, which is that of {end}"
+            )));
+        }
+        let known = catalog
+            .topics
+            .values()
+            .filter(|topic| request.topics.contains(&topic.topic_name));
+        let joined_ms = known.map(|topic| topic.first_ms).min();
+        let first_ms = catalog.complete_times().next().max(joined_ms);
+        let time_ms = request
+            .since_ms
+            .max(first_ms.unwrap_or(0))
+            .min(later.time_ms);
+        let at_start = Request {
+            time_ms,
+            ..request.clone()
+        };
+        let earlier_catalog = self.catalog(rights, &at_start).await?;
+        let (earlier, _) = self.choose_point(&earlier_catalog, &at_start).await?;
+        let warning = (earlier.time_ms > request.since_ms).then(|| {
+            format!(
+                "The first point is that of {}. Earlier deletions are not undone",
+                time_text(earlier.time_ms)
+            )
+        });
+        let exact = Request {
+            time_ms: later.time_ms,
+            since_ms: earlier.time_ms,
+            ..request.clone()
+        };
+        Ok((
+            self.planned_point(&exact, later.foreign.clone()).await?,
+            warning,
+        ))
+    }
+}

@@ -1,0 +1,434 @@
+//! `tarn mirror undo` returns lost data to a real Kafka, and `restore --since` to a copy.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use rdkafka::Message;
+use serde_json::{Value, json};
+use tarn_tests::driver::Cluster;
+use tarn_tests::kafka::Kafka;
+use tarn_tests::process::{Process, Scratch};
+use tarn_tests::settings::Settings;
+use tarn_tests::tarn::{self, Tarn};
+use tarn_tests::{librdkafka, wait};
+
+use super::{
+    ARCHIVE, await_output, await_start, await_uploaded, delete_records, directory_bucket, fails,
+    next_point, points, quick, run, succeeds, time_text,
+};
+use crate::fixture::{SOON, leave_open, three_transactions, unique};
+
+const DAY_MS: i64 = 86_400_000;
+const REFRESH: &str = "--set mirror.metadata.refresh.interval.ms=1000 \
+    --set mirror.source.topic.deletion.after.ms=0";
+
+fn now_ms() -> i64 {
+    Timestamp::now().as_millisecond()
+}
+
+fn numbered(word: &str, numbers: Range<u32>) -> Vec<String> {
+    numbers.map(|number| format!("{word} {number}")).collect()
+}
+
+/// Writes the value `WORD N` for each key `N`.
+fn write_at(cluster: &Cluster, topic: &str, word: &str, numbers: Range<u32>, timestamp: i64) {
+    let record = |number: u32| {
+        json!({"partition": 0, "key": number.to_string(), "value": format!("{word} {number}"),
+            "timestamp": timestamp})
+    };
+    cluster.produce(topic, numbers.map(record).collect(), json!({}));
+}
+
+fn write(cluster: &Cluster, topic: &str, word: &str, numbers: Range<u32>) {
+    write_at(cluster, topic, word, numbers, now_ms());
+}
+
+/// The keys and values that a consumer of the first partition reads.
+fn read(cluster: &Cluster, topic: &str) -> Vec<(Option<String>, Option<String>)> {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let mut records = Vec::new();
+    librdkafka::read_partition(&cluster.bootstrap, topic, 0, true, SOON, |record| {
+        records.push((record.key().map(text), record.payload().map(text)));
+    })
+    .unwrap();
+    records
+}
+
+fn values(cluster: &Cluster, topic: &str, word: &str) -> Vec<String> {
+    let all = read(cluster, topic)
+        .into_iter()
+        .filter_map(|(_, value)| value);
+    all.filter(|value| value.starts_with(word)).collect()
+}
+
+/// The latest values, in the order of their keys.
+fn table(cluster: &Cluster, topic: &str) -> Vec<String> {
+    let records = read(cluster, topic).into_iter();
+    let latest = records.map(|(key, value)| (key.unwrap().parse::<u32>().unwrap(), value));
+    BTreeMap::from_iter(latest)
+        .into_values()
+        .flatten()
+        .collect()
+}
+
+fn set(cluster: &Cluster, topic: &str, name: &str, value: i64) {
+    cluster.call(
+        "alter_topic",
+        json!({"topic": topic, "set": {name: value.to_string()}}),
+    );
+    await_config(cluster, topic, name, &value.to_string());
+}
+
+fn await_config(cluster: &Cluster, topic: &str, name: &str, value: &str) {
+    wait::until(SOON, &format!("{topic} has {name}={value}"), || {
+        let found = &cluster.call("topic_config", json!({"topic": topic}))["configs"][name];
+        (found == value).then_some(()).ok_or(found.to_string())
+    });
+}
+
+fn await_offset(cluster: &Cluster, group: &str, topic: &str, offset: i64) {
+    wait::until(SOON, &format!("{group} is at {offset}"), || {
+        let found = cluster.try_call(
+            "group_offset",
+            json!({"group": group, "topic": topic, "partition": 0}),
+        );
+        let is_there = found.as_ref().is_ok_and(|found| found["offset"] == offset);
+        is_there.then_some(()).ok_or(format!("{found:?}"))
+    });
+}
+
+fn mirror(settings: Settings, options: &str, topics: &[&str]) -> Tarn {
+    let source = Kafka::shared().cluster();
+    let tarn = Tarn::start_with(&quick(settings).pairs());
+    let at = &tarn.bootstrap();
+    succeeds(
+        at,
+        &format!("create m --source {} {REFRESH} {options}", source.bootstrap),
+    );
+    succeeds(at, &format!("add m {}", topics.join(" ")));
+    for topic in topics {
+        tarn.await_caught_up(&source, topic, 1, SOON);
+    }
+    tarn
+}
+
+/// The command that the status leads with, once it is an undo of exactly these topics.
+fn offered(at: &str, topics: &[&str]) -> String {
+    wait::until(2 * SOON, "the status offers an undo", || {
+        let status: Value = serde_json::from_str(&run(at, "status m --json").stdout).unwrap();
+        let verdict = &status["mirrors"][0]["verdict"];
+        let command = verdict["command"]
+            .as_str()
+            .filter(|_| verdict["undo"]["topics"] == json!(topics));
+        command
+            .map(|line| line.replace("tarn mirror ", "") + " --yes")
+            .ok_or(verdict.to_string())
+    })
+}
+
+/// Writes `live N` to each topic until the result is dropped. Locking it holds the producer.
+fn start_producer(topics: Vec<String>) -> Arc<Mutex<u32>> {
+    let count = Arc::new(Mutex::new(0));
+    let shared = Arc::downgrade(&count);
+    thread::spawn(move || {
+        let source = Kafka::shared().cluster();
+        while let Some(count) = shared.upgrade() {
+            let Ok(mut next) = count.lock() else { return };
+            for topic in &topics {
+                write(&source, topic, "live", *next..*next + 1);
+            }
+            *next += 1;
+            drop(next);
+            thread::sleep(Duration::from_millis(200));
+        }
+    });
+    count
+}
+
+fn recreate(source: &Cluster, topic: &str) {
+    source.call("delete_topic", json!({"topic": topic}));
+    wait::until(SOON, "the topic is recreated", || {
+        let created = source.try_call("create_topic", json!({"topic": topic, "partitions": 1}));
+        created.map_err(|error| error.to_string())
+    });
+}
+
+#[test]
+fn the_status_leads_out_of_each_mistake_while_a_producer_runs() {
+    let source = &Kafka::shared().cluster();
+    let names = ["emptied", "expired", "recreated", "prices"].map(unique);
+    let all @ [emptied, expired, recreated, prices] = names.each_ref().map(String::as_str);
+    let week = json!({"retention.ms": (7 * DAY_MS).to_string(), "segment.ms": "3600000"});
+    for topic in &all[..3] {
+        source.create_topic(topic, 2, week.clone());
+        write_at(source, topic, "old", 0..300, now_ms() - 6 * DAY_MS);
+    }
+    source.create_topic(prices, 1, json!({"cleanup.policy": "compact"}));
+    write(source, prices, "old", 10_000..10_300);
+    let mut tarn = mirror(Settings::default(), ARCHIVE, &all);
+    let at = &tarn.bootstrap();
+    let producer = start_producer(names.to_vec());
+    let before = time_text(next_point(at));
+    fails(at, "undo m --all --yes", "reports no deletion");
+    fails(
+        at,
+        &format!("undo m {emptied} --to 0s --yes"),
+        "is not compacted",
+    );
+
+    write(source, prices, "wrong", 10_200..10_400);
+    source.produce(prices, json!([{"key": "10000", "value": null}]), json!({}));
+    set(source, expired, "retention.ms", 5 * DAY_MS);
+    let held = producer.lock().unwrap();
+    let rolled_back = *held;
+    let stopped = time_text(now_ms());
+    delete_records(source, emptied, 0, tarn.cluster().end_offset(emptied, 0));
+    tarn.await_caught_up(source, recreated, 2, SOON);
+    recreate(source, recreated);
+    drop(held);
+
+    let undo = offered(at, &all[..3]);
+    fails(at, &undo, "retention.ms is 432000000");
+    set(source, expired, "retention.ms", 7 * DAY_MS);
+    fails(at, undo.trim_end_matches(" --yes"), "Nothing was changed");
+    assert!(values(source, emptied, "old").is_empty());
+    let rollback = format!("undo m {prices} --to {before} --keep-after {stopped} --yes");
+    for line in [&undo, &rollback] {
+        assert_eq!(succeeds(at, line)["verified"], true);
+        assert_eq!(succeeds(at, line)["topics"], json!([]));
+    }
+    await_output(at, "status m", "is up to date with its source");
+
+    let written = producer.lock().unwrap();
+    for topic in &all[..3] {
+        assert_eq!(values(source, topic, "old"), numbered("old", 0..300));
+        let mut live = values(source, topic, "live");
+        live.sort_by_key(|value| (value.len(), value.clone()));
+        assert_eq!(live, numbered("live", 0..*written), "{topic}");
+        tarn.await_caught_up(source, topic, 2, SOON);
+        assert_eq!(read(&tarn.cluster(), topic), read(source, topic));
+    }
+    await_config(source, recreated, "segment.ms", "3600000");
+    assert!(
+        !tarn
+            .cluster()
+            .call("list_topics", json!({}))
+            .to_string()
+            .contains("tarn-undo")
+    );
+    succeeds(at, &format!("restore m {prices} --to {before}"));
+    let mut expected = table(&tarn.cluster(), &format!("restore.{prices}"));
+    expected.retain(|value| value.starts_with("live"));
+    expected.extend(numbered("live", rolled_back..*written));
+    expected.extend(numbered("old", 10_000..10_300));
+    assert_eq!(table(source, prices), expected);
+    tarn.check_healthy();
+}
+
+#[test]
+fn an_interrupted_undo_needs_no_archive_and_writes_nothing_twice() {
+    let source = &Kafka::shared().cluster();
+    let [topic, group] = &["deleted", "readers"].map(unique);
+    source.create_topic(topic, 1, json!({}));
+    write(source, topic, "old", 0..1_000);
+    source.produce_many(topic, 1, 1, 1_500, json!({}));
+    three_transactions(source, topic, &unique("writer"));
+    write(source, topic, "old", 1_000..20_000);
+    set(source, topic, "max.message.bytes", 1_000);
+    source.call(
+        "commit_offset",
+        json!({"group": group, "topic": topic, "offset": 2_000}),
+    );
+    let before = read(source, topic);
+    let mut tarn = mirror(
+        Settings::default(),
+        "--set mirror.groups.sync.interval.ms=1000",
+        &[topic],
+    );
+    let at = &tarn.bootstrap();
+    await_offset(&tarn.cluster(), group, topic, 2_000);
+    source.call("delete_topic", json!({"topic": topic}));
+
+    let undo = offered(at, &[topic]);
+    fails(at, &undo, "Raise max.message.bytes");
+    assert_eq!(read(source, topic), before[..1_000]);
+    assert_eq!(read(&tarn.cluster(), topic), before);
+    set(source, topic, "max.message.bytes", 2_000);
+    tarn.kill();
+    tarn.restart();
+    let scratch = Scratch::new("undo");
+    for goal in [2_000, 8_000] {
+        let mut rivals = ["first", "second"].map(|name| {
+            let mut command = Command::new(tarn::program());
+            command
+                .args(["mirror", "--bootstrap-server", at])
+                .args(undo.split(' '));
+            Process::spawn(name, command, &scratch.path().join(name)).unwrap()
+        });
+        wait::until(2 * SOON, "two runs at once make progress", || {
+            (source.end_offset(topic, 0) >= goal)
+                .then_some(())
+                .ok_or(rivals[0].output())
+        });
+        rivals.iter_mut().for_each(Process::kill);
+    }
+    succeeds(at, &undo);
+    assert_eq!(succeeds(at, &undo)["topics"], json!([]));
+    assert_eq!(read(source, topic), before);
+    assert_eq!(read(&tarn.cluster(), topic), before);
+    // Two aborted records and three markers are not copied.
+    await_offset(source, group, topic, 1_995);
+
+    succeeds(at, "pause m --all");
+    delete_records(source, topic, 0, 10);
+    succeeds(at, &undo);
+    assert_eq!(read(source, topic), [&before[10..], &before[..10]].concat());
+    tarn.check_healthy();
+}
+
+#[test]
+fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
+    let source = &Kafka::shared().cluster();
+    let [topic, group] = &["emptied", "readers"].map(unique);
+    source.create_topic(topic, 1, json!({"retention.ms": "604800000"}));
+    write(source, topic, "old", 0..100);
+    let mut tarn = mirror(
+        Settings::default(),
+        "--set mirror.groups.sync.interval.ms=1000",
+        &[topic],
+    );
+    let at = &tarn.bootstrap();
+    let here = &tarn.cluster();
+    succeeds(at, "config m --set mirror.archive.retention.ms=3600000");
+    wait::until(SOON, "the first point", || {
+        points(at).pop().ok_or(String::new())
+    });
+    write(source, topic, "old", 100..200);
+    source.call(
+        "commit_offset",
+        json!({"group": group, "topic": topic, "offset": 150}),
+    );
+    tarn.await_caught_up(source, topic, 1, SOON);
+    set(source, topic, "retention.ms", 5 * DAY_MS);
+    await_config(here, topic, "retention.ms", "432000000");
+    delete_records(source, topic, 0, -1);
+    await_offset(here, group, topic, 200);
+
+    let undo = offered(at, &[topic]);
+    succeeds(at, &undo.replace("undo", "restore").replace(" --yes", ""));
+    let copy = &format!("restore.{topic}");
+    assert_eq!(values(here, copy, ""), numbered("old", 0..200));
+    await_config(here, copy, "retention.ms", "604800000");
+    await_offset(here, &format!("restore.{group}"), copy, 150);
+    succeeds(at, &undo);
+    assert_eq!(values(source, topic, ""), numbered("old", 0..200));
+    await_offset(source, group, topic, 350);
+
+    let writer = &unique("writer");
+    leave_open(source, topic, writer, 5);
+    tarn.await_caught_up(source, topic, 1, SOON);
+    delete_records(source, topic, 0, 403);
+    fails(at, &undo, "is still open on Tarn");
+    source.call("txn_commit", json!({"name": writer}));
+    source.call("producer_close", json!({"name": writer}));
+    wait::until(SOON, "the marker is mirrored", || {
+        (here.end_offset(topic, 0) == 406)
+            .then_some(())
+            .ok_or(String::new())
+    });
+    succeeds(at, &undo);
+    assert_eq!(read(source, topic).len(), 205);
+    let drill = succeeds(at, "drill create m").to_string();
+    assert!(drill.contains("1 group copied"), "{drill}");
+    tarn.check_healthy();
+}
+
+#[test]
+fn records_that_were_never_mirrored_are_reported_and_do_not_block_the_others() {
+    let source = &Kafka::shared().cluster();
+    let topic = &unique("overtaken");
+    source.create_topic(topic, 1, json!({}));
+    write(source, topic, "old", 0..100);
+    let bucket = Scratch::new("bucket");
+    let local = mirror(Settings::default(), ARCHIVE, &[topic]);
+    let uploading = mirror(directory_bucket(bucket.path()), ARCHIVE, &[topic]);
+    let both = [local.bootstrap(), uploading.bootstrap()];
+    for at in &both {
+        next_point(at);
+        succeeds(at, "pause m --all");
+    }
+    let since = time_text(now_ms());
+    write(source, topic, "lost", 0..7);
+    await_output(
+        &both[0],
+        "restore m --all --to 0s --dry-run --json",
+        "The mirror was behind",
+    );
+    delete_records(source, topic, 0, -1);
+    for tarn in [&local, &uploading] {
+        succeeds(&tarn.bootstrap(), "resume m --all");
+        await_start(&tarn.cluster(), topic, 0, 107);
+    }
+    let report = succeeds(&both[0], &offered(&both[0], &[topic]));
+    assert!(
+        report["warnings"].to_string().contains("lacks 7 offsets"),
+        "{report}"
+    );
+    assert_eq!(values(source, topic, ""), numbered("old", 0..100));
+
+    uploading.await_caught_up(source, topic, 1, SOON);
+    let time_ms = now_ms();
+    write(source, topic, "new", 0..1);
+    await_uploaded(&both[1], time_ms);
+    let empty = Tarn::start_with(&directory_bucket(bucket.path()).pairs());
+    let report = succeeds(
+        &empty.bootstrap(),
+        &format!("restore m {topic} --since {since} --prefix="),
+    );
+    assert!(
+        report["warnings"].to_string().contains("lacks 7 offsets"),
+        "{report}"
+    );
+    assert_eq!(
+        values(&empty.cluster(), topic, "old"),
+        [numbered("old", 0..100), numbered("old", 0..100)].concat()
+    );
+}
+
+#[test]
+fn after_a_failover_points_continue_and_an_undo_writes_to_tarn() {
+    let source = &Kafka::shared().cluster();
+    let topic = &unique("sessions");
+    source.create_topic(topic, 1, json!({"cleanup.policy": "compact,delete"}));
+    write(source, topic, "old", 0..50);
+    let bucket = Scratch::new("bucket");
+    let mut tarn = mirror(directory_bucket(bucket.path()), ARCHIVE, &[topic]);
+    let at = &tarn.bootstrap();
+    let here = &tarn.cluster();
+    succeeds(at, "failover m --all --yes");
+    write(here, topic, "old", 50..100);
+    let before = time_text(next_point(at));
+    let deleted_ms = now_ms();
+    delete_records(here, topic, 0, -1);
+    write(here, topic, "new", 0..10);
+    succeeds(at, &offered(at, &[topic]));
+    assert_eq!(
+        table(here, topic),
+        [numbered("new", 0..10), numbered("old", 10..100)].concat()
+    );
+    assert_eq!(source.end_offset(topic, 0), 50);
+
+    await_uploaded(at, deleted_ms);
+    let empty = Tarn::start_with(&directory_bucket(bucket.path()).pairs());
+    succeeds(
+        &empty.bootstrap(),
+        &format!("restore m {topic} --to {before} --prefix="),
+    );
+    assert_eq!(table(&empty.cluster(), topic), numbered("old", 0..100));
+    tarn.check_healthy();
+}
