@@ -14,6 +14,10 @@ const PAUSE: Duration = Duration::from_secs(3);
 /// The records that each write adds to a topic.
 const RECORDS: u32 = 2;
 const TOPICS: &str = "--regex item-.*";
+const ARCHIVE_WINDOW: &str = "mirror.archive.retention.ms";
+const POINT_INTERVAL: &str = "mirror.archive.point.interval.ms";
+/// How long a new archive may need for its first point.
+const FIRST_POINT: Duration = Duration::from_secs(10);
 
 fn item(index: usize) -> String {
     format!("item-{index}")
@@ -34,6 +38,7 @@ impl World<'_> {
         }
         self.time("drill create", "")?;
         self.time("drill delete", "--yes")?;
+        self.time_archive()?;
         self.time("pause", "--all")?;
         self.time("resume", "--all")?;
         self.time("failover --dry-run", "--all")?;
@@ -49,7 +54,33 @@ impl World<'_> {
         self.time("unfence", "--all")?;
         self.time("add --yes", TOPICS)?;
         self.time("failover --consistent", "--all --yes")?;
-        self.time("delete", "--yes")
+        self.time("delete", "--yes")?;
+        self.time_apply(tour)
+    }
+
+    fn time_archive(&self) -> Result {
+        let configs = format!("--set {ARCHIVE_WINDOW}=3600000 --set {POINT_INTERVAL}=5000");
+        self.time("config", &configs)?;
+        self.time_line("list", "list")?;
+        self.host.sleep(FIRST_POINT);
+        self.time("restore --list", "")?;
+        self.time("restore", "--all --to 0s")?;
+        self.time("purge", "--all --yes")
+    }
+
+    /// Creates a mirror of new topics from a file.
+    fn time_apply(&self, tour: Tour) -> Result {
+        let topics = Vec::from_iter((0..tour.items).map(|index| format!("applied-{index}")));
+        for topic in &topics {
+            let request = Admin::CreateTopic(topic.clone(), 1, &[]);
+            self.available(Side::A, "create a topic", |cluster| cluster.admin(&request))?;
+        }
+        let path = self.dir.join("mirrors.yaml");
+        let text = format!(
+            "mirrors:\n  applied:\n    config-file: {MIRROR_CONFIG}\n    topics: {topics:?}\n"
+        );
+        std::fs::write(&path, text).map_err(|error| error.to_string())?;
+        self.time_line("apply", &format!("apply {}", path.display()))
     }
 
     fn set_round_trips(&self, tour: Tour) {
@@ -119,10 +150,14 @@ impl World<'_> {
 
     /// Runs a command that must succeed.
     fn time(&self, command: &str, arguments: &str) -> Result {
+        self.time_line(command, &format!("{command} {MIRROR} {arguments}"))
+    }
+
+    fn time_line(&self, command: &str, line: &str) -> Result {
         self.host.sleep(PAUSE);
         let site = &self[Side::B];
         let bootstrap = site.bootstrap();
-        let line = format!("mirror {command} {MIRROR} {arguments} -b {bootstrap}");
+        let line = format!("mirror {line} -b {bootstrap}");
         let words = Vec::from_iter(line.split_whitespace());
         let began = self.host.now();
         let output = site.cluster.tarn(&words)?;
