@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tarn_log::LogError;
+use tarn_log::{Download, LogError};
 use tarn_types::BoxFuture;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 use crate::error::ArchiveError;
 use crate::manifest::ObjectId;
@@ -21,26 +22,51 @@ const READER_PATIENCE: Duration = Duration::from_secs(5);
 /// The same, when the room is wanted only for reading ahead.
 const READ_AHEAD_PATIENCE: Duration = Duration::from_secs(30);
 
+/// A fetch reads twice, first to learn that there is enough. The second read follows within this.
+const SECOND_READ_WITHIN: Duration = Duration::from_millis(100);
+/// A reader that found no room tries again after this time.
+const ROOM_BACKOFF: Duration = Duration::from_millis(50);
+
+/// An object or a manifest, and the position in it at which the entry begins.
+pub(crate) type Key = (ObjectId, usize);
 pub(crate) type Wake = Arc<dyn Fn() + Send + Sync>;
 /// Gives a value and its size.
-pub(crate) type Download<T> = BoxFuture<'static, Result<(T, u64), ArchiveError>>;
+pub(crate) type Load<T> = BoxFuture<'static, Result<(T, u64), ArchiveError>>;
 
 struct Entry<T> {
     /// `None` during the first download.
     content: Option<Result<Arc<T>, (ArchiveError, Instant)>>,
     /// `None` unless it is being downloaded.
     waiters: Option<Vec<Wake>>,
+    /// Signals the end of a download.
+    ended: watch::Sender<()>,
     bytes: u64,
     used: Instant,
     /// It can be evicted at once.
     is_spent: bool,
 }
 
+impl<T> Entry<T> {
+    fn download(&self) -> Download {
+        let ended = self.ended.subscribe();
+        Download::new(move || {
+            let mut ended = ended.clone();
+            Box::pin(async move { ended.changed().await.unwrap_or_default() })
+        })
+    }
+
+    /// The lowest is evicted first. A slow reader returns to an entry that it has not finished,
+    /// however old that is.
+    fn worth(&self) -> (bool, Instant) {
+        (!self.is_spent, self.used)
+    }
+}
+
 pub(crate) struct Cache<T> {
     runtime: Handle,
     bytes_max: u64,
     entries_max: usize,
-    entries: Mutex<HashMap<ObjectId, Entry<T>>>,
+    entries: Mutex<HashMap<Key, Entry<T>>>,
 }
 
 impl<T: Send + Sync + 'static> Cache<T> {
@@ -53,21 +79,23 @@ impl<T: Send + Sync + 'static> Cache<T> {
         })
     }
 
-    /// The value, which takes about `bytes`. Without a `wake`, it is only read ahead.
+    /// The value, which takes at most about `bytes`. Without a `wake`, it is only read ahead.
     pub(crate) fn get(
         self: &Arc<Self>,
-        id: ObjectId,
+        id: Key,
         bytes: u64,
         wake: Option<&Wake>,
-        download: impl FnOnce() -> Download<T>,
+        download: impl FnOnce() -> Load<T>,
     ) -> Result<Arc<T>, LogError> {
         let (mut entries, now) = (self.entries.lock(), Instant::now());
         if !entries.contains_key(&id) && !self.make_room(&mut entries, bytes, wake.is_none()) {
-            return Err(LogError::RemotePending);
+            let backoff = Download::new(|| Box::pin(tokio::time::sleep(ROOM_BACKOFF)));
+            return Err(LogError::RemotePending(backoff));
         }
         let entry = entries.entry(id).or_insert(Entry {
             content: None,
             waiters: None,
+            ended: watch::Sender::default(),
             bytes,
             used: now,
             is_spent: false,
@@ -81,7 +109,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
                 error.clone().into(),
                 wake.is_some() && now > *at + RETRY_AFTER,
             ),
-            None => (LogError::RemotePending, true),
+            None => (LogError::RemotePending(entry.download()), true),
         };
         if is_due && entry.waiters.is_none() {
             entry.waiters = Some(Vec::new());
@@ -98,12 +126,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
     }
 
     /// Reading ahead may fill only half of the cache with entries that are not spent.
-    fn make_room(
-        &self,
-        entries: &mut HashMap<ObjectId, Entry<T>>,
-        bytes: u64,
-        is_ahead: bool,
-    ) -> bool {
+    fn make_room(&self, entries: &mut HashMap<Key, Entry<T>>, bytes: u64, is_ahead: bool) -> bool {
         let patience = if is_ahead {
             READ_AHEAD_PATIENCE
         } else {
@@ -124,16 +147,19 @@ impl<T: Send + Sync + 'static> Cache<T> {
                 return true;
             }
             let evictable = entries.iter().filter(|it| is_evictable(it.1));
-            let Some(oldest) = evictable.min_by_key(|it| it.1.used).map(|it| *it.0) else {
+            let Some(oldest) = evictable.min_by_key(|it| it.1.worth()).map(|it| *it.0) else {
                 return false;
             };
+            if entries[&oldest].used.elapsed() < SECOND_READ_WITHIN {
+                return false;
+            }
             // Freeing the blocks of a file takes milliseconds.
             let evicted = entries.remove(&oldest);
             self.runtime.spawn_blocking(move || drop(evicted));
         }
     }
 
-    fn finish(&self, id: ObjectId, result: Result<(T, u64), ArchiveError>) {
+    fn finish(&self, id: Key, result: Result<(T, u64), ArchiveError>) {
         let waiters = self.entries.lock().get_mut(&id).and_then(|entry| {
             entry.used = Instant::now();
             entry.is_spent = result.is_err();
@@ -144,13 +170,14 @@ impl<T: Send + Sync + 'static> Cache<T> {
                 }
                 Err(error) => Err((error, Instant::now())),
             });
+            entry.ended.send_replace(());
             entry.waiters.take()
         });
         waiters.into_iter().flatten().for_each(|wake| wake());
     }
 
     /// Its reader does not need the entry again soon.
-    pub(crate) fn spend(&self, id: ObjectId) {
+    pub(crate) fn spend(&self, id: Key) {
         if let Some(entry) = self.entries.lock().get_mut(&id) {
             entry.is_spent = true;
         }

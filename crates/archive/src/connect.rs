@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AwsCredential};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{Certificate, ClientOptions, CredentialProvider, ObjectStore, RetryConfig};
+use object_store::{CredentialProvider, RetryConfig};
+use reqwest::{Certificate, Client};
 use tarn_security::sasl::{AwsCredentials, AwsKeys, AwsSource};
 
 use crate::bucket::Bucket;
+use crate::transport::{Network, Transport};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// One object must be transferred in this time.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The callers retry too, and report what fails.
 const RETRIES_MAX: usize = 2;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,6 +40,12 @@ pub struct BucketSettings {
     pub region: String,
     /// `archive.s3.ca.file`.
     pub ca_file: Option<PathBuf>,
+    /// `archive.s3.checksum`, unless it is `none`.
+    pub checksum: Option<String>,
+    /// `archive.s3.encryption`, unless it is `none`.
+    pub encryption: Option<String>,
+    /// `archive.s3.kms.key.id`.
+    pub kms_key_id: Option<String>,
     /// `None` if none are configured.
     pub credentials: Option<Credentials>,
 }
@@ -99,6 +105,14 @@ fn is_plain(text: &str) -> bool {
 impl BucketSettings {
     /// Checks the settings, and reads the CA file.
     pub fn open(&self) -> Result<Bucket, InvalidSetting> {
+        self.open_with(None)
+    }
+
+    /// A `network` replaces the HTTP client.
+    pub(crate) fn open_with(
+        &self,
+        network: Option<Arc<dyn Network>>,
+    ) -> Result<Bucket, InvalidSetting> {
         let bad_url = || {
             invalid(
                 "archive.url",
@@ -106,10 +120,11 @@ impl BucketSettings {
             )
         };
         let url = self.url.trim().trim_end_matches('/');
-        let (store, prefix): (Arc<dyn ObjectStore>, &str) = match url.split_once("://") {
+        let path = |prefix| Path::parse(prefix).map_err(|_| bad_url());
+        match url.split_once("://") {
             Some(("file", directory)) if directory.starts_with('/') => {
                 let files = LocalFileSystem::new().with_fsync(true);
-                (Arc::new(files), directory)
+                Ok(Bucket::new(url, Arc::new(files), path(directory)?).without_order())
             }
             Some(("s3", rest)) if is_plain(rest) => {
                 let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -117,15 +132,56 @@ impl BucketSettings {
                 if bucket.is_empty() || !bucket.chars().all(is_valid) {
                     return Err(bad_url());
                 }
-                (self.s3(bucket)?, prefix)
+                let builder = self.s3(bucket)?;
+                let network = network.unwrap_or(Arc::new(self.client()?));
+                let builder = builder.with_http_connector(Transport(network));
+                self.build(url, self.with_encryption(builder)?, path(prefix)?)
             }
-            _ => return Err(bad_url()),
-        };
-        let prefix = Path::parse(prefix).map_err(|_| bad_url())?;
-        Ok(Bucket::new(url, store, prefix))
+            _ => Err(bad_url()),
+        }
     }
 
-    fn s3(&self, bucket: &str) -> Result<Arc<dyn ObjectStore>, InvalidSetting> {
+    fn build(
+        &self,
+        url: &str,
+        builder: AmazonS3Builder,
+        prefix: Path,
+    ) -> Result<Bucket, InvalidSetting> {
+        let store = builder.clone().build();
+        let store = store.map_err(|error| invalid("archive.url", error))?;
+        let bucket = Bucket::new(url, Arc::new(store), prefix);
+        let Some(algorithm) = &self.checksum else {
+            return Ok(bucket);
+        };
+        let store = builder
+            .with_config(AmazonS3ConfigKey::Checksum, algorithm)
+            .build();
+        let store = store.map_err(|error| invalid("archive.s3.checksum", error))?;
+        Ok(bucket.with_checksums(Arc::new(store)))
+    }
+
+    fn with_encryption(
+        &self,
+        mut builder: AmazonS3Builder,
+    ) -> Result<AmazonS3Builder, InvalidSetting> {
+        let encryption = self.encryption.as_deref();
+        if let Some(key_id) = &self.kms_key_id {
+            if !is_plain(key_id) || !matches!(encryption, Some("aws:kms" | "aws:kms:dsse")) {
+                let reason = "must be a key's ID or ARN, with archive.s3.encryption=aws:kms or \
+                              aws:kms:dsse";
+                return Err(invalid("archive.s3.kms.key.id", reason));
+            }
+            builder = builder.with_sse_kms_encryption(key_id);
+        }
+        if let Some(encryption) = encryption {
+            let key = "server_side_encryption".parse::<AmazonS3ConfigKey>();
+            let key = key.map_err(|error| invalid("archive.s3.encryption", error))?;
+            builder = builder.with_config(key, encryption);
+        }
+        Ok(builder)
+    }
+
+    fn s3(&self, bucket: &str) -> Result<AmazonS3Builder, InvalidSetting> {
         let signer = match self.credentials.clone() {
             Some(Credentials::Keys(keys)) if is_plain(&keys.key_id) => Signer::Keys(keys),
             Some(Credentials::Keys(_)) => {
@@ -156,9 +212,8 @@ impl BucketSettings {
             .with_bucket_name(bucket)
             .with_region(&self.region)
             .with_credentials(Arc::new(signer))
-            // SHA-256 would double the CPU time of an upload. The manifest has a checksum.
+            // SHA-256 would double the CPU time of an upload. The checksum header is signed.
             .with_unsigned_payload(true)
-            .with_client_options(self.client_options()?)
             .with_retry(RetryConfig {
                 max_retries: RETRIES_MAX,
                 retry_timeout: RETRY_TIMEOUT,
@@ -167,11 +222,10 @@ impl BucketSettings {
         if let Some(endpoint) = &self.endpoint {
             builder = builder.with_endpoint(endpoint.trim_end_matches('/'));
         }
-        let store = builder.build().map_err(|e| invalid("archive.url", e))?;
-        Ok(Arc::new(store))
+        Ok(builder)
     }
 
-    fn client_options(&self) -> Result<ClientOptions, InvalidSetting> {
+    fn client(&self) -> Result<Client, InvalidSetting> {
         let endpoint = self.endpoint.as_deref().map(|text| {
             let url = reqwest::Url::parse(text).ok().filter(|_| is_plain(text));
             url.filter(|it| it.has_host() && ["http", "https"].contains(&it.scheme()))
@@ -180,11 +234,12 @@ impl BucketSettings {
         let is_http = endpoint
             .transpose()?
             .is_some_and(|it| it.scheme() == "http");
-        let mut options = ClientOptions::new()
-            .with_connect_timeout(CONNECT_TIMEOUT)
-            .with_timeout(REQUEST_TIMEOUT)
-            .with_allow_http(is_http)
-            .with_no_system_certificates(is_http || self.ca_file.is_some());
+        // One HTTP/2 connection is slower than several of HTTP/1.1.
+        let mut builder = Client::builder()
+            .http1_only()
+            .user_agent(concat!("tarn/", env!("CARGO_PKG_VERSION")))
+            .connect_timeout(CONNECT_TIMEOUT)
+            .https_only(!is_http);
         if let Some(path) = &self.ca_file {
             let failed = |reason: String| invalid("archive.s3.ca.file", reason);
             let pem = std::fs::read(path).map_err(|e| failed(e.to_string()))?;
@@ -192,9 +247,13 @@ impl BucketSettings {
             if certificates.is_empty() {
                 return Err(failed("has no certificate in the PEM format".to_owned()));
             }
-            options =
-                (certificates.into_iter()).fold(options, ClientOptions::with_root_certificate);
+            builder = builder.tls_certs_only(certificates);
+        } else if is_http {
+            // The host may have no certificates.
+            builder = builder.tls_certs_only([]);
         }
-        Ok(options)
+        builder
+            .build()
+            .map_err(|error| invalid("archive.url", error))
     }
 }

@@ -21,6 +21,9 @@ pub enum ArchiveError {
     /// A request has failed. A retry may succeed.
     #[error("{0}")]
     Request(Arc<str>),
+    /// The bucket has rejected the credentials, or they lack a permission.
+    #[error("{0}")]
+    Denied(Arc<str>),
     /// The local log cannot be read.
     #[error(transparent)]
     Log(#[from] LogError),

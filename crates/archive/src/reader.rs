@@ -1,29 +1,28 @@
-//! Serves the remote part of tiered logs. Objects are downloaded whole and ahead of their reader,
-//! checked, and kept in files without names, from which a fetch sends them as from a segment.
+//! Serves the remote part of tiered logs. While the cache has room for it, objects are downloaded
+//! whole and ahead of their reader. The more partitions are read, the smaller the downloads become,
+//! so that none is evicted before a slow consumer has returned to it.
 
-use std::collections::HashMap;
-use std::fs::File;
-use std::io::Write;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tarn_log::{AbortedTxn, LogError, RemoteReader, RemoteSlice, Slice};
-use tarn_records::{
-    BatchHeader, BatchView, ControlType, HEADER_BYTES, batches, parse_control_record,
-};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 
-use crate::cache::{Cache, Download, Wake};
+use crate::cache::{Cache, Load, Wake};
 use crate::error::ArchiveError;
 use crate::folder::PartitionFolder;
 use crate::manifest::{EarlyAbort, Manifest, Object, ObjectId};
+use crate::outline::{Outline, Verdict};
+use crate::part::Part;
+use crate::positions::Positions;
 
-/// Each cached object has a file descriptor.
-const OBJECTS_MAX: usize = 256;
+/// Each cached part has a file descriptor.
+const PARTS_MAX: usize = 256;
 const MANIFESTS_MAX: usize = 1_024;
 const MANIFEST_MEMORY_BYTES: u64 = 64 << 20;
 /// What a manifest takes in memory for each object.
@@ -32,126 +31,26 @@ const MANIFEST_BYTES_PER_OBJECT: u64 = 200;
 const DOWNLOAD_BYTES_MAX: u32 = 96 << 20;
 /// How far a reader is ahead, in objects.
 const READ_AHEAD_OBJECTS: usize = 4;
-const INDEX_INTERVAL_BYTES: usize = 4 << 10;
-const CONTROL_BATCH_BYTES_MAX: usize = 64 << 10;
+/// The downloads that may grow beyond their reserved memory at a time, up to an object each.
+const EXTENSIONS_MAX: usize = 4;
 
-/// A downloaded object.
-struct CachedObject {
-    file: Arc<File>,
-    bytes: u64,
-    /// The base offset and the position of some batches, including the first.
-    index: Vec<(i64, u32)>,
-    /// The aborted transactions that have records and their marker in it.
-    aborts: Vec<EarlyAbort>,
+/// How much of an object a reader gets at a time.
+#[derive(Clone, Copy)]
+struct Sizes {
+    /// The size of a request.
+    requested: usize,
+    /// What is kept if more has to be downloaded to find the end of a transaction.
+    kept_max: usize,
 }
 
-fn is_abort(marker: &BatchView<'_>) -> Option<bool> {
-    let record = marker.records(CONTROL_BATCH_BYTES_MAX).ok()?.next()?.ok()?;
-    match parse_control_record(&record).ok()?.kind {
-        ControlType::Abort => Some(true),
-        ControlType::Commit => Some(false),
-        _ => None,
-    }
-}
-
-impl CachedObject {
-    /// Blocks on disk.
-    fn store(directory: &Path, bytes: &[u8]) -> Result<CachedObject, ArchiveError> {
-        let (mut index, mut aborts, mut open) =
-            (Vec::<(i64, u32)>::new(), Vec::new(), HashMap::new());
-        for batch in batches(bytes) {
-            let batch = batch.map_err(LogError::from)?;
-            let header = batch.header;
-            if index
-                .last()
-                .is_none_or(|it| batch.position >= it.1 as usize + INDEX_INTERVAL_BYTES)
-            {
-                index.push((header.base_offset, batch.position as u32));
-            }
-            if !header.is_control() {
-                if header.is_transactional() {
-                    open.entry(header.producer_id).or_insert(header.base_offset);
-                }
-            } else if let Some(is_abort) = is_abort(&batch)
-                && let Some(first_offset) = open.remove(&header.producer_id)
-                && is_abort
-            {
-                aborts.push(EarlyAbort {
-                    producer_id: header.producer_id,
-                    first_offset,
-                    marker_offset: header.base_offset,
-                });
-            }
+impl Sizes {
+    /// For a reader with this `share` of the cache, that asks for `bytes_max`.
+    fn new(share: usize, bytes_max: u64) -> Sizes {
+        let asked = bytes_max.clamp(1, u32::MAX.into()) as usize;
+        Sizes {
+            requested: asked.max(share / (1 + READ_AHEAD_OBJECTS)),
+            kept_max: asked.max(share - share / 16),
         }
-        let file =
-            tempfile::tempfile_in(directory).and_then(|mut it| it.write_all(bytes).map(|()| it));
-        let file = file.map_err(|error| {
-            let text = format!("cannot cache an object in {}: {error}", directory.display());
-            ArchiveError::Request(text.into())
-        })?;
-        Ok(CachedObject {
-            file: Arc::new(file),
-            bytes: bytes.len() as u64,
-            index,
-            aborts,
-        })
-    }
-
-    /// The first batch from the last index entry for which `is_before` holds on, that `is_wanted`.
-    fn find(
-        &self,
-        is_before: impl Fn(&(i64, u32)) -> bool,
-        is_wanted: impl Fn(u64, &BatchHeader) -> bool,
-    ) -> Result<Option<(u64, BatchHeader)>, LogError> {
-        let entry = self.index.partition_point(is_before).checked_sub(1);
-        let mut position = entry.map_or(0, |at| u64::from(self.index[at].1));
-        while position < self.bytes {
-            let mut bytes = [0; HEADER_BYTES];
-            self.file
-                .read_exact_at(&mut bytes, position)
-                .map_err(|error| {
-                    ArchiveError::Request(format!("cannot read a cached object: {error}").into())
-                })?;
-            let header = BatchHeader::parse(&bytes)?;
-            if is_wanted(position, &header) {
-                return Ok(Some((position, header)));
-            }
-            position += header.size() as u64;
-        }
-        Ok(None)
-    }
-
-    /// The batch that contains `offset`, or the next one.
-    fn locate(&self, offset: i64) -> Result<Option<(u64, BatchHeader)>, LogError> {
-        self.find(
-            |it| it.0 <= offset,
-            |_, header| header.last_offset() >= offset,
-        )
-    }
-
-    /// Whole batches that end in `offsets`, and the offset after them.
-    fn read(&self, offsets: Range<i64>, bytes_max: u64) -> Result<Option<(Slice, i64)>, LogError> {
-        let first = self.locate(offsets.start)?;
-        let Some((position, first)) = first.filter(|it| it.1.last_offset() < offsets.end) else {
-            return Ok(None);
-        };
-        let limit = position.saturating_add(bytes_max.max(first.size() as u64));
-        let next = self.find(
-            |it| it.0 < offsets.end && u64::from(it.1) <= limit,
-            |at, header| header.last_offset() >= offsets.end || at + header.size() as u64 > limit,
-        )?;
-        let slice = Slice {
-            file: Arc::clone(&self.file),
-            copy: None,
-            position,
-            len: next.map_or(self.bytes, |it| it.0) - position,
-            first_batch_base_offset: first.base_offset,
-            first_batch_size: first.size() as u64,
-            replaced: 0,
-            remote: None,
-        };
-        let end = next.map_or(offsets.end, |it| it.1.base_offset.min(offsets.end));
-        Ok(Some((slice, end)))
     }
 }
 
@@ -160,7 +59,9 @@ pub struct Downloads {
     directory: PathBuf,
     memory: Semaphore,
     manifests: Arc<Cache<Manifest>>,
-    objects: Arc<Cache<CachedObject>>,
+    objects: Arc<Cache<Part>>,
+    extensions: Semaphore,
+    positions: Mutex<Positions>,
 }
 
 impl std::fmt::Debug for Downloads {
@@ -181,7 +82,9 @@ impl Downloads {
             directory,
             memory: Semaphore::new(DOWNLOAD_BYTES_MAX as usize),
             manifests: Cache::new(runtime.clone(), MANIFEST_MEMORY_BYTES, MANIFESTS_MAX),
-            objects: Cache::new(runtime.clone(), cache_bytes, OBJECTS_MAX),
+            objects: Cache::new(runtime.clone(), cache_bytes, PARTS_MAX),
+            extensions: Semaphore::new(EXTENSIONS_MAX),
+            positions: Mutex::new(Positions::new(cache_bytes)),
         })
     }
 
@@ -199,6 +102,43 @@ impl Downloads {
             manifest,
             wake,
         })
+    }
+
+    /// Downloads and checks the part of `object` that begins at `outline`.
+    async fn download(
+        &self,
+        folder: PartitionFolder,
+        object: Object,
+        outline: Arc<Outline>,
+        sizes: Sizes,
+    ) -> Result<Part, ArchiveError> {
+        let mut range = outline.range(&object, sizes.requested);
+        self.positions.lock().note_download(range.len());
+        let reserved = range.len().min(DOWNLOAD_BYTES_MAX as usize);
+        let _memory = self.memory.acquire_many(reserved as u32).await;
+        let mut extension = None;
+        let mut bytes = folder.object_range(&object, range.clone()).await?;
+        let outline = loop {
+            let check = {
+                let outline = outline.clone();
+                let object = object.clone();
+                let bytes = bytes.clone();
+                move || outline.check(&object, &bytes)
+            };
+            match spawn_blocking(check).await? {
+                Verdict::Usable(checked) => break *checked,
+                Verdict::Corrupt => return Err(folder.differs(&object)),
+                Verdict::TooShort => {}
+            }
+            if extension.is_none() {
+                extension = Some(self.extensions.acquire().await);
+            }
+            range = range.end..(range.end + bytes.len()).min(object.bytes as usize);
+            let more = folder.object_range(&object, range.clone()).await?;
+            bytes = spawn_blocking(move || [bytes, more].concat().into()).await?;
+        };
+        let directory = self.directory.clone();
+        spawn_blocking(move || Part::store(&directory, outline, &bytes, sizes.kept_max)).await?
     }
 
     /// Forgets the cached objects.
@@ -228,7 +168,7 @@ impl std::fmt::Debug for Reader {
 impl Reader {
     fn manifest(&self) -> Result<Arc<Manifest>, LogError> {
         let (folder, id) = (self.folder.clone(), self.manifest);
-        let download = move || -> Download<Manifest> {
+        let download = move || -> Load<Manifest> {
             Box::pin(async move {
                 let mut manifest = folder.manifest(id).await.map_err(logged)?;
                 manifest.removed = Vec::new();
@@ -237,28 +177,106 @@ impl Reader {
             })
         };
         let cache = &self.downloads.manifests;
-        let manifest = cache.get(id, 0, Some(&self.wake), download)?;
-        cache.spend(id);
+        let manifest = cache.get((id, 0), 0, Some(&self.wake), download)?;
+        cache.spend((id, 0));
         Ok(manifest)
     }
 
-    fn object(&self, object: &Object, wake: Option<&Wake>) -> Result<Arc<CachedObject>, LogError> {
-        let download = || -> Download<CachedObject> {
-            let (downloads, folder) = (Arc::clone(&self.downloads), self.folder.clone());
+    /// The part of `object` that begins at `outline`. Without a `wake`, it is only read ahead.
+    fn part(
+        &self,
+        object: &Object,
+        outline: &Arc<Outline>,
+        sizes: Sizes,
+        wake: Option<&Wake>,
+    ) -> Result<Arc<Part>, LogError> {
+        let download = || -> Load<Part> {
+            let downloads = Arc::clone(&self.downloads);
+            let folder = self.folder.clone();
             let object = object.clone();
+            let outline = outline.clone();
             Box::pin(async move {
-                let size = object.bytes.min(DOWNLOAD_BYTES_MAX.into()) as u32;
-                let _memory = downloads.memory.acquire_many(size).await;
-                let bytes = folder.object(&object).await.map_err(logged)?;
-                let directory = downloads.directory.clone();
-                let store = move || CachedObject::store(&directory, &bytes);
-                let cached = tokio::task::spawn_blocking(store).await?.map_err(logged)?;
-                Ok((cached, object.bytes))
+                let part = downloads.download(folder, object, outline, sizes).await;
+                let part = part.map_err(logged)?;
+                let bytes = part.bytes;
+                Ok((part, bytes))
             })
         };
-        self.downloads
-            .objects
-            .get(object.id, object.bytes, wake, download)
+        let key = (object.id, outline.start.position);
+        let reserved = outline.range(object, sizes.kept_max).len() as u64;
+        self.downloads.objects.get(key, reserved, wake, download)
+    }
+
+    /// Starts the downloads that follow `part` of the first of `objects`, up to `end_offset`. An
+    /// error is kept for the read that needs the part.
+    fn read_ahead(&self, objects: &[Object], part: &Part, end_offset: i64, sizes: Sizes) {
+        if part.rest.start.position < objects[0].bytes as usize {
+            if part.rest.start.offset < end_offset.min(objects[0].offsets.end) {
+                let _ = self.part(&objects[0], &part.rest, sizes, None);
+            }
+            return;
+        }
+        let mut room = sizes.kept_max;
+        let later = objects[1..].iter().filter(|object| object.bytes > 0);
+        for object in later.take(READ_AHEAD_OBJECTS) {
+            if object.offsets.start >= end_offset || room == 0 {
+                break;
+            }
+            let _ = self.part(object, &Arc::new(Outline::at_start_of(object)), sizes, None);
+            room = match object.bytes as usize {
+                bytes if bytes > sizes.requested => 0,
+                bytes => room.saturating_sub(bytes),
+            };
+        }
+    }
+
+    /// Reads from the first of `objects`. `None` if it has no batch that ends in `offsets`.
+    fn read_object(
+        &self,
+        objects: &[Object],
+        offsets: &Range<i64>,
+        bytes_max: u64,
+        sizes: Sizes,
+    ) -> Result<Option<Slice>, LogError> {
+        let object = &objects[0];
+        let key = self.folder.key();
+        let positions = &self.downloads.positions;
+        let start = offsets.start.max(object.offsets.start);
+        let end = offsets.end.min(object.offsets.end);
+        let mut outline = positions.lock().start_for(key, object, start);
+        loop {
+            let part = self.part(object, &outline, sizes, Some(&self.wake))?;
+            positions
+                .lock()
+                .note_part(key, object, [&outline, &part.rest]);
+            let part_end = match part.rest.start.position < object.bytes as usize {
+                true => end.min(part.rest.start.offset),
+                false => end,
+            };
+            let found = part.read(start..part_end, bytes_max)?;
+            let is_spent = found.as_ref().is_none_or(|(_, next)| *next >= part_end);
+            if is_spent {
+                self.downloads
+                    .objects
+                    .spend((object.id, outline.start.position));
+            }
+            if let Some((mut slice, end_offset)) = found {
+                let left = (part.bytes - slice.position - slice.len) as usize;
+                // A single read is no reason to download more.
+                if is_spent || (slice.position > 0 && left < sizes.requested) {
+                    self.read_ahead(objects, &part, offsets.end, sizes);
+                }
+                slice.remote = Some(Box::new(RemoteSlice {
+                    end_offset,
+                    aborted: aborted(objects, &part, start..end_offset),
+                }));
+                return Ok(Some(slice));
+            }
+            if part_end >= end {
+                return Ok(None);
+            }
+            outline = part.rest.clone();
+        }
     }
 }
 
@@ -272,7 +290,7 @@ fn covering(manifest: &Manifest, offsets: Range<i64>) -> Result<&[Object], LogEr
 }
 
 /// The aborted transactions that overlap `offsets` of the first of `objects`.
-fn aborted(objects: &[Object], cached: &CachedObject, offsets: Range<i64>) -> Vec<AbortedTxn> {
+fn aborted(objects: &[Object], cached: &Part, offsets: Range<i64>) -> Vec<AbortedTxn> {
     let own = cached
         .aborts
         .iter()
@@ -288,31 +306,17 @@ fn aborted(objects: &[Object], cached: &CachedObject, offsets: Range<i64>) -> Ve
 
 impl RemoteReader for Reader {
     fn read(&self, offsets: Range<i64>, bytes_max: u64) -> Result<Option<Slice>, LogError> {
+        let share = self.downloads.positions.lock().share(self.folder.key());
+        let sizes = Sizes::new(share, bytes_max);
         let manifest = self.manifest()?;
         let objects = covering(&manifest, offsets.clone())?;
-        let mut wanted = (objects.iter().enumerate())
-            .take_while(|it| it.1.offsets.start < offsets.end)
-            .filter(|it| it.1.bytes > 0);
-        while let Some((at, object)) = wanted.next() {
-            let cached = self.object(object, Some(&self.wake));
-            for (_, later) in wanted.clone().take(READ_AHEAD_OBJECTS) {
-                // Its reader gets the result.
-                let _ = self.object(later, None);
+        for (at, object) in objects.iter().enumerate() {
+            if object.offsets.start >= offsets.end {
+                break;
             }
-            let (cached, end) = (cached?, offsets.end.min(object.offsets.end));
-            let start = offsets.start.max(object.offsets.start);
-            let found = cached.read(start..end, bytes_max)?;
-            // A fetch reads twice, first to learn that there is enough. So the entry stays until
-            // its room is needed, and the oldest go first.
-            if found.as_ref().is_none_or(|it| it.1 >= end) {
-                self.downloads.objects.spend(object.id);
-            }
-            if let Some((mut slice, end_offset)) = found {
-                let aborted = aborted(&objects[at..], &cached, start..end_offset);
-                slice.remote = Some(Box::new(RemoteSlice {
-                    end_offset,
-                    aborted,
-                }));
+            if object.bytes > 0
+                && let Some(slice) = self.read_object(&objects[at..], &offsets, bytes_max, sizes)?
+            {
                 return Ok(Some(slice));
             }
         }

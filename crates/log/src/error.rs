@@ -9,6 +9,7 @@ use tarn_records::{RecordError, RecordsError};
 use tarn_types::LeaderEpoch;
 
 use crate::descriptors::is_shortage;
+use crate::download::Download;
 
 /// Why a log operation was refused or failed. Cheap to clone: one failed fsync is told to many
 /// waiters.
@@ -257,7 +258,7 @@ pub enum LogError {
     },
     /// The batches are being downloaded from the bucket. Retry.
     #[error("the records are still being downloaded from the bucket; retry")]
-    RemotePending,
+    RemotePending(Download),
     /// The batches are only in the bucket, and cannot be read from it.
     #[error("cannot read remote records: {reason}")]
     Remote {

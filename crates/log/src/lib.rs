@@ -33,6 +33,7 @@ mod config;
 mod descriptors;
 mod dir;
 mod disk;
+mod download;
 mod epochs;
 mod error;
 mod file_io;
@@ -70,6 +71,7 @@ pub use dir::{LogDir, PartitionDir, take_lock};
 pub use disk::open_files::{open_files, set_open_files_max};
 pub use disk::stall::{OFFLINE_AFTER, Responsiveness, WaitPermit, WorkerGroup};
 pub use disk::state::{DirCounters, LogDirState};
+pub use download::Download;
 pub use error::{LogError, Rejection};
 pub use invariant::{InvariantCheck, invariants_broken};
 pub use listing::{ListedLog, list_logs};
@@ -85,7 +87,7 @@ pub use partition_log::{
     flush_all, keep_log_starts,
 };
 pub use partition_metadata::Integrity;
-pub use remote::{RemoteLog, RemoteReader};
+pub use remote::{RemoteLog, RemoteReader, TimestampBound};
 pub use removals::{ArchiveFailure, LogKey, Removal, RemovalKind, Removals};
 pub use sync::{AllSynced, SyncDone, SyncFailures, SyncPolicy, Syncer, Urgency};
 pub use types::{

@@ -17,6 +17,15 @@ pub trait RemoteReader: Debug + Send + Sync {
     fn timestamps(&self, offsets: Range<i64>) -> Result<Vec<(Range<i64>, i64)>, LogError>;
 }
 
+/// No record below `end_offset` has a timestamp above `max_timestamp`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimestampBound {
+    /// An offset at which the local part begins, or will.
+    pub end_offset: i64,
+    /// Epoch ms.
+    pub max_timestamp: i64,
+}
+
 /// What the metadata says of the uploaded batches of a log.
 #[derive(Clone, Debug)]
 pub struct RemoteLog {
@@ -26,11 +35,20 @@ pub struct RemoteLog {
     pub epochs: Vec<EpochEntry>,
     /// Their size.
     pub bytes: u64,
+    /// The result of [`crate::PartitionLog::timestamp_bounds`] at their upload, if it is known.
+    pub timestamps: Vec<TimestampBound>,
     /// `None` if this broker has no bucket.
     pub reader: Option<Arc<dyn RemoteReader>>,
 }
 
 impl RemoteLog {
+    /// An upper bound of the timestamps below `offset`.
+    pub(crate) fn max_timestamp_below(&self, offset: i64) -> i64 {
+        let mut bounds = self.timestamps.iter();
+        let covering = bounds.find(|bound| bound.end_offset >= offset);
+        covering.map_or(i64::MAX, |bound| bound.max_timestamp)
+    }
+
     pub(crate) fn reader(&self) -> Result<&dyn RemoteReader, LogError> {
         self.reader.as_deref().ok_or_else(|| LogError::Remote {
             reason: "archive.url is not set on this broker".into(),

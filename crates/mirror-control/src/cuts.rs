@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tarn_log::{LogDirState, Responsiveness};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_source::seam::DataPlane;
-use tarn_replica::ReplicaManager;
+use tarn_replica::{ReadError, ReplicaManager};
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
 use tokio::sync::Notify;
@@ -55,7 +55,7 @@ pub struct Truncations {
     store: StateStore,
     data: Arc<dyn DataPlane>,
     history: History,
-    kept: KeptCuts,
+    kept: Arc<KeptCuts>,
 }
 
 impl Truncations {
@@ -66,7 +66,7 @@ impl Truncations {
         data: Arc<dyn DataPlane>,
         history: History,
     ) -> Arc<Truncations> {
-        let kept = KeptCuts::open(&broker.replicas);
+        let kept = Arc::new(KeptCuts::open(&broker.replicas));
         Arc::new(Truncations {
             broker,
             store,
@@ -122,18 +122,51 @@ struct CutsState {
 }
 
 /// The right to cut one partition. A preparation that was given up may still hold it.
-struct Turn<'a>(&'a KeptCuts, TopicIdPartition);
+struct Turn(Arc<KeptCuts>, TopicIdPartition);
 
-impl Turn<'_> {
+impl Turn {
     fn begin_truncation(&self) {
         self.0.state.lock().cutting.insert(self.1, true);
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Turn {
     fn drop(&mut self) {
         self.0.state.lock().cutting.remove(&self.1);
         self.0.turn_ended.notify_waiters();
+    }
+}
+
+/// The room of a file that is being written.
+struct Reservation {
+    cuts: Arc<KeptCuts>,
+    bytes: u64,
+    is_used: bool,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.cuts.state.lock().writing_bytes -= self.bytes;
+        if !self.is_used {
+            self.cuts.give_back(self.bytes);
+        }
+    }
+}
+
+/// A tail that is being saved.
+struct Saving {
+    tail: Tail,
+    writer: file::Writer,
+    reservation: Reservation,
+    /// Released last, so that the next attempt finds the unfinished file removed.
+    _turn: Arc<Turn>,
+}
+
+impl Saving {
+    fn resume(&mut self) -> Result<PathBuf, ReadError> {
+        let path = self.writer.write(&mut self.tail)?;
+        self.reservation.is_used = true;
+        Ok(path)
     }
 }
 
@@ -206,14 +239,14 @@ impl KeptCuts {
         usage.bytes = usage.bytes.saturating_sub(bytes);
     }
 
-    fn turn(&self, key: TopicIdPartition) -> Option<Turn<'_>> {
+    fn turn(self: &Arc<Self>, key: TopicIdPartition) -> Option<Turn> {
         let mut state = self.state.lock();
         state.begun += 1;
         if state.cutting.contains_key(&key) {
             return None;
         }
         state.cutting.insert(key, false);
-        Some(Turn(self, key))
+        Some(Turn(self.clone(), key))
     }
 
     /// Resolves when the log is not being truncated, so that a failover reads its final end. A copy
@@ -242,14 +275,15 @@ impl KeptCuts {
         room(self.usage(), bytes, bytes_max, free_bytes(dir)?)
     }
 
-    /// Writes the file of a cut, within the limits.
-    fn write(
-        &self,
+    /// Begins the file of a cut, within the limits.
+    fn begin_saving(
+        self: &Arc<Self>,
         dir: &Path,
         cut: &ListedCut,
-        tail: &Tail<'_>,
+        tail: Tail,
         bytes_max: CutBytesMax,
-    ) -> Result<(), String> {
+        turn: Arc<Turn>,
+    ) -> Result<Saving, String> {
         let head = file::head(cut)?;
         let bytes = head.len() as u64 + cut.size_bytes as u64;
         let free = free_bytes(dir)?;
@@ -261,9 +295,17 @@ impl KeptCuts {
             state.usage.bytes += bytes;
             state.writing_bytes += bytes;
         }
-        let written = file::write(dir, cut, &head, tail);
-        self.state.lock().writing_bytes -= bytes;
-        written.inspect_err(|_| self.give_back(bytes))
+        let reservation = Reservation {
+            cuts: self.clone(),
+            bytes,
+            is_used: false,
+        };
+        Ok(Saving {
+            tail,
+            writer: file::Writer::create(dir, cut, &head)?,
+            reservation,
+            _turn: turn,
+        })
     }
 }
 

@@ -258,6 +258,12 @@ impl Repairs {
             let pending = topic.iter().filter(|it| self.is_pending(it));
             notices.extend(pending.take(room.max(1)).map(|it| self.notice(it)));
             let is_compacted = topic[0].log().config().compact;
+            let has_tier = topic.iter().any(|partition| partition.log().has_tier());
+            if is_compacted && has_tier && room > 0 {
+                let text = "the topic was tiered, and is not compacted until every replica has \
+                    downloaded its remote records";
+                notices.push(Notice::of_topic(Cause::Recall, topic[0].topic(), text));
+            }
             if is_undecided && is_compacted && room > 0 && replicas.keeps_history(&topic[0]) {
                 let text = "the mirror topic is not compacted, because the mirror predates \
                     tarn.format.version 3. Finalize the upgrade and set mirror.local.compaction to \

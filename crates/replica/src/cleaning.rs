@@ -212,8 +212,7 @@ impl ReplicaManager {
     fn may_clean(&self, partition: &Partition) -> bool {
         partition.leader().is_known()
             && partition.log().config().compact
-            // Dropping a tombstone would bring back the remote records of its key.
-            && !partition.log().has_remote_part()
+            && !partition.log().has_tier()
             && !self.keeps_history(partition)
             && (partition.guard() == MirrorGuard::Writable || !self.needs_repair(partition))
     }

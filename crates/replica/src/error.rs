@@ -250,7 +250,7 @@ fn log_code(error: &LogError) -> ErrorCode {
         | LogError::InvalidJournal { .. }
         | LogError::Missing { .. }
         | LogError::WrongIndex { .. }
-        | LogError::RemotePending
+        | LogError::RemotePending(_)
         | LogError::Remote { .. }
         | LogError::Locked { .. } => ErrorCode::KAFKA_STORAGE_ERROR,
         // The partition is being deleted or the broker is stopping: the client finds out by

@@ -488,7 +488,7 @@ fn read_for_consumer(
     };
     if isolation == Isolation::ReadCommitted {
         match disk::look_up(log, || log.aborted_in(read.fetch_offset, &slice, upper)) {
-            Err(LogError::RemotePending) => return Ok(data),
+            Err(LogError::RemotePending(_)) => return Ok(data),
             aborted => data.aborted = Some(aborted.map_err(|error| partition.failed(error))?),
         }
     }
@@ -582,7 +582,7 @@ fn find(read: &FetchRead, upper: i64, room: Room) -> Result<Option<Slice>, Repli
             // The records are in a write buffer. A later fetch copies them or finds space.
             Err(LogError::NoSpace { .. }) => Ok(None),
             // The end of the download wakes the fetch.
-            Err(LogError::RemotePending) => Ok(None),
+            Err(LogError::RemotePending(_)) => Ok(None),
             found => found.map_err(|error| read.partition.failed(error)),
         }
     })

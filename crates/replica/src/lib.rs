@@ -43,6 +43,7 @@ mod offsets;
 mod partition;
 mod produced;
 mod purgatory;
+mod remote_read;
 mod replication;
 mod role;
 mod scrub;
@@ -75,6 +76,7 @@ pub use partition::{
     Assignment, CommitWait, DeferredWakeup, FollowerStatus, Marker, NotCommitted, Partition,
     Producer, Replicas, VerificationGuard,
 };
+pub use remote_read::{ReadError, read_log};
 pub use replication::{FollowerPolicy, ReplicationConfig};
 pub use tarn_log::AppendOrigin;
 pub use throttle::ThrottledReplicas;

@@ -21,8 +21,8 @@ use crate::fixture::unique;
 const MIRRORED: i64 = 2_000;
 const SEVERAL_UPLOADS: Duration = Duration::from_millis(1_500);
 
-fn reassign(nodes: &TarnCluster, topic: &str, replicas: [i32; 2]) {
-    let target = Vec::from(replicas.map(BrokerId));
+fn reassign(nodes: &TarnCluster, topic: &str, replicas: &[i32]) {
+    let target = Vec::from_iter(replicas.iter().copied().map(BrokerId));
     let partition = ReassignablePartition::default().with_replicas(Some(target.clone()));
     let moved = ReassignableTopic::default()
         .with_name(TopicName(topic.to_owned().into()))
@@ -74,12 +74,17 @@ fn a_new_leader_that_missed_a_truncation_keeps_the_remote_part() {
     // The mirror's state must be writable without the follower.
     let coordinator = nodes.leader("__mirror_state", 0);
     let others = [coordinator % 3 + 1, (coordinator + 1) % 3 + 1];
-    reassign(&nodes, topic, others);
+    reassign(&nodes, topic, &others);
     succeeds(at, "failover m --all --yes");
     let here = nodes.cluster();
     here.produce_many(topic, 1, 5_000, 1_000, json!({}));
     for id in others {
         await_local_start(&nodes, id, topic, |it| it > Some(MIRRORED + 1_000));
+    }
+
+    // A truncation is recorded in this topic first.
+    if nodes.leader("__mirror_source_ends", 0) != coordinator {
+        reassign(&nodes, "__mirror_source_ends", &[coordinator]);
     }
 
     let leader = nodes.leader(topic, 0);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tarn_log::{LogConfig, LogDirState, OpenOptions, PartitionLog};
+use tarn_log::{AbortedTxn, LogConfig, LogDirState, LogError, OpenOptions, PartitionLog};
 use tarn_records::batches;
 use tarn_types::now_ms;
 use tempfile::TempDir;
@@ -53,13 +53,36 @@ impl Replica {
     }
 }
 
-pub(super) fn read_all(log: &PartitionLog) -> Vec<u8> {
-    let (mut all, mut offset) = (Vec::new(), log.log_start_offset());
-    while let Some(slice) = log.read_waiting(offset, 2_000, i64::MAX).unwrap() {
-        let bytes = slice.read().unwrap();
+/// Repeats a read after each download, which another runtime must run.
+pub(super) fn downloaded<T>(mut read: impl FnMut() -> Result<T, LogError>) -> Result<T, LogError> {
+    loop {
+        match read() {
+            Err(LogError::RemotePending(download)) => {
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .enable_time()
+                    .build();
+                runtime.unwrap().block_on(download.ended());
+            }
+            result => return result,
+        }
+    }
+}
+
+/// The batches and the aborted transactions that a consumer gets.
+pub(super) fn consume(log: &PartitionLog) -> Result<(Vec<u8>, Vec<AbortedTxn>), LogError> {
+    let mut all = Vec::new();
+    let mut aborted = Vec::new();
+    let mut offset = log.log_start_offset();
+    while let Some(slice) = downloaded(|| log.read(offset, 2_000, i64::MAX, true))? {
+        aborted.extend(log.with_right_indexes(|| log.aborted_in(offset, &slice, i64::MAX))?);
+        let bytes = slice.read()?;
         let whole = &bytes[..tarn_records::whole_batches_len(&bytes)];
-        offset = batches(whole).last().unwrap().unwrap().header.next_offset();
+        offset = batches(whole).last().unwrap()?.header.next_offset();
         all.extend_from_slice(whole);
     }
-    all
+    Ok((all, aborted))
+}
+
+pub(super) fn read_all(log: &PartitionLog) -> Vec<u8> {
+    consume(log).unwrap().0
 }

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use super::read::floor;
 use super::recover::read_control;
 use super::{PartitionLog, Writer};
+use crate::download::Download;
 use crate::error::LogError;
 use crate::scan::Scanner;
 use crate::segment::Segment;
@@ -83,7 +84,7 @@ impl PartitionLog {
         // The indexes of the slice may have left the disk in the meantime.
         let first = from.max(slice.first_batch_base_offset);
         if first < self.local_start_offset() && self.has_remote_part() {
-            return Err(LogError::RemotePending);
+            return Err(LogError::RemotePending(Download::not_started()));
         }
         Ok(aborted)
     }

@@ -62,17 +62,25 @@ impl PartitionLog {
             return Ok(None);
         }
         let replaced = self.replaced.load(Ordering::Acquire);
+        // For when the remote part has returned to disk during the read.
+        let again = || self.read_slice(offset, max_bytes, upper_offset, min_one, may_copy);
         self.with_snapshot(|segments, end| {
             let (local_start, log_end) = (self.local_start_offset(), end.offset);
             if offset < local_start || offset > log_end {
                 if let Some(remote) = self.read_remote(offset, max_bytes, upper_offset, min_one) {
                     return remote;
                 }
+                if self.local_start_offset() < local_start {
+                    return again();
+                }
                 return Err(LogError::OffsetOutOfRange {
                     offset,
                     log_start: self.log_start_offset(),
                     log_end,
                 });
+            }
+            if self.replaced.load(Ordering::Acquire) != replaced {
+                return again();
             }
             let upper = upper_offset.min(log_end);
             if offset >= upper {
@@ -161,8 +169,8 @@ impl PartitionLog {
         pace: &mut dyn StreamPace,
     ) -> Result<Option<TimestampAndOffset>, LogError> {
         let local = self.local_max_timestamp(pace)?;
-        let remote = self.remote_timestamps()?.into_iter().map(|it| it.1).max();
-        match remote.filter(|it| *it >= local.map_or(0, |it| it.timestamp)) {
+        let objects = self.remote_objects_since(local.map_or(0, |found| found.timestamp))?;
+        match objects.into_iter().map(|(_, largest)| largest).max() {
             Some(timestamp) => Ok(self.remote_offset_for_timestamp(timestamp, pace)?.or(local)),
             None => Ok(local),
         }

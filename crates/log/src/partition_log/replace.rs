@@ -38,6 +38,8 @@ pub struct Replacement {
     generation: Generation,
     now: TimeMs,
     upstream_end: AtomicI64,
+    /// It also has the remote part of the live log.
+    is_recall: bool,
 }
 
 impl PartitionLog {
@@ -76,8 +78,19 @@ impl PartitionLog {
             generation,
             now,
             upstream_end: AtomicI64::new(i64::MAX),
+            is_recall: false,
         };
         let start = self.local_start_offset();
+        replacement.staged.truncate_fully_and_start_at(start)?;
+        Ok(replacement)
+    }
+
+    /// Begins a replacement that brings the remote part back to disk; see [`Replacement::recall`].
+    pub fn begin_recall(self: &Arc<Self>, now: TimeMs) -> Result<Replacement, LogError> {
+        let mut replacement = self.begin_replacement(self.generation(), now)?;
+        replacement.is_recall = true;
+        replacement.check_space(self.total_bytes())?;
+        let start = self.log_start_offset();
         replacement.staged.truncate_fully_and_start_at(start)?;
         Ok(replacement)
     }
@@ -123,17 +136,44 @@ impl Replacement {
         self.upstream_end.store(offset, Ordering::Release);
     }
 
+    /// The offset after the batches that it has so far.
+    pub fn end_offset(&self) -> i64 {
+        self.staged.log_end_offset()
+    }
+
+    /// The local start offset of the live log after the exchange.
+    fn start_offset(&self) -> i64 {
+        match self.is_recall {
+            true => self
+                .live
+                .log_start_offset()
+                .max(self.staged.local_start_offset()),
+            false => self.live.local_start_offset(),
+        }
+    }
+
+    fn check_space(&self, bytes: u64) -> Result<(), LogError> {
+        let path = &self.work_dir;
+        let disk = statvfs(path).map_err(|e| LogError::reading("cannot stat", path, e.into()))?;
+        let reserve = FREE_BYTES_MIN.min((disk.f_blocks / 20).saturating_mul(disk.f_frsize));
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < reserve + bytes {
+            return Err(LogError::NoSpace { path: path.clone() });
+        }
+        Ok(())
+    }
+
+    /// Copies the whole live log, and commits the copy. After [`LogError::RemotePending`] or an
+    /// error of the bucket, the next call continues where this one stopped.
+    pub fn recall(&self) -> Result<(), LogError> {
+        self.commit(self.live.integrity(), false).map(drop)
+    }
+
     /// Appends batches, which are validated like any copy. A partial last batch is ignored.
     pub fn append(&self, batches: &[u8]) -> Result<(), LogError> {
         if self.live.generation() != self.generation {
             return Err(LogError::Superseded);
         }
-        let path = &self.work_dir;
-        let disk = statvfs(path).map_err(|e| LogError::reading("cannot stat", path, e.into()))?;
-        let reserve = FREE_BYTES_MIN.min((disk.f_blocks / 20).saturating_mul(disk.f_frsize));
-        if disk.f_bavail.saturating_mul(disk.f_frsize) < reserve + batches.len() as u64 {
-            return Err(LogError::NoSpace { path: path.clone() });
-        }
+        self.check_space(batches.len() as u64)?;
         let staged = &self.staged;
         let mut append = staged.mirror_append(staged.log_end_offset(), self.now)?;
         append.push(batches)?;
@@ -191,16 +231,22 @@ impl Replacement {
         live.roll_at_end(&mut w, self.now)?;
         live.retain_all();
         let mut metadata = live.metadata.lock();
+        let start = self.start_offset();
+        let upstream_end = self.upstream_end.load(Ordering::Acquire);
         let content = PartitionMetadata {
             topic_id: metadata.content.topic_id.clone(),
-            log_start: Some(live.local_start_offset()).filter(|start| *start > 0),
+            log_start: Some(start).filter(|start| *start > 0),
             contiguous: false,
-            compaction: live.checked_state(integrity, self.upstream_end.load(Ordering::Acquire)),
+            compaction: match self.is_recall {
+                true => metadata.content.compaction,
+                false => live.checked_state(integrity, upstream_end),
+            },
         };
         self.seal(&content)?;
         let stray = || names::stray_dir(&live.topic, live.partition);
         let kept = keep_old.then(|| live.dir.with_file_name(stray()));
         self.exchange(&mut w, kept.as_deref())?;
+        live.log_start.store(start, Ordering::Release);
         let mut tracking = live.tracking.lock();
         tracking.stored = content.compaction;
         tracking.generation.0 += 1;
@@ -237,7 +283,7 @@ impl Replacement {
             for entry in entries {
                 epochs.assign(entry.epoch, entry.start_offset);
             }
-            epochs.truncate_from_start(self.live.local_start_offset());
+            epochs.truncate_from_start(metadata.log_start.unwrap_or(0));
             true
         })?;
         drop(w);

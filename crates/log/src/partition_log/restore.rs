@@ -1,6 +1,7 @@
 //! Builds a [snapshot](super::snapshot) from archived batches and segments. Opening it checks every
 //! batch, and builds the indexes, leader epochs and producer state. Every method blocks on disk.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
 use std::ops::Range;
@@ -35,6 +36,7 @@ pub struct RestoredLog {
     workspace: Workspace,
     dir: Arc<LogDirState>,
     topic_id: String,
+    base_offsets: BTreeSet<i64>,
     open: Option<OpenSegment>,
     info: SnapshotInfo,
 }
@@ -51,6 +53,7 @@ impl RestoredLog {
             workspace: Workspace::create(dir.path(), topic, topic_id, partition)?,
             dir: Arc::clone(dir),
             topic_id: topic_id.to_owned(),
+            base_offsets: BTreeSet::new(),
             open: None,
             info: SnapshotInfo::default(),
         })
@@ -97,6 +100,7 @@ impl RestoredLog {
 
     fn roll(&mut self, base_offset: i64) -> Result<(), LogError> {
         let path = names::segment_file(self.workspace.folder(), base_offset, names::LOG);
+        self.base_offsets.insert(base_offset);
         self.open = Some(OpenSegment {
             file: private::create_file(&path).map_err(failed(&path))?,
             base_offset,
@@ -114,6 +118,7 @@ impl RestoredLog {
             };
             let (segment, len) = (&part.segment, part.len());
             let target = names::segment_file(folder, first.base_offset, names::LOG);
+            self.base_offsets.insert(first.base_offset);
             segment.log.write_buffer()?;
             let link = || self.dir.try_hard_link(segment.log.path(), &target);
             if !part.is_active && len == segment.size() && link().map_err(failed(folder))? {
@@ -133,6 +138,23 @@ impl RestoredLog {
         view.check_current()
     }
 
+    /// A log starts at its first segment, but compaction may have removed the first batches.
+    fn extend_back_to(&mut self, start_offset: i64) -> Result<(), LogError> {
+        let mut bases = self.base_offsets.iter().copied();
+        let Some(first) = bases.next().filter(|first| *first > start_offset) else {
+            return Ok(());
+        };
+        if bases
+            .next()
+            .is_none_or(|next| next - start_offset > i64::from(i32::MAX))
+        {
+            return self.roll(start_offset);
+        }
+        let folder = self.workspace.folder();
+        let path = |base_offset| names::segment_file(folder, base_offset, names::LOG);
+        std::fs::rename(path(first), path(start_offset)).map_err(failed(folder))
+    }
+
     /// Makes it the log with `offsets`. `append` may add batches before it is published.
     pub fn finish(
         mut self,
@@ -142,6 +164,7 @@ impl RestoredLog {
     ) -> Result<SnapshotInfo, LogError> {
         // The opening truncates no segment but the last, and this one fixes the log end offset.
         self.roll(offsets.end)?;
+        self.extend_back_to(offsets.start)?;
         let folder = self.workspace.folder();
         let dir_state = LogDirState::detached(folder);
         let metadata = PartitionMetadata {

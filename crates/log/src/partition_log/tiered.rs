@@ -6,38 +6,22 @@
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
-use tarn_records::{StreamPace, batches};
+use tarn_records::{NO_TIMESTAMP, StreamPace, batches};
 use tarn_types::{LeaderEpoch, TimeMs};
 
 use super::{Generation, PRODUCED_BYTES_MAX, PartitionLog};
 use crate::epochs::EpochCache;
 use crate::error::LogError;
-use crate::remote::RemoteLog;
+use crate::remote::{RemoteLog, TimestampBound};
 use crate::types::{
     AbortedTxn, EpochEntry, RemoteSlice, RetentionOutcome, Slice, TimestampAndOffset,
 };
 
-/// How long a blocking call waits for one download, and how often it checks.
-const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(20);
-const DOWNLOAD_POLL: Duration = Duration::from_millis(2);
+/// The metadata has a timestamp bound for this many of the next segments to leave the disk.
+const TIMESTAMP_BOUNDS_MAX: usize = 8;
 /// The bytes that a search reads at a time.
 const SEARCH_BYTES: u64 = 1 << 20;
-
-fn waiting<T>(mut attempt: impl FnMut() -> Result<T, LogError>) -> Result<T, LogError> {
-    let mut began = None;
-    loop {
-        match attempt() {
-            Err(LogError::RemotePending)
-                if began.get_or_insert_with(Instant::now).elapsed() < DOWNLOAD_WAIT_MAX =>
-            {
-                std::thread::sleep(DOWNLOAD_POLL);
-            }
-            done => return done,
-        }
-    }
-}
 
 impl PartitionLog {
     /// Replaces what is known of the uploaded batches.
@@ -60,12 +44,26 @@ impl PartitionLog {
     pub fn log_start_offset(&self) -> i64 {
         // Read first: a deletion raises `deleted_below` before it.
         let local = self.local_start_offset();
-        self.remote_part().map_or(local, |(_, part)| part.start)
+        match self.remote_part() {
+            Some((_, part)) => part.start,
+            // The remote part may just have returned to disk.
+            None => local.min(self.local_start_offset()),
+        }
     }
 
     /// Whether some offsets can be read only from the bucket.
     pub fn has_remote_part(&self) -> bool {
         self.remote_part().is_some()
+    }
+
+    /// Whether this replica or another one may read offsets from the bucket. Until that has ended,
+    /// no record may be compacted away: a dropped tombstone would bring back remote values.
+    pub fn has_tier(&self) -> bool {
+        let remote = self.remote.load();
+        remote
+            .as_ref()
+            .is_some_and(|remote| remote.reader.is_some())
+            || self.has_remote_part()
     }
 
     /// Whether the bucket has the log up to `offset`.
@@ -105,33 +103,15 @@ impl PartitionLog {
         )
     }
 
-    /// As [`Self::read`] with at least one batch, but it waits for a download.
-    pub fn read_waiting(
-        &self,
-        offset: i64,
-        max_bytes: u64,
-        upper_offset: i64,
-    ) -> Result<Option<Slice>, LogError> {
-        waiting(|| self.read(offset, max_bytes, upper_offset, true))
-    }
-
-    /// As [`Self::aborted_transactions`], also for remote offsets. Waits for downloads.
-    pub fn aborted_with_remote(&self, offsets: Range<i64>) -> Result<Vec<AbortedTxn>, LogError> {
-        let (mut all, mut at) = (Vec::new(), offsets.start);
-        while self.remote_part().is_some_and(|it| it.1.contains(&at))
-            && let Some(slice) = self.read_waiting(at, u64::MAX, i64::MAX)?
-            && let Some(remote) = slice.remote
-        {
+    /// The aborted transactions that begin below `offset` and do not end there, also if it is
+    /// remote.
+    pub fn aborted_across(&self, offset: i64) -> Result<Vec<AbortedTxn>, LogError> {
+        let mut all = self.aborted_transactions(offset..offset)?;
+        let slice = self.read_remote(offset, 1, i64::MAX, true).transpose()?;
+        if let Some(remote) = slice.flatten().and_then(|slice| slice.remote) {
             all.extend(remote.aborted);
-            at = remote.end_offset;
-            if at >= offsets.end {
-                break;
-            }
         }
-        all.retain(|it| it.first_offset < offsets.end);
-        all.extend(self.aborted_transactions(offsets)?);
-        all.sort_by_key(|it| (it.last_offset, it.first_offset));
-        all.dedup_by_key(|it| it.last_offset);
+        all.retain(|aborted| aborted.first_offset < offset);
         Ok(all)
     }
 
@@ -153,24 +133,57 @@ impl PartitionLog {
         Some(merged)
     }
 
-    /// The offsets and the largest timestamp of each remote object. Waits for a download.
-    pub fn remote_timestamps(&self) -> Result<Vec<(Range<i64>, i64)>, LogError> {
-        waiting(|| match self.remote_part() {
-            Some((remote, part)) => remote.reader()?.timestamps(part),
-            None => Ok(Vec::new()),
+    /// What lets a search by time skip the remote part, now and after the next segments have left
+    /// the disk. `remote_max` is an upper bound of the timestamps below the local start offset.
+    /// Blocks on disk.
+    pub fn timestamp_bounds(&self, remote_max: i64) -> Result<Vec<TimestampBound>, LogError> {
+        self.with_snapshot(|segments, _| {
+            let mut bound = TimestampBound {
+                end_offset: self.local_start_offset(),
+                max_timestamp: match self.remote_part() {
+                    Some((remote, part)) => remote.max_timestamp_below(part.end).min(remote_max),
+                    None => NO_TIMESTAMP,
+                },
+            };
+            let mut bounds = vec![bound];
+            for pair in segments.windows(2) {
+                let (largest, _) = pair[0].largest_timestamp()?;
+                bound.end_offset = bound.end_offset.max(pair[1].base_offset);
+                bound.max_timestamp = bound.max_timestamp.max(largest);
+                bounds.truncate(TIMESTAMP_BOUNDS_MAX);
+                bounds.push(bound);
+            }
+            Ok(bounds)
         })
     }
 
-    /// The first remote record with at least this timestamp. Waits for downloads.
+    /// The offsets and the largest timestamp of each remote object that reaches `timestamp`.
+    pub(super) fn remote_objects_since(
+        &self,
+        timestamp: i64,
+    ) -> Result<Vec<(Range<i64>, i64)>, LogError> {
+        let Some((remote, part)) = self.remote_part() else {
+            return Ok(Vec::new());
+        };
+        if remote.max_timestamp_below(part.end) < timestamp {
+            return Ok(Vec::new());
+        }
+        let mut objects = remote.reader()?.timestamps(part)?;
+        objects.retain(|(_, largest)| *largest >= timestamp);
+        Ok(objects)
+    }
+
+    /// The first remote record with at least this timestamp.
     pub(super) fn remote_offset_for_timestamp(
         &self,
         timestamp: i64,
         pace: &mut dyn StreamPace,
     ) -> Result<Option<TimestampAndOffset>, LogError> {
-        let objects = self.remote_timestamps()?.into_iter();
-        for (Range { start, end }, _) in objects.filter(|it| it.1 >= timestamp) {
+        for (Range { start, end }, _) in self.remote_objects_since(timestamp)? {
             let mut at = start;
-            while let Some(slice) = self.read_waiting(at, SEARCH_BYTES, end)? {
+            // The search starts over after each download, so it asks for the whole object.
+            while let Some(mut slice) = self.read(at, u64::MAX, end, true)? {
+                slice.len = slice.len.min(SEARCH_BYTES.max(slice.first_batch_size));
                 let (bytes, before) = (slice.read()?, at);
                 for batch in batches(&bytes).map_while(Result::ok) {
                     at = batch.header.next_offset();

@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 
 use tarn_controller::plan::plan_deletion;
 use tarn_metadata::{Image, Record};
-use tarn_types::NodeId;
+use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::messages::mirror_archive_request::RestorePartition;
 use tarn_wire::{Str, Uuid};
 
 use super::drill::{self, TopicCopy};
 use super::{NewTopic, Planner};
 use crate::error::MirrorError;
+
+/// The config that a topic gets if its older records stay in the bucket.
+pub const TIERING: &str = "remote.storage.enable";
 
 /// A topic of a restore point, and what a restore makes of it.
 #[derive(Clone, Debug)]
@@ -71,6 +74,28 @@ pub fn place(
     })))
 }
 
+/// The configs of the new topic. Fails if a tiered log would lack its remote part.
+fn configs(
+    image: &Image,
+    topic: &RestoredTopic,
+    partitions: &[RestorePartition],
+) -> Result<Vec<(Str, Str)>, MirrorError> {
+    let mut configs = topic.configs.clone();
+    for partition in partitions.iter().filter(|partition| partition.is_tiered) {
+        let index = partition.partition_index;
+        let archive = image.archive(TopicIdPartition::new(topic.id(), index));
+        if archive.and_then(|archive| archive.tier_offsets()).is_none() {
+            let text = format!(
+                "the bucket has no copy of {}-{index}; retry",
+                topic.original
+            );
+            return Err(MirrorError::InvalidStates(text));
+        }
+        configs.insert(TIERING.into(), "true".into());
+    }
+    Ok(drill::copied_configs(&configs))
+}
+
 /// Creates the topic where its logs wait, unless an earlier request has.
 pub fn create(
     image: &Image,
@@ -123,7 +148,7 @@ pub fn create(
         original: &topic.original,
         name: &name,
         id,
-        configs: drill::copied_configs(&topic.configs),
+        configs: configs(image, topic, partitions)?,
         partitions: placed,
     };
     copy.create(image, planner, creator)

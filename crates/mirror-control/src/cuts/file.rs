@@ -12,6 +12,7 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use tarn_records::{BatchHeader, HEADER_BYTES, crc32c};
+use tarn_replica::ReadError;
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
 use tarn_wire::messages::read_mirror_cut_response::CutBatch;
 use tarn_wire::messages::{ListMirrorCutsResponse, ReadMirrorCutResponse};
@@ -86,36 +87,65 @@ pub(super) fn head(cut: &ListedCut) -> Result<Vec<u8>, String> {
     Ok([&MAGIC[..], &length.to_be_bytes(), &crc.to_be_bytes(), &body].concat())
 }
 
-/// The file gets its name when all of it is on disk. The caller syncs the directory.
-pub(super) fn write(
-    dir: &Path,
-    cut: &ListedCut,
-    head: &[u8],
-    tail: &Tail<'_>,
-) -> Result<(), String> {
-    let unfinished = dir.join(format!("{}{UNFINISHED_SUFFIX}", cut.cut_id));
-    let text = |e: io::Error| format!("cannot write the file: {e}");
-    let fill = || {
-        let file = tarn_log::private::create_file(&unfinished).map_err(text)?;
-        let (mut out, mut unsynced) = (BufWriter::new(&file), 0);
-        out.write_all(head).map_err(text)?;
-        tail.each(|batch, status| {
-            let status = status as u8;
-            out.write_all(&[status, !status]).map_err(text)?;
-            out.write_all(batch.bytes).map_err(text)?;
-            unsynced += batch.bytes.len();
-            if unsynced >= UNSYNCED_BYTES_MAX {
-                unsynced = 0;
-                file.sync_data().map_err(text)?;
-            }
-            Ok(())
-        })?;
-        out.flush().and_then(|()| file.sync_all()).map_err(text)?;
+fn write_failed(error: io::Error) -> String {
+    format!("cannot write the file: {error}")
+}
+
+/// A file that is being written. It gets its name when all of it is on disk, and is removed if it
+/// is dropped before.
+pub(super) struct Writer {
+    out: BufWriter<File>,
+    unsynced_bytes: usize,
+    unfinished: PathBuf,
+    path: PathBuf,
+}
+
+impl Writer {
+    pub(super) fn create(dir: &Path, cut: &ListedCut, head: &[u8]) -> Result<Writer, String> {
+        let unfinished = dir.join(format!("{}{UNFINISHED_SUFFIX}", cut.cut_id));
+        let file = tarn_log::private::create_file(&unfinished).map_err(write_failed)?;
+        let mut writer = Writer {
+            out: BufWriter::new(file),
+            unsynced_bytes: 0,
+            unfinished,
+            path: path(dir, &cut.cut_id),
+        };
+        writer.out.write_all(head).map_err(write_failed)?;
+        Ok(writer)
+    }
+
+    /// Writes the rest of `tail`, and returns the file's path. The caller syncs the directory.
+    pub(super) fn write(&mut self, tail: &mut Tail) -> Result<PathBuf, ReadError> {
+        tail.each(|batch, status| self.append(batch.bytes, status as u8).map_err(write_failed))?;
+        self.finish().map_err(write_failed)?;
+        Ok(self.path.clone())
+    }
+
+    fn append(&mut self, batch: &[u8], status: u8) -> io::Result<()> {
+        self.out.write_all(&[status, !status])?;
+        self.out.write_all(batch)?;
+        self.unsynced_bytes += batch.len();
+        if self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
+            self.unsynced_bytes = 0;
+            self.out.get_ref().sync_data()?;
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self) -> io::Result<()> {
+        self.out.flush()?;
+        self.out.get_ref().sync_all()?;
         // The cleaner may have changed the log since it was counted.
-        CutFile::open(&unfinished).map_err(text)?;
-        fs::rename(&unfinished, path(dir, &cut.cut_id)).map_err(text)
-    };
-    fill().inspect_err(|_| drop(fs::remove_file(&unfinished)))
+        CutFile::open(&self.unfinished)?;
+        fs::rename(&self.unfinished, &self.path)
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        // A finished file no longer has this name, and the next startup removes what is left.
+        let _ = fs::remove_file(&self.unfinished);
+    }
 }
 
 /// A file whose description is intact and whose length fits it.

@@ -215,8 +215,9 @@ async fn summarize(
     let (cuts, bytes_max) = (truncations.clone(), CutBytesMax(config.cut_bytes_max()));
     let given_up = CancellationToken::new();
     let _give_up = given_up.clone().drop_guard();
+    let tail = Tail::of(local.log(), offset, &given_up);
+    let summary = tail.summary(&name).await?;
     let counted = tokio::task::spawn_blocking(move || {
-        let summary = Tail::of(local.log(), offset, &given_up)?.summary(&name)?;
         let (cut, dir) = (summary.cut, local.log().dir_state().path());
         let no_room = cuts
             .kept

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use ring::digest;
-use tarn_log::PartitionLog;
+use tarn_log::{AbortedTxn, PartitionLog};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_records::{BatchHeader, BatchView, ControlType, HEADER_BYTES, parse_control_record};
+use tarn_replica::{ReadError, read_log};
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
 use tokio_util::sync::CancellationToken;
 
@@ -27,14 +29,14 @@ pub(super) enum Status {
 }
 
 /// The end of a log, from the batch that holds an offset on.
-pub(super) struct Tail<'a> {
-    log: &'a PartitionLog,
+pub(super) struct Tail {
+    log: Arc<PartitionLog>,
+    /// The offsets that have not been visited.
     offsets: Range<i64>,
     /// Transactions that did not commit: last offset and status by producer and first offset.
     uncommitted: BTreeMap<(i64, i64), (i64, Status)>,
-    given_up: &'a CancellationToken,
-    /// The batches are read twice, to count and to save them.
-    _no_cleaning: tarn_log::CleanerPause<'a>,
+    has_local_outcomes: bool,
+    given_up: CancellationToken,
 }
 
 /// What a tail holds.
@@ -45,30 +47,23 @@ pub(super) struct Summary {
     pub is_worth_keeping: bool,
 }
 
-impl<'a> Tail<'a> {
-    pub(super) fn of(
-        log: &'a PartitionLog,
-        offset: i64,
-        given_up: &'a CancellationToken,
-    ) -> Result<Tail<'a>, String> {
-        let no_cleaning = log.pause_cleaner();
-        let offsets = offset.max(log.log_start_offset())..log.log_end_offset();
-        let aborted = log.aborted_with_remote(offsets.clone());
-        let mut uncommitted = BTreeMap::new();
-        for it in log.open_transactions() {
-            uncommitted.insert((it.producer_id, it.first_offset), (i64::MAX, Status::Open));
+impl Tail {
+    pub(super) fn of(log: &Arc<PartitionLog>, offset: i64, given_up: &CancellationToken) -> Tail {
+        Tail {
+            log: log.clone(),
+            offsets: offset.max(log.log_start_offset())..log.log_end_offset(),
+            uncommitted: BTreeMap::new(),
+            has_local_outcomes: false,
+            given_up: given_up.clone(),
         }
-        for it in aborted.map_err(|e| e.to_string())? {
-            let end = (it.last_offset, Status::Aborted);
-            uncommitted.insert((it.producer_id, it.first_offset), end);
+    }
+
+    fn note_aborted(&mut self, all: &[AbortedTxn]) {
+        for aborted in all {
+            let key = (aborted.producer_id, aborted.first_offset);
+            self.uncommitted
+                .insert(key, (aborted.last_offset, Status::Aborted));
         }
-        Ok(Tail {
-            log,
-            offsets,
-            uncommitted,
-            given_up,
-            _no_cleaning: no_cleaning,
-        })
     }
 
     pub(super) fn offsets(&self) -> Range<i64> {
@@ -90,29 +85,42 @@ impl<'a> Tail<'a> {
     }
 
     /// Visits every batch in order. Checksums are not checked: a damaged batch is kept as it is.
+    /// After a download, the next call continues where this one stopped.
     pub(super) fn each(
-        &self,
+        &mut self,
         mut visit: impl FnMut(&BatchView<'_>, Status) -> Result<(), String>,
-    ) -> Result<(), String> {
-        let Range { start: mut at, end } = self.offsets;
-        while at < end {
-            if self.given_up.is_cancelled() {
-                return Err("the operation was cancelled".to_owned());
+    ) -> Result<(), ReadError> {
+        let log = self.log.clone();
+        // A log that needs several calls has a remote part, and is not cleaned between them.
+        let _no_cleaning = log.pause_cleaner();
+        if !self.has_local_outcomes {
+            for open in log.open_transactions() {
+                let key = (open.producer_id, open.first_offset);
+                self.uncommitted.insert(key, (i64::MAX, Status::Open));
             }
-            let slice = self.log.read_waiting(at, READ_BYTES, end);
-            let Some(slice) = slice.map_err(|e| e.to_string())? else {
+            self.note_aborted(&log.aborted_transactions(self.offsets())?);
+            self.has_local_outcomes = true;
+        }
+        while !self.offsets.is_empty() {
+            if self.given_up.is_cancelled() {
+                return Err("the operation was cancelled".to_owned().into());
+            }
+            let Range { start, end } = self.offsets;
+            let Some(slice) = log.read(start, READ_BYTES, end, true)? else {
                 break;
             };
-            let (bytes, before) = (slice.read().map_err(|e| e.to_string())?, at);
-            for batch in tarn_records::batches(&bytes).map_while(Result::ok) {
-                visit(&batch, self.status(&batch.header))?;
-                at = batch.header.next_offset();
+            if let Some(remote) = &slice.remote {
+                self.note_aborted(&remote.aborted);
             }
-            if at <= before {
-                return Err(format!(
-                    "the batch at offset {before} cannot be read; set mirror.cut.max.bytes=0 to \
+            for batch in tarn_records::batches(&slice.read()?).map_while(Result::ok) {
+                visit(&batch, self.status(&batch.header))?;
+                self.offsets.start = batch.header.next_offset();
+            }
+            if self.offsets.start <= start {
+                return Err(ReadError::Failed(format!(
+                    "the batch at offset {start} cannot be read; set mirror.cut.max.bytes=0 to \
                      truncate without saving"
-                ));
+                )));
             }
         }
         Ok(())
@@ -120,7 +128,7 @@ impl<'a> Tail<'a> {
 
     /// Counts the tail. Its id is a hash of the partition and of all batch headers, so every broker
     /// and every attempt gives the same batches the same id.
-    pub(super) fn summary(&self, name: &MirrorPartition) -> Result<Summary, String> {
+    pub(super) async fn summary(mut self, name: &MirrorPartition) -> Result<Summary, String> {
         let mut hash = digest::Context::new(&digest::SHA256);
         hash.update(&name.topic_id.0);
         hash.update(&name.partition.to_be_bytes());
@@ -134,27 +142,30 @@ impl<'a> Tail<'a> {
             ..Default::default()
         };
         let mut has_commit = false;
-        self.each(|batch, status| {
-            hash.update(&batch.bytes[..HEADER_BYTES]);
-            let count = i64::from(batch.header.record_count.max(0));
-            let count_if = |counts: bool| if counts { count } else { 0 };
-            cut.first_offset = cut.first_offset.min(batch.header.base_offset);
-            cut.size_bytes += (STATUS_BYTES + batch.bytes.len()) as i64;
-            cut.record_count += count_if(status != Status::Marker);
-            cut.marker_count += count_if(status == Status::Marker);
-            cut.aborted_count += count_if(status == Status::Aborted);
-            cut.open_count += count_if(status == Status::Open);
-            has_commit |= status == Status::Marker && is_commit(batch);
-            Ok(())
-        })?;
-        cut.first_offset = cut.first_offset.max(self.log.log_start_offset());
-        let hash = hash.finish();
-        let digits = hash.as_ref()[..ID_BYTES].iter().map(|b| format!("{b:02x}"));
-        cut.cut_id = digits.collect::<String>().into();
-        Ok(Summary {
-            is_worth_keeping: has_commit || cut.record_count > 0,
-            cut,
-        })
+        let count_rest = move || {
+            self.each(|batch, status| {
+                hash.update(&batch.bytes[..HEADER_BYTES]);
+                let count = i64::from(batch.header.record_count.max(0));
+                let count_if = |counts: bool| if counts { count } else { 0 };
+                cut.first_offset = cut.first_offset.min(batch.header.base_offset);
+                cut.size_bytes += (STATUS_BYTES + batch.bytes.len()) as i64;
+                cut.record_count += count_if(status != Status::Marker);
+                cut.marker_count += count_if(status == Status::Marker);
+                cut.aborted_count += count_if(status == Status::Aborted);
+                cut.open_count += count_if(status == Status::Open);
+                has_commit |= status == Status::Marker && is_commit(batch);
+                Ok(())
+            })?;
+            cut.first_offset = cut.first_offset.max(self.log.log_start_offset());
+            let hash = hash.clone().finish();
+            let digits = hash.as_ref()[..ID_BYTES].iter().map(|b| format!("{b:02x}"));
+            cut.cut_id = digits.collect::<String>().into();
+            Ok(Summary {
+                is_worth_keeping: has_commit || cut.record_count > 0,
+                cut: cut.clone(),
+            })
+        };
+        read_log(count_rest).await
     }
 }
 

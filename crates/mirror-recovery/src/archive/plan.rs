@@ -517,6 +517,35 @@ impl Archive {
         request: &Request,
     ) -> Result<Response, MirrorError> {
         let choice = self.choose(rights, request).await?;
+        let newest_ms = choice
+            .catalog
+            .times
+            .range(..=request.time_ms)
+            .next_back()
+            .copied();
+        let skipped_ms =
+            newest_ms.filter(|ms| request.since_ms == 0 && *ms > choice.loaded.time_ms);
+        let planned = self.plan_choice(rights, request, choice).await;
+        match skipped_ms {
+            // An inexact point with its warnings is better than an earlier one that is lost.
+            Some(time_ms) if planned.is_err() => {
+                let exact = Request {
+                    time_ms,
+                    ..request.clone()
+                };
+                let choice = self.choose(rights, &exact).await?;
+                self.plan_choice(rights, &exact, choice).await.or(planned)
+            }
+            _ => planned,
+        }
+    }
+
+    async fn plan_choice(
+        self: &Arc<Self>,
+        rights: &Rights,
+        request: &Request,
+        choice: Choice,
+    ) -> Result<Response, MirrorError> {
         let Choice {
             catalog, loaded, ..
         } = choice;

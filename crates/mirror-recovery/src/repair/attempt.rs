@@ -77,6 +77,10 @@ impl<'a> Attempt<'a> {
         holes_end: i64,
     ) -> Result<(), RepairError> {
         let log = self.partition.log().clone();
+        // A repair replaces only what is on disk.
+        if log.config().compact && log.has_tier() {
+            return Err(RepairError::Tiered);
+        }
         let Some(mut upstream) = Upstream::choose(self.repairs, self.partition).await? else {
             return self.give_up().await;
         };

@@ -13,6 +13,8 @@ pub(super) enum RepairError {
     Held,
     #[error("waiting for the replica on broker {0}")]
     Replica(NodeId),
+    #[error("waiting until every replica has the remote records on disk")]
+    Tiered,
     #[error("waiting until the upgrade is finalized")]
     NotFinalized,
     #[error("the log or its leader changed; retrying")]

@@ -14,6 +14,7 @@ use tarn_wire::{ErrorCode, Str, Uuid};
 use super::Verifier;
 
 /// The copy of one partition.
+#[derive(Clone)]
 pub(super) struct Copied {
     pub(super) log: Arc<PartitionLog>,
     /// The high watermark, or where a failover began to write.

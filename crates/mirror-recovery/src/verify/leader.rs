@@ -9,14 +9,13 @@ use parking_lot::Mutex;
 use tarn_client::{Connection, Handle};
 use tarn_fetch::{ConnectionPool, LogBounds, RangeKey, RangeRead, RangeReader};
 use tarn_mirror_model::config::SourceSettings;
-use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::source::{PARALLEL_BYTES_MIN, REMOTE_READ_WAIT_MS};
 use tarn_mirror_source::source::{SourceClient, list_bounds};
 use tarn_types::NodeId;
 use tarn_wire::messages::VerifyMirrorResponse;
 use tokio::time::Instant;
 
-use super::cursor::{Cursor, Status};
+use super::cursor::{Cursor, Status, step_all};
 use super::fetch::{Fetched, Fetcher, Rate, text};
 
 /// Partitions that are fetched together, whatever their size.
@@ -114,15 +113,14 @@ impl AtLeader<'_> {
                 }
                 ranges_due = Instant::now() + RANGES_RETRY;
             }
-            let (last, mut next, mut local) = take(&mut self.buffers);
+            let (last, mut next, local) = take(&mut self.buffers);
             let wanted = cursors.iter().filter_map(|it| it.wanted(&last)).collect();
-            let (before, mut moved) = (offsets(cursors), take(cursors));
-            let comparing = blocking(move || {
-                moved.iter_mut().for_each(|it| it.take(&last, &mut local));
-                (moved, last, local)
+            let before = offsets(cursors);
+            let comparing = step_all(take(cursors), (last, local), |_, cursor, (last, local)| {
+                cursor.take(last, local);
             });
             let fetching = self.fetcher.fetch(connection, &handle, wanted, &mut next);
-            let ((moved, last, local), fetched) = tokio::join!(comparing, fetching);
+            let ((moved, (last, local)), fetched) = tokio::join!(comparing, fetching);
             *cursors = moved;
             self.progress.count(before, cursors);
             self.progress.0.lock().bytes_fetched += next.buffer.len() as i64;
@@ -163,14 +161,16 @@ impl AtLeader<'_> {
                 continue;
             }
             let before = offsets(&cursors[index..=index]);
-            let (mut moved, mut buffers) = (take(cursors), take(&mut self.buffers));
-            let comparing = blocking(move || {
-                let (_, fetched, local) = &mut buffers;
-                fetched.set_chunk(moved[index].key(), remaining.start, &chunk);
-                moved[index].take(fetched, local);
-                (moved, buffers)
+            let state = (take(&mut self.buffers), chunk);
+            let start = remaining.start;
+            let comparing = step_all(take(cursors), state, move |at, cursor, (buffers, chunk)| {
+                if at == index {
+                    let (_, fetched, local) = buffers;
+                    fetched.set_chunk(cursor.key(), start, chunk);
+                    cursor.take(fetched, local);
+                }
             });
-            (*cursors, self.buffers) = comparing.await;
+            (*cursors, (self.buffers, _)) = comparing.await;
             self.progress.count(before, &cursors[index..=index]);
         }
     }

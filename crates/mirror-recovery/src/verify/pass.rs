@@ -13,7 +13,6 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use tarn_client::Backoff;
 use tarn_mirror_model::config::SourceSettings;
-use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, TopicAnswer};
 use tarn_mirror_source::source::SourceClient;
 use tarn_types::{BoxFuture, NodeId};
@@ -23,7 +22,7 @@ use tokio::sync::Semaphore;
 
 use super::compare::Compaction;
 use super::copied::{self, NoCopy};
-use super::cursor::Cursor;
+use super::cursor::{Cursor, step_all};
 use super::fetch::{Fetcher, Rate};
 use super::keys::KEYS_MAX;
 use super::leader::{AtLeader, Progress, offsets};
@@ -186,21 +185,16 @@ impl Work {
 
     /// Looks at the local logs of all partitions that have no result yet.
     async fn begin(&mut self) -> Vec<Cursor> {
-        let mut cursors = take(&mut self.suspended);
+        let cursors = take(&mut self.suspended);
         let keys: Vec<_> = cursors.iter().map(Cursor::key).collect();
         let found = copied::find(&self.verifier, &self.settings.mirror, &keys).await;
         let before = offsets(&cursors);
-        let begun = blocking(move || {
-            for (cursor, found) in cursors.iter_mut().zip(found) {
-                match found {
-                    Ok(copied) => cursor.begin(copied),
-                    Err(NoCopy::NotYet(reason)) => cursor.suspend(reason),
-                    Err(NoCopy::Never(code, reason)) => cursor.fail(code, reason),
-                }
-            }
-            cursors
+        let begun = step_all(cursors, found, |index, cursor, found| match &found[index] {
+            Ok(copied) => cursor.begin(copied.clone()),
+            Err(NoCopy::NotYet(reason)) => cursor.suspend(reason),
+            Err(NoCopy::Never(code, reason)) => cursor.fail(*code, reason),
         });
-        let cursors = begun.await;
+        let (cursors, _) = begun.await;
         self.progress.count(before, &cursors);
         cursors
     }

@@ -2,10 +2,11 @@
 //! source that rebuilds its batches for each Fetch sends these.
 
 use bytes::Bytes;
-use tarn_log::PartitionLog;
+use tarn_log::{Download, PartitionLog};
 use tarn_records::{
     BatchBuilder, BatchHeader, BatchView, DECOMPRESSED_BYTES_MAX_DEFAULT, RecordsError,
 };
+use tarn_replica::ReadError;
 
 use crate::content::{LocalRecords, Verdict, compare};
 use crate::source::batch_from;
@@ -14,10 +15,17 @@ use crate::source::batch_from;
 pub(super) const BATCH_BYTES_MAX: usize = 64 << 20;
 
 /// Compares it with the local batch that ends at `end`. `None` if either is unreadable.
-pub(super) fn compare_with_tail(log: &PartitionLog, end: i64, batch: &Bytes) -> Option<Verdict> {
-    BatchView::first(batch).ok()?.check_crc().ok()?;
-    let (ours, _) = batch_from(log, end - 1).ok()??;
-    compare(&ours, batch, LocalRecords::of(log)).ok()
+pub(super) fn compare_with_tail(
+    log: &PartitionLog,
+    end: i64,
+    batch: &Bytes,
+) -> Result<Option<Verdict>, Download> {
+    let is_intact = BatchView::first(batch).is_ok_and(|view| view.check_crc().is_ok());
+    match batch_from(log, end - 1) {
+        Ok(Some((ours, _))) if is_intact => Ok(compare(&ours, batch, LocalRecords::of(log)).ok()),
+        Err(ReadError::Pending(download)) => Err(download),
+        _ => Ok(None),
+    }
 }
 
 /// Encodes the records from `offset` on as one batch with the same producer, epoch and codec.

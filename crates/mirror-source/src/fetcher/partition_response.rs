@@ -211,7 +211,11 @@ impl PartitionResponse {
     /// Appends the new records of a batch that overlaps the log end, if the others match ours.
     fn take_overlapping(&mut self, batch: &Bytes) -> Result<(), ReplicaError> {
         let end = self.opened_at;
-        let verdict = overlap::compare_with_tail(self.partition.local.log(), end, batch);
+        let Ok(verdict) = overlap::compare_with_tail(self.partition.local.log(), end, batch) else {
+            // The local batch is being downloaded. A later Fetch returns this one again.
+            self.over = true;
+            return Ok(());
+        };
         match verdict {
             Some(Verdict::Same) => self.proven = self.needs_proof,
             _ if self.needs_proof => {

@@ -6,17 +6,19 @@
 //! failover starts a leader epoch, and the source reports the latest of our epochs that it saw.
 
 use tarn_records::{ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, batches, parse_control_record};
-use tarn_replica::Partition;
+use tarn_replica::{Partition, ReadError};
 use tarn_types::LeaderEpoch;
 
 use crate::seam::LogOrigin;
 
-/// Whether this partition was failed over in a leader epoch above `seen`. Blocks on disk.
+/// Whether this partition was failed over in a leader epoch above `seen`. The epochs up to
+/// `checked` are known to have no producer reset. Blocks on disk.
 pub(super) fn failed_over_after(
     local: &Partition,
     origin: &LogOrigin,
     seen: LeaderEpoch,
-) -> Result<bool, String> {
+    checked: &mut LeaderEpoch,
+) -> Result<bool, ReadError> {
     if let Some(failover) = local.last_failover() {
         return Ok(failover.epoch > seen);
     }
@@ -28,14 +30,12 @@ pub(super) fn failed_over_after(
     {
         return Ok(true);
     }
-    for entry in local
-        .log()
-        .epochs_with_remote()
-        .iter()
-        .filter(|it| it.epoch > seen)
-    {
-        if markers_include_reset(local, entry.start_offset).map_err(|e| e.to_string())? {
-            return Ok(true);
+    for entry in local.log().epochs_with_remote() {
+        if entry.epoch > *checked {
+            if markers_include_reset(local, entry.start_offset)? {
+                return Ok(true);
+            }
+            *checked = entry.epoch;
         }
     }
     Ok(false)
@@ -46,7 +46,7 @@ fn markers_include_reset(local: &Partition, offset: i64) -> Result<bool, tarn_lo
     let log = local.log();
     let (mut offset, end) = (offset.max(log.log_start_offset()), log.log_end_offset());
     while offset < end
-        && let Some(slice) = log.read_waiting(offset, 1, end)?
+        && let Some(slice) = log.read(offset, 1, end, true)?
     {
         let bytes = slice.read()?;
         let batch = batches(&bytes).next().transpose()?;

@@ -14,7 +14,7 @@ use tarn_client::Handle;
 use tarn_fetch::{fetch_name, push_partition};
 use tarn_log::PartitionLog;
 use tarn_records::BatchHeader;
-use tarn_replica::Partition;
+use tarn_replica::{Partition, ReadError, read_log};
 use tarn_types::LeaderEpoch;
 use tarn_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use tarn_wire::messages::fetch_response::PartitionData;
@@ -151,11 +151,8 @@ pub(super) async fn compare_batches(
         subjects,
     };
     let mut findings = vec![Finding::NothingInCommon; subjects.len()];
-    let of_subject = |s: &Subject| batch_below(s.local.log(), s.agreed);
-    let tails = on_disk(subjects, move |subjects| {
-        subjects.iter().map(of_subject).collect()
-    });
-    let tails: Vec<Option<BatchHeader>> = tails.await?;
+    let of_subject = |subject: &Subject| batch_below(subject.local.log(), subject.agreed);
+    let tails = read_each(subjects.to_vec(), of_subject).await?;
     let of_tail = |(subject, tail): (usize, &Option<BatchHeader>)| {
         let header = tail.as_ref()?;
         Some(Probe {
@@ -170,14 +167,9 @@ pub(super) async fn compare_batches(
         let bytes = chunk.iter().map(|probe| probe.bytes).sum();
         let _reserved = reserve(room, bytes).await;
         let answers = asker.ask(chunk).await?;
-        let asked: Vec<(usize, i64)> = chunk.iter().map(|p| (p.subject, p.offset)).collect();
-        let ours = on_disk(subjects, move |subjects| {
-            let of_probe = |&(subject, offset): &(usize, i64)| {
-                batch_from(subjects[subject].local.log(), offset)
-            };
-            asked.iter().map(of_probe).collect()
-        });
-        let ours: Vec<Option<(Bytes, BatchHeader)>> = ours.await?;
+        let place = |probe: &Probe| (subjects[probe.subject].local.clone(), probe.offset);
+        let places = Vec::from_iter(chunk.iter().map(place));
+        let ours = read_each(places, |(local, offset)| batch_from(local.log(), *offset)).await?;
         for ((probe, probed), ours) in chunk.iter().zip(answers).zip(ours) {
             let Some((ours, header)) = ours else { continue };
             let is_copy = compared.needs_same_producer() && has_another_producer(&header, &probed);
@@ -272,7 +264,7 @@ fn common_verdict(
     subject: &Subject,
     mut offset: i64,
     response: &Bytes,
-) -> Result<ControlFlow<Finding, i64>, String> {
+) -> Result<ControlFlow<Finding, i64>, ReadError> {
     let log = subject.local.log();
     let kept = LocalRecords::of(log);
     for theirs in tarn_records::batches(response).map_while(Result::ok) {
@@ -351,8 +343,8 @@ impl Asker<'_> {
             Probed::Refused(code) => Finding::Refused(code),
             Probed::LeftOut(text) => Finding::NotYet(text),
             Probed::Batches { bytes, .. } if holds_a_batch(&bytes) => {
-                let subject = std::slice::from_ref(subject);
-                return on_disk(subject, move |it| common_verdict(&it[0], offset, &bytes)).await;
+                let subject = subject.clone();
+                return on_disk(move || common_verdict(&subject, offset, &bytes)).await;
             }
             Probed::Batches { high_watermark, .. } => no_records(probe, high_watermark),
         }))
@@ -498,18 +490,29 @@ async fn judge(ours: Bytes, theirs: Bytes, kept: LocalRecords) -> Result<Verdict
 
 /// Reads local logs on the pool for it.
 async fn on_disk<T: Send + 'static>(
-    subjects: &[Subject],
-    read: impl FnOnce(&[Subject]) -> Result<T, String> + Send + 'static,
+    read: impl FnMut() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, AskError> {
-    let subjects = subjects.to_vec();
-    let done = tokio::task::spawn_blocking(move || read(&subjects)).await;
-    done.map_err(|e| e.to_string())
-        .flatten()
-        .map_err(|text| AskError::Source(SourceError::Other(text)))
+    let result = read_log(read).await;
+    result.map_err(|text| AskError::Source(SourceError::Other(text)))
+}
+
+/// As [`on_disk`] for each item. After a download, it continues with the item that needed it.
+async fn read_each<I: Send + 'static, T: Send + 'static>(
+    items: Vec<I>,
+    read: impl Fn(&I) -> Result<T, ReadError> + Send + 'static,
+) -> Result<Vec<T>, AskError> {
+    let mut results = Vec::new();
+    let read_rest = move || {
+        while let Some(item) = items.get(results.len()) {
+            results.push(read(item)?);
+        }
+        Ok(std::mem::take(&mut results))
+    };
+    on_disk(read_rest).await
 }
 
 /// The last batch of a log that ends below `offset`.
-fn batch_below(log: &PartitionLog, offset: i64) -> Result<Option<BatchHeader>, String> {
+fn batch_below(log: &PartitionLog, offset: i64) -> Result<Option<BatchHeader>, ReadError> {
     let (start, limit) = (log.log_start_offset(), offset.min(log.log_end_offset()));
     let mut back = 1i64;
     loop {
@@ -545,7 +548,7 @@ fn batch_below(log: &PartitionLog, offset: i64) -> Result<Option<BatchHeader>, S
 pub(crate) fn batch_from(
     log: &PartitionLog,
     offset: i64,
-) -> Result<Option<(Bytes, BatchHeader)>, String> {
+) -> Result<Option<(Bytes, BatchHeader)>, ReadError> {
     let Some(bytes) = read(log, offset, 1)? else {
         return Ok(None);
     };
@@ -556,12 +559,7 @@ pub(crate) fn batch_from(
     )))
 }
 
-fn read(log: &PartitionLog, offset: i64, bytes: u64) -> Result<Option<Bytes>, String> {
-    let end = log.log_end_offset();
-    let slice = log
-        .read_waiting(offset, bytes, end)
-        .map_err(|e| e.to_string())?;
-    slice
-        .map(|s| s.read().map_err(|e| e.to_string()))
-        .transpose()
+fn read(log: &PartitionLog, offset: i64, bytes: u64) -> Result<Option<Bytes>, ReadError> {
+    let slice = log.read(offset, bytes, log.log_end_offset(), true)?;
+    Ok(slice.map(|slice| slice.read()).transpose()?)
 }

@@ -107,6 +107,22 @@ impl Partition {
         self.is_behind() && self.guard() == MirrorGuard::Writable
     }
 
+    /// Whether this replica should download its remote part. The leader of a compacted topic does
+    /// so first, because followers delete what their leader does not have on disk.
+    pub fn needs_recall(&self) -> bool {
+        if !self.log.has_remote_part() || self.log.config().local_retention.is_some() {
+            return false;
+        }
+        let leader_start = match &*self.role() {
+            Role::Follower(following) => Some(following.leader.log_start),
+            Role::Alone | Role::Leader(_) => None,
+        };
+        match leader_start {
+            Some(start) => start >= 0 && start <= self.log.log_start_offset(),
+            None => self.is_leader() && self.log.config().compact,
+        }
+    }
+
     /// Whether our log ends below the high watermark that the leader told.
     fn is_behind(&self) -> bool {
         match &*self.role() {

@@ -41,11 +41,15 @@ impl Config {
             secret_key: Secret::new(secret_key),
             token: None,
         });
+        let unless_none = |key| text(key).filter(|value| value != "none");
         let settings = BucketSettings {
             url,
             endpoint: text(keys::ARCHIVE_S3_ENDPOINT),
             region: text(keys::ARCHIVE_S3_REGION).unwrap_or_default(),
             ca_file: text(keys::ARCHIVE_S3_CA_FILE).map(Into::into),
+            checksum: unless_none(keys::ARCHIVE_S3_CHECKSUM),
+            encryption: unless_none(keys::ARCHIVE_S3_ENCRYPTION),
+            kms_key_id: text(keys::ARCHIVE_S3_KMS_KEY_ID),
             credentials: keys
                 .map(Credentials::Keys)
                 .or(source.map(Credentials::Provider)),

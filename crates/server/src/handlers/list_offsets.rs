@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tarn_log::LogError;
 use tarn_records::{StreamPace, Unpaced};
 use tarn_replica::{
     EARLIEST_LOCAL_TIMESTAMP, EARLIEST_PENDING_UPLOAD_TIMESTAMP, EARLIEST_TIMESTAMP, Isolation,
-    LATEST_TIERED_TIMESTAMP, LATEST_TIMESTAMP, MAX_TIMESTAMP, must_look_up,
+    LATEST_TIERED_TIMESTAMP, LATEST_TIMESTAMP, MAX_TIMESTAMP, ReplicaError, must_look_up,
 };
 use tarn_types::LeaderEpoch;
 use tarn_wire::messages::list_offsets_request::ListOffsetsPartition;
@@ -15,6 +16,7 @@ use tarn_wire::messages::list_offsets_response::{
 };
 use tarn_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use tarn_wire::{ErrorCode, Str};
+use tokio::time::{Instant, timeout_at};
 
 use crate::dispatch::Call;
 use crate::node::Node;
@@ -23,6 +25,8 @@ use crate::turn::Turn;
 /// Longest wait for the disk before an end is answered that may lie behind what was acknowledged
 /// with `acks=1`.
 const SYNC_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a request waits for the bucket. Its downloads continue, and the client retries.
+const REMOTE_WAIT_MAX: Duration = Duration::from_secs(20);
 /// As in Kafka, any client gets the log end with this replica ID.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 
@@ -39,6 +43,11 @@ pub(crate) async fn handle(
         false => Isolation::ReadUncommitted,
     };
     wait_visible(node, &request, is_consumer).await;
+    let remote_wait = match u64::try_from(request.timeout_ms) {
+        Ok(ms @ 1..) => Duration::from_millis(ms).min(REMOTE_WAIT_MAX),
+        _ => REMOTE_WAIT_MAX,
+    };
+    let deadline = Instant::now() + remote_wait;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -50,7 +59,7 @@ pub(crate) async fn handle(
             partitions.push(if wants_log_end || (is_bound && !is_consumer) {
                 bound_for_replica(node, &topic.name, asked)
             } else {
-                list(node, call, &topic.name, asked, isolation).await
+                list(node, call, &topic.name, asked, isolation, deadline).await
             });
         }
         topics.push(ListOffsetsTopicResponse {
@@ -100,9 +109,9 @@ async fn wait_visible(node: &Node, request: &ListOffsetsRequest, is_consumer: bo
             }
         }
     }
-    let deadline = tokio::time::Instant::now() + SYNC_WAIT_MAX;
+    let deadline = Instant::now() + SYNC_WAIT_MAX;
     for wait in waits {
-        if tokio::time::timeout_at(deadline, wait).await.is_err() {
+        if timeout_at(deadline, wait).await.is_err() {
             return;
         }
     }
@@ -128,6 +137,7 @@ async fn list(
     topic: &Str,
     asked: &ListOffsetsPartition,
     isolation: Isolation,
+    deadline: Instant,
 ) -> ListOffsetsPartitionResponse {
     let mut response = ListOffsetsPartitionResponse {
         partition_index: asked.partition_index,
@@ -149,13 +159,22 @@ async fn list(
     };
     let (timestamp, epoch) = (asked.timestamp, LeaderEpoch(asked.current_leader_epoch));
     let listed = if must_look_up(timestamp) {
-        let work =
-            move |pace: &mut dyn StreamPace| found.list_offset(timestamp, isolation, epoch, pace);
-        let Ok(listed) = node.decompression.run(work).await else {
-            response.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
-            return response;
-        };
-        listed
+        loop {
+            let found = found.clone();
+            let work = move |pace: &mut dyn StreamPace| {
+                found.list_offset(timestamp, isolation, epoch, pace)
+            };
+            let Ok(listed) = node.decompression.run(work).await else {
+                response.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
+                return response;
+            };
+            let Err(ReplicaError::Log(LogError::RemotePending(download))) = &listed else {
+                break listed;
+            };
+            if timeout_at(deadline, download.ended()).await.is_err() {
+                break listed;
+            }
+        }
     } else {
         found.list_offset(timestamp, isolation, epoch, &mut Unpaced)
     };

@@ -54,6 +54,16 @@ pub(super) const KEYS: &[BrokerKey] = &[
          archive.s3.secret.access.key, or one AWS provider. No other provider is tried."),
     read_only("archive.s3.access.key.id", String, None, Any, "Access key for the bucket."),
     read_only("archive.s3.secret.access.key", Password, None, Any, "Secret key for the bucket."),
+    read_only("archive.s3.checksum", String, Some("crc64nvme"),
+        OneOf(&["crc64nvme", "sha256", "none"]),
+        "Checksum with which the store verifies each upload. If the store does not support it, \
+         each object is read back instead. With none, uploads are not verified."),
+    read_only("archive.s3.encryption", String, Some("none"),
+        OneOf(&["none", "AES256", "aws:kms", "aws:kms:dsse"]),
+        "The x-amz-server-side-encryption header of each upload, for bucket policies that require \
+         it. With none, the default encryption of the bucket applies."),
+    read_only("archive.s3.kms.key.id", String, None, Any,
+        "ID or ARN of the KMS key for archive.s3.encryption."),
     read_only("archive.cache.bytes", Long, Some("1073741824"), AtLeast(33554432),
         "Disk space in the first log directory for remote records that consumers are reading."),
     dynamic("archive.upload.interval.ms", Long, Some(text::ARCHIVE_UPLOAD_INTERVAL_MS),
