@@ -3,18 +3,20 @@
 mod admin;
 mod client;
 mod nodes;
+mod offsets;
 mod transactions;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::host::{Host, Output};
+use crate::host::{ADDRESSES, Host, Output};
 use crate::operations::Operation;
 use crate::requests::{
     Admin, Batch, Command, Fault, Log, MIRROR, Offset, Produced, Producer, Record, Result,
@@ -47,6 +49,18 @@ fn aborted_ids(logs: &[Log]) -> BTreeSet<u32> {
     aborted.map(|it| it.id).collect()
 }
 
+/// The content of a segment, with the records of aborted transactions.
+pub(crate) fn decode_segment(bytes: bytes::Bytes) -> anyhow::Result<Log> {
+    let mut log = Log::default();
+    decode(bytes, Vec::new(), &mut log)?;
+    Ok(log)
+}
+
+/// The number with which the name of a segment or a restore point begins.
+fn number_of(path: &Path) -> Option<i64> {
+    path.file_name()?.to_str()?.split('.').next()?.parse().ok()
+}
+
 fn read_log(node: &Node<'_>, partition: usize) -> anyhow::Result<Log> {
     let mut log = Log::default();
     for segment in node.segments(partition) {
@@ -74,19 +88,40 @@ impl<'a> Cluster<'a> {
         host: &'a dyn Host,
         dir: &Path,
     ) -> anyhow::Result<Self> {
-        let [layout, source] = [side, side.other()].map(|side| Layout {
-            side,
-            topology: scenario.topologies[side as usize],
-            host,
-        });
-        let node = |id| Node::new(id, layout, scenario, dir.join(format!("{side:?}{id}")));
+        let layout = Layout::of(side, scenario, host);
+        Self::format_as(&format!("{side:?}"), layout, scenario, dir)
+    }
+
+    /// Formats cluster C, which has the configs and the ID of B and one empty disk. B must have at
+    /// most seven nodes.
+    pub(crate) fn format_spare(
+        scenario: &Scenario,
+        host: &'a dyn Host,
+        dir: &Path,
+    ) -> anyhow::Result<Self> {
+        nodes::remove(&dir.join("C1"))?;
+        let layout = Layout {
+            first_address: ADDRESSES - 2,
+            ..Layout::of(Side::B, scenario, host)
+        };
+        Self::format_as("C", layout, scenario, dir)
+    }
+
+    fn format_as(
+        name: &str,
+        layout: Layout<'a>,
+        scenario: &Scenario,
+        dir: &Path,
+    ) -> anyhow::Result<Self> {
+        let source = Layout::of(layout.side.other(), scenario, layout.host);
+        let node = |id| Node::new(id, layout, scenario, dir.join(format!("{name}{id}")));
         let nodes = layout
             .topology
             .node_ids()
             .map(node)
             .collect::<anyhow::Result<_>>()?;
         let source = source.bootstrap(source.topology.broker_ids());
-        let config = dir.join(format!("{side:?}-mirror.properties"));
+        let config = dir.join(format!("{name}-mirror.properties"));
         let archive = if scenario.tiered { ARCHIVE } else { "" };
         fs::write(
             &config,
@@ -96,7 +131,7 @@ impl<'a> Cluster<'a> {
             layout,
             nodes: RefCell::new(nodes),
             mirror_config: config.display().to_string(),
-            transcript: fs::File::create(dir.join(format!("{side:?}-tool.log")))?,
+            transcript: fs::File::create(dir.join(format!("{name}-tool.log")))?,
             clients: Cell::new(0),
             unrepaired: BTreeSet::new(),
             value_bytes: if scenario.uses(Operation::FillDisk) {
@@ -151,6 +186,34 @@ impl<'a> Cluster<'a> {
             words.extend(["--mirror-config", &self.mirror_config]);
         }
         self.tarn(&words)
+    }
+
+    /// Runs `tarn mirror`, whatever its exit code.
+    pub(crate) fn mirror(&self, arguments: &str) -> Result<Output> {
+        let bootstrap = self.layout.bootstrap(self.client().brokers.into_iter());
+        let line = format!("mirror {arguments} -b {bootstrap}");
+        self.tarn(&Vec::from_iter(line.split(' ')))
+    }
+
+    /// Makes node 1 the only one of three. All must be down.
+    pub(crate) fn recover_first_node(&mut self) -> anyhow::Result<()> {
+        let config = self.nodes.get_mut()[0].config_file();
+        let line = format!(
+            "storage recover-quorum --config {} --lost 2,3 --execute",
+            config.display()
+        );
+        self.layout
+            .host
+            .tarn(&Vec::from_iter(line.split(' ')))?
+            .success()?;
+        let properties = fs::read_to_string(&config)?;
+        fs::write(
+            config,
+            properties.replace("replication.factor=3", "replication.factor=1"),
+        )?;
+        self.layout.topology.brokers = 1;
+        self.layout.topology.controllers = 1;
+        Ok(())
     }
 
     /// Runs `tarn`, and adds its output to the transcript.
@@ -295,6 +358,76 @@ impl<'a> Cluster<'a> {
             true => Ok(logs),
             false => Err(format!("{topic} shows the aborted records {visible:?}")),
         }
+    }
+
+    /// The same from the log start offsets. It fails unless it reaches the high watermarks.
+    pub(crate) fn consume_retained(&self, topic: &str) -> Result<Vec<Log>> {
+        self.client().consume_retained(topic).map_err(text)
+    }
+
+    /// The log start offset and the high watermark of each partition.
+    pub(crate) fn offsets(&self, topic: &str) -> Result<Vec<Range<i64>>> {
+        self.client().offsets(topic).map_err(text)
+    }
+
+    /// The first offset of partition 0 at or after a timestamp.
+    pub(crate) fn search(&self, topic: &str, timestamp: i64) -> Result<i64> {
+        self.client().search(topic, timestamp).map_err(text)
+    }
+
+    /// Sends the same request, and returns its connection without waiting.
+    pub(crate) fn begin_search(&self, topic: &str, timestamp: i64) -> Result<TcpStream> {
+        self.client().begin_search(topic, timestamp).map_err(text)
+    }
+
+    pub(crate) fn delete_records(&self, partition: usize, offset: i64) -> Result {
+        self.client()
+            .delete_records(partition, offset)
+            .map_err(text)
+    }
+
+    pub(crate) fn delete_topic(&self, topic: &str) -> Result {
+        self.client().delete_topic(topic).map_err(text)
+    }
+
+    pub(crate) fn topic_config(&self, key: &'static str) -> Result<Option<String>> {
+        self.client().topic_config(key).map_err(text)
+    }
+
+    pub(crate) fn set_topic_config(&self, key: &'static str, value: &str) -> Result {
+        self.client().set_topic_config(key, value).map_err(text)
+    }
+
+    /// The base offsets of a node's segments of partition 0.
+    pub(crate) fn segment_offsets(&self, node: i32) -> Vec<i64> {
+        let segments = self.nodes.borrow()[node as usize - 1].segments(0);
+        segments.iter().filter_map(|path| number_of(path)).collect()
+    }
+
+    /// The first of those offsets.
+    pub(crate) fn local_start(&self, node: i32) -> i64 {
+        self.segment_offsets(node).first().copied().unwrap_or(0)
+    }
+
+    /// The ID of the topic on a node's disk.
+    pub(crate) fn topic_id(&self, node: i32) -> Option<String> {
+        let dir = self.nodes.borrow()[node as usize - 1].partition_dir(0);
+        let metadata = fs::read_to_string(dir.join("partition.metadata")).ok()?;
+        Some(
+            metadata
+                .split_once("topic_id:")?
+                .1
+                .split_whitespace()
+                .next()?
+                .into(),
+        )
+    }
+
+    /// The time of the newest restore point on a node's disk.
+    pub(crate) fn newest_point_ms(&self, node: i32) -> Option<i64> {
+        let dir = self.data_dir(node).join(format!("archive/{MIRROR}/points"));
+        let entries = fs::read_dir(dir).ok()?.flatten();
+        entries.filter_map(|entry| number_of(&entry.path())).max()
     }
 
     /// The ids of the aborted records that a `read_committed` consumer sees.

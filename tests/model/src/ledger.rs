@@ -22,6 +22,10 @@ impl Ledger {
         Self(self.0.range(..end).map(|(at, it)| (*at, *it)).collect())
     }
 
+    pub(crate) fn starting_at(&self, start: i64) -> Self {
+        Self(self.0.clone().split_off(&start))
+    }
+
     /// The records that `other` does not have at the same offset.
     pub(crate) fn without(&self, other: &Self) -> Self {
         let mut rest = self.clone();
@@ -53,7 +57,7 @@ impl Ledger {
     }
 
     /// The key-value table that a reader builds.
-    fn table(&self) -> BTreeMap<u32, u32> {
+    pub(crate) fn table(&self) -> BTreeMap<u32, u32> {
         let mut table = BTreeMap::new();
         for record in self.0.values() {
             match record.tombstone {

@@ -3,8 +3,10 @@
 //! A seed determines a [`Scenario`] and a sequence of commands, writes and faults. [`run`] applies
 //! the sequence to two clusters on a [`Host`], using only the Kafka protocol, the command line and
 //! the data directories, and compares the results with a model. An [`incident`] runs the commands
-//! during partial failures, which need a simulator. See `docs/testing.md`.
+//! during partial failures, which need a simulator. So does [`archive`], which restores earlier
+//! states over a failing bucket. See `docs/testing.md`.
 
+pub mod archive;
 mod cluster;
 mod generator;
 mod host;

@@ -187,6 +187,8 @@ pub(crate) struct Log {
     pub(crate) records: Vec<(i64, Record)>,
     /// Base offset, leader epoch and checksum of every batch.
     pub(crate) batches: Vec<(i64, i32, u32)>,
+    /// The offset at which the read began.
+    pub(crate) start: i64,
     /// The offset after the last batch.
     pub(crate) end: i64,
 }

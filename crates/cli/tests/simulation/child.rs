@@ -5,18 +5,20 @@ use std::path::Path;
 use std::process::Command;
 
 use tarn_model::incident::{self, Plan};
-use tarn_model::{Scenario, numbers};
+use tarn_model::{Scenario, archive, numbers};
 
 use crate::disk::{DISKS, Disks};
 use crate::host::{self, Simulator};
 use crate::network::{NETWORK, Network};
+use crate::s3;
 
 /// The seed of a child, which works in its current directory.
 const SEED: &str = "TARN_CLUSTER_CHILD";
 /// The test that calls [`run_if_child`].
 const ENTRY: &str = "simulated_sequences_agree_with_the_model";
-/// The child runs this incident, or a fault sequence if there is no such file.
+/// The child runs the plan in one of these files, or a fault sequence if there is none.
 const PLAN: &str = "plan.json";
+const ARCHIVE_PLAN: &str = "archive-plan.json";
 /// The child writes "ok" or the failure to this file.
 const VERDICT: &str = "verdict";
 
@@ -30,6 +32,13 @@ pub(crate) fn incident(plan: &Plan, dir: &Path) -> Result<(), String> {
     // `syncfs` bypasses the C library, so the simulated disk would not see it.
     let portable = plan.loses_power().then_some(("TARN_PORTABLE_IO", "true"));
     spawn(plan.seed, dir, portable.as_slice())
+}
+
+pub(crate) fn archive(plan: &archive::Plan, dir: &Path) -> Result<(), String> {
+    let json = serde_json::to_string_pretty(plan).expect("a plan is plain data");
+    fs::write(dir.join(ARCHIVE_PLAN), json).expect("a file");
+    // The simulated network has no proxy.
+    spawn(plan.seed, dir, &[("NO_PROXY", "127.0.0.1")])
 }
 
 fn spawn(seed: u64, dir: &Path, variables: &[(&str, &str)]) -> Result<(), String> {
@@ -70,14 +79,19 @@ fn simulate(seed: u64) {
     let simulator = Simulator::new(seed);
     // This path is the same in every run, and so is everything that depends on its hash.
     let dir = Path::new("/proc/self/cwd");
-    let result = match fs::read_to_string(PLAN) {
-        Ok(json) => {
-            let plan: Plan = serde_json::from_str(&json).expect("a plan");
-            *NETWORK.lock() = Some(Network::default());
-            *DISKS.lock() = plan.loses_power().then(Disks::default);
-            incident::run(&plan, &simulator, dir)
-        }
-        Err(_) => tarn_model::run(&Scenario::new(seed, false), &simulator, dir),
+    let result = if let Ok(json) = fs::read_to_string(PLAN) {
+        let plan: Plan = serde_json::from_str(&json).expect("a plan");
+        *NETWORK.lock() = Some(Network::default());
+        *DISKS.lock() = plan.loses_power().then(Disks::default);
+        incident::run(&plan, &simulator, dir)
+    } else if let Ok(json) = fs::read_to_string(ARCHIVE_PLAN) {
+        let plan: archive::Plan = serde_json::from_str(&json).expect("a plan");
+        *NETWORK.lock() = plan.breaks_links().then(Network::default);
+        let bucket = archive::Bucket::new(seed);
+        let _server = simulator.spawn("bucket".into(), s3::serve(bucket.clone()));
+        archive::run(&plan, &simulator, &bucket, dir)
+    } else {
+        tarn_model::run(&Scenario::new(seed, false), &simulator, dir)
     };
     exit(result.as_ref().err().map_or("ok", String::as_str));
 }

@@ -114,7 +114,11 @@ impl Simulator {
         }
     }
 
-    fn spawn<T: 'static>(&self, name: String, main: impl Future<Output = T> + 'static) -> Child<T> {
+    pub(crate) fn spawn<T: 'static>(
+        &self,
+        name: String,
+        main: impl Future<Output = T> + 'static,
+    ) -> Child<T> {
         let exit = Rc::new(RefCell::new(None));
         let slot = exit.clone();
         let mut process =
@@ -154,7 +158,7 @@ impl Simulator {
 }
 
 /// A process that is killed when this is dropped.
-struct Child<T> {
+pub(crate) struct Child<T> {
     simulator: Simulator,
     name: String,
     exit: Rc<RefCell<Option<T>>>,

@@ -5,6 +5,7 @@
 //! run. See `docs/testing.md`.
 #![cfg(target_os = "linux")]
 
+mod archive;
 mod cases;
 mod child;
 mod disk;
@@ -13,6 +14,7 @@ mod host;
 mod network;
 mod process;
 mod round_trips;
+mod s3;
 mod system;
 
 use std::fs;

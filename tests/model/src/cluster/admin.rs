@@ -126,9 +126,30 @@ impl Client<'_> {
         check(self.call(2, &request)?.error_code)
     }
 
+    pub(super) fn topic_config(&self, key: &'static str) -> Result<Option<String>> {
+        let resource = m::describe_configs_request::DescribeConfigsResource::default()
+            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_name(TOPIC.into())
+            .with_configuration_keys(Some(vec![key.into()]));
+        let request = m::DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let described = self.call(4, &request)?.results.remove(0);
+        check_or(described.error_code, ResponseError::UnknownTopicOrPartition)?;
+        let config = described
+            .configs
+            .iter()
+            .find(|it| it.config_source == TOPIC_CONFIG_SOURCE);
+        Ok(config
+            .and_then(|config| config.value.as_deref())
+            .map(Into::into))
+    }
+
     pub(super) fn set_config(&self, value: i64) -> Result<()> {
+        self.set_topic_config(CONFIG, &value.to_string())
+    }
+
+    pub(super) fn set_topic_config(&self, key: &'static str, value: &str) -> Result<()> {
         let config = m::incremental_alter_configs_request::AlterableConfig::default()
-            .with_name(CONFIG.into())
+            .with_name(key.into())
             .with_value(Some(value.to_string().into()));
         let resource = m::incremental_alter_configs_request::AlterConfigsResource::default()
             .with_resource_type(TOPIC_RESOURCE)
@@ -207,18 +228,7 @@ impl Client<'_> {
         let offsets = self.coordinator(GROUP, 0)?.call(7, &request)?;
         check(offsets.error_code)?;
 
-        let resource = m::describe_configs_request::DescribeConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(TOPIC.into())
-            .with_configuration_keys(Some(vec![CONFIG.into()]));
-        let request = m::DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let described = self.call(4, &request)?.results.remove(0);
-        check_or(described.error_code, ResponseError::UnknownTopicOrPartition)?;
-        let config = described
-            .configs
-            .iter()
-            .find(|it| it.config_source == TOPIC_CONFIG_SOURCE);
-
+        let config = self.topic_config(CONFIG)?;
         let request = m::DescribeAclsRequest::default()
             .with_resource_type_filter(TOPIC_RESOURCE)
             .with_resource_name_filter(Some(TOPIC.into()))
@@ -231,7 +241,7 @@ impl Client<'_> {
         check(response.error_code)?;
         let acls = response.resources.iter().flat_map(|it| &it.acls);
         Ok(Settings {
-            config: config.and_then(|it| it.value.as_ref()?.parse().ok()),
+            config: config.and_then(|it| it.parse().ok()),
             readers: acls
                 .filter_map(|it| it.principal.strip_prefix(READER)?.parse().ok())
                 .collect(),

@@ -34,12 +34,12 @@ pub(super) fn check(code: i16) -> Result<()> {
 }
 
 pub(super) struct Connection<'a> {
-    stream: TcpStream,
+    pub(super) stream: TcpStream,
     host: &'a dyn Host,
 }
 
 impl Connection<'_> {
-    pub(super) fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response> {
+    pub(super) fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<()> {
         let header = RequestHeader::default()
             .with_request_api_key(R::KEY)
             .with_request_api_version(version);
@@ -48,6 +48,11 @@ impl Connection<'_> {
         request.encode(&mut frame, version)?;
         self.stream
             .write_all(&[&(frame.len() as u32).to_be_bytes(), &frame[..]].concat())?;
+        Ok(())
+    }
+
+    pub(super) fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response> {
+        self.send(version, request)?;
         let length = u32::from_be_bytes(self.read(4)?[..].try_into()?);
         let mut frame = self.read(length as usize)?;
         ResponseHeader::decode(&mut frame, R::Response::header_version(version))?;
@@ -202,9 +207,19 @@ impl Client<'_> {
     }
 
     pub(super) fn consume(&self, topic: &str) -> Result<Vec<Log>> {
+        self.consume_from(topic, |_| 0)
+    }
+
+    pub(super) fn consume_from(
+        &self,
+        topic: &str,
+        start_of: impl Fn(usize) -> i64,
+    ) -> Result<Vec<Log>> {
         let name = TopicName(topic.to_owned().into());
         let read = |partition: &Partition| {
             let (mut leader, mut log) = (self.connect(partition.leader_id.0)?, Log::default());
+            log.start = start_of(partition.partition_index as usize);
+            log.end = log.start;
             let mut wait_ms = 0;
             loop {
                 let (index, offset) = (partition.partition_index, log.end);
@@ -294,7 +309,7 @@ pub(super) fn decode(
             if it.control {
                 hidden.remove(&it.producer_id);
             }
-            if it.control || hidden.contains(&it.producer_id) {
+            if it.control || it.offset < log.start || hidden.contains(&it.producer_id) {
                 continue;
             }
             let id = number(it.headers.values().flatten().next())?;

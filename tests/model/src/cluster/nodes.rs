@@ -76,14 +76,23 @@ pub fn can_fill_disks() -> bool {
 #[derive(Clone, Copy)]
 pub(super) struct Layout<'a> {
     pub(super) side: Side,
+    pub(super) first_address: usize,
     pub(super) topology: Topology,
     pub(super) host: &'a dyn Host,
 }
 
-impl Layout<'_> {
+impl<'a> Layout<'a> {
+    pub(super) fn of(side: Side, scenario: &Scenario, host: &'a dyn Host) -> Self {
+        Self {
+            side,
+            first_address: side as usize * ADDRESSES / 2,
+            topology: scenario.topologies[side as usize],
+            host,
+        }
+    }
+
     fn address(&self, index: i32) -> SocketAddr {
-        self.host
-            .address(self.side as usize * ADDRESSES / 2 + index as usize)
+        self.host.address(self.first_address + index as usize)
     }
 
     pub(super) fn broker(&self, id: i32) -> SocketAddr {
@@ -140,7 +149,7 @@ impl<'a> Node<'a> {
             is_full: false,
             _mount: mount.transpose()?,
         };
-        fs::write(node.dir.join("server.properties"), node.config(scenario))?;
+        fs::write(node.config_file(), node.config(scenario))?;
         node.format(layout.topology.controller_ids().contains(&id))?;
         Ok(node)
     }
@@ -201,10 +210,7 @@ impl<'a> Node<'a> {
 
     fn format(&self, is_initial_voter: bool) -> Result<()> {
         let layout = &self.layout;
-        let (id, config) = (
-            layout.uuid(0),
-            self.dir.join("server.properties").display().to_string(),
-        );
+        let (id, config) = (layout.uuid(0), self.config_file().display().to_string());
         let voters = layout.controllers(|id, at| format!("{id}@{at}:{}", layout.uuid(id)));
         let mut arguments = vec![
             "storage",
@@ -220,6 +226,10 @@ impl<'a> Node<'a> {
             arguments.push("--no-initial-controllers");
         }
         layout.host.tarn(&arguments)?.success().map(drop)
+    }
+
+    pub(super) fn config_file(&self) -> PathBuf {
+        self.dir.join("server.properties")
     }
 
     pub(super) fn data(&self) -> PathBuf {
@@ -238,7 +248,7 @@ impl<'a> Node<'a> {
         paths
     }
 
-    fn partition_dir(&self, partition: usize) -> PathBuf {
+    pub(super) fn partition_dir(&self, partition: usize) -> PathBuf {
         self.data().join(format!("{TOPIC}-{partition}"))
     }
 
@@ -297,7 +307,7 @@ impl<'a> Node<'a> {
     }
 }
 
-fn remove(dir: &Path) -> io::Result<()> {
+pub(super) fn remove(dir: &Path) -> io::Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir)
     } else {

@@ -1,0 +1,434 @@
+//! The archive and tiering over a simulated bucket: generated plans and scripted cases.
+
+use std::fs;
+use std::path::Path;
+
+use parking_lot::Mutex;
+use tarn_model::archive::Branch::*;
+use tarn_model::archive::BucketFault::*;
+use tarn_model::archive::Mode::*;
+use tarn_model::archive::Origin::*;
+use tarn_model::archive::Step::*;
+use tarn_model::archive::{Arrivals, Branch, Plan, Return, Step};
+
+use crate::s3::DENIED;
+use crate::{child, run_selected, steps_of};
+
+/// The number of seeds in a default run.
+const SEEDS: u64 = 9;
+/// A run of this many seeds must reach every branch.
+const COVERING_SEEDS: usize = 300;
+const WEEK_MS: i64 = 168 * Plan::WINDOW_MS;
+
+#[test]
+fn generated_archives_keep_every_claim() {
+    if let Some(file) = std::env::var_os("TARN_CLUSTER_PLAN") {
+        let plan = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
+        return println!("{}", steps_of(|dir| child::archive(&plan, dir)));
+    }
+    let logs = Mutex::new(Vec::new());
+    run_selected(0..SEEDS, |seed, dir| {
+        let mut plan = Plan::generate(seed);
+        plan.configs.extend(std::env::var("TARN_CLUSTER_CONFIG"));
+        child::archive(&plan, dir)?;
+        logs.lock()
+            .push(fs::read_to_string(dir.join("steps.log")).unwrap());
+        Ok(())
+    });
+    let logs = logs.into_inner();
+    for branch in Branch::ALL {
+        let count = logs.iter().filter(|steps| branch.is_in(steps)).count();
+        println!("{count:5} seeds reached {branch:?}");
+        assert!(
+            count > 0 || logs.len() < COVERING_SEEDS,
+            "no seed reached {branch:?}"
+        );
+    }
+}
+
+#[test]
+fn the_same_seed_gives_the_same_requests() {
+    let steps = [
+        BreakBucket(ThrottledPercent(40)),
+        Write(5),
+        Mark,
+        Upload,
+        Read,
+    ];
+    let plan = Plan::script(TieredArchive, steps);
+    let requests = Mutex::new(Vec::new());
+    let run = |dir: &Path| {
+        child::archive(&plan, dir)?;
+        requests
+            .lock()
+            .push(fs::read_to_string(dir.join("bucket.log")).unwrap());
+        Ok(())
+    };
+    assert_eq!(steps_of(run), steps_of(run));
+    let requests = requests.into_inner();
+    assert_eq!(requests[0], requests[1]);
+}
+
+/// The plan passes and reaches these branches. No restore or purge needs a second run.
+fn check(plan: Plan, branches: &[Branch]) {
+    let steps = steps_of(|dir| child::archive(&plan, dir));
+    for branch in branches.iter().chain(&[RestoreRepeated, PurgeDelayed]) {
+        assert_eq!(
+            branch.is_in(&steps),
+            branches.contains(branch),
+            "{branch:?}\n{steps}"
+        );
+    }
+}
+
+/// Each node leads a partition.
+fn check_on_three_nodes(plan: Plan, branches: &[Branch]) {
+    check(
+        Plan {
+            nodes: 3,
+            partitions: 3,
+            ..plan
+        },
+        branches,
+    );
+}
+
+fn expect(line: &str, code: i32, text: &str) -> Step {
+    Expect(line.into(), code, text.into())
+}
+
+#[test]
+fn a_topic_is_tiered_without_mirroring() {
+    let steps = [
+        Write(5),
+        Write(5),
+        Upload,
+        Read,
+        DeletePercent(100),
+        ExpectNoGarbage,
+    ];
+    check(Plan::script(TieredWithoutMirror, steps), &[RemoteRead]);
+}
+
+#[test]
+fn old_metadata_loses_no_remote_record() {
+    let steps = [
+        Write(5),
+        Mark,
+        FailOver,
+        RecoverQuorum,
+        Restore(Destination, 0),
+        Upload,
+        ExpectNoGarbage,
+    ];
+    check_on_three_nodes(
+        Plan::script(TieredArchive, steps),
+        &[MetadataRolledBack, RemoteRead],
+    );
+}
+
+#[test]
+fn uploads_continue_after_a_purge_of_a_tiered_topic() {
+    let steps = [
+        Write(100),
+        Mark,
+        Upload,
+        DeletePercent(10),
+        Purge,
+        Restore(Destination, 0),
+        Upload,
+        ExpectNoGarbage,
+    ];
+    check(
+        Plan::script(TieredArchive, steps),
+        &[PurgedTier, PointPurged, RemoteRead],
+    );
+}
+
+#[test]
+fn an_emptied_bucket_is_reported_and_filled_again() {
+    let steps = [
+        Write(5),
+        Upload,
+        EmptyBucket,
+        expect("check m --strict", 4, "replace-bucket"),
+        ReplaceBucket,
+        Upload,
+        Mark,
+        Upload,
+        Restore(BucketAlone, 0),
+    ];
+    check(Plan::script(BucketArchive, steps), &[]);
+}
+
+#[test]
+fn deleted_records_stay_on_disk_while_the_bucket_is_in_doubt() {
+    let steps = [
+        Write(5),
+        Upload,
+        EmptyBucket,
+        Write(1),
+        Mark,
+        DeletePercent(80),
+        WaitMs(5_000),
+        Restore(Destination, 0),
+    ];
+    check(Plan::script(BucketArchive, steps), &[RestoredDeleted]);
+}
+
+#[test]
+fn a_mistyped_window_erases_no_point() {
+    for (mode, origin) in [(LocalArchive, Destination), (BucketArchive, BucketAlone)] {
+        let steps = [
+            Write(5),
+            Mark,
+            DeletePercent(100),
+            Upload,
+            SetWindowMs(7),
+            WaitMs(5_000),
+            SetWindowMs(WEEK_MS),
+            Restore(origin, 0),
+        ];
+        check(Plan::script(mode, steps), &[RestoredDeleted]);
+    }
+}
+
+#[test]
+fn a_window_that_is_extended_after_a_failover_keeps_the_objects() {
+    let steps = [
+        Write(5),
+        Mark,
+        DeletePercent(100),
+        Upload,
+        FailOver,
+        WaitMs(2_000),
+        SetWindowMs(WEEK_MS),
+        SkipHours(48),
+        WaitMs(3_000),
+        SkipHours(48),
+        WaitMs(3_000),
+        Restore(Destination, 0),
+        Restore(BucketAlone, 0),
+    ];
+    check(Plan::script(BucketArchive, steps), &[RestoredDeleted]);
+}
+
+#[test]
+fn searches_in_a_silent_bucket_delay_no_local_request() {
+    let steps = [
+        Write(5),
+        Upload,
+        BreakBucket(Silent),
+        CrashAll,
+        SearchByTime,
+        FailOver,
+    ];
+    check(Plan::script(Tiered, steps), &[RequestIgnored]);
+}
+
+#[test]
+fn an_idle_mirror_keeps_a_point_in_the_bucket_after_a_failover() {
+    let steps = [
+        Write(5),
+        Upload,
+        WaitMs(2_000),
+        SkipHours(2),
+        Mark,
+        FailOver,
+        WaitMs(5_000),
+        Restore(BucketAlone, 0),
+    ];
+    check(Plan::script(BucketArchive, steps), &[]);
+}
+
+#[test]
+fn a_throttled_restore_keeps_what_it_has_downloaded() {
+    let steps = [
+        Write(400),
+        Upload,
+        Write(60),
+        Upload,
+        Mark,
+        Upload,
+        BreakBucket(ThrottledAfterDownloads(1)),
+        Restore(BucketAlone, 0),
+        ExpectSingleDownloads,
+    ];
+    check(Plan::script(BucketArchive, steps), &[RequestThrottled]);
+}
+
+#[test]
+fn a_manifest_that_is_replicated_before_its_objects_hides_no_point() {
+    let steps = [
+        Write(5),
+        Mark,
+        Upload,
+        Replicate(Arrivals::All),
+        Write(50),
+        Upload,
+        Replicate(Arrivals::Manifests),
+        Restore(BucketCopy, 0),
+    ];
+    check(Plan::script(BucketArchive, steps), &[ManifestArrivedFirst]);
+}
+
+#[test]
+fn denied_writes_are_logged_without_a_mirror() {
+    let steps = [
+        Upload,
+        BreakBucket(DeniesWrites),
+        Write(5),
+        ExpectLog(DENIED.into()),
+        Upload,
+    ];
+    check(Plan::script(TieredWithoutMirror, steps), &[WriteDenied]);
+}
+
+#[test]
+fn denied_writes_fail_the_check() {
+    let steps = [
+        Upload,
+        BreakBucket(DeniesWrites),
+        Write(5),
+        expect("check m --strict", 4, DENIED),
+        Upload,
+    ];
+    check(Plan::script(BucketArchive, steps), &[WriteDenied]);
+}
+
+#[test]
+fn a_corrupted_upload_is_repeated() {
+    let steps = [
+        Upload,
+        BreakBucket(CorruptsWrites),
+        Write(50),
+        WaitMs(2_000),
+        Write(5),
+        WaitMs(2_000),
+        Upload,
+        Read,
+    ];
+    check(Plan::script(Tiered, steps), &[WriteCorrupted, RemoteRead]);
+}
+
+#[test]
+fn the_bucket_gets_the_points_that_its_uploader_has_missed() {
+    let steps = [
+        Upload,
+        BreakBucket(DeniesWrites),
+        Stop(1),
+        Write(5),
+        Mark,
+        Write(5),
+        StartNodes,
+        Upload,
+        Restore(BucketAlone, 0),
+    ];
+    check_on_three_nodes(Plan::script(BucketArchive, steps), &[RestoredMissedPoint]);
+}
+
+#[test]
+fn a_replica_that_missed_a_point_does_not_restore_it_compacted() {
+    let steps = [
+        EnableCompaction,
+        Write(20),
+        Stop(1),
+        Write(20),
+        Mark,
+        Write(20),
+        Write(1),
+        WaitMs(4_000),
+        StartNodes,
+        Restore(Destination, 0),
+    ];
+    check_on_three_nodes(Plan::script(LocalArchive, steps), &[RestoredCompacted]);
+}
+
+#[test]
+fn a_truncation_of_remote_records_keeps_their_points() {
+    let steps = [
+        Write(5),
+        FailOver,
+        Write(5),
+        Mark,
+        Upload,
+        MirrorAgain(Return::Truncate),
+        Upload,
+        Restore(BucketAlone, 0),
+    ];
+    check(
+        Plan::script(TieredArchive, steps),
+        &[TierTruncated, RestoredTruncated],
+    );
+}
+
+#[test]
+fn a_leader_that_missed_a_truncation_keeps_the_remote_records() {
+    let steps = [
+        Write(5),
+        FailOver,
+        Write(5),
+        Upload,
+        MirrorAgain(Return::TruncateAndCrash),
+        Upload,
+        Read,
+    ];
+    check_on_three_nodes(Plan::script(Tiered, steps), &[TruncationMissed, RemoteRead]);
+}
+
+#[test]
+fn a_leader_that_missed_a_deletion_keeps_the_uploaded_points() {
+    let steps = [
+        Write(5),
+        Stop(1),
+        Write(5),
+        Upload,
+        BreakBucket(DeniesWrites),
+        Mark,
+        DeletePercent(100),
+        StartNodes,
+        Upload,
+        WaitMs(2_000),
+        Restore(Destination, 0),
+    ];
+    check_on_three_nodes(Plan::script(BucketArchive, steps), &[RestoredDeleted]);
+}
+
+#[test]
+fn a_leader_with_a_new_disk_keeps_the_points_of_a_compacted_log() {
+    let steps = [
+        EnableCompaction,
+        Write(20),
+        Upload,
+        WaitMs(2_000),
+        Mark,
+        BreakBucket(DeniesWrites),
+        Write(20),
+        Write(1),
+        WaitMs(2_000),
+        LoseDisk(1),
+        Upload,
+        WaitMs(2_000),
+        Restore(Destination, 0),
+    ];
+    check_on_three_nodes(Plan::script(BucketArchive, steps), &[RestoredCompacted]);
+}
+
+/// The cleaner keeps the last batch of a producer until the producer has expired.
+#[test]
+fn a_restored_table_keeps_its_start_offset() {
+    let steps = [
+        EnableCompaction,
+        Write(1),
+        SkipHours(30),
+        CrashAll,
+        Write(40),
+        Write(1),
+        WaitMs(2_000),
+        Mark,
+        Upload,
+        Restore(Destination, 0),
+        Restore(BucketAlone, 0),
+    ];
+    check(Plan::script(BucketArchive, steps), &[]);
+}

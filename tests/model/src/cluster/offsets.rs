@@ -1,0 +1,103 @@
+//! The requests for logs whose start offset moves.
+
+use std::net::TcpStream;
+use std::ops::Range;
+
+use anyhow::{Context, Result, ensure};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{DeleteRecordsRequest, ListOffsetsRequest};
+
+use super::admin::name;
+use super::client::{Client, Connection, check};
+use crate::requests::{Log, TOPIC};
+
+const LIST_OFFSETS_VERSION: i16 = 6;
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+
+fn list_offsets(topic: &str, partition: i32, timestamp: i64) -> ListOffsetsRequest {
+    let partition = ListOffsetsPartition::default()
+        .with_partition_index(partition)
+        .with_timestamp(timestamp);
+    let topic = ListOffsetsTopic::default()
+        .with_name(name(topic))
+        .with_partitions(vec![partition]);
+    ListOffsetsRequest::default()
+        .with_replica_id((-1).into())
+        .with_topics(vec![topic])
+}
+
+impl Connection<'_> {
+    fn offset(&mut self, topic: &str, partition: i32, timestamp: i64) -> Result<i64> {
+        let response = self.call(
+            LIST_OFFSETS_VERSION,
+            &list_offsets(topic, partition, timestamp),
+        )?;
+        let found = &response.topics[0].partitions[0];
+        check(found.error_code).map(|()| found.offset)
+    }
+}
+
+impl Client<'_> {
+    fn leader(&self, topic: &str, partition: usize) -> Result<Connection<'_>> {
+        let partitions = self.partitions(topic)?;
+        self.connect(
+            partitions
+                .get(partition)
+                .context("no such partition")?
+                .leader_id
+                .0,
+        )
+    }
+
+    pub(super) fn offsets(&self, topic: &str) -> Result<Vec<Range<i64>>> {
+        let mut offsets = Vec::new();
+        for partition in self.partitions(topic)? {
+            let mut leader = self.connect(partition.leader_id.0)?;
+            let start = leader.offset(topic, partition.partition_index, EARLIEST)?;
+            let end = leader.offset(topic, partition.partition_index, LATEST)?;
+            offsets.push(start..end);
+        }
+        Ok(offsets)
+    }
+
+    pub(super) fn consume_retained(&self, topic: &str) -> Result<Vec<Log>> {
+        let offsets = self.offsets(topic)?;
+        let logs = self.consume_from(topic, |partition| offsets[partition].start)?;
+        for (log, offsets) in logs.iter().zip(&offsets) {
+            ensure!(
+                log.end >= offsets.end,
+                "no records at offset {} of {offsets:?}",
+                log.end
+            );
+        }
+        Ok(logs)
+    }
+
+    pub(super) fn search(&self, topic: &str, timestamp: i64) -> Result<i64> {
+        self.leader(topic, 0)?.offset(topic, 0, timestamp)
+    }
+
+    pub(super) fn begin_search(&self, topic: &str, timestamp: i64) -> Result<TcpStream> {
+        let mut leader = self.leader(topic, 0)?;
+        leader.send(LIST_OFFSETS_VERSION, &list_offsets(topic, 0, timestamp))?;
+        Ok(leader.stream)
+    }
+
+    pub(super) fn delete_records(&self, partition: usize, offset: i64) -> Result<()> {
+        let wanted = DeleteRecordsPartition::default()
+            .with_partition_index(partition as i32)
+            .with_offset(offset);
+        let topic = DeleteRecordsTopic::default()
+            .with_name(name(TOPIC))
+            .with_partitions(vec![wanted]);
+        let request = DeleteRecordsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(3000);
+        let response = self.leader(TOPIC, partition)?.call(2, &request)?;
+        check(response.topics[0].partitions[0].error_code)
+    }
+}
