@@ -90,7 +90,7 @@ impl PointTopic {
     }
 
     /// Whether a compacted partition was waiting for a repair. It may have keys that the source
-    /// had deleted, and a restore cannot check how far it has been compacted since.
+    /// had deleted.
     pub fn awaited_repair(&self) -> bool {
         let mut partitions = self.partitions.iter();
         partitions.any(|partition| partition.compacted_to == i64::MAX)
@@ -128,7 +128,11 @@ pub struct PointPartition {
 impl PointPartition {
     /// Whether a log that was compacted to this offset still has the point's value of each key.
     pub fn allows_compaction_to(&self, offset: i64) -> bool {
-        offset <= self.compacted_to
+        match self.compacted_to {
+            // The log awaited a repair. It is either in that state, or no later record has counted.
+            i64::MAX => offset == i64::MAX || offset <= self.high_watermark,
+            bound => offset <= bound,
+        }
     }
 }
 
@@ -209,6 +213,17 @@ impl Point {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_point_that_awaited_a_repair_rejects_a_log_that_later_records_have_compacted() {
+        let point = PointPartition {
+            high_watermark: 10,
+            compacted_to: i64::MAX,
+            ..PointPartition::default()
+        };
+        let allowed = [10, 11, i64::MAX].map(|offset| point.allows_compaction_to(offset));
+        assert_eq!(allowed, [true, false, true]);
+    }
 
     #[test]
     fn a_reader_that_does_not_know_the_details_gets_the_rest_of_a_point() {
