@@ -184,7 +184,7 @@ impl ConnectionPool {
     /// Starts to open the pool, if it may, for so many partitions that are behind. Returns since
     /// when it has been open.
     pub fn try_open(&self, partitions: usize) -> Option<Instant> {
-        self.start(|max| Width::for_partitions(partitions, max))
+        self.start(|max| Width::for_partitions(partitions as u64, max))
     }
 
     fn start(&self, width: impl Fn(usize) -> Width) -> Option<Instant> {

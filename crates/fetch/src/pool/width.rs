@@ -7,6 +7,8 @@ const START: usize = 16;
 /// A read of known size starts with one connection for so many bytes, up to `START_MAX`.
 const READ_BYTES_PER_CONNECTION: u64 = 1 << 20;
 const START_MAX: usize = 64;
+/// A fetcher starts with so many for each partition that is behind.
+const CONNECTIONS_PER_PARTITION: u64 = 2;
 const GROWTH_FACTOR: usize = 2;
 const GROWTH_MAX: usize = 32;
 /// A pool is saturated if its connections are busy for this share of the time.
@@ -93,8 +95,8 @@ impl Width {
     }
 
     /// Skips the first step of growth if many partitions have fallen behind at once.
-    pub(super) fn for_partitions(partitions: usize, max: usize) -> Width {
-        let needed = partitions.saturating_mul(GROWTH_FACTOR);
+    pub(super) fn for_partitions(partitions: u64, max: usize) -> Width {
+        let needed = usize::try_from(partitions * CONNECTIONS_PER_PARTITION).unwrap_or(usize::MAX);
         Width {
             connections: needed.clamp(START, START * GROWTH_FACTOR).min(max),
             ..Width::new(max)
