@@ -75,7 +75,8 @@ fn assert_read<'a>(
 fn every_effective_config_is_read() {
     let server = code("server/src") + include_str!("typed.rs");
     let logs = code("replica/src") + &code("controller/src");
-    let (mirror, security) = (mirror_code(), code("security/src"));
+    let mirror = mirror_code() + &code("tiering/src");
+    let security = code("security/src");
     let is_read = |name: &str| {
         let mut topic_keys = TOPIC_CONFIGS.iter();
         let topic_key = topic_keys.find(|def| def.synonyms.iter().any(|s| s.name == name));
