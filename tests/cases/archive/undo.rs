@@ -193,6 +193,11 @@ fn the_status_leads_out_of_each_mistake_while_a_producer_runs() {
     drop(held);
 
     let undo = offered(at, &all[..3]);
+    let group = &unique("kept-position");
+    source.call(
+        "commit_offset",
+        json!({"group": group, "topic": recreated, "offset": 1}),
+    );
     fails(at, &undo, "retention.ms is 432000000");
     set(source, expired, "retention.ms", 7 * DAY_MS);
     fails(at, undo.trim_end_matches(" --yes"), "Nothing was changed");
@@ -203,6 +208,7 @@ fn the_status_leads_out_of_each_mistake_while_a_producer_runs() {
         assert_eq!(succeeds(at, line)["topics"], json!([]));
     }
     await_output(at, "status m", "is up to date with its source");
+    await_offset(source, group, recreated, 0);
 
     let written = producer.lock().unwrap();
     for topic in &all[..3] {

@@ -32,6 +32,13 @@ impl Position {
             .filter(|offset| log.start <= *offset && *offset <= log.end)
     }
 
+    /// Whether its offset in a recreated topic may have continued from the old topic. A consumer
+    /// that kept its position has skipped the first records of the new one.
+    fn may_be_carried_over(self) -> bool {
+        self.committed
+            .is_some_and(|offset| offset > 0 && offset >= self.read_to)
+    }
+
     /// Whether it can pass the returned records that it has read, without passing any other.
     fn may_skip(self, log: &Range<i64>, state: &CopyState) -> bool {
         let first = state.copy.as_ref().map_or(log.end, |copy| copy.start);
@@ -193,6 +200,10 @@ impl Partition<'_> {
             {
                 position.read_to = offset;
             }
+            if self.topic.is_lost() && review != Review::AfterCopy && position.may_be_carried_over()
+            {
+                position.committed = None;
+            }
             if review != Review::BeforeCopy
                 && !self.topic.task.is_table
                 && position.may_skip(&self.log, self.state)
@@ -241,6 +252,25 @@ impl Partition<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_lower_offset_shows_that_a_group_has_restarted_in_a_recreated_topic() {
+        for (read_to, committed, expected) in [
+            (100, None, false),
+            (100, Some(99), false),
+            (100, Some(100), true),
+            (100, Some(500), true),
+            (0, Some(0), false),
+            (0, Some(1), true),
+        ] {
+            let position = Position {
+                committed,
+                read_to,
+                is_fixed: false,
+            };
+            assert_eq!(position.may_be_carried_over(), expected, "{position:?}");
+        }
+    }
 
     #[test]
     fn a_group_is_never_moved_past_a_later_record() {

@@ -149,6 +149,11 @@ impl UndoReport {
         steps.push(copy_step(topic));
         if topic.is_lost() {
             steps.push("replace Tarn's copy with a mirror of the new topic".to_owned());
+            self.warnings.push(format!(
+                "Records of {} that were not mirrored before its deletion cannot be returned, and \
+                 their number is unknown",
+                topic.name
+            ));
         }
         self.topics.push(UndoneTopic {
             topic: topic.name.to_string(),
@@ -184,7 +189,8 @@ impl UndoReport {
         for group in BTreeSet::from_iter(at_risk.map(|effect| &effect.group)) {
             self.warnings.push(format!(
                 "Group {group} has no valid offset, and has members or is a share group. If it \
-                 resets to the latest offset, it can miss returned records"
+                 resets to the latest offset, or has kept its position in a recreated topic, it \
+                 can miss records. Stop it before an undo, or reset its offsets"
             ));
         }
         self
