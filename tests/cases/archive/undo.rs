@@ -298,6 +298,27 @@ fn an_interrupted_undo_needs_no_archive_and_writes_nothing_twice() {
 }
 
 #[test]
+fn a_fetch_that_outlasts_a_pause_deletes_nothing() {
+    const UNTIL_THE_RESPONSE: Duration = Duration::from_secs(4);
+    let source = &Kafka::shared().cluster();
+    let topic = &unique("paused");
+    source.create_topic(topic, 1, json!({}));
+    write(source, topic, "old", 0..100);
+    let long_polls = "--set mirror.fetch.wait.max.ms=3000";
+    let tarn = mirror(Settings::default(), long_polls, &[topic]);
+    let at = &tarn.bootstrap();
+    succeeds(at, "pause m --all");
+    delete_records(source, topic, 0, 10);
+    thread::sleep(UNTIL_THE_RESPONSE);
+    assert_eq!(tarn.cluster().start_offset(topic, 0), 0);
+    succeeds(at, "resume m --all");
+    wait::until(SOON, "the deletion is mirrored", || {
+        let start = tarn.cluster().start_offset(topic, 0);
+        (start == 10).then_some(()).ok_or(start.to_string())
+    });
+}
+
+#[test]
 fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
     let source = &Kafka::shared().cluster();
     let [topic, group] = &["emptied", "readers"].map(unique);

@@ -525,6 +525,10 @@ impl MirrorPlane {
         partition: &Arc<PartitionFetchState>,
         offset: i64,
     ) -> bool {
+        // A response can arrive after a pause, which must protect the records from a deletion.
+        if !partition.is_live() {
+            return true;
+        }
         match partition.local.mirror_advance_log_start(offset) {
             Ok(start) => {
                 partition.with(|s| s.log_start_due = (start < offset).then_some(offset));

@@ -518,9 +518,7 @@ impl FetchPolicy for MirrorPolicy {
                 continue;
             }
             partition.tracker.lock().nothing_new(at);
-            if let Some(offset) = partition.with(|s| s.log_start_due.take())
-                && partition.is_live()
-            {
+            if let Some(offset) = partition.with(|s| s.log_start_due.take()) {
                 self.mirror.follow_log_start(partition, offset);
             }
         }
