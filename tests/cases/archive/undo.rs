@@ -201,7 +201,10 @@ fn the_status_leads_out_of_each_mistake_while_a_producer_runs() {
     fails(at, &undo, "retention.ms is 432000000");
     set(source, expired, "retention.ms", 7 * DAY_MS);
     fails(at, undo.trim_end_matches(" --yes"), "Nothing was changed");
+    // A read ends only with an empty fetch.
+    let held = producer.lock().unwrap();
     assert!(values(source, emptied, "old").is_empty());
+    drop(held);
     let rollback = format!("undo m {prices} --to {before} --keep-after {stopped} --yes");
     for line in [&undo, &rollback] {
         assert_eq!(succeeds(at, line)["verified"], true);
