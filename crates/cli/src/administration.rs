@@ -12,7 +12,7 @@ mod user;
 
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Parser, Subcommand};
 
 use self::session::Session;
 use crate::console::Console;
@@ -47,17 +47,35 @@ pub(crate) struct Line<C: Subcommand> {
 }
 
 impl<C: Subcommand> Line<C> {
+    fn session(&self) -> Session<'_> {
+        Session {
+            common: &self.common,
+            console: Console::of(&self.common),
+        }
+    }
+
     fn run(&self, run: impl AsyncFnOnce(&C, &Session<'_>) -> Result<(), CliError>) -> ExitCode {
         if self.common.verbose {
             logging::start(logging::LogFormat::Text, "debug");
         }
-        let session = Session {
-            common: &self.common,
-            console: Console::of(&self.common),
-        };
+        let session = self.session();
         let outcome = crate::block_on(run(&self.command, &session));
         session.console.finish(outcome.and_then(|outcome| outcome))
     }
+}
+
+#[derive(Debug, Parser)]
+struct ClusterLine {
+    #[command(flatten)]
+    line: Line<cluster::Command>,
+}
+
+/// As [`main`] for the `words` after `tarn cluster`, on the current runtime.
+pub(crate) async fn run_cluster(words: Vec<String>) -> Result<ExitCode, clap::Error> {
+    let line = ClusterLine::try_parse_from(["cluster".to_owned()].into_iter().chain(words))?.line;
+    let session = line.session();
+    let outcome = cluster::run(&line.command, &session).await;
+    Ok(session.console.finish(outcome))
 }
 
 pub(crate) fn main(command: &Command) -> ExitCode {

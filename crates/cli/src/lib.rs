@@ -156,6 +156,12 @@ pub async fn run_mirror(arguments: Vec<String>) -> ExitCode {
     mirror::run_to_exit(arguments).await
 }
 
+/// Runs `tarn cluster` on the caller's runtime, as the simulator does.
+pub async fn run_cluster(arguments: Vec<String>) -> ExitCode {
+    let code = administration::run_cluster(arguments).await;
+    code.unwrap_or_else(|error| mirror::reject(&error, false))
+}
+
 /// Which mirror tool a program name stands for.
 fn tool_style_of(name: &Path) -> Option<ToolStyle> {
     match name.file_stem()?.to_str()? {

@@ -12,6 +12,7 @@ mod history;
 mod plan;
 mod records;
 mod restores;
+mod undo;
 mod uploads;
 mod world;
 
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 pub use bucket::{Access, BUCKET_PORT, Bucket, BucketFault, Object, Reaction, Store};
 pub use claims::Branch;
-pub use plan::{Arrivals, Mode, Origin, Plan, Return, Step};
+pub use plan::{Arrivals, Mistake, Mode, Origin, Plan, Return, Step};
 
 use crate::incident::Faults;
 use crate::requests::{Outage, Result};
@@ -50,6 +51,7 @@ fn apply(world: &mut World<'_>, step: &Step) -> Result {
         Step::EnableCompaction => world.enable_compaction()?,
         Step::Read => world.read()?,
         Step::SearchByTime => world.search_by_time()?,
+        Step::DeleteUploadingTopic => world.delete_uploading_topic()?,
         Step::WaitMs(ms) => world.host.sleep(Duration::from_millis(ms)),
         Step::SkipHours(hours) => world.host.skip(Duration::from_hours(hours)),
         Step::Mark => world.mark()?,
@@ -61,23 +63,34 @@ fn apply(world: &mut World<'_>, step: &Step) -> Result {
         Step::PurgeBefore(mark) => world.purge(Some(mark))?,
         Step::BeginDrill => world.begin_drill()?,
         Step::EndDrill => world.end_drill()?,
-        Step::FailOver => world.fail_over()?,
+        Step::Verify => world.verify()?,
+        Step::FailOver => world.make_writable("failover")?,
+        Step::FailOverConsistently => world.make_writable("failover --consistent")?,
+        Step::Promote => world.make_writable("promote --no-fence --quiet-period 200ms")?,
         Step::MirrorAgain(how) => world.mirror_again(how)?,
-        Step::Undo(how, request) => world.undo(how, request)?,
+        Step::Undo(how, request) => world.undo_deletion((how, request))?,
+        Step::UndoMistake(mistake, how, request) => world.undo_mistake(mistake, (how, request))?,
+        Step::MoveToNewBroker => world.move_to_new_broker()?,
+        Step::Drain => world.drain()?,
         Step::Kill(node) => world.take_down(node, Outage::Kill)?,
         Step::Stop(node) => world.take_down(node, Outage::Stop)?,
         Step::LoseDisk(node) => world.lose_disk(node)?,
         Step::StartNodes => world.start_nodes()?,
         Step::CrashAll => world.crash_all()?,
         Step::RecoverQuorum => world.recover_quorum()?,
+        Step::SaveMetadata => world.save_metadata()?,
+        Step::RollBackMetadata => world.roll_back_metadata()?,
         Step::BreakBucket(fault) => world.bucket.lock().set_fault(Some(fault)),
         Step::RepairBucket => world.repair_bucket(),
         Step::EmptyBucket => world.empty_bucket(),
+        Step::LoseObjects => world.lose_objects(),
         Step::ReplaceBucket => world.complete("replace-bucket --yes")?,
         Step::Replicate(arrivals) => world.replicate(arrivals),
         Step::Upload => world.upload()?,
         Step::ExpectNoGarbage => world.expect_no_garbage()?,
         Step::ExpectSingleDownloads => world.expect_single_downloads()?,
+        Step::ExpectListed(mark, is_listed) => world.expect_listed(mark, is_listed)?,
+        Step::ExpectReleased => world.expect_released()?,
         Step::ExpectLog(ref text) => world.expect_log(text)?,
         Step::Expect(ref line, code, ref text) => world.expect(line, code, text)?,
     }

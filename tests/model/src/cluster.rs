@@ -26,9 +26,9 @@ use crate::scenario::Scenario;
 use crate::state::Side;
 use admin::offset_of_group;
 use client::{Client, decode};
-pub(crate) use nodes::SESSION_TIMEOUT;
 pub use nodes::can_fill_disks;
 use nodes::{Layout, Node};
+pub(crate) use nodes::{SESSION_TIMEOUT, copy};
 
 /// A full disk still takes appends that fit in a file's last page.
 const MORE_THAN_A_PAGE: usize = 5000;
@@ -193,6 +193,32 @@ impl<'a> Cluster<'a> {
         let bootstrap = self.layout.bootstrap(self.client().brokers.into_iter());
         let line = format!("mirror {arguments} -b {bootstrap}");
         self.tarn(&Vec::from_iter(line.split(' ')))
+    }
+
+    /// Runs `tarn cluster`.
+    pub(crate) fn administer(&self, arguments: &str) -> Result {
+        let bootstrap = self.layout.bootstrap(self.client().brokers.into_iter());
+        let line = format!("cluster {arguments} -b {bootstrap}");
+        let output = self.tarn(&Vec::from_iter(line.split(' ')))?;
+        output.success().map(drop).map_err(text)
+    }
+
+    /// Starts one more broker with an empty disk, and returns its ID.
+    pub(crate) fn add_broker(&mut self, scenario: &Scenario, dir: &Path) -> anyhow::Result<i32> {
+        let id = self.layout.topology.broker_ids().end() + 1;
+        let dir = dir.join(format!("{:?}{id}", self.layout.side));
+        nodes::remove(&dir)?;
+        let mut node = Node::new(id, self.layout, scenario, dir)?;
+        node.inject(Fault::Up)?;
+        self.nodes.get_mut().push(node);
+        self.layout.topology.brokers += 1;
+        Ok(id)
+    }
+
+    /// Forgets the broker that was added last.
+    pub(crate) fn remove_broker(&mut self) {
+        self.nodes.get_mut().pop();
+        self.layout.topology.brokers -= 1;
     }
 
     /// Makes node 1 the only one of three. All must be down.

@@ -225,6 +225,10 @@ impl Host for Simulator {
                 let words = words.iter().map(ToString::to_string).collect();
                 self.run_tool(tarn_cli::run_mirror(words))?
             }
+            ["cluster", words @ ..] => {
+                let words = words.iter().map(ToString::to_string).collect();
+                self.run_tool(tarn_cli::run_cluster(words))?
+            }
             _ => tarn_cli::main(["tarn"].iter().chain(arguments).map(Into::into).collect()),
         };
         let (stdout, stderr) = self.take_output()?;

@@ -30,6 +30,8 @@ pub enum BucketFault {
     Silent,
     /// Writes and deletions get AccessDenied.
     DeniesWrites,
+    /// Only the writes of manifests do, so no upload is committed.
+    DeniesManifests,
     /// One bit flips in half of the uploads.
     CorruptsWrites,
     /// Half of the writes and deletions lose their connection, and still take effect.
@@ -112,7 +114,7 @@ impl Store {
 
     /// Decides what happens to a request that arrives at `now`.
     pub fn react(&mut self, access: Access, path: &str, now: Duration) -> Reaction {
-        let reaction = self.faulty_reaction(access, now);
+        let reaction = self.faulty_reaction(access, path, now);
         let reaction = reaction.unwrap_or(Reaction::Serve(Duration::ZERO));
         let branch = match reaction {
             Reaction::Serve(_) => None,
@@ -129,7 +131,7 @@ impl Store {
         reaction
     }
 
-    fn faulty_reaction(&mut self, access: Access, now: Duration) -> Option<Reaction> {
+    fn faulty_reaction(&mut self, access: Access, path: &str, now: Duration) -> Option<Reaction> {
         match self.fault? {
             BucketFault::SlowMs(most) => {
                 let delay = Duration::from_millis(self.random.below(most) as u64);
@@ -144,6 +146,9 @@ impl Store {
             }
             BucketFault::Silent => Some(Reaction::Ignore),
             BucketFault::DeniesWrites if access != Access::Read => Some(Reaction::Deny),
+            BucketFault::DeniesManifests if access == Access::Write => {
+                is_manifest(path).then_some(Reaction::Deny)
+            }
             BucketFault::CorruptsWrites if access == Access::Write => {
                 self.random.percent(50).then_some(Reaction::Corrupt)
             }

@@ -64,6 +64,8 @@ branches! {
     RestoredFromBoth,
     /// A restore used a point that a node had missed.
     RestoredMissedPoint,
+    /// A restore used a point whose only replica was drained since.
+    RestoredDrained,
     /// A restore succeeded only after a repair or a pause.
     RestoreRepeated,
     /// An expired point was rejected.
@@ -78,6 +80,8 @@ branches! {
     DrillOutlivedRecords,
     /// An undo was interrupted after it had appended records.
     UndoResumed,
+    /// An undo without an archive returned records that were on no disk.
+    UndoneFromTier,
     /// A truncation removed remote records.
     TierTruncated,
     /// Its leader died before the followers had truncated.

@@ -1,20 +1,18 @@
-//! The steps that run `tarn mirror`, other than restores.
+//! The steps that run `tarn mirror`, other than restores and undos.
 
 use std::fs;
 use std::time::Duration;
 
 use super::claims::{Branch, Claim, require};
-use super::history::{Partition, Stage, State};
+use super::history::{Stage, State, is_same_content};
 use super::plan::Return;
 use super::world::{World, now_ms, query, time_argument};
 use crate::cluster::text;
-use crate::incident::Interruption;
 use crate::ledger::Ledger;
-use crate::requests::{Admin, DRILL_TOPIC, MIRROR, Record, Result, TOPIC};
+use crate::requests::{Admin, DRILL_TOPIC, MIRROR, Result, TOPIC};
 
-fn records_of(ledger: &Ledger) -> Vec<Record> {
-    ledger.0.values().copied().collect()
-}
+/// The exit code for clusters that differ.
+const DIFFERENT: i32 = 3;
 
 impl World<'_> {
     /// A longer window applies to all points, and a shorter one only to new ones.
@@ -82,9 +80,25 @@ impl World<'_> {
         self.complete(&format!("drill delete {MIRROR} --yes"))
     }
 
-    pub(super) fn fail_over(&mut self) -> Result {
+    pub(super) fn verify(&mut self) -> Result {
+        self.repair()?;
         self.catch_up()?;
-        self.complete(&format!("failover {MIRROR} {TOPIC} --yes"))?;
+        let output = self.available("verify", || {
+            let output = self
+                .destination
+                .mirror(&format!("verify {MIRROR} {TOPIC}"))?;
+            require(
+                matches!(output.code, 0 | DIFFERENT),
+                format_args!("{output:?}"),
+            )?;
+            Ok(output)
+        })?;
+        require(output.code == 0, Claim::Records.violated(output.stdout))
+    }
+
+    pub(super) fn make_writable(&mut self, command: &str) -> Result {
+        self.catch_up()?;
+        self.complete(&format!("{command} {MIRROR} {TOPIC} --yes"))?;
         self.abandoned = Some(self.state().clone());
         Ok(())
     }
@@ -143,47 +157,12 @@ impl World<'_> {
             let written = &mut source.partitions[index].written;
             let expected = failed_over.partitions[index].live().without(written);
             let copied = Ledger::of(log).without(written);
-            let is_equal = match source.is_compacted {
-                true => copied.table() == expected.table(),
-                false => records_of(&copied) == records_of(&expected),
-            };
+            let is_equal = is_same_content(&copied, &expected, source.is_compacted);
             let detail = format!("the failback copied {copied:?} instead of {expected:?}");
             require(is_equal, Claim::Records.violated(detail))?;
             written.0.extend(copied.0);
         }
         Ok(())
-    }
-
-    /// The deleted records must be appended once and in order, also if the command is repeated.
-    pub(super) fn undo(&mut self, how: Interruption, request: usize) -> Result {
-        self.repair()?;
-        let mut state = self.next_state();
-        let mark = self.marks.last().ok_or("there is no mark")?;
-        let line = format!(
-            "undo {MIRROR} {TOPIC} --since {} --yes",
-            time_argument(mark.time_ms)
-        );
-        let before = self.catch_up()?;
-        self.host.interrupt(Some((how, request)));
-        let code = self.destination.mirror(&line)?.code;
-        let requests = self.host.interrupt(None);
-        self.note(&format!("  it exits with {code} after {requests} requests"));
-        self.reach_if(code != 0 && self.catch_up()? != before, Branch::UndoResumed);
-        self.complete(&line)?;
-        for (index, log) in self.consume(self.writable(), TOPIC)?.iter().enumerate() {
-            let partition = &mut state.partitions[index];
-            let deleted = partition.written.below(partition.start);
-            let deleted = deleted.starting_at(mark.state.partitions[index].start);
-            let expected = [records_of(&partition.live()), records_of(&deleted)].concat();
-            let found = Partition::of(log).written;
-            let detail = format!("the undo left {found:?} instead of {expected:?}");
-            require(
-                records_of(&found) == expected,
-                Claim::Records.violated(detail),
-            )?;
-            partition.written.0.extend(found.0);
-        }
-        self.enter(state)
     }
 
     pub(super) fn expect(&self, line: &str, code: i32, text: &str) -> Result {

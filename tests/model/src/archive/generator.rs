@@ -2,13 +2,14 @@
 //! down, a drill and a failover outlast their episodes, and so combine with the later ones.
 
 use super::bucket::BucketFault;
-use super::plan::{Arrivals, Mode, Origin, Plan, Return, Step};
+use super::plan::{Arrivals, Mistake, Mode, Origin, Plan, Return, Step};
 use crate::incident::Interruption;
 use crate::random::Random;
 
 const EPISODES: usize = 9;
 /// About as many requests as an undo sends.
 const UNDO_REQUESTS: usize = 100;
+const INTERRUPTIONS: [Interruption; 2] = [Interruption::Kill, Interruption::LoseResponse];
 /// Consecutive seeds take these in turn.
 const MODES: [Mode; 9] = [
     Mode::TieredArchive,
@@ -54,6 +55,17 @@ const WEIGHTS: [(Episode, usize); 16] = [
     (Generator::replicate, 1),
 ];
 
+/// Most of these take longer, so only every fourth seed has them.
+const RARE_WEIGHTS: [(Episode, usize); 7] = [
+    (Generator::restore_open_transaction, 1),
+    (Generator::drain, 3),
+    (Generator::undo_mistake, 3),
+    (Generator::switch_over, 1),
+    (Generator::verify, 1),
+    (Generator::suspend_archive, 1),
+    (Generator::replace_bucket, 2),
+];
+
 struct Generator {
     random: Random,
     mode: Mode,
@@ -73,7 +85,8 @@ impl Plan {
         let partitions = random.pick([1, 1, 2]);
         let interval_ms = random.pick([300, 300, 3_000]);
         let mut episodes: Vec<Episode> = vec![Generator::write];
-        for (episode, weight) in WEIGHTS {
+        let rare = RARE_WEIGHTS.into_iter().filter(|_| seed.is_multiple_of(4));
+        for (episode, weight) in WEIGHTS.into_iter().chain(rare) {
             episodes.extend(std::iter::repeat_n(
                 episode,
                 weight * random.pick([0, 1, 1, 3]),
@@ -165,10 +178,26 @@ impl Generator {
         self.write();
     }
 
+    /// While the marker is in the active segment, the cleaner stops at the end of the mark.
+    fn restore_open_transaction(&mut self) {
+        if self.mode.has_archive() && self.is_compacted {
+            self.steps.extend([
+                Step::Transact { commits: true },
+                Step::WaitMs(5_000),
+                Step::Restore(Origin::Destination, self.marks),
+            ]);
+            self.marks += 1;
+        }
+    }
+
     /// Removes records that a mark needs.
     fn remove(&mut self) {
         self.write();
         self.mark();
+        self.delete_or_compact();
+    }
+
+    fn delete_or_compact(&mut self) {
         if self.is_compacted {
             self.write();
             self.steps.push(Step::WaitMs(1_500));
@@ -207,6 +236,16 @@ impl Generator {
         }
     }
 
+    /// The existing points keep their window while no new ones are taken.
+    fn suspend_archive(&mut self) {
+        if self.mode.has_archive() {
+            self.mark();
+            self.steps.push(Step::SetWindowMs(0));
+            self.delete_or_compact();
+            self.steps.push(Step::SetWindowMs(Plan::WINDOW_MS));
+        }
+    }
+
     fn skip_time(&mut self) {
         let hours = self.random.pick([2, 30]);
         self.steps
@@ -231,15 +270,35 @@ impl Generator {
         }
     }
 
+    fn verify(&mut self) {
+        if self.is_mirroring() {
+            self.steps.push(Step::Verify);
+        }
+    }
+
+    fn fail_over(&mut self, step: Step) {
+        self.has_failed_over = true;
+        self.steps.push(step);
+        self.write();
+        self.mark();
+        if self.random.percent(40) {
+            self.change_sides();
+        }
+    }
+
+    fn switch_over(&mut self) {
+        if self.is_mirroring() {
+            let step = match self.random.percent(50) {
+                true => Step::Promote,
+                false => Step::FailOverConsistently,
+            };
+            self.fail_over(step);
+        }
+    }
+
     fn change_sides(&mut self) {
         if self.is_mirroring() {
-            self.has_failed_over = true;
-            self.steps.push(Step::FailOver);
-            self.write();
-            self.mark();
-            if self.random.percent(40) {
-                self.change_sides();
-            }
+            self.fail_over(Step::FailOver);
         } else if self.has_failed_over {
             self.has_failed_over = false;
             self.sometimes(60, Step::Upload);
@@ -260,11 +319,40 @@ impl Generator {
             self.steps.extend([
                 Step::DeletePercent(self.random.pick([50, 100])),
                 Step::Undo(
-                    self.random
-                        .pick([Interruption::Kill, Interruption::LoseResponse]),
+                    self.random.pick(INTERRUPTIONS),
                     self.random.below(UNDO_REQUESTS),
                 ),
             ]);
+        }
+    }
+
+    fn undo_mistake(&mut self) {
+        let mut mistakes = Vec::new();
+        if self.is_mirroring() {
+            mistakes.push(
+                self.random
+                    .pick([Mistake::DeletedTopic, Mistake::RecreatedTopic]),
+            );
+            mistakes.extend((!self.is_compacted).then_some(Mistake::DeletionWhilePaused));
+        }
+        if self.is_compacted && self.mode.has_archive() {
+            mistakes.push(Mistake::WrongValues);
+        }
+        if !mistakes.is_empty() {
+            self.mark();
+            self.write();
+            let mistake = mistakes[self.random.below(mistakes.len())];
+            let how = self.random.pick(INTERRUPTIONS);
+            let request = self.random.below(UNDO_REQUESTS);
+            self.steps.push(Step::UndoMistake(mistake, how, request));
+        }
+    }
+
+    fn drain(&mut self) {
+        if self.nodes > 1 {
+            self.steps.push(Step::MoveToNewBroker);
+            self.remove();
+            self.steps.push(Step::Drain);
         }
     }
 
@@ -306,6 +394,19 @@ impl Generator {
     fn lose_bucket(&mut self) {
         if self.mode == Mode::BucketArchive {
             self.steps.extend([Step::Upload, Step::EmptyBucket]);
+            self.write();
+            self.steps.extend([Step::ReplaceBucket, Step::Upload]);
+        }
+    }
+
+    /// Either the bucket is intact, or the records that only it had are given up.
+    fn replace_bucket(&mut self) {
+        if self.mode.has_bucket() && self.mode.has_mirror() {
+            self.steps.push(Step::Upload);
+            if !self.is_compacted && self.random.percent(60) {
+                self.steps
+                    .extend([Step::EndDrill, Step::EmptyBucket, Step::DeletePercent(100)]);
+            }
             self.write();
             self.steps.extend([Step::ReplaceBucket, Step::Upload]);
         }

@@ -28,6 +28,14 @@ impl Partition {
     }
 }
 
+/// Whether both have the same records in the same order, or the same table, at whatever offsets.
+pub(super) fn is_same_content(found: &Ledger, expected: &Ledger, is_compacted: bool) -> bool {
+    match is_compacted {
+        true => found.table() == expected.table(),
+        false => found.0.values().eq(expected.0.values()),
+    }
+}
+
 /// The topic at one time.
 #[derive(Clone, Debug)]
 pub(super) struct State {
@@ -96,8 +104,10 @@ pub(super) struct Mark {
     pub(super) expiry_ms: i64,
     pub(super) state: State,
     pub(super) stage: Stage,
-    /// The nodes that were running then, and still have their disks.
+    /// The nodes that were running then, and still have their disks. A drain leaves it empty,
+    /// because any node may get the only copy.
     pub(super) holders: BTreeSet<i32>,
+    pub(super) is_drained: bool,
 }
 
 impl Mark {

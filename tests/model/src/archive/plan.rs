@@ -43,7 +43,9 @@ impl Plan {
         self.steps.iter().any(|step| {
             matches!(
                 step,
-                Step::Undo(..) | Step::MirrorAgain(Return::TruncateAndCrash)
+                Step::Undo(..)
+                    | Step::UndoMistake(..)
+                    | Step::MirrorAgain(Return::TruncateAndCrash)
             )
         })
     }
@@ -117,6 +119,19 @@ pub enum Return {
     Recreate,
 }
 
+/// A mistake other than a deletion that the mirror follows. Only the last needs an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mistake {
+    /// The source deletes half of the records while mirroring is paused.
+    DeletionWhilePaused,
+    /// The topic is deleted at the source.
+    DeletedTopic,
+    /// It is also created again.
+    RecreatedTopic,
+    /// All writes to a compacted topic since the last mark were wrong.
+    WrongValues,
+}
+
 /// A step that changes the topic does so where it is writable, and waits for the mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
@@ -137,6 +152,8 @@ pub enum Step {
     Read,
     /// Starts searches for a remote timestamp. Requests for local records must not wait for them.
     SearchByTime,
+    /// Creates another tiered topic, and deletes it once the bucket has an object of it.
+    DeleteUploadingTopic,
     /// Lets time pass.
     WaitMs(u64),
     /// Advances the time of day. Timers are not affected.
@@ -159,13 +176,26 @@ pub enum Step {
     BeginDrill,
     /// Compares the drill, if there is one, with the state at its creation, and deletes it.
     EndDrill,
+    /// Repairs everything. `verify` must then find no difference.
+    Verify,
     /// Makes the topic writable on the destination.
     FailOver,
+    /// The same with `--consistent`.
+    FailOverConsistently,
+    /// The same with a switchover.
+    Promote,
     /// Reverses a failover.
     MirrorAgain(Return),
     /// Runs `undo` for the deletion since the last mark. Its first run is interrupted at the
     /// request with this index.
     Undo(Interruption, usize),
+    /// Makes a mistake, and undoes it in the same way.
+    UndoMistake(Mistake, Interruption, usize),
+    /// Adds a broker to three nodes, and makes it the topic's only replica. Until the drain, steps
+    /// may only change records and set marks.
+    MoveToNewBroker,
+    /// Drains and removes that broker, and gives each node a replica again.
+    Drain,
     /// Starts the other nodes, and kills this one.
     Kill(i32),
     /// The same with a controlled shutdown.
@@ -178,12 +208,19 @@ pub enum Step {
     CrashAll,
     /// Node 1 misses an upload, the others are lost, and `recover-quorum` leaves it alone.
     RecoverQuorum,
+    /// Copies the metadata log of node 1, which is stopped for that.
+    SaveMetadata,
+    /// Node 1 gets that copy back and keeps its other logs. Any other nodes are lost, and
+    /// `recover-quorum` removes them.
+    RollBackMetadata,
     /// Replaces the bucket's fault.
     BreakBucket(BucketFault),
     /// Ends the bucket's fault.
     RepairBucket,
     /// Deletes every object.
     EmptyBucket,
+    /// Deletes the data objects. The marks must still be restorable.
+    LoseObjects,
     /// Runs `replace-bucket`.
     ReplaceBucket,
     /// Adds objects to the copy of the bucket.
@@ -195,6 +232,10 @@ pub enum Step {
     ExpectNoGarbage,
     /// No data object was downloaded twice since the last [`Step::BreakBucket`].
     ExpectSingleDownloads,
+    /// Waits until `restore --list` has this mark, or lacks it.
+    ExpectListed(usize, bool),
+    /// Waits until no running node keeps removed segments.
+    ExpectReleased,
     /// Waits for a warning or an error with this text in a node's log.
     ExpectLog(String),
     /// Repeats `tarn mirror` with these arguments until it has this exit code and prints this text.

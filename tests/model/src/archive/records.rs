@@ -15,6 +15,7 @@ use crate::requests::{
 /// Few keys, so that the cleaner always has work.
 const KEYS: usize = 5;
 const UNTIERED_TOPIC: &str = "untiered";
+const DELETED_TOPIC: &str = "deleted";
 /// More than the threads that decompress.
 const SEARCHES: usize = 16;
 const LOCAL_REQUESTS_MAX: Duration = Duration::from_secs(2);
@@ -129,6 +130,12 @@ impl World<'_> {
     }
 
     pub(super) fn delete_records(&mut self, percent: usize) -> Result {
+        let state = self.send_deletion(percent)?;
+        self.enter(state)
+    }
+
+    /// Returns the state after the deletion, without waiting for the mirror.
+    pub(super) fn send_deletion(&self, percent: usize) -> Result<State> {
         let mut state = self.next_state();
         for (index, offsets) in self.catch_up()?.into_iter().enumerate() {
             let start = offsets.start + (offsets.end - offsets.start) * percent as i64 / 100;
@@ -137,7 +144,7 @@ impl World<'_> {
             })?;
             state.partitions[index].start = start;
         }
-        self.enter(state)
+        Ok(state)
     }
 
     /// Sets a config where the topic is writable, and waits until the destination has it.
@@ -202,6 +209,25 @@ impl World<'_> {
         self.state()
             .check(&logs)
             .map_err(|error| Claim::Records.violated(error))
+    }
+
+    pub(super) fn delete_uploading_topic(&mut self) -> Result {
+        let mut batch = self.batch(0, 1, self.producer(&self.destination)?);
+        batch.topic = DELETED_TOPIC.into();
+        let cluster = &self.destination;
+        let configs = &[("remote.storage.enable", "true")];
+        let create = Admin::CreateTopic(DELETED_TOPIC.into(), 1, configs);
+        self.available("create a topic", || cluster.admin(&create))?;
+        self.produce(cluster, &batch)?;
+        let prefix = self.topic_prefix()?;
+        self.eventually(Claim::Progress, "upload an object", || {
+            let is_stored = self
+                .paths("/data/")
+                .iter()
+                .any(|path| !path.contains(&prefix));
+            require(is_stored, "the bucket has none")
+        })?;
+        self.available("delete a topic", || cluster.delete_topic(DELETED_TOPIC))
     }
 
     /// The last change must have been a write of one record.

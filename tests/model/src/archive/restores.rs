@@ -22,6 +22,15 @@ struct Restored {
     logs: Vec<Log>,
 }
 
+impl Restored {
+    /// The time of a later point that the command has passed over, and has offered in a warning.
+    fn offered_ms(&self) -> Option<i64> {
+        let mut warnings = self.plan["warnings"].as_array()?.iter();
+        let (_, time) = warnings.find_map(|text| text.as_str()?.split_once("anyway: --to "))?;
+        Some(time.parse::<jiff::Timestamp>().ok()?.as_millisecond())
+    }
+}
+
 fn command_line(time_ms: i64) -> String {
     let time = time_argument(time_ms);
     format!("restore {MIRROR} {TOPIC} --to {time} --config retention.ms=-1 --timeout 20s")
@@ -52,7 +61,11 @@ impl<'a> World<'a> {
             expiry_ms: time_ms + self.window_ms,
             state: self.state().clone(),
             stage: Stage::OnDisk,
-            holders: self.running().collect(),
+            holders: match self.new_broker {
+                Some(broker) => [broker].into(),
+                None => self.running().collect(),
+            },
+            is_drained: false,
         });
         Ok(())
     }
@@ -128,12 +141,17 @@ impl<'a> World<'a> {
             return self.check_any_state(&restored);
         }
         // Only a node that is down may have the point, and an earlier one is then used.
-        let is_reachable = self.running().any(|node| mark.holders.contains(&node));
+        let is_reachable =
+            self.down.is_none() || self.running().any(|node| mark.holders.contains(&node));
         if result.is_err() || !is_reachable {
             self.repair()?;
             self.host.sleep(RECOVERY);
             result = self.restore(spare, mark.time_ms)?;
             self.reach_if(result.is_ok(), Branch::RestoreRepeated);
+        }
+        if let Some(time_ms) = result.as_ref().ok().and_then(Restored::offered_ms) {
+            self.check_any_state(&result?)?;
+            result = self.restore(spare, time_ms)?;
         }
         let restored = result.map_err(|error| Claim::Durability.violated(named(error)))?;
         if let Err(error) = mark.state.check(&restored.logs) {
@@ -162,8 +180,9 @@ impl<'a> World<'a> {
         let planned = &restored.plan["partitions"][0];
         let is_mixed = planned["remoteBytes"] != 0 && planned["remoteBytes"] != planned["bytes"];
         self.reach_if(is_mixed, Branch::RestoredFromBoth);
+        self.reach_if(mark.is_drained, Branch::RestoredDrained);
         self.reach_if(
-            mark.holders.len() < self.nodes.len(),
+            !mark.is_drained && mark.holders.len() < self.nodes.len(),
             Branch::RestoredMissedPoint,
         );
     }
@@ -171,6 +190,17 @@ impl<'a> World<'a> {
     fn check_any_state(&self, restored: &Restored) -> Result {
         check_any(&self.states, restored.point_ms, &restored.logs)
             .map_err(|error| Claim::Exactness.violated(format!("{error}\n{}", restored.plan)))
+    }
+
+    pub(super) fn expect_listed(&self, index: usize, is_listed: bool) -> Result {
+        let time = Value::from(self.marks.get(index).ok_or("no such mark")?.time_ms);
+        self.eventually(Claim::Report, "list the right points", || {
+            let list = query(&self.destination, &format!("restore {MIRROR} --list"))?;
+            let times = list["pointsMs"]
+                .as_array()
+                .ok_or("the list has no pointsMs")?;
+            require(times.contains(&time) == is_listed, &list)
+        })
     }
 
     pub(super) fn restore_any_time(&mut self) -> Result {

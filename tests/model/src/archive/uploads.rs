@@ -1,6 +1,7 @@
 //! The steps that change the bucket, and the checks of what it holds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::time::Duration;
 
 use super::bucket::{BucketFault, COPY, PRIMARY, is_data, is_manifest};
@@ -32,6 +33,10 @@ impl World<'_> {
         for stage in [Stage::OnDisk, Stage::Uploaded, Stage::Replicated] {
             self.advance_marks(stage, Stage::Lost);
         }
+    }
+
+    pub(super) fn lose_objects(&self) {
+        self.bucket.lock().objects.retain(|path, _| !is_data(path));
     }
 
     fn advance_marks(&mut self, from: Stage, to: Stage) {
@@ -68,7 +73,7 @@ impl World<'_> {
     }
 
     /// The paths in the destination's bucket that contain `part`.
-    fn paths(&self, part: &str) -> Vec<String> {
+    pub(super) fn paths(&self, part: &str) -> Vec<String> {
         let store = self.bucket.lock();
         let paths = store
             .objects
@@ -77,7 +82,7 @@ impl World<'_> {
         paths.filter(|path| path.contains(part)).cloned().collect()
     }
 
-    fn topic_prefix(&self) -> Result<String> {
+    pub(super) fn topic_prefix(&self) -> Result<String> {
         let id = self
             .running()
             .find_map(|node| self.destination.topic_id(node));
@@ -223,6 +228,20 @@ impl World<'_> {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn expect_released(&self) -> Result {
+        self.eventually(Claim::Garbage, "release the removed segments", || {
+            for node in self.running() {
+                let dir = self.destination.data_dir(node).join("archive").join(MIRROR);
+                for log in fs::read_dir(dir).map_err(text)?.flatten() {
+                    for entry in fs::read_dir(log.path()).into_iter().flatten().flatten() {
+                        require(!entry.path().is_dir(), entry.path().display())?;
+                    }
+                }
+            }
+            Ok(())
+        })
     }
 
     pub(super) fn expect_single_downloads(&self) -> Result {

@@ -39,7 +39,7 @@ log.cleaner.backoff.ms=700
 log.cleaner.min.cleanable.ratio=0
 archive.local.min.free.percent=0
 ";
-const TOPIC_CONFIGS: &[(&str, &str)] = &[("segment.ms", "1"), ("retention.ms", "-1")];
+pub(super) const TOPIC_CONFIGS: &[(&str, &str)] = &[("segment.ms", "1"), ("retention.ms", "-1")];
 
 pub(super) struct World<'a> {
     pub(super) plan: &'a Plan,
@@ -51,6 +51,8 @@ pub(super) struct World<'a> {
     /// The nodes of the destination that are not lost for good.
     pub(super) nodes: BTreeSet<i32>,
     pub(super) down: Option<i32>,
+    /// A further broker that has the topic's only replica.
+    pub(super) new_broker: Option<i32>,
     /// Every state of the topic on the destination. The last one is current.
     pub(super) states: Vec<State>,
     pub(super) marks: Vec<Mark>,
@@ -85,7 +87,7 @@ fn topology(nodes: i32) -> Topology {
     }
 }
 
-fn scenario(plan: &Plan, nodes: i32, bucket: &str) -> Scenario {
+pub(super) fn scenario(plan: &Plan, nodes: i32, bucket: &str) -> Scenario {
     let mut lines = vec![format!("{COMMON}mirror.enable={}", plan.mode.has_mirror())];
     if plan.mode.has_bucket() {
         lines.extend([
@@ -135,6 +137,7 @@ impl<'a> World<'a> {
             destination: format(Side::B)?,
             nodes: (1..=plan.nodes).collect(),
             down: None,
+            new_broker: None,
             states: vec![empty],
             marks: Vec::new(),
             abandoned: None,

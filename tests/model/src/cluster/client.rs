@@ -312,7 +312,11 @@ pub(super) fn decode(
             if it.control || it.offset < log.start || hidden.contains(&it.producer_id) {
                 continue;
             }
-            let id = number(it.headers.values().flatten().next())?;
+            let id = match it.headers.values().flatten().next() {
+                // An undo has written this tombstone.
+                None if it.value.is_none() => 0,
+                header => number(header)?,
+            };
             let record = Record {
                 id,
                 key: number(it.key.as_ref())?,

@@ -161,8 +161,8 @@ impl<'a> Node<'a> {
         let controller = format!("CONTROLLER://{}", layout.controller(id));
         let (roles, listeners) = match (topology.broker_ids().contains(&id), is_controller) {
             (true, true) => ("broker,controller", format!("{broker},{controller}")),
-            (true, false) => ("broker", broker),
-            (false, _) => ("controller", controller),
+            (_, false) => ("broker", broker),
+            (false, true) => ("controller", controller),
         };
         let mut text = COMMON.to_owned();
         let mut set =
@@ -315,7 +315,7 @@ pub(super) fn remove(dir: &Path) -> io::Result<()> {
     }
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     remove(to)?;
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
