@@ -26,6 +26,7 @@ use crate::error::AdminError;
 use crate::error_codes;
 use crate::events::Events;
 use crate::topics::{Selection, Topics};
+use crate::units::without_unit;
 
 /// Config resource type of mirrors.
 const MIRROR_RESOURCE: i8 = 64;
@@ -372,7 +373,10 @@ impl Admin {
         use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
         let configs = changes.into_iter().map(|change| {
             let (name, config_operation, value) = match change {
-                ConfigChange::Set(name, value) => (name, 0, Some(value)),
+                ConfigChange::Set(name, value) => {
+                    let value = without_unit(&name, &value);
+                    (name, 0, Some(value))
+                }
                 ConfigChange::Unset(name) => (name, 1, None),
                 ConfigChange::Subtract(name, value) => (name, 3, Some(value)),
             };
@@ -595,11 +599,12 @@ impl Admin {
                 n.notice.item.clone(),
             ))
         });
-        Ok(Description {
+        let description = Description {
             rows: rows.into_values().collect(),
             notices,
             unreachable_brokers,
-        })
+        };
+        Ok(description.with_lost_records())
     }
 
     /// The rows in a response of April 2026, and its notices, which only a Tarn sends. `requested`

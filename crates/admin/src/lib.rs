@@ -46,6 +46,7 @@ mod topic_results;
 mod topics;
 mod truncated;
 pub mod undo;
+pub mod units;
 mod verdict;
 mod verify;
 mod verify_report;

@@ -12,6 +12,7 @@ use crate::describe::Description;
 use crate::error::AdminError;
 use crate::prototype;
 use crate::topics::Topics;
+use crate::units::without_units;
 
 /// What deleting a mirror leaves in place.
 #[derive(Debug, Serialize)]
@@ -36,7 +37,7 @@ impl Admin {
         config: Vec<(String, String)>,
         allow_unreachable: bool,
     ) -> Result<(), AdminError> {
-        let config = prototype::complete_config(self, mirror, config).await?;
+        let config = prototype::complete_config(self, mirror, without_units(&config)).await?;
         self.create(mirror, &config, allow_unreachable).await
     }
 
@@ -46,6 +47,7 @@ impl Admin {
         mirror: &str,
         config: &[(String, String)],
     ) -> Result<(), AdminError> {
+        let config = without_units(config);
         let configs = config
             .iter()
             .map(|(key, value)| (key.as_str(), value.as_str()));

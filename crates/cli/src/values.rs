@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tarn_admin::VerifyStart;
+use tarn_admin::units::{self, parse_duration};
 use tarn_mirror_model::verify::ALL_PPM;
 use tarn_types::now_ms;
 
@@ -22,7 +23,7 @@ impl<T: 'static> Syntax<T> {
 
 pub(crate) const DURATION: Syntax<Duration> = Syntax {
     expected: "a duration such as 500ms, 30s, 5m, 2h or 7d",
-    parse: duration,
+    parse: parse_duration,
 };
 /// In epoch ms.
 pub(crate) const TIME: Syntax<i64> = Syntax {
@@ -63,7 +64,7 @@ pub(crate) const VERIFY_START: Syntax<VerifyStart> = Syntax {
 
 /// `14:30:00` is also a valid duration.
 fn is_time_of_day(text: &str) -> bool {
-    text.contains(':') && duration(text).is_some()
+    text.contains(':') && parse_duration(text).is_some()
 }
 
 /// An age such as `2h`, or a time, as epoch ms.
@@ -76,15 +77,8 @@ fn time_ms(text: &str) -> Option<i64> {
     }
     match text.parse::<jiff::Timestamp>() {
         Ok(time) => Some(time.as_millisecond()),
-        Err(_) => Some(now_ms() - i64::try_from(duration(text)?.as_millis()).ok()?),
+        Err(_) => Some(now_ms() - i64::try_from(parse_duration(text)?.as_millis()).ok()?),
     }
-}
-
-/// `500ms`, `1h30m`, `7d`, or the form of ISO 8601. A day has 24 hours.
-fn duration(text: &str) -> Option<Duration> {
-    let span: jiff::Span = text.parse().ok()?;
-    let signed = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours());
-    signed.ok()?.try_into().ok()
 }
 
 fn parse_ppm(text: &str) -> Option<i32> {
@@ -94,22 +88,10 @@ fn parse_ppm(text: &str) -> Option<i32> {
 }
 
 fn parse_rate(text: &str) -> Option<i64> {
-    if text == "unlimited" {
-        return Some(-1);
+    match text {
+        "unlimited" => Some(-1),
+        _ => units::parse_rate(text),
     }
-    let text = text.strip_suffix("/s").unwrap_or(text).to_lowercase();
-    let number = text.trim_end_matches(char::is_alphabetic);
-    let unit = match &text[number.len()..] {
-        "" | "b" => 1,
-        "k" | "kb" => 1_000,
-        "m" | "mb" => 1_000_000,
-        "g" | "gb" => 1_000_000_000,
-        "kib" => 1 << 10,
-        "mib" => 1 << 20,
-        "gib" => 1 << 30,
-        _ => return None,
-    };
-    Some((number.parse::<f64>().ok()? * f64::from(unit)) as i64).filter(|rate| *rate > 0)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use tarn_types::now_ms;
 use super::yaml::{self, Node, Result, Value, error};
 use crate::error::AdminError;
 use crate::events::Events;
+use crate::units::without_unit;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// Configs that permit one destructive add. They are not part of a mirror's lasting state.
@@ -182,6 +183,7 @@ impl MirrorSpec {
     }
 
     fn set(&mut self, key: &str, value: &str, line: usize) -> Result<()> {
+        let value = &without_unit(key, value);
         let key = config::validate(key, value).map_err(|e| error(line, e))?;
         if key == start::START_POSITION {
             start::check_not_in_future(value, now_ms()).map_err(|e| error(line, e))?;

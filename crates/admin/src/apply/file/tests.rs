@@ -39,6 +39,13 @@ fn values_stay_as_they_are_written_whatever_the_line_endings() {
 }
 
 #[test]
+fn a_value_with_a_unit_equals_the_stored_integer() {
+    let key = "mirror.archive.retention.ms";
+    let file = parse(SAMPLE.replace("client.id: 010", &format!("{key}: 7d"))).unwrap();
+    assert_eq!(file.mirrors["prod"].config.get(key), Some("604800000"));
+}
+
+#[test]
 fn an_error_names_its_line_and_no_secret() {
     let nested = format!("{}{}", "[".repeat(20), "]".repeat(20));
     let second = "- no\n  dr:\n    source: c:1\n    topics: [no]";

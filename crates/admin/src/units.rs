@@ -1,0 +1,106 @@
+//! Durations and sizes with units. The tools convert them, so brokers store only integers.
+
+use std::time::Duration;
+
+use tarn_mirror_model::config;
+
+const NANOS_PER_MS: u32 = 1_000_000;
+
+/// Parses `500ms`, `1h30m`, `7d`, or the form of ISO 8601. A day has 24 hours.
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let span: jiff::Span = text.parse().ok()?;
+    let signed = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours());
+    signed.ok()?.try_into().ok()
+}
+
+/// Parses a positive number of bytes per second, such as `500kB` or `1.5MiB/s`.
+pub fn parse_rate(text: &str) -> Option<i64> {
+    parse_bytes(text.strip_suffix("/s").unwrap_or(text))
+}
+
+fn parse_bytes(text: &str) -> Option<i64> {
+    let text = text.to_lowercase();
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let unit = match &text[number.len()..] {
+        "" | "b" => 1,
+        "k" | "kb" => 1_000,
+        "m" | "mb" => 1_000_000,
+        "g" | "gb" => 1_000_000_000,
+        "kib" => 1 << 10,
+        "mib" => 1 << 20,
+        "gib" => 1 << 30,
+        _ => return None,
+    };
+    let bytes = number.trim_end().parse::<f64>().ok()? * f64::from(unit);
+    Some(bytes.round() as i64).filter(|bytes| *bytes > 0)
+}
+
+fn parse_whole_ms(text: &str) -> Option<i64> {
+    let duration = parse_duration(text)?;
+    match duration.subsec_nanos() % NANOS_PER_MS {
+        0 => duration.as_millis().try_into().ok(),
+        _ => None,
+    }
+}
+
+/// Converts the value of a mirror config to the unit of its name. Any other value is returned as it
+/// is, and left to the validation.
+pub(crate) fn without_unit(key: &str, value: &str) -> String {
+    let text = value.trim();
+    // A comma may separate thousands or decimals.
+    let has_unit = text.ends_with(char::is_alphabetic) && !text.contains(',');
+    let number = match config::canonical(key).rsplit('.').next() {
+        Some("ms") if has_unit => parse_whole_ms(text),
+        Some("bytes") if has_unit => parse_bytes(text),
+        Some("rate") if has_unit => parse_rate(text),
+        _ => None,
+    };
+    number.map_or_else(|| value.to_owned(), |number| number.to_string())
+}
+
+/// [`without_unit`] for several configs.
+pub(crate) fn without_units(configs: &[(String, String)]) -> Vec<(String, String)> {
+    let convert = |(key, value): &(String, String)| (key.clone(), without_unit(key, value));
+    configs.iter().map(convert).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WINDOW: &str = "mirror.archive.retention.ms";
+
+    #[test]
+    fn a_unit_is_converted_to_that_of_the_config() {
+        for (key, value, expected) in [
+            (WINDOW, "7d", "604800000"),
+            (WINDOW, " 7 days ", "604800000"),
+            (WINDOW, "1h30m", "5400000"),
+            (WINDOW, "7", "7"),
+            ("mirror.cut.max.bytes", "2 GiB", "2147483648"),
+            ("mirror.throttled.rate", "1.5MB/s", "1500000"),
+            ("ssl.key.password", "7d", "7d"),
+        ] {
+            assert_eq!(without_unit(key, value), expected, "{key}={value}");
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_value_stays_invalid() {
+        for (key, value) in [
+            (WINDOW, "1M"),
+            (WINDOW, "1mo"),
+            (WINDOW, "1,000s"),
+            (WINDOW, "14:30:00"),
+            (WINDOW, "-7d"),
+            (WINDOW, "1us"),
+            (WINDOW, "7GB"),
+            ("mirror.cut.max.bytes", "1.5"),
+            ("mirror.cut.max.bytes", "7d"),
+            ("mirror.fetch.max.bytes", "8GB"),
+        ] {
+            let converted = without_unit(key, value);
+            assert!(config::validate(key, &converted).is_err(), "{key}={value}");
+        }
+    }
+}
