@@ -213,7 +213,8 @@ rolling_upgrades() {
       phase "rolling upgrade from $release" rolling_upgrade_from "$tree/target/debug/tarn"
   done
   TARN_TEST_FORMER_BIN=$target/released/2c6efc13/target/debug/tarn \
-    phase "a broken link at level 4" cases --include-ignored cluster::links::before_the_upgrade
+    phase "a broken link and a bucket at level 4" \
+    cases --include-ignored cluster::links::before_the_upgrade upgrade::mixed_bucket
 }
 
 long_form() ( # a row of tests/soak.txt

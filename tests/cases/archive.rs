@@ -9,7 +9,7 @@ mod rebuilt;
 mod recall;
 mod tiering;
 mod truncation;
-mod undo;
+pub(crate) mod undo;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -105,7 +105,7 @@ pub(crate) fn quick(settings: Settings) -> Settings {
         .set("share.coordinator.state.topic.num.partitions", 3)
 }
 
-fn directory_bucket(path: &Path) -> Settings {
+pub(crate) fn directory_bucket(path: &Path) -> Settings {
     quick(Settings::default()).set("archive.url", format!("file://{}", path.display()))
 }
 
@@ -135,7 +135,7 @@ fn await_start(cluster: &Cluster, topic: &str, partition: i32, offset: i64) {
     );
 }
 
-fn delete_records(cluster: &Cluster, topic: &str, partition: i32, before: i64) {
+pub(crate) fn delete_records(cluster: &Cluster, topic: &str, partition: i32, before: i64) {
     let request = json!({"topic": topic, "partition": partition, "before": before});
     cluster.call("delete_records", request);
 }

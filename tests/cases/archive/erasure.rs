@@ -133,7 +133,10 @@ fn the_end_of_the_window_frees_the_disk_and_the_bucket() {
 
 #[test]
 fn a_restore_and_a_purge_have_their_own_permissions() {
-    let (source, settings) = (Kafka::shared(), quick(guarded(&["super", "ann"])));
+    let source = Kafka::shared();
+    let bucket = Scratch::new("bucket");
+    let url = format!("file://{}", bucket.path().display());
+    let settings = quick(guarded(&["super", "ann"])).set("archive.url", url);
     let (tarn, topic) = (
         Tarn::start_with(&settings.pairs()),
         sample_topic(source, "t", 1, 10),
@@ -168,6 +171,15 @@ fn a_restore_and_a_purge_have_their_own_permissions() {
     let read = format!("allow read topic {topic}");
     let restore = ["allow alter mirror m", &read, "allow all topic restore.*"];
     needs(format!("restore m {topic} --to 0s"), &restore);
-    let purge = ["allow all mirror m", "allow delete mirror archive:m"];
-    needs(format!("purge m {topic} --yes"), &purge);
+    let window = "config m --set mirror.archive.retention.ms=7d";
+    needs(window.into(), &["allow all mirror m"]);
+    let list = succeeds(&tarn.bootstrap(), "restore m --list");
+    assert_eq!(list["retentionMs"], 604_800_000);
+    let purge = format!("purge m {topic} --yes");
+    let partial = format!("{purge} --before 0s");
+    let as_ann = format!("{partial} --command-config {}", properties.display());
+    fails(&at, &as_ann, "archive:m");
+    needs(purge, &["allow delete mirror archive:m"]);
+    needs(partial, &[]);
+    needs("replace-bucket --yes".into(), &["allow alter cluster"]);
 }

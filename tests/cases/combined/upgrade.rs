@@ -7,6 +7,7 @@ mod failback;
 mod features;
 pub(crate) mod fixtures;
 mod journal;
+mod mixed_bucket;
 mod quorum_recovery;
 mod quotas;
 mod rolling;
