@@ -4,6 +4,7 @@
 //! It knows logs but no metadata. The caller decides when to upload, commits the manifest, and only
 //! then deletes what that has released.
 
+mod backfill;
 mod bucket;
 mod buffers;
 mod cache;
@@ -28,6 +29,7 @@ mod transport;
 mod undelete;
 mod upload;
 
+pub use backfill::Backfill;
 pub use bucket::{Bucket, BucketStats};
 pub use buffers::UploadBuffers;
 pub use connect::{BucketSettings, Credentials, InvalidSetting};
@@ -38,4 +40,5 @@ pub use reader::Downloads;
 pub use restorable::Restorable;
 pub use retry::retrying;
 pub use tier_copy::TierCopy;
+pub use undelete::Undeletion;
 pub use upload::{OBJECT_BYTES, Upload, Uploaded};

@@ -92,6 +92,22 @@ pub struct Object {
 }
 
 impl Object {
+    /// An object without batches, which is a part of the log at all times.
+    pub(crate) fn empty(id: ObjectId, offsets: Range<i64>) -> Object {
+        Object {
+            id,
+            offsets,
+            times: 0..i64::MAX,
+            bytes: 0,
+            crc: 0,
+            last_batch: None,
+            max_timestamp: -1,
+            compacted_to: 0,
+            epochs: Vec::new(),
+            early_aborts: Vec::new(),
+        }
+    }
+
     /// The same object, standing only for its offsets below `offset`, if it has any.
     pub(crate) fn below(&self, offset: i64) -> Option<Object> {
         let mut front = self.clone();
@@ -175,7 +191,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    fn objects(&self) -> impl Iterator<Item = &Object> {
+    pub(crate) fn objects(&self) -> impl Iterator<Item = &Object> {
         self.current.iter().chain(&self.removed)
     }
 
@@ -198,17 +214,19 @@ impl Manifest {
         lost.map(|object| object.id).collect()
     }
 
-    /// Whether each of `offsets` is in a current or a removed object.
-    pub fn covers(&self, offsets: Range<i64>) -> bool {
-        let mut ranges = Vec::from_iter(self.objects().map(|object| &object.offsets));
+    /// The first of `offsets` that are in no object that the log has had after `since_ms`.
+    pub fn first_gap(&self, mut offsets: Range<i64>, since_ms: i64) -> Option<Range<i64>> {
+        let later = self.objects().filter(|object| object.times.end > since_ms);
+        let mut ranges = Vec::from_iter(later.map(|object| &object.offsets));
         ranges.sort_by_key(|range| range.start);
-        let mut next = offsets.start;
         for range in ranges {
-            if range.contains(&next) {
-                next = range.end;
+            if range.start > offsets.start {
+                offsets.end = offsets.end.min(range.start);
+                break;
             }
+            offsets.start = offsets.start.max(range.end);
         }
-        next >= offsets.end
+        Some(offsets).filter(|gap| !gap.is_empty())
     }
 
     /// The log start offset, as far as the log is uploaded.

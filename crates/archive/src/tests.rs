@@ -8,3 +8,4 @@ mod progress;
 mod reading;
 mod replica;
 mod requests;
+mod undeleting;

@@ -42,18 +42,7 @@ impl TierCopy {
         original: &Object,
         bytes: &Bytes,
     ) -> Result<Option<(ObjectId, Bytes)>, ArchiveError> {
-        let mut copy = Object {
-            id: ObjectId::new(self.sequence),
-            offsets: original.offsets.clone(),
-            times: 0..i64::MAX,
-            bytes: 0,
-            crc: 0,
-            last_batch: None,
-            max_timestamp: -1,
-            compacted_to: 0,
-            epochs: Vec::new(),
-            early_aborts: Vec::new(),
-        };
+        let mut copy = Object::empty(ObjectId::new(self.sequence), original.offsets.clone());
         let mut end = 0;
         for batch in batches(bytes) {
             let batch = batch.map_err(LogError::from)?;

@@ -4,7 +4,7 @@
 //! For each, the objects that no longer match are removed, and the offsets without an object are
 //! uploaded. So a new leader, a truncation and a compaction need no special handling.
 
-mod state;
+pub(crate) mod state;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -251,6 +251,7 @@ impl Upload {
             // That must not keep the log itself out of the bucket.
             Err(error @ (LogError::Missing { .. } | LogError::Damaged { .. })) => {
                 tracing::error!(%error, "skipping a corrupt part of the local archive");
+                self.log.dir_state().removals().note_loss(self.now_ms);
                 self.next_state(&manifest, false)?
             }
             state => state?,
@@ -262,6 +263,7 @@ impl Upload {
             }
         }
         state.compare(&mut manifest)?;
+        manifest.note_truncation(state.view.end_offset());
         if let Some(offset) = erased_below {
             let can_rewrite = self.bytes_max > 0 && offset >= state.trusted_below;
             manifest.erase_below(offset, can_rewrite);
@@ -400,64 +402,22 @@ impl Upload {
 
     /// The first object of a gap. Blocks on disk.
     fn read(&self, view: &LogView, gap: &Gap) -> Result<(Object, Bytes), ArchiveError> {
-        let Range { start, end } = gap.offsets;
-        let size = view.read_size(start..end, self.buffers.object_bytes())?;
-        let mut buffer = self.buffers.take(size).map_err(|error| {
-            ArchiveError::Request(format!("cannot allocate {size} bytes: {error}").into())
-        })?;
-        let mut object = Object {
-            id: ObjectId::new(self.sequence),
-            offsets: start..end,
-            times: gap.since_ms..i64::MAX,
-            bytes: 0,
-            crc: 0,
-            last_batch: None,
-            max_timestamp: -1,
-            compacted_to: view.compacted_to(),
-            epochs: Vec::new(),
-            early_aborts: gap.early_aborts.clone(),
-        };
-        let mut crc = Crc32c::new();
-        let mut next_offset = end;
-        let len = view.read(start..end, buffer.as_mut(), &mut |batch| {
-            // The bucket may become the only copy.
-            batch.check_crc()?;
-            crc.update(batch.bytes);
-            let header = batch.header;
-            let last_epoch = object.epochs.last().map(|(epoch, _)| *epoch);
-            if last_epoch != Some(header.leader_epoch) {
-                object
-                    .epochs
-                    .push((header.leader_epoch, header.base_offset));
-            }
-            object.last_batch = Some((header.base_offset, header.crc));
-            object.max_timestamp = object.max_timestamp.max(header.max_timestamp);
-            next_offset = header.next_offset();
-            Ok(())
-        })?;
-        object.bytes = len as u64;
-        object.crc = crc.value();
-        if object.bytes < gap.bytes {
-            object.offsets.end = next_offset;
+        let mut gap = gap.clone();
+        let start = gap.offsets.start;
+        for aborted in self.log.aborted_transactions(start..start)? {
+            gap.early_aborts.push(EarlyAbort {
+                producer_id: aborted.producer_id,
+                first_offset: aborted.first_offset,
+                marker_offset: aborted.last_offset,
+            });
         }
-        if object.max_timestamp < 0 && object.bytes > 0 {
-            object.max_timestamp = self.now_ms;
-        }
-        let spanning = self.log.aborted_transactions(start..start)?;
-        object
-            .early_aborts
-            .extend(spanning.iter().map(|it| EarlyAbort {
-                producer_id: it.producer_id,
-                first_offset: it.first_offset,
-                marker_offset: it.last_offset,
-            }));
-        let end = object.offsets.end;
-        let aborts = &mut object.early_aborts;
-        aborts.retain(|it| it.first_offset < start && (start..end).contains(&it.marker_offset));
-        aborts.sort_by_key(|it| (it.marker_offset, it.first_offset));
-        aborts.dedup_by_key(|it| it.marker_offset);
-        view.check_current()?;
-        Ok((object, buffer.into_bytes(len)))
+        read_object(
+            &self.buffers,
+            view,
+            &gap,
+            self.sequence,
+            TimeMs(self.now_ms),
+        )
     }
 
     /// Removes the objects that the log start offset has passed.
@@ -476,4 +436,64 @@ impl Upload {
             manifest.remove(object, time_ms + 1);
         }
     }
+}
+
+/// The first object of a gap. Blocks on disk.
+pub(crate) fn read_object(
+    buffers: &Arc<UploadBuffers>,
+    view: &LogView,
+    gap: &Gap,
+    sequence: i64,
+    TimeMs(now_ms): TimeMs,
+) -> Result<(Object, Bytes), ArchiveError> {
+    let Range { start, end } = gap.offsets;
+    let size = view.read_size(start..end, buffers.object_bytes())?;
+    let mut buffer = buffers.take(size).map_err(|error| {
+        ArchiveError::Request(format!("cannot allocate {size} bytes: {error}").into())
+    })?;
+    let mut object = Object {
+        id: ObjectId::new(sequence),
+        offsets: start..end,
+        times: gap.since_ms..i64::MAX,
+        bytes: 0,
+        crc: 0,
+        last_batch: None,
+        max_timestamp: -1,
+        compacted_to: view.compacted_to(),
+        epochs: Vec::new(),
+        early_aborts: gap.early_aborts.clone(),
+    };
+    let mut crc = Crc32c::new();
+    let mut next_offset = end;
+    let len = view.read(start..end, buffer.as_mut(), &mut |batch| {
+        // The bucket may become the only copy.
+        batch.check_crc()?;
+        crc.update(batch.bytes);
+        let header = batch.header;
+        let last_epoch = object.epochs.last().map(|(epoch, _)| *epoch);
+        if last_epoch != Some(header.leader_epoch) {
+            object
+                .epochs
+                .push((header.leader_epoch, header.base_offset));
+        }
+        object.last_batch = Some((header.base_offset, header.crc));
+        object.max_timestamp = object.max_timestamp.max(header.max_timestamp);
+        next_offset = header.next_offset();
+        Ok(())
+    })?;
+    object.bytes = len as u64;
+    object.crc = crc.value();
+    if object.bytes < gap.bytes {
+        object.offsets.end = next_offset;
+    }
+    if object.max_timestamp < 0 && object.bytes > 0 {
+        object.max_timestamp = now_ms;
+    }
+    let end = object.offsets.end;
+    let aborts = &mut object.early_aborts;
+    aborts.retain(|it| it.first_offset < start && (start..end).contains(&it.marker_offset));
+    aborts.sort_by_key(|it| (it.marker_offset, it.first_offset));
+    aborts.dedup_by_key(|it| it.marker_offset);
+    view.check_current()?;
+    Ok((object, buffer.into_bytes(len)))
 }

@@ -72,6 +72,8 @@ pub struct DescribedPartition {
     pub last_fetch_age_ms: i64,
     /// Everything below is on disk here.
     pub durable_offset: i64,
+    /// The destination's log start offset.
+    pub log_start_offset: i64,
 }
 
 /// Describes mirrors from what this broker knows and what the other brokers report.
@@ -321,6 +323,7 @@ fn blank(partition: i32, desired: DesiredState, leader: NodeId) -> DescribedPart
         truncated_offsets: 0,
         last_fetch_age_ms: -1,
         durable_offset: -1,
+        log_start_offset: -1,
     }
 }
 
@@ -396,6 +399,7 @@ impl View<'_> {
             return;
         };
         shown.durable_offset = found.log().durable_end();
+        shown.log_start_offset = found.log().log_start_offset();
         let behind = found
             .log()
             .latest_epoch()

@@ -45,6 +45,8 @@ pub enum ArchiveAction {
     TakePoint = 30,
     /// On each broker: an undo has returned what the topics had lost between two times.
     Undone = 31,
+    /// Between brokers: say where the logs of deleted topics ended.
+    FindEnds = 32,
 }
 
 impl ArchiveAction {
@@ -69,6 +71,7 @@ impl ArchiveAction {
             StoreRemoval,
             TakePoint,
             Undone,
+            FindEnds,
         ];
         all.into_iter().find(|it| *it as i8 == number)
     }

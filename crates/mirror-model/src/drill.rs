@@ -1,5 +1,8 @@
 //! The actions and limits of DrillMirrorTopics, shared by brokers and tools.
 
+use ring::digest::{SHA256, digest};
+use tarn_wire::Uuid;
+
 /// The actions of DrillMirrorTopics, with their numbers on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
@@ -43,3 +46,14 @@ impl DrillAction {
 /// A decision takes no further topic when it creates or deletes so many partitions. A broker
 /// follows no later metadata, a failover's included, until it has opened or deleted their logs.
 pub const PARTITIONS_PER_DECISION: usize = 50;
+
+/// The id of the topic `name` that a drill or a restore creates.
+/// A hash, so that no caller can prepare a snapshot for the id of another topic.
+pub fn copy_id(drill_id: Uuid, original_id: Uuid, name: &str) -> Uuid {
+    let of = format!("{drill_id} {original_id} {name}");
+    let hash = digest(&SHA256, of.as_bytes());
+    let mut id: [u8; 16] = std::array::from_fn(|at| hash.as_ref()[at]);
+    // Kafka gives no id whose text begins with a dash.
+    id[0] &= 0x7f;
+    Uuid(id)
+}

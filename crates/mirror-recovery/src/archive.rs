@@ -2,14 +2,17 @@
 //!
 //! The logs keep what they remove by themselves. Here a mirror's coordinator takes the restore
 //! points ([`points`]), every broker stores them ([`store`]) and bounds its archive ([`local`]),
-//! and one broker uploads them ([`point_uploads`]). `tarn-tiering` uploads the logs.
-//! A failover needs none of this.
+//! and one broker uploads them ([`point_uploads`]). `tarn-tiering` uploads the logs, and every
+//! broker adds what their leaders have lacked ([`backfill`]). A failover needs none of this.
 
+mod backfill;
 mod build;
 mod catalog;
 mod choice;
 mod coverage;
+mod deleted_topics;
 mod deletions;
+mod gaps;
 mod handover;
 mod local;
 mod plan;
@@ -40,6 +43,7 @@ use tarn_wire::Str;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use self::backfill::Findings;
 use self::build::Restores;
 use self::catalog::LoadedPoint;
 use self::deletions::Deletion;
@@ -65,6 +69,7 @@ pub struct Archive {
     /// The latest unusual deletion, by mirror and topic.
     deletions: Mutex<BTreeMap<(Str, Str), Deletion>>,
     handover: Handover,
+    findings: Findings,
     /// Every request of a restore needs the same point.
     last_point: Mutex<Option<Arc<LoadedPoint>>>,
     /// The same for a restore that undoes deletions.
@@ -92,6 +97,7 @@ impl Archive {
             point_tasks: Mutex::default(),
             deletions: Mutex::default(),
             handover: Handover::default(),
+            findings: Findings::default(),
             last_point: Mutex::default(),
             last_extended_point: Mutex::default(),
             broker,
@@ -105,6 +111,9 @@ impl Archive {
             let own = remote.clone();
             let upload = move |archive, task| point_uploads::run(archive, own.clone(), task);
             archive.start_task("archive-bucket", None, upload);
+            let own = remote.clone();
+            let backfill = move |archive, task| backfill::run(archive, own.clone(), task);
+            archive.start_task("archive-backfill", None, backfill);
         }
         archive
     }

@@ -99,7 +99,7 @@ impl PartitionLog {
     }
 
     /// As [`Self::view`], but it also goes back across offsets that the log has jumped over,
-    /// because they were deleted before it could copy them.
+    /// because they were deleted before it could copy them, and across a replacement of the log.
     pub fn view_across_gaps(
         self: &Arc<Self>,
         time: TimeMs,
@@ -164,13 +164,21 @@ impl LogView {
                 RemovalKind::Deleted if end > from_offset && end == self.start_offset() => {
                     self.parts.splice(..0, segments()?);
                 }
+                // The log was later truncated into these offsets.
+                RemovalKind::Deleted
+                    if self.skipped.is_some()
+                        && start.max(from_offset) < self.start_offset()
+                        && self.start_offset() < end =>
+                {
+                    self.prepend(segments()?, end)?;
+                }
                 RemovalKind::Deleted => {}
                 RemovalKind::Truncated if removal.time_ms <= time.0 => {
                     let first = self.start_offset();
-                    let is_jump = start == 0 && end <= first && from_offset < first;
-                    if is_jump && let Some(skipped) = &mut self.skipped {
-                        skipped.push(end.max(from_offset)..first);
-                        self.parts.splice(..0, segments()?);
+                    let has_earlier = start == 0 && from_offset < first;
+                    if has_earlier && let Some(skipped) = &mut self.skipped {
+                        skipped.extend((end < first).then_some(end.max(from_offset)..first));
+                        self.prepend(segments()?, end)?;
                     } else if start <= first {
                         break;
                     }
@@ -197,18 +205,41 @@ impl LogView {
         Ok(self)
     }
 
+    /// Adds what `parts`, which end at `end_offset`, have before the view's first segment.
+    fn prepend(&mut self, parts: Vec<Part>, end_offset: i64) -> Result<(), LogError> {
+        let earlier = LogView {
+            parts,
+            end_offset,
+            ..LogView::default()
+        };
+        let front = earlier.slice(0..self.start_offset())?;
+        self.parts.splice(..0, front);
+        Ok(())
+    }
+
+    /// Counts the offsets from `offset` to its start as a gap. An empty log records no jump.
+    pub fn skip_from(&mut self, offset: i64) {
+        let gap = offset..self.start_offset();
+        if !gap.is_empty() {
+            self.skipped.get_or_insert_default().push(gap);
+        }
+    }
+
+    /// The offsets that it has gone across, in ascending order.
+    pub fn gaps(&self) -> impl Iterator<Item = Range<i64>> {
+        self.skipped.iter().flatten().rev().cloned()
+    }
+
     /// It has all batches from this offset on.
     pub fn start_offset(&self) -> i64 {
         let first = self.parts.first();
         let first = first.map_or(self.end_offset, |part| part.base_offset);
-        let gaps = self.skipped.iter().flatten();
-        gaps.map(|gap| gap.start).fold(first, i64::min)
+        self.gaps().map(|gap| gap.start).fold(first, i64::min)
     }
 
     /// The number of offsets that [`PartitionLog::view_across_gaps`] has gone across.
     pub fn skipped_offsets(&self) -> i64 {
-        let gaps = self.skipped.iter().flatten();
-        gaps.map(|gap| gap.end - gap.start).sum()
+        self.gaps().map(|gap| gap.end - gap.start).sum()
     }
 
     /// The log end offset.

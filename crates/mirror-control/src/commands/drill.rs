@@ -8,7 +8,6 @@ pub(super) mod acls;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ring::digest::{SHA256, digest};
 use tarn_controller::plan::{low_producer_ids_end, plan_deletion};
 use tarn_log::PartitionLog;
 use tarn_metadata::{
@@ -16,6 +15,7 @@ use tarn_metadata::{
     PartitionImage, Record, TopicImage, check_topic_name,
 };
 use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
+use tarn_mirror_model::drill::copy_id;
 use tarn_types::{LeaderEpoch, NodeId, TopicIdPartition, topics};
 use tarn_wire::messages::DrillMirrorTopicsRequest;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
@@ -74,16 +74,6 @@ pub(super) fn check_copy_name(image: &Image, name: &str) -> Result<(), MirrorErr
         return Err(MirrorError::TopicExists(text));
     }
     Ok(())
-}
-
-/// A hash, so that no caller can prepare a snapshot for the id of another topic.
-pub(super) fn copy_id(drill_id: Uuid, original_id: Uuid, name: &str) -> Uuid {
-    let of = format!("{drill_id} {original_id} {name}");
-    let hash = digest(&SHA256, of.as_bytes());
-    let mut id: [u8; 16] = std::array::from_fn(|at| hash.as_ref()[at]);
-    // Kafka gives no id whose text begins with a dash.
-    id[0] &= 0x7f;
-    Uuid(id)
 }
 
 /// The leader epoch of the markers at the end of a snapshot.

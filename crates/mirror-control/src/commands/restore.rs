@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use tarn_controller::plan::plan_deletion;
 use tarn_metadata::{Image, Record};
+use tarn_mirror_model::drill::copy_id;
 use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::messages::mirror_archive_request::RestorePartition;
 use tarn_wire::{Str, Uuid};
@@ -41,7 +42,7 @@ impl RestoredTopic {
     }
 
     fn id(&self) -> Uuid {
-        drill::copy_id(self.restore_id, self.original_id, &self.name())
+        copy_id(self.restore_id, self.original_id, &self.name())
     }
 
     /// The name and the id of the new topic, which must not exist.

@@ -128,6 +128,7 @@ fn partition(p: DescribedMirrorPartition) -> DescribedPartition {
         truncated_offsets: p.truncated_offsets,
         last_fetch_age_ms: p.last_fetch_age_ms,
         durable_offset: p.durable_offset,
+        log_start_offset: p.log_start_offset,
     }
 }
 

@@ -72,6 +72,8 @@ struct Job {
     name: Str,
     id: Uuid,
     is_tiered: bool,
+    /// Earlier offsets come from the bucket.
+    local_start_offset: i64,
     ending: Ending,
     progress: Progress,
     cancel: CancellationToken,
@@ -160,6 +162,7 @@ impl Archive {
             name,
             id,
             is_tiered: asked.is_tiered && self.broker.image().allows_format(DURABLE_ARCHIVE_FORMAT),
+            local_start_offset: asked.local_start_offset,
             ending: Ending {
                 epoch: marker_epoch(topic.epoch_bound(point))?,
                 offset_gap: 0,
@@ -325,8 +328,9 @@ impl Archive {
         let local = is_own.then(|| self.local_source(job.key, &job.loaded, &job.point));
         match local {
             Some(Ok(local)) => {
-                log.add_view(&local.view, local.start_offset..end_offset)?;
-                Ok(local.start_offset)
+                let start_offset = job.local_start_offset.clamp(local.start_offset, end_offset);
+                log.add_view(&local.view, start_offset..end_offset)?;
+                Ok(start_offset)
             }
             Some(Err(why)) if self.remote.is_none() && job.point.start_offset < end_offset => {
                 Err(why)

@@ -96,6 +96,11 @@ pub(super) struct Since {
     pub ends_at_high_watermark: bool,
     /// The log start offsets in the later point.
     pub later_starts: BTreeMap<tarn_types::TopicIdPartition, i64>,
+    /// The offsets of the logs in the earlier point.
+    pub earlier_logs: BTreeMap<tarn_types::TopicIdPartition, std::ops::Range<i64>>,
+    /// The topics were deleted after the later point, and the logs end at `final_ends`.
+    pub ends_at_deletion: bool,
+    pub final_ends: Vec<tarn_wire::messages::mirror_archive_request::FinalEnd>,
 }
 
 /// The points of a mirror.

@@ -18,13 +18,14 @@ use tarn_security::acl::{Resource, Rights};
 use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::messages::mirror_archive_request::RestorePartition;
 use tarn_wire::messages::mirror_archive_response::{
-    RestoredGroup, RestoredOffset, RestoredPartition,
+    ArchiveTopic, ArchivedConfig, RestoredGroup, RestoredOffset, RestoredPartition,
 };
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 use tarn_wire::{Str, Uuid};
 
 use super::catalog::{LoadedPoint, RETRY_LIMIT, rejected};
 use super::choice::{Choice, available};
+use super::gaps::{self, Probes};
 use super::sources::{self, Unavailable};
 use super::{Archive, time_text};
 
@@ -32,8 +33,13 @@ const MANIFESTS_AT_ONCE: usize = 32;
 /// A restore is rejected if retention would keep less than this share of it.
 const RETAINED_SHARE_MIN: f64 = 0.25;
 
-/// What each broker has of one partition.
-type Probes = BTreeMap<NodeId, RestoredPartition>;
+/// What the brokers have of a point.
+#[derive(Default)]
+struct Probed {
+    partitions: BTreeMap<(Str, i32), Probes>,
+    /// The registered brokers that have not responded.
+    silent: Vec<NodeId>,
+}
 
 /// The topic of a point, if it can be restored.
 pub(super) fn topic_of<'a>(
@@ -232,16 +238,19 @@ fn copy_warnings(topics: &[&PointTopic]) -> Vec<String> {
     warnings
 }
 
-fn gap_warning(partitions: &[RestoredPartition]) -> Option<String> {
-    let first = partitions.iter().find(|log| log.skipped_offsets > 0)?;
-    let offsets: i64 = partitions.iter().map(|log| log.skipped_offsets).sum();
-    Some(format!(
-        "The archive lacks {}, for example in {}-{}. Unless a broker is down, they were deleted \
-         before they could be mirrored",
-        words::count(offsets, "offset"),
-        first.topic_name,
-        first.partition_index
-    ))
+fn described(topic: &PointTopic) -> ArchiveTopic {
+    let configs = topic.configs.iter().map(|(name, value)| ArchivedConfig {
+        name: name.into(),
+        value: value.into(),
+        ..Default::default()
+    });
+    ArchiveTopic {
+        topic_name: topic.name.as_str().into(),
+        topic_id: Uuid(topic.id),
+        partitions: topic.partitions.len() as i32,
+        configs: configs.collect(),
+        ..Default::default()
+    }
 }
 
 fn listed(names: &[&str]) -> String {
@@ -260,36 +269,24 @@ fn choose(
     remote: impl Fn(i64) -> Result<Vec<Object>, Unavailable>,
 ) -> Result<RestoredPartition, String> {
     let mut found = Vec::from_iter(probes.iter().filter(|it| it.1.obstacle.is_none()));
-    found.sort_by_key(|it| {
-        (
-            it.1.start_offset,
-            it.1.skipped_offsets,
-            !placed.contains(it.0),
-        )
-    });
-    let local = found.first().map(|it| it.1);
-    let local_start = local.map_or(point.end_offset, |it| it.start_offset);
-    let objects = match local_start > point.start_offset {
-        true => remote(local_start).map_err(|why| {
+    found.sort_by_key(|(id, _)| !placed.contains(id));
+    let best =
+        gaps::combine(point, found.iter().map(|(_, probe)| *probe), &remote).map_err(|why| {
             let obstacles = probes
                 .iter()
                 .filter_map(|(id, it)| Some(format!("; broker {id}: {}", it.obstacle.as_ref()?)));
             format!("{why}{}", String::from_iter(obstacles.take(placed.len())))
-        })?,
-        false => Vec::new(),
-    };
+        })?;
+    let local = best.local;
+    let objects = &best.objects;
     // A broker that begins later would need more of the bucket, which has not been checked.
     let is_whole = local.is_none()
         || (!objects.is_empty()
             && remote(point.end_offset).is_ok_and(|all| !all.iter().any(Object::is_gap)));
     // A replica that was behind has jumped over more offsets, and would build another log.
-    let is_whole = is_whole && found.iter().all(|(_, probe)| probe.skipped_offsets == 0);
-    let skipped_locally = local.map_or(0, |probe| probe.skipped_offsets);
-    found.retain(|(_, probe)| {
-        probe.start_offset == local_start && probe.skipped_offsets == skipped_locally
-    });
-    let gaps = objects.iter().filter(|object| object.is_gap());
-    let gaps = gaps.map(|gap| gap.offsets.end.min(local_start) - gap.offsets.start);
+    let has_jumped = found.iter().any(|(_, probe)| !probe.gaps.is_empty());
+    let is_whole = is_whole && !has_jumped;
+    found.retain(|(_, probe)| best.is_built_by(probe));
     let mut builders = Vec::from_iter(found.iter().map(|it| *it.0).take(placed.len()));
     builders.sort_by_key(|id| placed.iter().position(|it| it == id).unwrap_or(usize::MAX));
     let mut replicas = builders.clone();
@@ -311,7 +308,10 @@ fn choose(
         replicas: NodeId::numbers(&replicas),
         bytes: remote_bytes + local.map_or(0, |it| it.bytes),
         remote_bytes,
-        skipped_offsets: skipped_locally + gaps.sum::<i64>(),
+        local_start_offset: if has_jumped { best.local_start } else { 0 },
+        last_epoch: point.last_epoch,
+        gaps: best.gaps,
+        obstacle: best.bucket_error.map(Str::from),
         oldest_timestamp_ms: oldest_remote
             .or(local.map(|it| it.oldest_timestamp_ms))
             .unwrap_or(-1),
@@ -322,12 +322,17 @@ fn choose(
 impl Archive {
     /// Serves [`ArchiveAction::Probe`]. Blocks on disk.
     pub(super) fn probe(&self, loaded: &LoadedPoint, request: &Request) -> Response {
+        let drained = &request.drained_brokers;
+        let is_successor = !drained.is_empty() && !drained.contains(&self.broker.id().0);
         let probe = |asked: &RestorePartition| -> Option<RestoredPartition> {
             let topic = loaded.point.topic(&asked.topic_name)?;
             let point = topic
                 .partitions
                 .get(usize::try_from(asked.partition_index).ok()?)?;
             let key = TopicIdPartition::new(Uuid(topic.id), asked.partition_index);
+            if is_successor && !self.has_followed(key, loaded.time_ms) {
+                return None;
+            }
             let found = self.local_source(key, loaded, point).and_then(|it| {
                 let first = it.view.batch_from(it.start_offset)?;
                 Ok(RestoredPartition {
@@ -336,7 +341,7 @@ impl Archive {
                         .view
                         .size_bytes(it.start_offset..point.end_offset)?
                         .cast_signed(),
-                    skipped_offsets: it.view.skipped_offsets(),
+                    gaps: it.view.gaps().map(gaps::missing).collect(),
                     oldest_timestamp_ms: first.map_or(-1, |it| it.max_timestamp),
                     ..Default::default()
                 })
@@ -365,7 +370,7 @@ impl Archive {
         self: &Arc<Self>,
         loaded: &LoadedPoint,
         topics: &[&PointTopic],
-    ) -> BTreeMap<(Str, i32), Probes> {
+    ) -> Probed {
         let partitions = topics.iter().flat_map(|topic| {
             (0..topic.partitions.len() as i32).map(|partition_index| RestorePartition {
                 topic_name: topic.name.as_str().into(),
@@ -378,21 +383,70 @@ impl Archive {
             mirror_name: loaded.mirror.clone(),
             since_ms: since.map_or(0, |since| since.time_ms),
             ends_at_high_watermark: since.is_some_and(|since| since.ends_at_high_watermark),
+            ends_at_deletion: since.is_some_and(|since| since.ends_at_deletion),
+            final_ends: since.map_or(Vec::new(), |since| since.final_ends.clone()),
             action: ArchiveAction::Probe as i8,
             time_ms: loaded.time_ms,
             partitions: partitions.collect(),
             ..Default::default()
         };
-        let mut all = BTreeMap::<_, Probes>::new();
+        let mut probed = Probed::default();
         if loaded.foreign.is_none() {
+            probed.silent.extend(
+                self.broker
+                    .image()
+                    .brokers()
+                    .values()
+                    .map(|broker| broker.id),
+            );
             for (id, response) in self.ask_brokers(&request).await {
-                for it in response.map(|it| it.partitions).unwrap_or_default() {
-                    let key = (it.topic_name.clone(), it.partition_index);
-                    all.entry(key).or_default().insert(id, it);
+                let Ok(response) = response else {
+                    continue;
+                };
+                probed.silent.retain(|other| *other != id);
+                for probe in response.partitions {
+                    let key = (probe.topic_name.clone(), probe.partition_index);
+                    probed.partitions.entry(key).or_default().insert(id, probe);
                 }
             }
         }
-        all
+        probed
+    }
+
+    /// Why the planned `log` of an extended point may lack records that this cluster has had.
+    fn doubt(
+        &self,
+        loaded: &LoadedPoint,
+        key: TopicIdPartition,
+        log: &RestoredPartition,
+        probes: &Probes,
+        silent: &[NodeId],
+    ) -> Option<String> {
+        let since = loaded.since.as_ref()?;
+        if since.ends_at_deletion {
+            if let Some(id) = silent.first() {
+                return Some(format!("broker {id} may have the last ones, and is down"));
+            }
+            if probes.is_empty() && log.start_offset < log.end_offset {
+                return Some("no broker has those from after its last point".to_owned());
+            }
+        }
+        let image = self.broker.image();
+        let topic = image
+            .topic_by_id(&key.topic_id)
+            .filter(|_| loaded.foreign.is_none());
+        let mut unknown = silent.to_vec();
+        if let Some(partition) = topic.and_then(|topic| topic.partition(key.partition)) {
+            let is_unknown =
+                |id: &&NodeId| probes.get(id).is_none_or(|probe| probe.obstacle.is_some());
+            unknown.extend(partition.replicas.iter().filter(is_unknown));
+        }
+        gaps::doubt(
+            &log.gaps,
+            since.earlier_logs.get(&key)?.end,
+            probes,
+            &unknown,
+        )
     }
 
     async fn plan_partition(
@@ -400,15 +454,20 @@ impl Archive {
         loaded: &LoadedPoint,
         (topic, index): (&PointTopic, usize),
         placed: &[NodeId],
-        probes: Probes,
+        probed: &Probed,
     ) -> Result<RestoredPartition, String> {
+        let probes = probed
+            .partitions
+            .get(&(topic.name.as_str().into(), index as i32));
+        let probes = probes.cloned().unwrap_or_default();
         let (point, key) = (
             &topic.partitions[index],
             TopicIdPartition::new(Uuid(topic.id), index as i32),
         );
         let is_local = point.start_offset == point.end_offset
-            || (probes.values())
-                .any(|it| it.obstacle.is_none() && it.start_offset == point.start_offset);
+            || (probes.values()).any(|it| {
+                it.obstacle.is_none() && it.start_offset == point.start_offset && it.gaps.is_empty()
+            });
         let manifest = match is_local {
             true => Ok(None),
             false => {
@@ -421,7 +480,12 @@ impl Archive {
             Ok(None) => Err(Unavailable::Missing(point.start_offset)),
             Err(error) => Err(error.clone().into()),
         };
-        let chosen = choose(point, placed, &probes, remote);
+        let mut chosen = choose(point, placed, &probes, remote);
+        if let Ok(log) = &mut chosen
+            && let Some(doubt) = self.doubt(loaded, key, log, &probes, &probed.silent)
+        {
+            log.obstacle = Some(doubt.into());
+        }
         Ok(RestoredPartition {
             topic_name: topic.name.as_str().into(),
             partition_index: index as i32,
@@ -557,16 +621,11 @@ impl Archive {
         let topics = topics.collect::<Result<Vec<_>, _>>()?;
         let new = Vec::from_iter(topics.iter().map(|it| restored(request, it)));
         let placed = self.place(new.clone()).await?;
-        let (mut probes, mut jobs) = (self.probe_brokers(&loaded, &topics).await, Vec::new());
+        let probed = self.probe_brokers(&loaded, &topics).await;
+        let mut jobs = Vec::new();
         for (topic, placed) in topics.iter().zip(&placed) {
             for (index, placed) in placed.iter().enumerate() {
-                let probes = probes.remove(&(topic.name.as_str().into(), index as i32));
-                jobs.push(self.plan_partition(
-                    &loaded,
-                    (topic, index),
-                    placed,
-                    probes.unwrap_or_default(),
-                ));
+                jobs.push(self.plan_partition(&loaded, (topic, index), placed, &probed));
             }
         }
         let (mut results, mut partitions) =
@@ -591,12 +650,13 @@ impl Archive {
         }
         warnings.extend(self.plan_space(&loaded, &new, &mut partitions).await?);
         warnings.extend(choice.warnings);
-        warnings.extend(gap_warning(&partitions));
+        warnings.extend(gaps::warning(&partitions));
         let (groups, hidden) = groups(rights, &request.prefix, &loaded.point, &topics);
         warnings.extend(hidden);
         Ok(Response {
             archive_id: catalog.foreign.as_ref().map_or("", |it| it.name()).into(),
             point_times: vec![time_ms],
+            topics: topics.iter().copied().map(described).collect(),
             since_ms: loaded.since.as_ref().map_or(0, |since| since.time_ms),
             partitions,
             groups,

@@ -13,7 +13,7 @@ use tarn_wire::Uuid;
 use tarn_wire::messages::MirrorArchiveRequest as Request;
 
 use super::catalog::{Catalog, LoadedPoint, Since, rejected};
-use super::{Archive, time_text};
+use super::{Archive, deleted_topics, time_text};
 
 /// Extends the topics of `later` back to `earlier`, and drops those that it does not have.
 fn extend(later: &mut Point, earlier: &Point, since: &mut Since) {
@@ -30,11 +30,11 @@ fn extend(later: &mut Point, earlier: &Point, since: &mut Since) {
         for (index, partition) in topic.partitions.iter_mut().enumerate() {
             let key = TopicIdPartition::new(Uuid(topic.id), index as i32);
             since.later_starts.insert(key, partition.start_offset);
-            let start = before
-                .partitions
-                .get(index)
-                .map_or(0, |log| log.start_offset);
-            partition.start_offset = partition.start_offset.min(start);
+            let log = before.partitions.get(index).cloned().unwrap_or_default();
+            since
+                .earlier_logs
+                .insert(key, log.start_offset..log.high_watermark);
+            partition.start_offset = partition.start_offset.min(log.start_offset);
             if since.ends_at_high_watermark {
                 partition.end_offset = partition.high_watermark;
                 partition.commits.clear();
@@ -58,6 +58,8 @@ impl Archive {
         let has_same_start = |since: &Since| {
             since.time_ms == request.since_ms
                 && since.ends_at_high_watermark == request.ends_at_high_watermark
+                && since.ends_at_deletion == request.ends_at_deletion
+                && since.final_ends == request.final_ends
         };
         let cached = self.last_extended_point.lock().clone();
         if let Some(cached) = cached
@@ -84,8 +86,11 @@ impl Archive {
         let mut since = Since {
             time_ms: request.since_ms,
             ends_at_high_watermark: request.ends_at_high_watermark,
+            ends_at_deletion: request.ends_at_deletion,
+            final_ends: request.final_ends.clone(),
             ..Since::default()
         };
+        deleted_topics::set_ends(&mut point, &since.final_ends)?;
         extend(&mut point, &earlier.point, &mut since);
         let extended = Arc::new(LoadedPoint {
             mirror: mirror.detach(),
@@ -138,10 +143,12 @@ impl Archive {
                 "--since must not be after the last point, which is that of {end}"
             )));
         }
-        let known = catalog
+        // An earlier topic of the same name has other records.
+        let topics = request
             .topics
-            .values()
-            .filter(|topic| request.topics.contains(&topic.topic_name));
+            .iter()
+            .filter_map(|name| later.point.topic(name));
+        let known = topics.filter_map(|topic| catalog.topics.get(&Uuid(topic.id)));
         let joined_ms = known.map(|topic| topic.first_ms).min();
         let first_ms = catalog.complete_times().next().max(joined_ms);
         let time_ms = request
@@ -163,6 +170,7 @@ impl Archive {
         let exact = Request {
             time_ms: later.time_ms,
             since_ms: earlier.time_ms,
+            final_ends: self.final_ends(request, later).await?,
             ..request.clone()
         };
         Ok((

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_archive::point::PointPartition;
-use tarn_archive::{ArchiveError, Manifest, Object, Restorable};
+use tarn_archive::{ArchiveError, Manifest, Object, Restorable, Undeletion};
 use tarn_log::{LogDirState, LogError, LogKey, LogView, PartitionLog};
 use tarn_tiering::{TieringError, manifest_id};
 use tarn_types::{LeaderEpoch, TimeMs, TopicIdPartition};
 
-use super::Archive;
 use super::catalog::LoadedPoint;
+use super::{Archive, deleted_topics};
 
 /// The end of a partition's point, from one log directory.
 #[derive(Debug)]
@@ -38,6 +38,11 @@ pub(super) enum Unavailable {
     Archive(#[from] ArchiveError),
     #[error(transparent)]
     Tiering(#[from] TieringError),
+}
+
+/// Whether a disk has every removal of a log after `time_ms`. The oldest one always leaves first.
+fn has_removals_since(time_ms: i64, oldest_ms: Option<i64>, given_up_ms: i64) -> bool {
+    given_up_ms <= time_ms || oldest_ms.is_some_and(|oldest_ms| oldest_ms <= time_ms)
 }
 
 /// The offset from which `view` has the point.
@@ -68,13 +73,25 @@ pub(super) fn objects(
     point: &PointPartition,
     end_offset: i64,
 ) -> Result<Vec<Object>, Unavailable> {
+    let objects = named_objects(&source.manifest, time_ms, point, end_offset)?;
+    source.check_present(&objects)?;
+    Ok(objects)
+}
+
+/// As [`objects`], whether or not the bucket has them.
+pub(super) fn named_objects(
+    manifest: &Manifest,
+    time_ms: i64,
+    point: &PointPartition,
+    end_offset: i64,
+) -> Result<Vec<Object>, Unavailable> {
     let is_whole = end_offset == point.end_offset;
     let checked_end = if is_whole {
         point.high_watermark
     } else {
         end_offset
     };
-    let found = source.manifest.at(time_ms, point.start_offset..checked_end);
+    let found = manifest.at(time_ms, point.start_offset..checked_end);
     let mut objects = found.map_err(Unavailable::Missing)?;
     let epoch = objects
         .last()
@@ -93,21 +110,30 @@ pub(super) fn objects(
     {
         return Err(Unavailable::Compacted);
     }
-    source.check_present(&objects)?;
     if let Some(last) = objects.last_mut() {
         last.offsets.end = last.offsets.end.min(end_offset);
     }
     Ok(objects)
 }
 
-/// Makes the deleted objects that an extended point needs a part of its time.
-fn with_deleted(manifest: Manifest, loaded: &LoadedPoint, key: TopicIdPartition) -> Manifest {
-    if let Some(since) = &loaded.since
-        && let Some(&log_start) = since.later_starts.get(&key)
-    {
-        return manifest.undeleted(since.time_ms..loaded.time_ms, log_start);
+/// The deletions of a partition that an extended point undoes.
+fn undeletion(loaded: &LoadedPoint, key: TopicIdPartition) -> Option<Undeletion> {
+    let since = loaded.since.as_ref()?;
+    let mut undeletion = Undeletion {
+        times: since.time_ms..loaded.time_ms,
+        log_start: *since.later_starts.get(&key)?,
+        empty_at: since
+            .earlier_logs
+            .get(&key)
+            .filter(|log| log.is_empty())
+            .map(|log| log.start),
+    };
+    if since.ends_at_deletion {
+        undeletion.times.end = i64::MAX - 1;
+        undeletion.log_start = i64::MAX;
+        undeletion.empty_at = None;
     }
-    manifest
+    Some(undeletion)
 }
 
 impl Archive {
@@ -117,6 +143,18 @@ impl Archive {
             .replicas
             .partition_by_id(&key.topic_id, key.partition);
         Some(partition.ok()?.log().clone())
+    }
+
+    /// The time up to which removals of a partition may have left `dir` before they expired.
+    fn given_up_ms(&self, dir: &LogDirState, key: TopicIdPartition, mirror: &str) -> i64 {
+        let image = self.broker.image();
+        let captured_ms = image
+            .archive(key)
+            .map_or(0, |archive| archive.contents.captured_ms);
+        let discarded_ms = self
+            .store
+            .with(mirror, |stored| stored.summary.discarded_ms);
+        captured_ms.max(discarded_ms).max(dir.removals().lost_ms())
     }
 
     /// The log directory that has the most of a point that is not empty. Blocks on disk.
@@ -136,13 +174,40 @@ impl Archive {
             let name = moved.as_ref().unwrap_or(&name);
             let view = match live.filter(|it| Arc::ptr_eq(it.dir_state(), dir)) {
                 Some(log) if loaded.since.is_some() => {
-                    log.view_across_gaps(TimeMs(time_ms), point.start_offset)?
+                    let mut view = log.view_across_gaps(TimeMs(time_ms), point.start_offset)?;
+                    if let Some(undeletion) = undeletion(loaded, key)
+                        && let Some(offset) = undeletion.empty_at
+                        && view.start_offset() <= undeletion.log_start
+                    {
+                        view.skip_from(offset);
+                    }
+                    view
                 }
                 Some(log) => log.view(TimeMs(time_ms), point.start_offset)?,
+                None if loaded
+                    .since
+                    .as_ref()
+                    .is_some_and(|since| since.ends_at_deletion) =>
+                {
+                    let time = deleted_topics::last_time(dir, name).unwrap_or(TimeMs(time_ms));
+                    LogView::of_deleted(dir, name, time, point.start_offset)?
+                }
                 None => LogView::of_deleted(dir, name, TimeMs(time_ms), point.start_offset)?,
             };
+            let start_offset = check_view(&view, point)?;
+            // All logs that await a repair have this bound, so a later one would pass the check.
+            if view.compacted_to() == i64::MAX {
+                let oldest_ms = dir.removals().with(name, |all| Some(all.first()?.time_ms));
+                if !has_removals_since(
+                    time_ms,
+                    oldest_ms,
+                    self.given_up_ms(dir, key, &loaded.mirror),
+                ) {
+                    return Err(Unavailable::Compacted);
+                }
+            }
             Ok(LocalSource {
-                start_offset: check_view(&view, point)?,
+                start_offset,
                 dir: dir.clone(),
                 view,
             })
@@ -187,7 +252,28 @@ impl Archive {
             (None, _, None) => return Ok(None),
         };
         let mut source = Restorable::load(&folder, committed, limit).await?;
-        source.manifest = with_deleted(source.manifest, loaded, key);
+        if let Some(undeletion) = undeletion(loaded, key) {
+            source.manifest = source.manifest.undeleted(&undeletion);
+        }
         Ok(Some(source))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_awaits_a_later_repair_does_not_pass_for_an_earlier_one() {
+        let table = [
+            (None, 100, true),
+            (Some(150), 0, true),
+            (Some(100), 200, true),
+            (Some(150), 120, false),
+            (None, 101, false),
+        ];
+        for (oldest_ms, given_up_ms, expected) in table {
+            assert_eq!(has_removals_since(100, oldest_ms, given_up_ms), expected);
+        }
     }
 }

@@ -448,6 +448,7 @@ fn april_partition(
         error_message: p.error.map(|e| Str::from(text_cut(&e))),
         last_fetch_age_ms: p.last_fetch_age_ms,
         durable_offset: p.durable_offset,
+        log_start_offset: p.log_start_offset,
         skipped_offsets: p.skipped_offsets,
         truncated_offsets: p.truncated_offsets,
         error_since_ms: p.error_since_ms,

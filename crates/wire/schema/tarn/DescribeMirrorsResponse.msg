@@ -49,6 +49,7 @@ fields
         RecentSourceOffsets int64 0+ tag=129 default=0
 # What limits the copy of a partition that is behind; empty = unknown.
         CopyLimit string 0+ tag=130
+        LogStartOffset int64 0+ tag=131 default=-1
     Notices []MirrorNotice 0+ tag=100
       Kind string 0+
       Item string 0+

@@ -9,6 +9,7 @@ fields
 # 20 purges up to TimeMs, 21 replaces the bucket, and 22 moves the archive of a drained broker,
 # which sends 23 to store its removals.
 # 30 has the coordinator take a point, and 31 tells a broker of a finished undo.
+# 32 asks a broker where the logs of deleted topics ended.
   Action int8 0+
 # The archive of another cluster in the same bucket; empty for this cluster's.
   ArchiveId string 0+
@@ -37,11 +38,20 @@ fields
       DirectoryId uuid 0+
 # Of build and create: as in the plan.
     IsTiered bool 0+ tag=30
+    LocalStartOffset int64 0+ tag=10
   Point bytes 0+
 # Epoch ms, or 0. The logs begin as in the point of this time, which also gives the configs.
   SinceMs int64 0+ tag=10
 # With SinceMs: the logs end at their high watermarks, and not at the consistent point.
   EndsAtHighWatermark bool 0+ tag=11
+# With SinceMs: the topics were deleted after the point, and the logs end where they did then.
+  EndsAtDeletion bool 0+ tag=12
+# Those ends, as the plan has found them.
+  FinalEnds []FinalEnd 0+ tag=13
+    TopicName string 0+
+    PartitionIndex int32 0+
+    EndOffset int64 0+
+    LastEpoch int32 0+
 # Of describe: the caller needs only the points just before TimeMs.
   IsBrief bool 0+ tag=30
 # Of move: they receive nothing.

@@ -23,7 +23,7 @@ fields
     DiscardedMs int64 0+
 # The free space of each log directory.
     FreeBytes []int64 0+ tag=30
-# Of describe. A name that was created again has one entry for each id.
+# Of describe and plan. A name that was created again has one entry for each id.
   Topics []ArchiveTopic 0+
     TopicName string 0+
     TopicId uuid 0+
@@ -32,6 +32,10 @@ fields
     FirstMs int64 0+ default=-1
     GoneMs int64 0+ default=-1
     PurgedMs int64 0+
+# Of plan: the configs that were set on it.
+    Configs []ArchivedConfig 0+ tag=10
+      Name string 0+
+      Value string 0+
   Partitions []RestoredPartition 0+
     TopicName string 0+
     PartitionIndex int32 0+
@@ -46,7 +50,8 @@ fields
     RemoteBytes int64 0+
 # Of plan: about the timestamp of its oldest record.
     OldestTimestampMs int64 0+ default=-1
-# Of probe and build: why this broker cannot build the log.
+# Of probe and build: why this broker cannot build the log. Of plan: why the log may lack
+# records that were mirrored.
     Obstacle string 0+ null=0+ default=null
 # Of build.
     DoneBytes int64 0+
@@ -56,8 +61,14 @@ fields
     AbortedTransactions int32 0+
 # Of plan: the log does not fit on disk, so its older part is copied within the bucket.
     IsTiered bool 0+ tag=30
-# Of probe and plan, with SinceMs: deleted offsets that the archive never had.
-    SkippedOffsets int64 0+ tag=10
+# Of probe and plan, with SinceMs: deleted offsets that the log lacks, in ascending order.
+    Gaps []MissingOffsets 0+ tag=11
+      StartOffset int64 0+
+      EndOffset int64 0+
+# Of plan: earlier offsets come from the bucket, even if a builder has some of them.
+    LocalStartOffset int64 0+ tag=12
+# The leader epoch of the last batch.
+    LastEpoch int32 0+ tag=13
 # Of plan.
   Groups []RestoredGroup 0+
     GroupId string 0+
