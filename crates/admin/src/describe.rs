@@ -6,10 +6,11 @@ use serde::Serialize;
 use serde::ser::SerializeStruct;
 use tarn_client::ConnectFault;
 use tarn_mirror_model::limit::CopyLimit;
-use tarn_mirror_model::notice::{Attention, Notice};
+use tarn_mirror_model::notice::{Attention, Cause, Notice};
 use tarn_mirror_model::older_peers;
 use tarn_mirror_model::rate::RecentCopy;
 use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::words::count;
 use tarn_types::NodeId;
 use tarn_wire::ProtocolRevision;
 use tarn_wire::messages::describe_mirrors_response::DescribedMirrorPartition;
@@ -27,6 +28,26 @@ pub struct Description {
 }
 
 impl Description {
+    /// Adds its size to the notice of each lost topic. A broker knows only its own partitions.
+    pub(crate) fn with_lost_records(mut self) -> Description {
+        for NoticeRow { mirror, notice } in &mut self.notices {
+            if notice.cause != Cause::LostTopic {
+                continue;
+            }
+            let rows = self.rows.iter().filter(|row| row.topic == *notice.item);
+            let sizes = rows.map(|row| Some(row.destination_offset - row.tarn.log_start_offset?));
+            if let Some(offsets) = sizes.sum::<Option<i64>>() {
+                notice.text = format!(
+                    "the source has lost it, and Tarn has the only copy of up to {}. To return \
+                 them: tarn mirror undo {mirror} {}",
+                    count(offsets, "record"),
+                    notice.item
+                );
+            }
+        }
+        self
+    }
+
     /// The part about one mirror.
     pub(crate) fn of_mirror(&self, mirror: &str) -> Description {
         let rows = self.rows.iter().filter(|row| row.mirror == mirror);
@@ -95,6 +116,8 @@ pub struct TarnFields {
     pub skipped_offsets: i64,
     /// Offsets that were truncated because the log diverged from the source.
     pub truncated_offsets: i64,
+    /// The destination's log start offset.
+    pub log_start_offset: Option<i64>,
 }
 
 /// A rate limit on mirroring.
@@ -125,6 +148,7 @@ impl TarnFields {
             source_fault: older_peers::source_fault(p),
             skipped_offsets: p.skipped_offsets,
             truncated_offsets: p.truncated_offsets,
+            log_start_offset: known(p.log_start_offset),
         }
     }
 }

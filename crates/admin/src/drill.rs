@@ -206,9 +206,13 @@ impl Drill<'_> {
         created
     }
 
-    /// Creates only the topics, next to any others under the prefix.
-    pub(crate) async fn snapshot(&mut self, topics: &BTreeSet<Str>) -> Result<(), AdminError> {
-        self.id = Uuid::random();
+    /// Creates only the topics, next to any others under the prefix. Their IDs follow from `id`.
+    pub(crate) async fn snapshot(
+        &mut self,
+        id: Uuid,
+        topics: &BTreeSet<Str>,
+    ) -> Result<(), AdminError> {
+        self.id = id;
         self.make_topics(topics).await
     }
 

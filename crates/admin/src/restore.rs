@@ -6,16 +6,18 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use tarn_mirror_model::archive::ArchiveAction;
-use tarn_mirror_model::drill::PARTITIONS_PER_DECISION;
+use tarn_mirror_model::drill::{PARTITIONS_PER_DECISION, copy_id};
 use tarn_types::NodeId;
-use tarn_wire::messages::MirrorArchiveRequest;
 use tarn_wire::messages::drill_mirror_topics_response::{
     DrillGroup, DrillOffset, DrillPartitionResult,
 };
 use tarn_wire::messages::mirror_archive_request::{
-    RestoreConfig, RestorePartition, RestoreReplica,
+    FinalEnd, RestoreConfig, RestorePartition, RestoreReplica,
 };
-use tarn_wire::messages::mirror_archive_response::{RestoredGroup, RestoredPartition};
+use tarn_wire::messages::mirror_archive_response::{
+    ArchiveTopic, RestoredGroup, RestoredPartition,
+};
+use tarn_wire::messages::{MirrorArchiveRequest, MirrorArchiveResponse};
 use tarn_wire::{Str, Uuid};
 
 use crate::archive::{ArchivedTopic, request};
@@ -48,8 +50,17 @@ pub struct RestoreOptions {
     pub configs: Vec<(String, String)>,
     /// The archive of another cluster in the bucket.
     pub from: Option<String>,
-    /// Whether groups whose offsets are rejected are skipped.
+    /// Whether groups whose offsets are rejected are skipped, and records that are unavailable.
     pub force: bool,
+}
+
+/// Where the logs of a restore with `since_ms` end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LogEnd {
+    ConsistentPoint,
+    HighWatermark,
+    /// Where they did when the topic was deleted, after the point.
+    Deletion,
 }
 
 /// A partition that a restore creates.
@@ -93,6 +104,9 @@ pub struct RestorePlan {
     request: MirrorArchiveRequest,
     #[serde(skip)]
     pub(crate) logs: Vec<RestoredPartition>,
+    /// The topics as they are in the point.
+    #[serde(skip)]
+    pub(crate) originals: Vec<ArchiveTopic>,
     #[serde(skip)]
     pub(crate) offsets: Vec<DrillGroup>,
     #[serde(skip)]
@@ -100,6 +114,87 @@ pub struct RestorePlan {
 }
 
 impl RestorePlan {
+    fn new(
+        request: MirrorArchiveRequest,
+        response: MirrorArchiveResponse,
+        options: &RestoreOptions,
+    ) -> Result<RestorePlan, AdminError> {
+        let names = &request.topics;
+        let prefix = &options.prefix;
+        let Some(&point_ms) = response.point_times.first().filter(|_| !names.is_empty()) else {
+            let text = "The restore point has no topic that you can restore".into();
+            return Err(AdminError::Precondition(text));
+        };
+        let partitions = response.partitions.iter().map(|it| PlannedPartition {
+            topic: format!("{prefix}{}", it.topic_name),
+            partition: it.partition_index,
+            start_offset: it.start_offset,
+            end_offset: it.end_offset,
+            bytes: it.bytes,
+            remote_bytes: it.remote_bytes,
+            replicas: it.replicas.clone(),
+        });
+        let groups = response.groups.iter();
+        let deleted = response
+            .partitions
+            .iter()
+            .filter(|_| request.ends_at_deletion);
+        let final_ends = Vec::from_iter(deleted.map(|log| FinalEnd {
+            topic_name: log.topic_name.clone(),
+            partition_index: log.partition_index,
+            end_offset: log.end_offset,
+            last_epoch: log.last_epoch,
+            ..Default::default()
+        }));
+        Ok(RestorePlan {
+            point_ms,
+            since_ms: options.since_ms.and(Some(response.since_ms)),
+            topics: Vec::from_iter(names.iter().map(|it| format!("{prefix}{it}"))),
+            partitions: partitions.collect(),
+            groups: Vec::from_iter(groups.map(|it| format!("{prefix}{}", it.group_id))),
+            warnings: response.warnings.iter().map(Str::to_string).collect(),
+            request: MirrorArchiveRequest {
+                archive_id: response.archive_id,
+                time_ms: point_ms,
+                since_ms: response.since_ms,
+                final_ends,
+                ..request
+            },
+            logs: response.partitions,
+            originals: response.topics,
+            offsets: response.groups.into_iter().map(as_drill_group).collect(),
+            force: options.force,
+        })
+    }
+
+    /// The ID that the copy of `topic` gets.
+    pub(crate) fn copy_id(&self, topic: &Str) -> Option<Uuid> {
+        let original = self
+            .originals
+            .iter()
+            .find(|original| original.topic_name == *topic)?;
+        let name = format!("{}{topic}", self.request.prefix);
+        Some(copy_id(self.request.restore_id, original.topic_id, &name))
+    }
+
+    /// Fails if a log may lack records that Tarn has had, unless the operator accepts that.
+    fn checked(mut self) -> Result<RestorePlan, AdminError> {
+        let mut logs = self.logs.iter();
+        if let Some((log, why)) = logs.find_map(|log| Some((log, log.obstacle.as_ref()?))) {
+            let text = format!(
+                "The copy of {}-{} may lack records: {why}",
+                log.topic_name, log.partition_index
+            );
+            if !self.force {
+                return Err(AdminError::Precondition(format!(
+                    "{text}. --force continues without them"
+                )));
+            }
+            self.warnings.push(text);
+        }
+        Ok(self)
+    }
+
     /// Limits the plan to `topics`, without their groups and under another prefix.
     pub(crate) fn narrow(&mut self, topics: &BTreeSet<Str>, prefix: &str) {
         self.request.prefix = prefix.into();
@@ -164,7 +259,8 @@ impl Admin {
         topics: &Topics,
         options: &RestoreOptions,
     ) -> Result<RestorePlan, AdminError> {
-        self.plan_logs(mirror, topics, options, false).await
+        self.plan_logs(mirror, topics, options, LogEnd::ConsistentPoint)
+            .await
     }
 
     /// As [`Admin::plan_restore`]. An undo needs the logs beyond the consistent point too.
@@ -173,7 +269,7 @@ impl Admin {
         mirror: &str,
         topics: &Topics,
         options: &RestoreOptions,
-        ends_at_high_watermark: bool,
+        end: LogEnd,
     ) -> Result<RestorePlan, AdminError> {
         let (names, prefix) = (
             self.restorable(mirror, topics, options).await?,
@@ -188,7 +284,8 @@ impl Admin {
             archive_id: options.from.as_deref().unwrap_or_default().into(),
             time_ms: options.time_ms,
             since_ms: options.since_ms.map_or(0, |since_ms| since_ms.max(1)),
-            ends_at_high_watermark,
+            ends_at_high_watermark: end != LogEnd::ConsistentPoint,
+            ends_at_deletion: end == LogEnd::Deletion,
             restore_id: Uuid::random(),
             restore_time_ms: tarn_types::now_ms(),
             prefix: prefix.into(),
@@ -200,37 +297,7 @@ impl Admin {
         if options.since_ms.is_some() && response.since_ms == 0 {
             return Err(AdminError::Unsupported("--since"));
         }
-        let Some(&point_ms) = response.point_times.first().filter(|_| !names.is_empty()) else {
-            let text = "The restore point has no topic that you can restore".into();
-            return Err(AdminError::Precondition(text));
-        };
-        let partitions = response.partitions.iter().map(|it| PlannedPartition {
-            topic: format!("{prefix}{}", it.topic_name),
-            partition: it.partition_index,
-            start_offset: it.start_offset,
-            end_offset: it.end_offset,
-            bytes: it.bytes,
-            remote_bytes: it.remote_bytes,
-            replicas: it.replicas.clone(),
-        });
-        let groups = response.groups.iter();
-        Ok(RestorePlan {
-            point_ms,
-            since_ms: options.since_ms.and(Some(response.since_ms)),
-            topics: Vec::from_iter(names.iter().map(|it| format!("{prefix}{it}"))),
-            partitions: partitions.collect(),
-            groups: Vec::from_iter(groups.map(|it| format!("{prefix}{}", it.group_id))),
-            warnings: response.warnings.iter().map(Str::to_string).collect(),
-            request: MirrorArchiveRequest {
-                archive_id: response.archive_id,
-                time_ms: point_ms,
-                since_ms: response.since_ms,
-                ..request
-            },
-            logs: response.partitions,
-            offsets: response.groups.into_iter().map(as_drill_group).collect(),
-            force: options.force,
-        })
+        RestorePlan::new(request, response, options)?.checked()
     }
 
     /// Runs a restore, and rolls it back after an error or a cancellation.
@@ -272,6 +339,7 @@ type Built = BTreeMap<(usize, i32), RestoredPartition>;
 fn named(log: &RestoredPartition) -> RestorePartition {
     RestorePartition {
         is_tiered: log.is_tiered,
+        local_start_offset: log.local_start_offset,
         topic_name: log.topic_name.clone(),
         partition_index: log.partition_index,
         ..Default::default()

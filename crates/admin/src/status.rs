@@ -1,6 +1,7 @@
 //! The health of mirrors: states and lag by mirror, topic and partition, and what needs attention.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::Serialize;
 use tarn_mirror_model::notice::Cause;
@@ -18,6 +19,9 @@ use crate::problems::{Problem, is_covered, lost_offsets};
 use crate::throughput::Throughput;
 use crate::topics::Topics;
 use crate::verdict::MirrorVerdict;
+
+/// How long a status waits for what only a hint needs.
+const HINT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The status of one mirror or of all.
 #[derive(Debug, Serialize)]
@@ -54,6 +58,9 @@ pub struct MirrorStatus {
     pub notices: Vec<NoticeRow>,
     /// Sorted by name.
     pub topics: Vec<TopicStatus>,
+    /// Whether [`Admin::find_archives`] has found that it takes restore points.
+    #[serde(skip)]
+    pub has_archive: bool,
 }
 
 /// The status of a topic.
@@ -163,6 +170,7 @@ impl MirrorStatus {
             problems,
             notices,
             topics: topics.collect(),
+            has_archive: false,
         }
     }
 }
@@ -226,6 +234,24 @@ impl Admin {
             mirrors: mirrors.collect(),
             unreachable_brokers: description.unreachable_brokers,
         })
+    }
+
+    /// Marks the mirrors that have an archive, as far as their configs can be read at once.
+    pub async fn find_archives(&self, status: &mut Status) {
+        if !self.is_tarn() {
+            return;
+        }
+        let deadline = tokio::time::Instant::now() + HINT_WAIT_MAX;
+        for mirror in &mut status.mirrors {
+            let read = self.mirror_config_value(&mirror.mirror, "mirror.archive.retention.ms");
+            let Ok(window) = tokio::time::timeout_at(deadline, read).await else {
+                return;
+            };
+            mirror.has_archive = window
+                .ok()
+                .flatten()
+                .is_some_and(|value| value.trim() != "0");
+        }
     }
 
     /// A list omits the mirrors that the caller may not describe. This request rejects the caller

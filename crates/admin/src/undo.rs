@@ -7,6 +7,8 @@
 //! Guards A-5.
 
 mod checkpoint;
+mod claim;
+mod compaction;
 mod context;
 mod copy;
 mod groups;
@@ -14,12 +16,13 @@ mod keys;
 mod log_copy;
 mod reader;
 mod report;
+mod selection;
 mod staging;
 mod survey;
 mod table_copy;
 mod target;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::json;
 use tarn_mirror_model::archive::{ArchiveAction, UNDO_GROUP_PREFIX};
@@ -29,15 +32,16 @@ use tarn_wire::messages::MirrorArchiveRequest;
 
 pub use self::checkpoint::Mistake;
 use self::checkpoint::Receipt;
+use self::compaction::Compaction;
 use self::context::{Context, STAGING_PREFIX, Step, TopicUndo, parse, staging_name};
 pub use self::context::{UndoOptions, UndoScope};
 use self::groups::{Readers, Review};
 pub use self::report::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
+use self::selection::Standing;
 use self::survey::Survey;
 use crate::archive::request;
-use crate::brokers::{Brokers, Offsets, Result};
+use crate::brokers::{Brokers, Result};
 use crate::client::Admin;
-use crate::describe::Description;
 use crate::error::AdminError;
 use crate::events::Cancellation;
 use crate::failback::groups::Groups;
@@ -48,8 +52,6 @@ use crate::topics::Topics;
 pub struct Undo<'a> {
     context: Context<'a>,
     config: MirrorConfig,
-    /// The checkpoints and the receipts on which the plan is based.
-    stored: Offsets,
     topics: Vec<TopicUndo>,
     /// Creates the staging topics that come from the archive.
     restore: Option<RestorePlan>,
@@ -57,22 +59,16 @@ pub struct Undo<'a> {
     report: UndoReport,
 }
 
-/// The topics that have failed over: all or none, because one run has one target.
-fn failed_over(names: &BTreeSet<String>, description: &Description) -> Result<Vec<String>> {
-    let removed = description
-        .rows
-        .iter()
-        .filter(|row| row.is_removed() && names.contains(&row.topic));
-    let removed = BTreeSet::from_iter(removed.map(|row| &row.topic));
-    match removed.first() {
-        Some(topic) if removed.len() < names.len() => Err(AdminError::Precondition(format!(
-            "Topic {topic} has failed over, and others have not. Undo them separately"
-        ))),
-        _ => Ok(removed.into_iter().cloned().collect()),
-    }
-}
-
 impl Admin {
+    /// Announces an undo of no topics, which only a broker of an earlier release does not know.
+    async fn supports_undo(&self, mirror: &str) -> bool {
+        match self.call_own(&request(mirror, ArchiveAction::Undone)).await {
+            Err(AdminError::Unsupported(_)) => false,
+            Err(error) => !error.is_unknown_action(),
+            Ok(_) => true,
+        }
+    }
+
     /// Finds what the topics have lost, and checks that it can be returned. Changes no topic.
     pub async fn plan_undo(
         &self,
@@ -80,7 +76,7 @@ impl Admin {
         topics: &Topics,
         options: UndoOptions,
     ) -> Result<Undo<'_>> {
-        if !self.is_tarn() {
+        if !self.is_tarn() || !self.supports_undo(mirror).await {
             return Err(AdminError::Unsupported("an undo"));
         }
         let row = self.list(Some(mirror)).await?.remove(0);
@@ -90,16 +86,10 @@ impl Admin {
             |names| Brokers::new("Tarn", self.cluster.with_leader_view(), names, retry_limit);
         let group = Str::from(format!("{UNDO_GROUP_PREFIX}{mirror}"));
         let stored = tarn(Vec::new()).committed(&group).await?;
-        // An interrupted run may have deleted a mirror topic, and not added it again.
-        let staged = stored
-            .keys()
-            .filter_map(|(topic, _)| topic.strip_prefix(STAGING_PREFIX));
-        let members = description.rows.iter().map(|row| row.topic.as_str());
-        let chosen = topics.choose(members.chain(staged), &self.events)?;
-        let failed_over = failed_over(&chosen, &description)?;
-        let names = Vec::from_iter(chosen.iter().map(Str::from));
+        let selection = selection::select(self, mirror, topics, &description, &stored).await?;
+        let names = &selection.names;
         let mut report = UndoReport::default();
-        let target = if !failed_over.is_empty() {
+        let target = if !matches!(selection.standing, Standing::Mirrored) {
             report.target = self.client_address();
             tarn(names.clone())
         } else {
@@ -120,18 +110,18 @@ impl Admin {
             tarn: tarn(with_staging.collect()),
             target,
             group,
+            stored,
         };
         let config = MirrorConfig::new(self.mirror_config(mirror).await?);
-        let survey = Survey::new(&context, &description, &stored, &failed_over).await?;
-        let mut found = survey.run(&names).await?;
-        let mut readers = Readers::new(Groups::new(&config, names)?);
+        let mut survey = Survey::new(&context, &description, &selection).await?;
+        let mut found = survey.run().await?;
+        let mut readers = Readers::new(Groups::new(&config, names.clone())?);
         survey.add_readers(&mut found, &mut readers).await?;
         report.warnings = [found.warnings, description.unreachable_brokers].concat();
-        report.unchanged.extend(chosen);
+        report.unchanged.extend(names.iter().map(Str::to_string));
         let undo = Undo {
             context,
             config,
-            stored,
             topics: found.topics,
             restore: found.restore,
             readers,
@@ -147,6 +137,7 @@ impl Undo<'_> {
         let context = &self.context;
         let report = &mut self.report;
         let is_repeated = self
+            .context
             .stored
             .keys()
             .any(|(topic, _)| report.unchanged.iter().any(|name| **name == **topic));
@@ -200,17 +191,21 @@ impl Undo<'_> {
     }
 
     async fn run_steps(&mut self) -> Result<()> {
-        self.check_current().await?;
         let announcements = self.announcements();
         let context = &self.context;
         let topics = &mut self.topics;
-        staging::create(context, topics, self.restore.take()).await?;
+        staging::acquire(context, topics, self.restore.take()).await?;
         target::prepare(context, &self.config, topics).await?;
         let rules = target::check_configs(context, topics).await?;
         self.report.groups = self
             .readers
             .review(context, topics, Review::BeforeCopy)
             .await?;
+        let tables = topics
+            .iter()
+            .filter(|topic| topic.task.is_table && topic.step == Step::Staged);
+        let tables = tables.map(|topic| topic.name.clone()).collect();
+        compaction::set(context, tables, Compaction::Paused).await?;
         copy::run(context, topics, &rules).await?;
         let mut effects = self
             .readers
@@ -219,16 +214,20 @@ impl Undo<'_> {
         groups::merge(&mut effects, &self.report.groups);
         self.report.groups = effects;
         target::identify(context, topics).await?;
+        copy::confirm(context, topics).await?;
+        claim::check(context, topics).await?;
         for topic in topics.iter_mut() {
-            copy::confirm(context, topic).await?;
             topic.step = Step::Verified;
             context.save(topic).await?;
-            if topic.is_lost() {
+        }
+        self.resume_compaction().await?;
+        for topic in &self.topics {
+            if topic.is_lost_at_source() {
                 staging::mirror_again(context, topic).await?;
             }
         }
         for topic in &self.topics {
-            if topic.is_lost() {
+            if topic.is_lost_at_source() {
                 staging::await_mirrored(context, topic).await?;
             }
             self.store_receipts(topic).await?;
@@ -244,25 +243,17 @@ impl Undo<'_> {
         Ok(())
     }
 
-    /// Fails if another run has worked on the topics while this one waited for its confirmation.
-    async fn check_current(&self) -> Result<()> {
-        let current = self.context.tarn.committed(&self.context.group).await?;
-        for topic in &self.topics {
-            let mut keys = topic.keys();
-            if topic.step == Step::Planned {
-                keys.push((staging_name(&topic.name), 0));
-            }
-            if keys
-                .iter()
-                .any(|key| current.get(key) != self.stored.get(key))
-            {
-                return Err(AdminError::NotReached(format!(
-                    "Another undo of {} has run since this one was planned. Run the command again",
-                    topic.name
-                )));
-            }
-        }
-        Ok(())
+    /// It includes the selected topics whose undo was abandoned.
+    async fn resume_compaction(&self) -> Result<()> {
+        let context = &self.context;
+        let on_target = context.target.topics().await?;
+        let on_tarn = context.tarn.topics().await?;
+        let mut names = Vec::from_iter(self.report.unchanged.iter().map(Str::from));
+        names.retain(|name| {
+            on_target.contains_key(name) && !on_tarn.contains_key(&staging_name(name))
+        });
+        names.extend(self.topics.iter().map(|topic| topic.name.clone()));
+        compaction::set(context, names, Compaction::Resumed).await
     }
 
     /// The requests that end the notices of the deletions, and add the undo to the history.
@@ -302,7 +293,7 @@ impl Undo<'_> {
     async fn store_receipts(&self, topic: &TopicUndo) -> Result<()> {
         let mut receipts = BTreeMap::new();
         for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
-            let earlier = parse(&self.stored, &key)?.filter(|_| !topic.is_lost());
+            let earlier = parse(&self.context.stored, &key)?.filter(|_| !topic.is_lost());
             let mut receipt = Receipt::current(earlier, topic.task.failover_ms);
             match topic.task.mistake {
                 Mistake::Deletion { .. } => receipt.add_returned(&state.lost),

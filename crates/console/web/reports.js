@@ -130,8 +130,8 @@ function undoReport(undo) {
       ['Group', (row) => row.group, 'wide'],
       ['Partition', partitionName],
       ['Moved to', (row) => number(row.newOffset), 'number'],
-      ['Reads again', (row) => number(row.readAgain), 'number'],
-      ['Unread', (row) => number(row.unread), 'number'],
+      ['Reads again, at most', (row) => number(row.readAgainMax), 'number'],
+      ['Unread, at most', (row) => number(row.unread), 'number'],
     ]),
     more(undo.groups),
   ];

@@ -102,7 +102,7 @@ interface Undo {
   verified: boolean;
   topics: Rows<{ topic: string; steps: string[] }>;
   partitions: Rows<{ topic: string; partition: number; startOffset: number; endOffset: number; newStartOffset: number; records: number }>;
-  groups: Rows<{ group: string; topic: string; partition: number; newOffset: number | null; readAgain: number; unread: number }>;
+  groups: Rows<{ group: string; topic: string; partition: number; newOffset: number | null; readAgainMax: number; unread: number }>;
   warnings: Rows<string>;
 }
 

@@ -1,9 +1,14 @@
 //! `tarn mirror undo` returns lost data to a real Kafka, and `restore --since` to a copy.
 
+mod deleted_on_tarn;
+mod permissions;
+mod races;
+mod replicas;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -11,6 +16,7 @@ use jiff::Timestamp;
 use rdkafka::Message;
 use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
+use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::process::{Process, Scratch};
 use tarn_tests::settings::Settings;
@@ -23,20 +29,26 @@ use super::{
 };
 use crate::fixture::{SOON, leave_open, three_transactions, unique};
 
-const DAY_MS: i64 = 86_400_000;
+pub(crate) const DAY_MS: i64 = 86_400_000;
 const REFRESH: &str = "--set mirror.metadata.refresh.interval.ms=1000 \
     --set mirror.source.topic.deletion.after.ms=0";
 
-fn now_ms() -> i64 {
+pub(crate) fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
 }
 
-fn numbered(word: &str, numbers: Range<u32>) -> Vec<String> {
+pub(crate) fn numbered(word: &str, numbers: Range<u32>) -> Vec<String> {
     numbers.map(|number| format!("{word} {number}")).collect()
 }
 
 /// Writes the value `WORD N` for each key `N`.
-fn write_at(cluster: &Cluster, topic: &str, word: &str, numbers: Range<u32>, timestamp: i64) {
+pub(crate) fn write_at(
+    cluster: &Cluster,
+    topic: &str,
+    word: &str,
+    numbers: Range<u32>,
+    timestamp: i64,
+) {
     let record = |number: u32| {
         json!({"partition": 0, "key": number.to_string(), "value": format!("{word} {number}"),
             "timestamp": timestamp})
@@ -44,12 +56,12 @@ fn write_at(cluster: &Cluster, topic: &str, word: &str, numbers: Range<u32>, tim
     cluster.produce(topic, numbers.map(record).collect(), json!({}));
 }
 
-fn write(cluster: &Cluster, topic: &str, word: &str, numbers: Range<u32>) {
+pub(crate) fn write(cluster: &Cluster, topic: &str, word: &str, numbers: Range<u32>) {
     write_at(cluster, topic, word, numbers, now_ms());
 }
 
 /// The keys and values that a consumer of the first partition reads.
-fn read(cluster: &Cluster, topic: &str) -> Vec<(Option<String>, Option<String>)> {
+pub(crate) fn read(cluster: &Cluster, topic: &str) -> Vec<(Option<String>, Option<String>)> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut records = Vec::new();
     librdkafka::read_partition(&cluster.bootstrap, topic, 0, true, SOON, |record| {
@@ -59,7 +71,7 @@ fn read(cluster: &Cluster, topic: &str) -> Vec<(Option<String>, Option<String>)>
     records
 }
 
-fn values(cluster: &Cluster, topic: &str, word: &str) -> Vec<String> {
+pub(crate) fn values(cluster: &Cluster, topic: &str, word: &str) -> Vec<String> {
     let all = read(cluster, topic)
         .into_iter()
         .filter_map(|(_, value)| value);
@@ -67,7 +79,7 @@ fn values(cluster: &Cluster, topic: &str, word: &str) -> Vec<String> {
 }
 
 /// The latest values, in the order of their keys.
-fn table(cluster: &Cluster, topic: &str) -> Vec<String> {
+pub(crate) fn table(cluster: &Cluster, topic: &str) -> Vec<String> {
     let records = read(cluster, topic).into_iter();
     let latest = records.map(|(key, value)| (key.unwrap().parse::<u32>().unwrap(), value));
     BTreeMap::from_iter(latest)
@@ -76,7 +88,7 @@ fn table(cluster: &Cluster, topic: &str) -> Vec<String> {
         .collect()
 }
 
-fn set(cluster: &Cluster, topic: &str, name: &str, value: i64) {
+pub(crate) fn set(cluster: &Cluster, topic: &str, name: &str, value: i64) {
     cluster.call(
         "alter_topic",
         json!({"topic": topic, "set": {name: value.to_string()}}),
@@ -84,7 +96,7 @@ fn set(cluster: &Cluster, topic: &str, name: &str, value: i64) {
     await_config(cluster, topic, name, &value.to_string());
 }
 
-fn await_config(cluster: &Cluster, topic: &str, name: &str, value: &str) {
+pub(crate) fn await_config(cluster: &Cluster, topic: &str, name: &str, value: &str) {
     wait::until(SOON, &format!("{topic} has {name}={value}"), || {
         let found = &cluster.call("topic_config", json!({"topic": topic}))["configs"][name];
         (found == value).then_some(()).ok_or(found.to_string())
@@ -102,8 +114,25 @@ fn await_offset(cluster: &Cluster, group: &str, topic: &str, offset: i64) {
     });
 }
 
+fn own_kafka(settings: &Settings) -> Kafka {
+    let version = std::env::var("TARN_TEST_UNDO_VERSION").unwrap_or(KAFKA_CURRENT.into());
+    Kafka::start_with(&version, &settings.pairs())
+}
+
+fn spawn(at: &str, line: &str, log: &Path) -> Process {
+    let mut command = Command::new(tarn::program());
+    command
+        .args(["mirror", "--bootstrap-server", at])
+        .args(line.split(' '));
+    Process::spawn("undo", command, log).unwrap()
+}
+
 fn mirror(settings: Settings, options: &str, topics: &[&str]) -> Tarn {
-    let source = Kafka::shared().cluster();
+    mirror_of(Kafka::shared(), settings, options, topics)
+}
+
+fn mirror_of(kafka: &Kafka, settings: Settings, options: &str, topics: &[&str]) -> Tarn {
+    let source = kafka.cluster();
     let tarn = Tarn::start_with(&quick(settings).pairs());
     let at = &tarn.bootstrap();
     succeeds(
@@ -131,112 +160,12 @@ fn offered(at: &str, topics: &[&str]) -> String {
     })
 }
 
-/// Writes `live N` to each topic until the result is dropped. Locking it holds the producer.
-fn start_producer(topics: Vec<String>) -> Arc<Mutex<u32>> {
-    let count = Arc::new(Mutex::new(0));
-    let shared = Arc::downgrade(&count);
-    thread::spawn(move || {
-        let source = Kafka::shared().cluster();
-        while let Some(count) = shared.upgrade() {
-            let Ok(mut next) = count.lock() else { return };
-            for topic in &topics {
-                write(&source, topic, "live", *next..*next + 1);
-            }
-            *next += 1;
-            drop(next);
-            thread::sleep(Duration::from_millis(200));
-        }
-    });
-    count
-}
-
-fn recreate(source: &Cluster, topic: &str) {
+pub(crate) fn recreate(source: &Cluster, topic: &str) {
     source.call("delete_topic", json!({"topic": topic}));
     wait::until(SOON, "the topic is recreated", || {
         let created = source.try_call("create_topic", json!({"topic": topic, "partitions": 1}));
         created.map_err(|error| error.to_string())
     });
-}
-
-#[test]
-fn the_status_leads_out_of_each_mistake_while_a_producer_runs() {
-    let source = &Kafka::shared().cluster();
-    let names = ["emptied", "expired", "recreated", "prices"].map(unique);
-    let all @ [emptied, expired, recreated, prices] = names.each_ref().map(String::as_str);
-    let week = json!({"retention.ms": (7 * DAY_MS).to_string(), "segment.ms": "3600000"});
-    for topic in &all[..3] {
-        source.create_topic(topic, 2, week.clone());
-        write_at(source, topic, "old", 0..300, now_ms() - 6 * DAY_MS);
-    }
-    source.create_topic(prices, 1, json!({"cleanup.policy": "compact"}));
-    write(source, prices, "old", 10_000..10_300);
-    let mut tarn = mirror(Settings::default(), ARCHIVE, &all);
-    let at = &tarn.bootstrap();
-    let producer = start_producer(names.to_vec());
-    let before = time_text(next_point(at));
-    fails(at, "undo m --all --yes", "reports no deletion");
-    fails(
-        at,
-        &format!("undo m {emptied} --to 0s --yes"),
-        "is not compacted",
-    );
-
-    write(source, prices, "wrong", 10_200..10_400);
-    source.produce(prices, json!([{"key": "10000", "value": null}]), json!({}));
-    set(source, expired, "retention.ms", 5 * DAY_MS);
-    let held = producer.lock().unwrap();
-    let rolled_back = *held;
-    let stopped = time_text(now_ms());
-    delete_records(source, emptied, 0, tarn.cluster().end_offset(emptied, 0));
-    tarn.await_caught_up(source, recreated, 2, SOON);
-    recreate(source, recreated);
-    drop(held);
-
-    let undo = offered(at, &all[..3]);
-    let group = &unique("kept-position");
-    source.call(
-        "commit_offset",
-        json!({"group": group, "topic": recreated, "offset": 1}),
-    );
-    fails(at, &undo, "retention.ms is 432000000");
-    set(source, expired, "retention.ms", 7 * DAY_MS);
-    fails(at, undo.trim_end_matches(" --yes"), "Nothing was changed");
-    // A read ends only with an empty fetch.
-    let held = producer.lock().unwrap();
-    assert!(values(source, emptied, "old").is_empty());
-    drop(held);
-    let rollback = format!("undo m {prices} --to {before} --keep-after {stopped} --yes");
-    for line in [&undo, &rollback] {
-        assert_eq!(succeeds(at, line)["verified"], true);
-        assert_eq!(succeeds(at, line)["topics"], json!([]));
-    }
-    await_output(at, "status m", "is up to date with its source");
-    await_offset(source, group, recreated, 0);
-
-    let written = producer.lock().unwrap();
-    for topic in &all[..3] {
-        assert_eq!(values(source, topic, "old"), numbered("old", 0..300));
-        let mut live = values(source, topic, "live");
-        live.sort_by_key(|value| (value.len(), value.clone()));
-        assert_eq!(live, numbered("live", 0..*written), "{topic}");
-        tarn.await_caught_up(source, topic, 2, SOON);
-        assert_eq!(read(&tarn.cluster(), topic), read(source, topic));
-    }
-    await_config(source, recreated, "segment.ms", "3600000");
-    assert!(
-        !tarn
-            .cluster()
-            .call("list_topics", json!({}))
-            .to_string()
-            .contains("tarn-undo")
-    );
-    succeeds(at, &format!("restore m {prices} --to {before}"));
-    let mut expected = table(&tarn.cluster(), &format!("restore.{prices}"));
-    expected.retain(|value| value.starts_with("live"));
-    expected.extend(numbered("live", rolled_back..*written));
-    expected.extend(numbered("old", 10_000..10_300));
-    assert_eq!(table(source, prices), expected);
-    tarn.check_healthy();
 }
 
 #[test]
@@ -264,6 +193,12 @@ fn an_interrupted_undo_needs_no_archive_and_writes_nothing_twice() {
     source.call("delete_topic", json!({"topic": topic}));
 
     let undo = offered(at, &[topic]);
+    await_output(
+        at,
+        "status m",
+        &format!("only copy of up to {} records", before.len() + 5),
+    );
+    fails(at, undo.trim_end_matches(" --yes"), "Nothing was changed");
     fails(at, &undo, "Raise max.message.bytes");
     assert_eq!(read(source, topic), before[..1_000]);
     assert_eq!(read(&tarn.cluster(), topic), before);
@@ -272,13 +207,8 @@ fn an_interrupted_undo_needs_no_archive_and_writes_nothing_twice() {
     tarn.restart();
     let scratch = Scratch::new("undo");
     for goal in [2_000, 8_000] {
-        let mut rivals = ["first", "second"].map(|name| {
-            let mut command = Command::new(tarn::program());
-            command
-                .args(["mirror", "--bootstrap-server", at])
-                .args(undo.split(' '));
-            Process::spawn(name, command, &scratch.path().join(name)).unwrap()
-        });
+        let mut rivals =
+            ["first", "second"].map(|name| spawn(at, &undo, &scratch.path().join(name)));
         wait::until(2 * SOON, "two runs at once make progress", || {
             (source.end_offset(topic, 0) >= goal)
                 .then_some(())
@@ -338,6 +268,12 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
     wait::until(SOON, "the first point", || {
         points(at).pop().ok_or(String::new())
     });
+    fails(at, "undo m --all --yes", "reports no deletion");
+    fails(
+        at,
+        &format!("undo m {topic} --to 0s --yes"),
+        "is not compacted",
+    );
     write(source, topic, "old", 100..200);
     source.call(
         "commit_offset",
@@ -382,7 +318,7 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
 fn records_that_were_never_mirrored_are_reported_and_do_not_block_the_others() {
     let source = &Kafka::shared().cluster();
     let topic = &unique("overtaken");
-    source.create_topic(topic, 1, json!({}));
+    source.create_topic(topic, 2, json!({}));
     write(source, topic, "old", 0..100);
     let bucket = Scratch::new("bucket");
     let local = mirror(Settings::default(), ARCHIVE, &[topic]);
@@ -393,16 +329,21 @@ fn records_that_were_never_mirrored_are_reported_and_do_not_block_the_others() {
         succeeds(at, "pause m --all");
     }
     let since = time_text(now_ms());
-    write(source, topic, "lost", 0..7);
+    write(source, topic, "lost", 0..6);
+    // The mirror never has a record of this partition before its jump.
+    let write_second = || source.produce(topic, json!([{"partition": 1, "value": "v"}]), json!({}));
+    write_second();
     await_output(
         &both[0],
         "restore m --all --to 0s --dry-run --json",
         "The mirror was behind",
     );
     delete_records(source, topic, 0, -1);
+    delete_records(source, topic, 1, -1);
     for tarn in [&local, &uploading] {
         succeeds(&tarn.bootstrap(), "resume m --all");
-        await_start(&tarn.cluster(), topic, 0, 107);
+        await_start(&tarn.cluster(), topic, 0, 106);
+        await_start(&tarn.cluster(), topic, 1, 1);
     }
     let report = succeeds(&both[0], &offered(&both[0], &[topic]));
     assert!(
@@ -411,7 +352,8 @@ fn records_that_were_never_mirrored_are_reported_and_do_not_block_the_others() {
     );
     assert_eq!(values(source, topic, ""), numbered("old", 0..100));
 
-    uploading.await_caught_up(source, topic, 1, SOON);
+    write_second();
+    uploading.await_caught_up(source, topic, 2, SOON);
     let time_ms = now_ms();
     write(source, topic, "new", 0..1);
     await_uploaded(&both[1], time_ms);
@@ -461,4 +403,25 @@ fn after_a_failover_points_continue_and_an_undo_writes_to_tarn() {
     );
     assert_eq!(table(&empty.cluster(), topic), numbered("old", 0..100));
     tarn.check_healthy();
+}
+
+#[test]
+#[ignore = "starts an old Kafka; part of the soak tests"]
+fn an_undo_rejects_a_kafka_without_topic_ids() {
+    let kafka = Kafka::start_with("2.1.1", &[]);
+    let source = &kafka.cluster();
+    source.create_topic("t", 1, json!({}));
+    write(source, "t", "old", 0..10);
+    let tarn = mirror_of(&kafka, Settings::default(), ARCHIVE, &["t"]);
+    let at = &tarn.bootstrap();
+    next_point(at);
+    delete_records(source, "t", 0, -1);
+    let undo = offered(at, &["t"]);
+    fails(at, &undo, "needs Kafka 2.8 or later");
+    assert_eq!(source.end_offset("t", 0), 10);
+    succeeds(at, &undo.replace("undo", "restore").replace(" --yes", ""));
+    assert_eq!(
+        values(&tarn.cluster(), "restore.t", ""),
+        numbered("old", 0..10)
+    );
 }

@@ -3,6 +3,7 @@
 //! commands print into the page.
 
 mod applications;
+mod mistakes;
 
 use std::path::Path;
 use std::process::Command;
@@ -22,6 +23,7 @@ use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::{librdkafka, wait};
 
 use self::applications::{Applications, await_no_members};
+use self::mistakes::Mistakes;
 
 const LIMIT: Duration = Duration::from_secs(120);
 /// A command with one of these changes nothing, so it is repeated until things have settled.
@@ -35,9 +37,16 @@ const ONLY_LOOKS: [&str; 7] = [
     "--list",
 ];
 /// Kafka's scripts, each with its class.
-const SCRIPTS: [(&str, &str); 2] = [
-    ("kafka-console-consumer.sh", "ConsoleConsumer"),
-    ("kafka-consumer-groups.sh", "group.ConsumerGroupCommand"),
+const SCRIPTS: [(&str, &str); 3] = [
+    (
+        "kafka-console-consumer.sh",
+        "org.apache.kafka.tools.consumer.ConsoleConsumer",
+    ),
+    (
+        "kafka-consumer-groups.sh",
+        "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+    ),
+    ("kafka-configs.sh", "kafka.admin.ConfigCommand"),
 ];
 /// The bootstrap name has one port, so Tarn has a listener with Kafka's port at this address.
 const DR_HOST: &str = "127.0.0.2";
@@ -46,6 +55,7 @@ const OUTPUTS: [&str; 2] = ["invoices", "ledger"];
 /// The clusters of the page.
 struct Site {
     applications: Option<Applications>,
+    mistakes: Option<Mistakes>,
     kafka: Kafka,
     dr: Tarn,
     home: Tarn,
@@ -85,6 +95,7 @@ impl Site {
         ];
         Site {
             applications: None,
+            mistakes: None,
             kafka,
             dr,
             home,
@@ -110,25 +121,9 @@ impl Site {
                 commit(&kafka, "billing", 1, 1000);
             }
             "offsets are synced" => await_offset(&dr, "billing", "orders", 990),
-            "an audit trail exists" => {
-                kafka.create_topic("audit", 1, json!({}));
-                produce(&kafka, "audit", 0, 0..1000);
-                let commit = json!({"group": "auditors", "topic": "audit", "offset": 600});
-                kafka.call("commit_offset", commit);
-            }
-            "the audit trail is deleted" => {
-                await_offset(&dr, "auditors", "audit", 600);
-                // The suggested time is up to six seconds before the deletion.
-                thread::sleep(Duration::from_secs(9));
-                kafka.call("delete_records", json!({"topic": "audit", "before": 1000}));
-            }
-            "the audit trail is retired" => {
-                for line in ["failover vault --all --yes", "delete vault --yes"] {
-                    crate::archive::succeeds(&dr.bootstrap, line);
-                }
-                kafka.call("delete_topic", json!({"topic": "audit"}));
-                dr.call("delete_topic", json!({"topic": "audit"}));
-            }
+            "the shop runs" => self.mistakes = Some(Mistakes::start(kafka)),
+            "four mistakes" => self.mistakes.as_mut().expect("the shop").make(&self.dr),
+            "the shop reads everything" => self.mistakes.take().expect("the shop").finish(&self.dr),
             "applications start" => {
                 self.applications = Some(Applications::start(self.scratch.path()));
             }
@@ -186,7 +181,6 @@ impl Site {
             let java = jars::java(KAFKA_CURRENT, 256, &Logging::write(dir, "OFF"));
             let words = [java.get_program()].into_iter().chain(java.get_args());
             let java: String = words.map(|word| format!("'{}' ", word.display())).collect();
-            let class = format!("org.apache.kafka.tools.consumer.{class}");
             script += &format!("{name}() {{ exec {java} {class} \"$@\"; }}\n");
         }
         let addresses = self.addresses.iter();
@@ -200,7 +194,7 @@ impl Site {
         shell
     }
 
-    /// Runs a command, which must succeed and print what is `shown`, if that is given.
+    /// Runs a command, which must print what is `shown`, and succeed unless that is an error.
     fn run(&mut self, command: &str, shown: Option<&str>) -> String {
         if command.starts_with("export ") {
             self.exports += command;
@@ -210,14 +204,23 @@ impl Site {
             // There is nothing to compare with yet; whoever writes the page reads the result.
             thread::sleep(Duration::from_secs(6));
         }
-        wait::until(
+        let command = &self
+            .mistakes
+            .as_ref()
+            .map_or(command.to_owned(), |mistakes| mistakes.with_times(command));
+        let steady = |output: &str| match self.mistakes {
+            Some(_) => steady(&mistakes::without_numbers(output)),
+            None => steady(output),
+        };
+        let printed: String = wait::until(
             if only_looks { LIMIT } else { Duration::ZERO },
             command,
             || {
                 let output = process::run(self.shell(command), LIMIT).unwrap();
                 let addresses = self.addresses.iter();
                 let printed = addresses.fold(output.stdout, |text, it| text.replace(&it.1, it.0));
-                match output.code == 0 && shown.is_none_or(|it| steady(it) == steady(&printed)) {
+                let code = i32::from(printed.starts_with("Error: "));
+                match output.code == code && shown.is_none_or(|it| steady(it) == steady(&printed)) {
                     true => Ok(printed
                         .trim()
                         .lines()
@@ -226,7 +229,11 @@ impl Site {
                     false => Err(format!("exit code {}\n{printed}", output.code)),
                 }
             },
-        )
+        );
+        if let Some(mistakes) = &mut self.mistakes {
+            mistakes.note(command, &printed);
+        }
+        printed
     }
 }
 

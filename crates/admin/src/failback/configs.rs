@@ -20,12 +20,14 @@ const DESCRIBED_AT_ONCE: usize = 200;
 /// Topics in the requests that are in flight.
 const DESCRIBED_IN_FLIGHT: usize = 2_000;
 /// Prefixes of topic configs that only make sense on the cluster where they are set.
-const LOCAL_CONFIGS: [&str; 5] = [
+const LOCAL_CONFIGS: [&str; 7] = [
     "mirror.",
     "tarn.",
     "leader.replication.",
     "follower.replication.",
     "min.insync.replicas",
+    "message.downconversion.enable",
+    "message.format.version",
 ];
 
 /// Whether a topic config only makes sense on the cluster where it is set.
@@ -218,15 +220,29 @@ pub(crate) async fn set(
     differences: &[ConfigDifference],
     validate_only: bool,
 ) -> Result<()> {
+    let settable = differences
+        .iter()
+        .filter(|difference| difference.settable.is_some());
+    let changes = settable.map(|difference| (difference.name.clone(), difference.settable.clone()));
+    alter(kafka, topic, changes.collect(), validate_only).await
+}
+
+/// Sets the configs that have a value, and deletes the others.
+pub(crate) async fn alter(
+    kafka: &Brokers,
+    topic: &Str,
+    changes: Vec<(Str, Option<Str>)>,
+    validate_only: bool,
+) -> Result<()> {
     use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-    let config = |difference: &ConfigDifference| {
-        Some(AlterableConfig {
-            name: difference.name.clone(),
-            value: Some(difference.settable.clone()?),
-            ..Default::default()
-        })
-    };
-    let configs = Vec::from_iter(differences.iter().filter_map(config));
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    let configs = Vec::from_iter(changes.into_iter().map(|(name, value)| AlterableConfig {
+        name,
+        config_operation: if value.is_some() { SET } else { DELETE },
+        value,
+        ..Default::default()
+    }));
     let request = m::IncrementalAlterConfigsRequest {
         resources: vec![AlterConfigsResource {
             resource_type: TOPIC_RESOURCE,

@@ -146,8 +146,18 @@ pub(crate) async fn compare(
     comparison: &Comparison,
 ) -> Result<TargetTopics> {
     let here = tarn.topics().await?;
+    let local = configs::read(tarn, here.keys().cloned().collect()).await?;
+    compare_with(here, local, kafka, comparison).await
+}
+
+/// As [`compare`], given Tarn's topics and their configs.
+pub(crate) async fn compare_with(
+    here: BTreeMap<Str, TopicInfo>,
+    mut local: BTreeMap<Str, TopicConfigs>,
+    kafka: &Brokers,
+    comparison: &Comparison,
+) -> Result<TargetTopics> {
     let mut there = kafka.retrying(|| existing(kafka, &here)).await?;
-    let mut local = configs::read(tarn, here.keys().cloned().collect()).await?;
     let mut remote = configs::read(kafka, there.topics.keys().cloned().collect()).await?;
     let mut topics = TargetTopics::new();
     for (name, info) in here {

@@ -19,6 +19,18 @@ pub(super) fn is_undo(producer_id: i64) -> bool {
     producer_id >> 32 == PRODUCER_MARK
 }
 
+/// The parts of `offsets` outside the ascending `holes`.
+pub(super) fn without(mut offsets: Range<i64>, holes: &[Range<i64>]) -> Vec<Range<i64>> {
+    let mut parts = Vec::new();
+    for hole in holes {
+        parts.push(offsets.start..hole.start.min(offsets.end));
+        offsets.start = offsets.start.max(hole.end);
+    }
+    parts.push(offsets);
+    parts.retain(|part| !part.is_empty());
+    parts
+}
+
 /// What has happened to a topic. All times are in epoch ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
@@ -59,6 +71,12 @@ pub(super) struct Task {
     pub(super) target_partitions: i32,
     pub(super) mirror_topic: MirrorTopic,
     pub(super) extent: Extent,
+    /// The last restore point of a lost topic that was deleted on Tarn.
+    pub(super) last_point_ms: Option<i64>,
+    /// About how many keys were written after the point of a rollback.
+    pub(super) changed_keys: Option<i64>,
+    /// `None` until the staging topic is created.
+    pub(super) staging_id: Option<[u8; 16]>,
 }
 
 /// The topic on Tarn, as it must be created again if the source has lost it.
@@ -67,7 +85,7 @@ pub(super) struct Task {
 pub(super) struct MirrorTopic {
     pub(super) id: [u8; 16],
     pub(super) replicas: i16,
-    /// The configs that the mirror does not sync.
+    /// The configs that the mirror does not sync; all of them if it was deleted on Tarn.
     pub(super) configs: Vec<(String, String)>,
 }
 
@@ -187,15 +205,8 @@ impl Receipt {
     }
 
     /// The parts of `deleted` that have not been returned.
-    pub(super) fn outstanding(&self, mut deleted: Range<i64>) -> Vec<Range<i64>> {
-        let mut parts = Vec::new();
-        for returned in &self.returned {
-            parts.push(deleted.start..returned.start.min(deleted.end));
-            deleted.start = deleted.start.max(returned.end);
-        }
-        parts.push(deleted);
-        parts.retain(|part| !part.is_empty());
-        parts
+    pub(super) fn outstanding(&self, deleted: Range<i64>) -> Vec<Range<i64>> {
+        without(deleted, &self.returned)
     }
 
     pub(super) fn add_returned(&mut self, offsets: &[Range<i64>]) {

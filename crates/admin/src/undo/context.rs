@@ -1,11 +1,12 @@
 //! What the steps of an undo share: its options, its clusters and its topics.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tarn_client::Retention;
+use tarn_client::{Bound, Retention};
 use tarn_security::ClientSecurity;
 use tarn_wire::Str;
 
@@ -54,7 +55,8 @@ pub struct UndoOptions {
     pub retry_limit: Duration,
     /// Whether to continue although retention or compaction will remove records.
     pub accept_removal: bool,
-    /// Whether to repeat a rollback or an abandoned undo, and to leave out open transactions.
+    /// Whether to repeat a rollback or an abandoned undo, and to leave out open transactions and
+    /// unavailable records.
     pub force: bool,
 }
 
@@ -118,14 +120,18 @@ impl TopicUndo {
         self.task.mistake == Mistake::LostTopic
     }
 
+    pub(super) fn is_lost_at_source(&self) -> bool {
+        self.is_lost() && self.task.last_point_ms.is_none()
+    }
+
     /// Whether the records come from the mirror topic, and not from the archive.
     pub(super) fn is_snapshot(&self) -> bool {
-        matches!(
-            self.task.mistake,
-            Mistake::LostTopic | Mistake::Deletion { since_ms: None }
-        )
+        self.is_lost_at_source() || self.task.mistake == Mistake::Deletion { since_ms: None }
     }
 }
+
+/// The log start offset and the high watermark of each partition.
+pub(super) type Logs = BTreeMap<Key, Range<i64>>;
 
 pub(super) struct Context<'a> {
     pub(super) admin: &'a Admin,
@@ -137,9 +143,27 @@ pub(super) struct Context<'a> {
     pub(super) target: Brokers,
     /// The group that holds the checkpoints and the receipts.
     pub(super) group: Str,
+    /// Those on which the plan is based.
+    pub(super) stored: Offsets,
 }
 
 impl Context<'_> {
+    /// The partitions that the target has of these topics.
+    pub(super) async fn target_logs(&self, names: &[&Str]) -> Result<Logs> {
+        let existing = self.target.topics().await?;
+        let mut keys = Vec::new();
+        for name in names {
+            keys.extend(keys_of(
+                name,
+                existing.get(*name).map_or(0, |info| info.partitions),
+            ));
+        }
+        let starts = self.target.offsets(&keys, Bound::LogStart).await?;
+        let ends = self.target.offsets(&keys, Bound::HighWatermark).await?;
+        let offsets = starts.into_iter().zip(ends).map(|(start, end)| start..end);
+        Ok(keys.into_iter().zip(offsets).collect())
+    }
+
     /// Stores the checkpoints of all partitions of a topic.
     pub(super) async fn save(&self, topic: &TopicUndo) -> Result<()> {
         let mut checkpoints = BTreeMap::new();

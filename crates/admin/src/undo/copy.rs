@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tarn_client::Bound;
 use tarn_wire::{Str, Uuid};
 
 use super::checkpoint::{CopyState, Mistake, Task, producer_id};
-use super::context::{Context, Step, TopicUndo, keys_of, start_over};
+use super::context::{Context, Logs, Step, TopicUndo, keys_of, start_over};
 use super::keys::Keys;
 use super::log_copy::LogCopy;
 use super::reader::Uncommitted;
@@ -120,24 +119,33 @@ pub(super) async fn run(
 }
 
 /// Fails if the target has lost or deleted returned records since they were read back.
-pub(super) async fn confirm(context: &Context<'_>, topic: &TopicUndo) -> Result<()> {
+pub(super) async fn confirm(context: &Context<'_>, topics: &[TopicUndo]) -> Result<()> {
+    let names = Vec::from_iter(topics.iter().map(|topic| &topic.name));
+    let logs = context.target_logs(&names).await?;
+    let checks = Vec::from_iter(
+        topics
+            .iter()
+            .map(|topic| confirm_topic(context, topic, &logs)),
+    );
+    overlap(checks).await.map(drop)
+}
+
+async fn confirm_topic(context: &Context<'_>, topic: &TopicUndo, logs: &Logs) -> Result<()> {
     let target = &context.target;
-    let keys = topic.keys();
-    let starts = target.offsets(&keys, Bound::LogStart).await?;
-    let ends = target.offsets(&keys, Bound::HighWatermark).await?;
-    for (index, (key, state)) in keys.iter().zip(&topic.partitions).enumerate() {
+    for (key, state) in topic.keys().iter().zip(&topic.partitions) {
         let Some(copy) = &state.copy else {
             continue;
         };
-        if starts[index] > copy.start && !context.options.accept_removal {
+        let log = logs.get(key).ok_or_else(|| target.omitted(key))?;
+        if log.start > copy.start && !context.options.accept_removal {
             let reason = format!(
                 "returned records of {} were deleted again (--accept-removal accepts that)",
                 label(key)
             );
             return Err(start_over(&topic.name, &reason));
         }
-        let mut is_intact = ends[index] >= copy.end;
-        if is_intact && !topic.task.is_table && starts[index] < copy.end {
+        let mut is_intact = log.end >= copy.end;
+        if is_intact && !topic.task.is_table && log.start < copy.end {
             let last = Uncommitted::read(target, key, copy.end - 1).await?.batches;
             is_intact = last
                 .first()

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use tarn_client::Bound;
 use tarn_wire::Str;
 
 use super::checkpoint::{CopyState, Mistake};
@@ -13,6 +12,7 @@ use super::reader::{Deleted, Reader};
 use super::report::GroupEffect;
 use crate::brokers::{Brokers, Key, Offsets, Result};
 use crate::failback::groups::{Groups, commit_unless_active};
+use crate::overlap::overlap;
 
 /// What is known of a group in one partition.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,6 +23,10 @@ struct Position {
     read_to: i64,
     /// It has members, or is a share group.
     is_fixed: bool,
+    /// It has stopped at `read_to`.
+    is_exact: bool,
+    /// The offsets of a recreated topic by which it is moved back.
+    rewound: i64,
 }
 
 impl Position {
@@ -30,6 +34,23 @@ impl Position {
     fn valid(self, log: &Range<i64>) -> Option<i64> {
         self.committed
             .filter(|offset| log.start <= *offset && *offset <= log.end)
+    }
+
+    /// Takes what its committed offset says about the records that it has read.
+    fn learn(&mut self, partition: &Partition<'_>, review: Review) {
+        let log = &partition.log;
+        if !partition.topic.is_lost() {
+            // A higher offset can be the result of a reset after the deletion.
+            if let Some(offset) = self.committed
+                && offset < partition.state.span().end
+            {
+                self.read_to = offset;
+                self.is_exact = !self.is_fixed;
+            }
+        } else if review != Review::AfterCopy && self.may_be_carried_over() {
+            self.rewound = self.valid(log).map_or(0, |offset| offset - log.start);
+            self.committed = None;
+        }
     }
 
     /// Whether its offset in a recreated topic may have continued from the old topic. A consumer
@@ -108,7 +129,8 @@ impl Readers {
         review: Review,
     ) -> Result<Vec<GroupEffect>> {
         self.refresh(&context.target).await?;
-        let existing = context.target.topics().await?;
+        let names = Vec::from_iter(topics.iter().map(|topic| &topic.name));
+        let logs = context.target_logs(&names).await?;
         let mut effects = Vec::new();
         for topic in topics {
             if topic.step == Step::Verified
@@ -116,16 +138,8 @@ impl Readers {
             {
                 continue;
             }
-            let mut keys = topic.keys();
-            keys.truncate(
-                existing
-                    .get(&topic.name)
-                    .map_or(0, |info| info.partitions as usize),
-            );
-            let starts = context.target.offsets(&keys, Bound::LogStart).await?;
-            let ends = context.target.offsets(&keys, Bound::HighWatermark).await?;
             for (index, key) in topic.keys().iter().enumerate() {
-                let log = starts.get(index).map_or(0..0, |start| *start..ends[index]);
+                let log = logs.get(key).cloned().unwrap_or_default();
                 if let Some(positions) = self.positions.get_mut(key) {
                     let partition = Partition {
                         topic,
@@ -139,9 +153,12 @@ impl Readers {
         }
         effects.sort_by(|a, b| a.group.cmp(&b.group));
         if review != Review::Plan {
-            for of_group in effects.chunk_by_mut(|a, b| a.group == b.group) {
-                commit(context, of_group).await?;
-            }
+            let commits = Vec::from_iter(
+                effects
+                    .chunk_by_mut(|a, b| a.group == b.group)
+                    .map(|of_group| commit(context, of_group)),
+            );
+            overlap(commits).await?;
         }
         Ok(effects)
     }
@@ -169,6 +186,7 @@ async fn commit(context: &Context<'_>, effects: &mut [GroupEffect]) -> Result<()
     if !commit_unless_active(&context.target, &Str::from(&effects[0].group), &offsets).await? {
         for effect in effects {
             effect.new_offset = None;
+            effect.read_again_max += effect.skipped;
             effect.read_again += std::mem::take(&mut effect.skipped);
         }
     }
@@ -193,17 +211,7 @@ impl Partition<'_> {
         let lost = self.state.span();
         let mut skips = BTreeMap::new();
         for (group, position) in positions.iter_mut() {
-            // A higher offset can be the result of a reset after the deletion.
-            if !self.topic.is_lost()
-                && let Some(offset) = position.committed
-                && offset < lost.end
-            {
-                position.read_to = offset;
-            }
-            if self.topic.is_lost() && review != Review::AfterCopy && position.may_be_carried_over()
-            {
-                position.committed = None;
-            }
+            position.learn(self, review);
             if review != Review::BeforeCopy
                 && !self.topic.task.is_table
                 && position.may_skip(&self.log, self.state)
@@ -234,14 +242,27 @@ impl Partition<'_> {
             };
             let valid = position.valid(&self.log);
             let offset = valid.unwrap_or(self.log.start) + skipped;
+            let unread = self.state.lost_below(lost.end) - offsets_read;
+            let perhaps_read = if position.is_exact { 0 } else { unread };
+            // A record of another producer can still prevent the move.
+            let surely_skipped = if review == Review::AfterCopy {
+                skipped
+            } else {
+                0
+            };
             effects.push(GroupEffect {
                 group: group.to_string(),
                 topic: self.key.0.to_string(),
                 partition: self.key.1,
                 new_offset: (!position.is_fixed && valid != Some(offset)).then_some(offset),
                 skipped,
-                read_again: read - skipped,
-                unread: self.state.lost_below(lost.end) - offsets_read,
+                read_again: if self.topic.task.is_table {
+                    0
+                } else {
+                    read - skipped
+                },
+                read_again_max: read - surely_skipped + perhaps_read + position.rewound,
+                unread,
                 may_miss: position.is_fixed && valid.is_none(),
             });
         }
@@ -266,7 +287,7 @@ mod tests {
             let position = Position {
                 committed,
                 read_to,
-                is_fixed: false,
+                ..Position::default()
             };
             assert_eq!(position.may_be_carried_over(), expected, "{position:?}");
         }
@@ -292,6 +313,7 @@ mod tests {
                 committed,
                 read_to: 60,
                 is_fixed,
+                ..Position::default()
             };
             assert_eq!(
                 position.may_skip(&(log_start..150), &state),

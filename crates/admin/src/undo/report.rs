@@ -78,9 +78,11 @@ pub struct GroupEffect {
     pub new_offset: Option<i64>,
     /// The returned offsets that it has read, and is moved past.
     pub skipped: i64,
-    /// Those that it has read, and reads again. In a compacted topic it is an upper bound.
+    /// Those that it is known to have read, and reads again.
     pub read_again: i64,
-    /// Those that it is not known to have read.
+    /// The most offsets that it can read twice.
+    pub read_again_max: i64,
+    /// The returned offsets that it is not known to have read.
     pub unread: i64,
     /// It has no valid offset and cannot be given one, so `auto.offset.reset` decides.
     pub may_miss: bool,
@@ -91,6 +93,9 @@ fn copy_step(topic: &TopicUndo) -> String {
         Mistake::Deletion {
             since_ms: Some(time_ms),
         } => format!("the records deleted since {}", point_time(time_ms)),
+        Mistake::LostTopic if !topic.is_lost_at_source() => {
+            "the records of the deleted topic".to_owned()
+        }
         Mistake::Deletion { since_ms: None } | Mistake::LostTopic => {
             "the records that only Tarn has".to_owned()
         }
@@ -98,16 +103,30 @@ fn copy_step(topic: &TopicUndo) -> String {
             point_ms,
             keep_after_ms,
         } => {
-            let kept = keep_after_ms.map_or("this plan".to_owned(), utc);
+            let changed = topic.task.changed_keys.map_or(String::new(), |keys| {
+                format!(" of about {}", count(keys, "key"))
+            });
+            let kept = keep_after_ms.map_or(
+                "this plan (--keep-after sets an earlier time)".to_owned(),
+                utc,
+            );
             return format!(
                 "append the value of {} for each key that differs, then a tombstone for each new \
-                 key, except for keys written after {kept}; groups read these as updates",
+                 key, except for keys written after {kept}; groups read these as updates{changed}",
                 point_time(point_ms)
             );
         }
     };
+    let offsets: i64 = topic
+        .partitions
+        .iter()
+        .map(|state| state.lost_below(i64::MAX))
+        .sum();
     match topic.task.is_table {
-        true => format!("of {records}, append the last one of each key that has no newer record"),
+        true => format!(
+            "of {records}, append the last one of each key that has no newer record (at most {})",
+            count(offsets, "key")
+        ),
         false => format!("append {records} in their original order, after any newer ones"),
     }
 }
@@ -146,8 +165,16 @@ impl UndoReport {
                 );
             }
         }
+        if topic.task.is_table {
+            steps.push("pause its compaction until the undo is complete".to_owned());
+        }
         steps.push(copy_step(topic));
-        if topic.is_lost() {
+        if topic.task.last_point_ms.is_some() {
+            self.warnings.push(format!(
+                "{} left the mirror when it was deleted on Tarn, so it gets no more restore points",
+                topic.name
+            ));
+        } else if topic.is_lost() {
             steps.push("replace Tarn's copy with a mirror of the new topic".to_owned());
             self.warnings.push(format!(
                 "Records of {} that were not mirrored before its deletion cannot be returned, and \
@@ -165,6 +192,12 @@ impl UndoReport {
 
     pub(super) fn with_progress(mut self, topics: &[TopicUndo]) -> UndoReport {
         for topic in topics {
+            if topic.task.is_table && topic.step != Step::Planned && !self.verified {
+                self.warnings.push(format!(
+                    "The compaction of {} stays paused until its undo is complete",
+                    topic.name
+                ));
+            }
             for (partition, state) in (0..).zip(&topic.partitions) {
                 let copy = state.copy.as_ref();
                 self.partitions.push(UndonePartition {

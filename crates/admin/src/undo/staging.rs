@@ -4,20 +4,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_client::Bound;
-use tarn_records::BatchBuilder;
+use tarn_mirror_model::drill::copy_id;
 use tarn_wire::messages::DeleteTopicsRequest;
 use tarn_wire::messages::delete_topics_request::DeleteTopicState;
 use tarn_wire::{ErrorCode, Str, Uuid};
 
-use super::checkpoint::{Mistake, producer_id};
+use super::checkpoint::Mistake;
+use super::claim::{self, Vote};
 use super::context::{
     Context, STAGING_CONFIGS, STAGING_PREFIX, Step, TopicUndo, staging_key, staging_name,
+    start_over,
 };
 use crate::action::{Action, TopicChange};
 use crate::brokers::{Brokers, Result, Retry, label};
 use crate::error::AdminError;
 use crate::events::{Cancellation, Event, Events};
-use crate::failback::configs::{self, ConfigDifference};
+use crate::failback::configs;
+use crate::overlap::overlap;
 use crate::restore::RestorePlan;
 use crate::topics::Topics;
 
@@ -51,41 +54,101 @@ async fn delete(tarn: &Brokers, name: &Str, topic_id: Uuid) -> Result<()> {
     tarn.retrying(attempt).await
 }
 
-async fn set_configs(
+pub(super) async fn set_configs(
     tarn: &Brokers,
     topic: &Str,
     values: &[(impl AsRef<str>, impl AsRef<str>)],
 ) -> Result<()> {
-    let changes = Vec::from_iter(values.iter().map(|(name, value)| ConfigDifference {
-        name: name.as_ref().into(),
-        settable: Some(value.as_ref().into()),
-        sentence: String::new(),
-    }));
+    let changes = Vec::from_iter(
+        values
+            .iter()
+            .map(|(name, value)| (name.as_ref().into(), Some(value.as_ref().into()))),
+    );
     match changes.is_empty() {
         true => Ok(()),
-        false => configs::set(tarn, topic, &changes, false).await,
+        false => configs::alter(tarn, topic, changes, false).await,
     }
 }
 
 /// Deletes the staging topics of the topics at this step, and with them their checkpoints.
 pub(super) async fn remove(context: &Context<'_>, topics: &[TopicUndo], step: Step) -> Result<()> {
-    let existing = context.tarn.topics().await?;
     for topic in topics.iter().filter(|topic| topic.step == step) {
-        let name = staging_name(&topic.name);
-        if let Some(info) = existing.get(&name) {
-            delete(&context.tarn, &name, info.id).await?;
+        if let Some(id) = topic.task.staging_id {
+            delete(&context.tarn, &staging_name(&topic.name), Uuid(id)).await?;
         }
     }
     Ok(())
 }
 
-/// Creates the staging topics and their checkpoints. Nothing was copied from one that lacks them.
-pub(super) async fn create(
+/// Deletes the staging topics that other runs have not begun to copy from.
+async fn remove_unused(context: &Context<'_>, topics: &[TopicUndo]) -> Result<()> {
+    let tarn = &context.tarn;
+    let existing = tarn.topics().await?;
+    for topic in topics.iter().filter(|topic| topic.step == Step::Planned) {
+        let name = staging_name(&topic.name);
+        let Some(info) = existing.get(&name) else {
+            continue;
+        };
+        if claim::decide(tarn, &topic.name, info.id, Vote::Discard).await? == Vote::Keep {
+            let is_resumable = tarn
+                .committed(&context.group)
+                .await?
+                .contains_key(&(name, 0));
+            claim::check(context, topics).await?;
+            return Err(match is_resumable {
+                true => claim::overtaken(&topic.name),
+                false => start_over(&topic.name, "its progress has been deleted"),
+            });
+        }
+        delete(tarn, &name, info.id).await?;
+    }
+    Ok(())
+}
+
+async fn keep(tarn: &Brokers, topic: &TopicUndo) -> Result<()> {
+    let id = Uuid(
+        topic
+            .task
+            .staging_id
+            .ok_or(AdminError::Unsupported("an undo"))?,
+    );
+    if claim::decide(tarn, &topic.name, id, Vote::Keep).await? == Vote::Discard {
+        delete(tarn, &staging_name(&topic.name), id).await?;
+        return Err(claim::overtaken(&topic.name));
+    }
+    Ok(())
+}
+
+/// Gives each topic a staging topic with checkpoints, which no other undo can replace.
+pub(super) async fn acquire(
+    context: &Context<'_>,
+    topics: &mut [TopicUndo],
+    restore: Option<RestorePlan>,
+) -> Result<()> {
+    claim::check(context, topics).await?;
+    remove_unused(context, topics).await?;
+    if let Err(error) = create(context, topics, restore).await {
+        // Otherwise the next undo deletes them.
+        let _ = remove(context, topics, Step::Planned).await;
+        return Err(error);
+    }
+    for topic in topics
+        .iter_mut()
+        .filter(|topic| topic.step == Step::Planned)
+    {
+        topic.step = Step::Staged;
+        context.save(topic).await?;
+    }
+    let votes = Vec::from_iter(topics.iter().map(|topic| keep(&context.tarn, topic)));
+    overlap(votes).await?;
+    claim::check(context, topics).await
+}
+
+async fn create(
     context: &Context<'_>,
     topics: &mut [TopicUndo],
     mut restore: Option<RestorePlan>,
 ) -> Result<()> {
-    remove(context, topics, Step::Planned).await?;
     let names = |is_snapshot| {
         let chosen = topics
             .iter()
@@ -94,6 +157,21 @@ pub(super) async fn create(
     };
     let snapshots = names(true);
     let restored = names(false);
+    let drill_id = Uuid::random();
+    if let Some(restore) = &mut restore {
+        restore.narrow(&restored, STAGING_PREFIX);
+    }
+    for topic in topics
+        .iter_mut()
+        .filter(|topic| topic.step == Step::Planned)
+    {
+        let original_id = Uuid(topic.task.mirror_topic.id);
+        let id = match topic.is_snapshot() {
+            true => Some(copy_id(drill_id, original_id, &staging_name(&topic.name))),
+            false => restore.as_ref().and_then(|plan| plan.copy_id(&topic.name)),
+        };
+        topic.task.staging_id = Some(id.ok_or(AdminError::Unsupported("an undo"))?.0);
+    }
     let mut admin = context.admin.through(context.admin.cluster.clone());
     let events = admin.events.clone();
     admin.events = Events::new(move |event| {
@@ -104,23 +182,19 @@ pub(super) async fn create(
     if !snapshots.is_empty() {
         admin
             .drill(&context.mirror, STAGING_PREFIX)
-            .snapshot(&snapshots)
+            .snapshot(drill_id, &snapshots)
             .await?;
     }
     for name in &snapshots {
         set_configs(&context.tarn, &staging_name(name), &STAGING_CONFIGS).await?;
     }
-    if let Some(restore) = &mut restore
+    if let Some(restore) = &restore
         && !restored.is_empty()
     {
-        restore.narrow(&restored, STAGING_PREFIX);
         admin.restore(restore, &Cancellation::default()).await?;
     }
-    context.tarn.refresh().await;
-    for topic in topics
-        .iter_mut()
-        .filter(|topic| topic.step == Step::Planned)
-    {
+    claim::check(context, topics).await?;
+    for topic in topics.iter().filter(|topic| topic.step == Step::Planned) {
         let logs = restore
             .iter()
             .flat_map(|plan| &plan.logs)
@@ -136,18 +210,14 @@ pub(super) async fn create(
         };
         seal(context, topic).await?;
         check(context, topic, &ends).await?;
-        topic.step = Step::Staged;
-        context.save(topic).await?;
     }
-    Ok(())
+    claim::check(context, topics).await
 }
 
 /// Appends an empty record to each partition. A log can end with offsets that were never mirrored,
 /// and an empty fetch would not tell those from records that are still being downloaded.
 async fn seal(context: &Context<'_>, topic: &TopicUndo) -> Result<()> {
-    let mut batch = BatchBuilder::new().producer(producer_id(&Uuid::random().0), 0, 0);
-    batch.add(tarn_types::now_ms(), None, None, &[]);
-    let batch = bytes::Bytes::from(batch.build().map_err(AdminError::failed)?);
+    let batch = claim::marker(None)?;
     let batches = BTreeMap::from_iter(
         topic
             .keys()

@@ -9,21 +9,24 @@ use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::words::subject;
 use tarn_types::TimeMs;
 use tarn_wire::Str;
+use tarn_wire::messages::mirror_archive_response::{ArchiveTopic, RestoredPartition};
 
 use super::checkpoint::{
-    Checkpoint, CopyState, Extent, MirrorTopic, Mistake, Receipt, Task, producer_id,
+    Checkpoint, CopyState, Extent, MirrorTopic, Mistake, Receipt, Task, producer_id, without,
 };
 use super::context::{
-    Context, STAGING_CONFIGS, Step, TopicUndo, UndoScope, keys_of, parse, staging_name, start_over,
+    Context, Logs, STAGING_CONFIGS, Step, TopicUndo, UndoScope, keys_of, parse, staging_name,
+    start_over,
 };
 use super::groups::Readers;
-use super::target;
-use crate::brokers::{Key, Offsets, Result, TopicInfo, label};
+use super::selection::{Selection, Standing};
+use super::{table_copy, target};
+use crate::brokers::{Key, Result, TopicInfo, label};
 use crate::describe::Description;
 use crate::error::AdminError;
 use crate::failback::configs::{self, TopicConfigs};
 use crate::health::Health;
-use crate::restore::{RestoreOptions, RestorePlan};
+use crate::restore::{LogEnd, RestoreOptions, RestorePlan};
 use crate::topics::Topics;
 
 /// Restores are planned under another prefix than they get, because a staging topic may be left.
@@ -43,11 +46,12 @@ fn restore_options(time_ms: i64, since_ms: Option<i64>) -> RestoreOptions {
     }
 }
 
-async fn failovers(context: &Context<'_>, topics: &[String]) -> Result<BTreeMap<Str, i64>> {
+async fn failovers(context: &Context<'_>, selection: &Selection) -> Result<BTreeMap<Str, i64>> {
     let mut times = BTreeMap::new();
-    if topics.is_empty() {
+    if !matches!(selection.standing, Standing::FailedOver) {
         return Ok(times);
     }
+    let topics = &Vec::from_iter(selection.names.iter().map(Str::to_string));
     let loss = context.admin.current_loss(&context.mirror, topics).await;
     for first in loss.partitions().filter(|loss| loss.partition == 0) {
         times.extend(
@@ -80,6 +84,22 @@ struct Available {
     offsets: Range<i64>,
     oldest_ms: i64,
     bytes: i64,
+    /// Those of the offsets that a later undo may find.
+    unavailable: Vec<Range<i64>>,
+}
+
+impl Available {
+    fn of(log: &RestoredPartition) -> Available {
+        let doubtful = log.gaps.iter().filter(|_| log.obstacle.is_some());
+        Available {
+            offsets: log.start_offset..log.end_offset,
+            oldest_ms: log.oldest_timestamp_ms,
+            bytes: log.bytes,
+            unavailable: doubtful
+                .map(|gap| gap.start_offset..gap.end_offset)
+                .collect(),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -92,9 +112,10 @@ pub(super) struct Found {
 pub(super) struct Survey<'a> {
     context: &'a Context<'a>,
     description: &'a Description,
-    stored: &'a Offsets,
+    selection: &'a Selection,
     /// The time of each topic's failover; empty if they are being mirrored.
     failovers: BTreeMap<Str, i64>,
+    /// A topic that was deleted on Tarn is here as in its last point, once that is known.
     on_tarn: BTreeMap<Str, TopicInfo>,
     on_target: BTreeMap<Str, TopicInfo>,
     tarn_configs: BTreeMap<Str, TopicConfigs>,
@@ -105,8 +126,7 @@ impl<'a> Survey<'a> {
     pub(super) async fn new(
         context: &'a Context<'a>,
         description: &'a Description,
-        stored: &'a Offsets,
-        failed_over: &[String],
+        selection: &'a Selection,
     ) -> Result<Survey<'a>> {
         let on_tarn = context.tarn.topics().await?;
         Ok(Survey {
@@ -115,33 +135,45 @@ impl<'a> Survey<'a> {
             target_configs: target::read_configs(context).await?,
             context,
             description,
-            stored,
+            selection,
             failovers: context
                 .tarn
-                .retrying(|| failovers(context, failed_over))
+                .retrying(|| failovers(context, selection))
                 .await?,
             on_tarn,
         })
     }
 
-    pub(super) async fn run(&self, names: &[Str]) -> Result<Found> {
+    pub(super) async fn run(&mut self) -> Result<Found> {
         let mut found = Found::default();
         let mut archived = BTreeMap::new();
-        for name in names {
+        let mut mirrored = BTreeMap::new();
+        for name in &self.selection.names {
             if let Some(topic) = self.unfinished(name)? {
                 found.topics.push(topic);
                 continue;
             }
             match self.origin(name)? {
                 Origin::MirrorTopic(mistake) => {
-                    let logs = self.mirror_logs(name).await?;
-                    self.add(&mut found, name, mistake, logs).await?;
+                    mirrored.insert(name, mistake);
                 }
                 Origin::Archive(time_ms) => {
                     archived.insert(name.to_string(), time_ms);
                 }
                 Origin::Nothing => {}
             }
+        }
+        let names = Vec::from_iter(mirrored.keys().copied());
+        let on_target = self.context.target_logs(&names).await?;
+        for (name, mistake) in mirrored {
+            let logs = self.mirror_logs(name).await?;
+            self.add(
+                &mut found,
+                name,
+                self.task(name, mistake)?,
+                logs,
+                &on_target,
+            )?;
         }
         if let Some(&time_ms) = archived.values().min() {
             self.add_archived(&mut found, archived.into_keys().collect(), time_ms)
@@ -151,6 +183,13 @@ impl<'a> Survey<'a> {
         Ok(found)
     }
 
+    fn last_point_ms(&self, name: &str) -> Option<i64> {
+        match &self.selection.standing {
+            Standing::DeletedOnTarn(times) => times.get(name).copied(),
+            Standing::Mirrored | Standing::FailedOver => None,
+        }
+    }
+
     fn notice(&self, name: &Str, cause: Cause) -> Option<&Notice> {
         let mut notices = self.description.notices.iter().map(|row| &row.notice);
         notices.find(|notice| notice.cause == cause && notice.item == *name)
@@ -158,7 +197,10 @@ impl<'a> Survey<'a> {
 
     fn receipt(&self, key: &Key) -> Result<Receipt> {
         let failover_ms = self.failovers.get(&key.0).copied();
-        Ok(Receipt::current(parse(self.stored, key)?, failover_ms))
+        Ok(Receipt::current(
+            parse(&self.context.stored, key)?,
+            failover_ms,
+        ))
     }
 
     fn unfinished(&self, name: &Str) -> Result<Option<TopicUndo>> {
@@ -166,14 +208,25 @@ impl<'a> Survey<'a> {
         let partitions = self.on_tarn.get(&staging).map_or(0, |info| info.partitions);
         let mut checkpoints: Vec<Checkpoint> = Vec::new();
         for key in keys_of(&staging, partitions) {
-            match parse(self.stored, &key)? {
+            match parse(&self.context.stored, &key)? {
                 Some(checkpoint) => checkpoints.push(checkpoint),
                 None => return Ok(None),
             }
         }
-        let Some(task) = checkpoints.first().map(|first| first.task.clone()) else {
+        let Some(mut task) = checkpoints.first().map(|first| first.task.clone()) else {
             return Ok(None);
         };
+        let staging_id = self.on_tarn[&staging].id.0;
+        let mut ids = checkpoints
+            .iter()
+            .filter_map(|checkpoint| checkpoint.task.staging_id);
+        if ids.any(|id| id != staging_id) {
+            return Err(start_over(
+                name,
+                "another undo has overwritten its progress",
+            ));
+        }
+        task.staging_id = Some(staging_id);
         if task.failover_ms != self.failovers.get(name).copied() {
             return Err(start_over(
                 name,
@@ -206,6 +259,14 @@ impl<'a> Survey<'a> {
 
     fn origin(&self, name: &Str) -> Result<Origin> {
         let reject = |text: &str| Err(AdminError::Precondition(format!("Topic {name} {text}")));
+        let replaced_ms = self.receipt(&(name.clone(), 0))?.replaced_ms;
+        if let Some(time_ms) = self.last_point_ms(name) {
+            return match self.context.options.scope {
+                UndoScope::Rollback { .. } => reject("was deleted. Run the command without --to"),
+                _ if replaced_ms.is_some() => Ok(Origin::Nothing),
+                _ => Ok(Origin::Archive(time_ms)),
+            };
+        }
         let Some(on_tarn) = self.on_tarn.get(name) else {
             return Ok(Origin::Nothing);
         };
@@ -233,7 +294,6 @@ impl<'a> Survey<'a> {
             .target_configs
             .get(name)
             .is_some_and(|configs| configs.has_policy("compact"));
-        let replaced_ms = self.receipt(&(name.clone(), 0))?.replaced_ms;
         let noticed_ms = self
             .notice(name, Cause::Deletion)
             .and_then(|notice| notice.since_ms);
@@ -274,6 +334,7 @@ impl<'a> Survey<'a> {
                 .map_or(1, |last| last.header.next_offset() - start);
             logs.push(Available {
                 offsets: start..end,
+                unavailable: Vec::new(),
                 oldest_ms: sample
                     .first()
                     .map_or(-1, |first| first.header.max_timestamp),
@@ -283,20 +344,14 @@ impl<'a> Survey<'a> {
         Ok(logs)
     }
 
-    async fn add_archived(
+    async fn plan_restore(
         &self,
-        found: &mut Found,
         names: Vec<String>,
         time_ms: i64,
-    ) -> Result<()> {
-        let Context {
-            admin,
-            mirror,
-            tarn,
-            options,
-            ..
-        } = self.context;
-        let restore = match options.scope {
+    ) -> Result<(RestorePlan, Mistake)> {
+        let context = self.context;
+        let is_deleted = matches!(self.selection.standing, Standing::DeletedOnTarn(_));
+        let mut restore = match context.options.scope {
             UndoScope::Rollback { .. } => {
                 let mut restore = restore_options(time_ms, None);
                 restore
@@ -304,47 +359,109 @@ impl<'a> Survey<'a> {
                     .push(("remote.storage.enable".into(), "false".into()));
                 restore
             }
+            _ if is_deleted => restore_options(time_ms, Some(time_ms)),
             _ => restore_options(i64::MAX, Some(time_ms)),
         };
+        restore.force = context.options.force;
+        let end = if is_deleted {
+            LogEnd::Deletion
+        } else {
+            LogEnd::HighWatermark
+        };
         let topics = Topics::Names(names);
-        let plan = tarn
-            .retrying(|| admin.plan_logs(mirror, &topics, &restore, true))
-            .await?;
-        let mistake = match options.scope {
+        let attempt = || {
+            context
+                .admin
+                .plan_logs(&context.mirror, &topics, &restore, end)
+        };
+        let plan = context.tarn.retrying(attempt).await?;
+        let mistake = match context.options.scope {
             UndoScope::Rollback { keep_after_ms, .. } => Mistake::BadValues {
                 point_ms: plan.point_ms,
                 keep_after_ms,
             },
+            _ if is_deleted => Mistake::LostTopic,
             _ => Mistake::Deletion {
                 since_ms: plan.since_ms,
             },
         };
+        Ok((plan, mistake))
+    }
+
+    async fn add_archived(
+        &mut self,
+        found: &mut Found,
+        names: Vec<String>,
+        time_ms: i64,
+    ) -> Result<()> {
+        let context = self.context;
+        let (plan, mistake) = self.plan_restore(names, time_ms).await?;
+        if plan.originals.len() != plan.topics.len() {
+            return Err(AdminError::Unsupported("an undo"));
+        }
         found.warnings.extend_from_slice(&plan.warnings);
-        for logs in plan.logs.chunk_by(|a, b| a.topic_name == b.topic_name) {
-            let name = &logs[0].topic_name;
-            if plan.since_ms.is_none() {
-                if self.on_target[name].partitions != logs.len() as i32 {
+        let names = Vec::from_iter(plan.originals.iter().map(|original| &original.topic_name));
+        let on_target = context.target_logs(&names).await?;
+        let by_topic = Vec::from_iter(plan.logs.chunk_by(|a, b| a.topic_name == b.topic_name));
+        for (original, logs) in plan.originals.iter().zip(by_topic) {
+            let name = &original.topic_name;
+            if mistake == Mistake::LostTopic {
+                self.add_deleted(original, logs[0].replicas.len());
+            }
+            let mut task = self.task(name, mistake)?;
+            if let Mistake::BadValues { keep_after_ms, .. } = mistake {
+                if task.target_partitions != original.partitions {
                     return Err(AdminError::Precondition(format!(
                         "Topic {name} had another partition count then, so its keys have moved"
                     )));
                 }
                 let receipt = self.receipt(&(name.clone(), 0))?;
-                if receipt.rolled_back_to_ms == Some(plan.point_ms) && !options.force {
+                if receipt.rolled_back_to_ms == Some(plan.point_ms) && !context.options.force {
                     found.warnings.push(format!(
                         "{name} has been rolled back to that point. --force does it again"
                     ));
                     continue;
                 }
+                // The offsets of an earlier topic of this name say nothing about the target.
+                if original.topic_id.0 == task.mirror_topic.id {
+                    let ends = BTreeMap::from_iter(
+                        logs.iter()
+                            .map(|log| ((name.clone(), log.partition_index), log.end_offset)),
+                    );
+                    task.changed_keys =
+                        Some(table_copy::changed_keys(&context.target, ends, keep_after_ms).await?);
+                }
             }
-            let available = logs.iter().map(|log| Available {
-                offsets: log.start_offset..log.end_offset,
-                oldest_ms: log.oldest_timestamp_ms,
-                bytes: log.bytes,
-            });
-            self.add(found, name, mistake, available.collect()).await?;
+            self.add(
+                found,
+                name,
+                task,
+                logs.iter().map(Available::of).collect(),
+                &on_target,
+            )?;
         }
         found.restore = Some(plan);
         Ok(())
+    }
+
+    /// Lets a topic of a point stand for the mirror topic, which was deleted.
+    fn add_deleted(&mut self, original: &ArchiveTopic, replicas: usize) {
+        let mut configs = TopicConfigs::default();
+        for config in original
+            .configs
+            .iter()
+            .filter(|config| !config.name.starts_with("mirror."))
+        {
+            configs.insert(&config.name, &config.value, true);
+        }
+        let info = TopicInfo {
+            id: original.topic_id,
+            partitions: original.partitions,
+            replicas,
+        };
+        self.on_tarn.insert(original.topic_name.clone(), info);
+        self.tarn_configs
+            .insert(original.topic_name.clone(), configs);
     }
 
     fn task(&self, name: &Str, mistake: Mistake) -> Result<Task> {
@@ -359,8 +476,11 @@ impl<'a> Survey<'a> {
             }
             _ => original.has_policy("compact"),
         };
+        let last_point_ms = self.last_point_ms(name);
         let mut local_configs = original.overrides();
-        local_configs.retain(|(name, _)| configs::is_local(name) && !name.contains("replication"));
+        local_configs.retain(|(name, _)| {
+            (last_point_ms.is_some() || configs::is_local(name)) && !name.contains("replication")
+        });
         Ok(Task {
             mistake,
             planned_ms: tarn_types::now_ms(),
@@ -377,34 +497,32 @@ impl<'a> Survey<'a> {
                     .collect(),
             },
             extent: Extent::default(),
+            last_point_ms,
+            changed_keys: None,
+            staging_id: None,
         })
     }
 
     /// Adds the topic, unless it has nothing to undo.
-    async fn add(
+    fn add(
         &self,
         found: &mut Found,
         name: &Str,
-        mistake: Mistake,
+        mut task: Task,
         logs: Vec<Available>,
+        on_target: &Logs,
     ) -> Result<()> {
-        let mut task = self.task(name, mistake)?;
-        let existing = keys_of(name, task.target_partitions);
-        let starts = self
-            .context
-            .target
-            .offsets(&existing, Bound::LogStart)
-            .await?;
-        let ends = self
-            .context
-            .target
-            .offsets(&existing, Bound::HighWatermark)
-            .await?;
-        let is_deletion = matches!(mistake, Mistake::Deletion { .. });
+        let is_deletion = matches!(task.mistake, Mistake::Deletion { .. });
         let mut partitions = Vec::new();
         for (index, log) in logs.into_iter().enumerate() {
             let key = (name.clone(), index as i32);
-            let target = starts.get(index).map_or(0..0, |start| *start..ends[index]);
+            let target = match on_target.get(&key) {
+                Some(target) => target.clone(),
+                None if key.1 < task.target_partitions => {
+                    return Err(self.context.target.omitted(&key));
+                }
+                None => 0..0,
+            };
             if is_deletion && target.start > log.offsets.end {
                 let offsets = subject(target.start - log.offsets.end, "offset", ["was", "were"]);
                 found.warnings.push(format!(
@@ -418,10 +536,14 @@ impl<'a> Survey<'a> {
                     .outstanding(log.offsets.start..log.offsets.end.min(target.start)),
                 false => Receipt::default().outstanding(log.offsets),
             };
+            let lost = Vec::from_iter(
+                lost.into_iter()
+                    .flat_map(|offsets| without(offsets, &log.unavailable)),
+            );
             if !lost.is_empty() {
                 task.extent.add_partition(TimeMs(log.oldest_ms), log.bytes);
             }
-            // Two runs that begin at the same time are the same producer.
+            // An abandoned undo is repeated as the same producer, unless it is forced.
             let repeated_ms = self.context.options.force.then_some(task.planned_ms);
             let identity = format!(
                 "{:?} {lost:?} {} {repeated_ms:?}",
@@ -470,10 +592,11 @@ impl<'a> Survey<'a> {
         }
         let mut by_point = BTreeMap::<i64, Vec<String>>::new();
         for topic in &found.topics {
-            if let Mistake::Deletion {
-                since_ms: Some(time_ms),
-            } = topic.task.mistake
-            {
+            let point_ms = match topic.task.mistake {
+                Mistake::Deletion { since_ms } => since_ms,
+                _ => topic.task.last_point_ms,
+            };
+            if let Some(time_ms) = point_ms {
                 by_point
                     .entry(time_ms)
                     .or_default()
@@ -492,7 +615,7 @@ impl<'a> Survey<'a> {
                 Ok(plan) => plan.offsets,
                 Err(error) => {
                     found.warnings.push(format!(
-                        "Groups may read more records again than shown: {error}"
+                        "The earlier offsets of groups are unknown: {error}"
                     ));
                     continue;
                 }

@@ -15,6 +15,8 @@ use super::reader::{Deleted, Reader, unreadable};
 use crate::brokers::{Brokers, Key, Result, label};
 use crate::error::AdminError;
 use crate::failback::batches::{Batch, Producer, TopicRules, pack_selected};
+use crate::key_slices::{KEYS_MAX, KeySlices};
+use crate::overlap::overlap;
 
 pub(super) struct TableCopy<'a> {
     pub(super) tarn: &'a Brokers,
@@ -33,6 +35,44 @@ async fn high_watermark(brokers: &Brokers, key: &Key) -> Result<i64> {
     Ok(brokers
         .offsets(slice::from_ref(key), Bound::HighWatermark)
         .await?[0])
+}
+
+/// About how many keys a rollback will change: those that were written from the offsets in `ends`
+/// on, and are not kept. If that is too much to read, each offset counts as a key.
+pub(super) async fn changed_keys(
+    target: &Brokers,
+    ends: BTreeMap<Key, i64>,
+    keep_after_ms: Option<i64>,
+) -> Result<i64> {
+    let keys = Vec::from_iter(ends.keys().cloned());
+    let stable = target.offsets(&keys, Bound::LastStable).await?;
+    let written = Vec::from_iter(
+        ends.into_values()
+            .zip(stable)
+            .map(|(start, end)| start.min(end)..end),
+    );
+    let offsets: i64 = written
+        .iter()
+        .map(|offsets| offsets.end - offsets.start)
+        .sum();
+    if offsets > KEYS_MAX as i64 {
+        return Ok(offsets);
+    }
+    let mut counts = Vec::new();
+    for (key, offsets) in keys.iter().zip(written) {
+        counts.push(async move {
+            let mut entries = KeySlices::<bool>::new(KEYS_MAX);
+            let add = |_, record: &tarn_records::Record| {
+                let is_replaced = keep_after_ms.is_none_or(|time_ms| record.timestamp <= time_ms);
+                entries.update(record, |entry, _| *entry = is_replaced);
+            };
+            Reader::new(target, key, offsets, Deleted::Skip)
+                .for_each(add)
+                .await?;
+            Ok(entries.end_pass().map(i64::from).sum::<i64>())
+        });
+    }
+    Ok(overlap(counts).await?.into_iter().sum())
 }
 
 impl TableCopy<'_> {

@@ -6,11 +6,12 @@ use tarn_client::{Cluster, ClusterOptions, LeaderView, MetadataTopics};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_types::now_ms;
-use tarn_wire::Str;
+use tarn_wire::{ApiKey, Str, Uuid};
 
 use super::checkpoint::Extent;
 use super::context::{Context, Step, TopicUndo, UndoOptions, start_over};
-use crate::brokers::{Brokers, Result, Retry};
+use super::staging;
+use crate::brokers::{Result, Retry, TopicInfo};
 use crate::client::cluster_client;
 use crate::describe::MirrorRow;
 use crate::error::AdminError;
@@ -21,6 +22,8 @@ use crate::format::span;
 
 /// A record that expires within this time counts as deleted again.
 const RETENTION_MARGIN_MS: i64 = 600_000;
+/// The version of Metadata that came with Kafka 2.8.
+const METADATA_WITH_TOPIC_IDS: i16 = 10;
 
 /// Connects to the mirror's source, and to no other cluster.
 pub(super) async fn connect(
@@ -36,19 +39,49 @@ pub(super) async fn connect(
             .options()
             .clone()
     });
-    match cluster.metadata(&MetadataTopics::None).await {
-        Ok(_) => Ok(cluster),
-        Err(error) => Err(AdminError::Retriable(format!(
+    if let Err(error) = cluster.metadata(&MetadataTopics::None).await {
+        return Err(AdminError::Retriable(format!(
             "Cannot use the source at {bootstrap}: {error}\nThis connection uses the TLS and SASL \
              settings of --to-command-config, not those of the mirror"
-        ))),
+        )));
     }
+    let versions = cluster.any().await?.versions().range(ApiKey::METADATA);
+    if versions.is_none_or(|versions| versions.max < METADATA_WITH_TOPIC_IDS) {
+        return Err(AdminError::Precondition(format!(
+            "An undo needs Kafka 2.8 or later, and the source at {bootstrap} is older. tarn mirror \
+             restore creates a copy of the records on Tarn"
+        )));
+    }
+    Ok(cluster)
 }
 
 /// The configs of the selected topics that the target has.
 pub(super) async fn read_configs(context: &Context<'_>) -> Result<BTreeMap<Str, TopicConfigs>> {
     let names = context.target.topics().await?.into_keys().collect();
     configs::read(&context.target, names).await
+}
+
+/// The configs that the unfinished lost topics had.
+async fn original_configs(
+    context: &Context<'_>,
+    topics: &[TopicUndo],
+) -> Result<BTreeMap<Str, TopicConfigs>> {
+    let mut originals = BTreeMap::<Str, TopicConfigs>::new();
+    let mut on_tarn = Vec::new();
+    for topic in topics.iter().filter(|topic| topic.step != Step::Verified) {
+        if topic.is_lost_at_source() {
+            on_tarn.push(topic.name.clone());
+        } else if topic.is_lost() {
+            let configs = originals.entry(topic.name.clone()).or_default();
+            for (name, value) in &topic.task.mirror_topic.configs {
+                configs.insert(&name.into(), &value.into(), true);
+            }
+        }
+    }
+    let existing = context.tarn.topics().await?;
+    on_tarn.retain(|name| existing.contains_key(name));
+    originals.extend(configs::read(&context.tarn, on_tarn).await?);
+    Ok(originals)
 }
 
 /// The partitions and configs that the lost topics lack. A config that is set on a recreated topic
@@ -58,26 +91,29 @@ pub(super) async fn compare(
     config: &MirrorConfig,
     topics: &[TopicUndo],
 ) -> Result<TargetTopics> {
-    let lost = topics
-        .iter()
-        .filter(|topic| topic.is_lost() && topic.step != Step::Verified);
-    let names = Vec::from_iter(lost.map(|topic| topic.name.clone()));
-    if names.is_empty() {
+    let originals = original_configs(context, topics).await?;
+    if originals.is_empty() {
         return Ok(TargetTopics::new());
     }
-    let tarn = Brokers::new(
-        "Tarn",
-        context.tarn.cluster.clone(),
-        names,
-        context.tarn.retry_limit,
-    );
+    let mut lost = BTreeMap::new();
+    for topic in topics
+        .iter()
+        .filter(|topic| originals.contains_key(&topic.name))
+    {
+        let info = TopicInfo {
+            id: Uuid(topic.task.mirror_topic.id),
+            partitions: topic.partitions.len() as i32,
+            replicas: topic.task.mirror_topic.replicas as usize,
+        };
+        lost.insert(topic.name.clone(), info);
+    }
     let comparison = Comparison {
         is_same_cluster: true,
         new_topics: BTreeSet::new(),
         exclusions: Exclusions::of(config).map_err(AdminError::failed)?,
         merged_bytes_max: None,
     };
-    let mut compared = target::compare(&tarn, &context.target, &comparison).await?;
+    let mut compared = target::compare_with(lost, originals, &context.target, &comparison).await?;
     let current = read_configs(context).await?;
     for (name, topic) in &mut compared {
         let is_unset = |key: &str| {
@@ -126,13 +162,31 @@ pub(super) async fn prepare(
         identify(context, topics).await?;
         pending.retain(|_, topic| topic.lacks_partitions() || topic.has_settable_configs());
         let Some(name) = pending.keys().next() else {
-            return Ok(());
+            return set_local_configs(context, topics).await;
         };
         target::create_missing(&context.target, &pending).await?;
         target::set_configs(&context.target, &pending, false).await?;
         let text = format!("The source does not show the changes to topic {name}");
         retry.after(AdminError::Retriable(text)).await?;
     }
+}
+
+/// Gives a topic that was deleted on Tarn the configs that a comparison of two clusters ignores.
+async fn set_local_configs(context: &Context<'_>, topics: &[TopicUndo]) -> Result<()> {
+    for topic in topics
+        .iter()
+        .filter(|topic| topic.task.last_point_ms.is_some())
+    {
+        for current in configs::read(&context.target, vec![topic.name.clone()])
+            .await?
+            .values()
+        {
+            let mut lacking = topic.task.mirror_topic.configs.clone();
+            lacking.retain(|(name, _)| configs::is_local(name) && !current.is_set(name));
+            staging::set_configs(&context.target, &topic.name, &lacking).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Why `configs` would delete returned records, or later ones to make room for them. Only the
@@ -176,15 +230,7 @@ pub(super) async fn check_configs(
     topics: &[TopicUndo],
 ) -> Result<BTreeMap<Str, TopicRules>> {
     let current = read_configs(context).await?;
-    let on_tarn = context.tarn.topics().await?;
-    let lost = topics
-        .iter()
-        .filter(|topic| topic.is_lost() && on_tarn.contains_key(&topic.name));
-    let originals = configs::read(
-        &context.tarn,
-        lost.map(|topic| topic.name.clone()).collect(),
-    )
-    .await?;
+    let originals = original_configs(context, topics).await?;
     let merged_bytes_max = target::bytes_within_quotas(&context.target).await;
     let mut rules = BTreeMap::new();
     for topic in topics.iter().filter(|topic| topic.step != Step::Verified) {

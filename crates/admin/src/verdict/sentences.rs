@@ -284,7 +284,8 @@ impl Facts<'_> {
     /// What to do, and the command for it. `address` is this cluster's, for clients.
     pub(super) fn advice(&self, address: &str) -> (String, Option<String>) {
         if let Some(offer) = self.undo() {
-            let advice = "Records were deleted. If that was a mistake, return them:";
+            let advice = "Records were deleted. If that was a mistake, stop their consumers and \
+                          return them; groups may read some twice:";
             return (advice.into(), Some(self.undo_command(&offer)));
         }
         let of_all = |verb| self.command(verb, &self.topics());

@@ -46,7 +46,8 @@ pub(super) struct Undo {
     /// Continue although retention or compaction will remove records.
     #[arg(long)]
     accept_removal: bool,
-    /// Repeat a finished --to or an abandoned undo, and leave out transactions that are still open.
+    /// Repeat a finished --to or an abandoned undo, and leave out open transactions and records
+    /// that are unavailable.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -75,6 +75,12 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
     if mirror.lag.records_at_least > 0 {
         text += &throughput(&mirror.throughput);
     }
+    if mirror.has_archive {
+        text += &format!(
+            "Archive:    to roll back a compacted topic: tarn mirror undo {} TOPIC --to TIME\n",
+            mirror.mirror
+        );
+    }
     let notices = mirror
         .notices
         .iter()

@@ -39,7 +39,10 @@ fn tables(report: &UndoReport, layout: Layout) -> String {
             row.topic.clone(),
             row.partition.to_string(),
             number(row.new_offset),
-            number(row.read_again),
+            match row.read_again == row.read_again_max {
+                true => number(row.read_again),
+                false => format!("{} to {}", row.read_again, row.read_again_max),
+            },
             number(row.unread),
             if row.may_miss { "yes" } else { "no" }.to_owned(),
         ]
@@ -50,13 +53,13 @@ fn tables(report: &UndoReport, layout: Layout) -> String {
         "PARTITION",
         "MOVED-TO",
         "READS-AGAIN",
-        "UNREAD",
+        "MAX-UNREAD",
         "MAY-MISS",
     ];
     let groups = layout.ordered_table(
         heads,
         &report.groups,
-        |row| (row.may_miss, row.read_again),
+        |row| (row.may_miss, row.read_again_max),
         cells,
     );
     format!("\n{partitions}\n{groups}")

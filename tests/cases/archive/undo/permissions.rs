@@ -1,0 +1,135 @@
+//! An undo with exactly the permissions that docs/acls.md lists, on both clusters.
+
+use tarn_mirror_model::archive::ArchiveAction::{FindEnds, Plan, Probe, TakePoint, Undone};
+use tarn_tests::raw::RawClient;
+use tarn_tests::sasl::PLAIN_MODULE;
+
+use super::*;
+use crate::security::acls::{PASSWORD, call, call_until, error, grant, guarded, log_in};
+
+const TOPIC_DENIED: i64 = 29;
+const CLUSTER_DENIED: i64 = 31;
+const MIRROR_DENIED: i64 = 143;
+const TOPICS: [&str; 4] = ["t-emptied", "t-lost-deleted", "t-lost-recreated", "t-table"];
+const ON_TARN: [&str; 7] = [
+    "allow describe_configs mirror m",
+    "allow describe_configs topic t-*",
+    "allow read group tarn-undo-m",
+    "allow describe group readers",
+    "allow delete topic t-lost-*",
+    "allow alter_configs topic t-lost-*",
+    "allow all topic tarn-undo.*",
+];
+const ON_KAFKA: [&str; 8] = [
+    "allow read topic t-*",
+    "allow write topic t-*",
+    "allow read group readers",
+    "allow create topic t-lost-deleted",
+    "allow alter topic t-lost-recreated",
+    "allow alter_configs topic t-lost-recreated",
+    "allow alter_configs topic t-table",
+    "allow describe_configs topic t-*",
+];
+
+/// Grants the permissions on Tarn in steps, and checks what is denied before each.
+fn grant_on_tarn(tarn: &Tarn, port: u16) {
+    let admin = &mut RawClient::connect(tarn.port()).unwrap();
+    let ann = &mut log_in(port, "ann");
+    let request = |action: i8| {
+        json!({"MirrorName": "m", "Action": action,
+            "Prefix": "tarn-undo.", "Topics": TOPICS})
+    };
+    for (acl, code) in [
+        ("allow describe mirror m", MIRROR_DENIED),
+        ("allow alter mirror m", TOPIC_DENIED),
+        ("allow read topic t-*", TOPIC_DENIED),
+    ] {
+        grant(admin, "ann", &[acl]);
+        for action in [Plan, Undone] {
+            call_until(ann, code, "MirrorArchive", 0, request(action as i8));
+        }
+    }
+    grant(admin, "ann", &ON_TARN);
+    call_until(ann, 0, "MirrorArchive", 0, request(Undone as i8));
+    for action in [TakePoint, FindEnds, Probe] {
+        let response = call(ann, "MirrorArchive", 0, request(action as i8));
+        assert_eq!(error(&response), CLUSTER_DENIED, "{action:?}: {response}");
+    }
+}
+
+#[test]
+fn the_documented_permissions_allow_each_undo() {
+    let kafka_settings = guarded(&["ann"]);
+    let kafka = own_kafka(&kafka_settings);
+    let source = &kafka.cluster();
+    grant(
+        &mut RawClient::connect(kafka.port()).unwrap(),
+        "ann",
+        &ON_KAFKA,
+    );
+    let [emptied, deleted, recreated, prices] = TOPICS;
+    for topic in TOPICS {
+        let policy = if topic == prices { "compact" } else { "delete" };
+        source.create_topic(
+            topic,
+            2,
+            json!({"cleanup.policy": policy, "segment.ms": "3600000"}),
+        );
+        write(source, topic, "old", 0..10);
+        source.call(
+            "commit_offset",
+            json!({"group": "readers", "topic": topic, "offset": 4}),
+        );
+    }
+    let settings = guarded(&["ann"]);
+    let mut tarn = mirror_of(&kafka, settings.clone(), ARCHIVE, &TOPICS);
+    grant_on_tarn(&tarn, settings.port("USERS"));
+    await_offset(&tarn.cluster(), "readers", prices, 4);
+    let before = time_text(next_point(&tarn.bootstrap()));
+
+    delete_records(source, emptied, 0, -1);
+    source.call("delete_topic", json!({"topic": deleted}));
+    recreate(source, recreated);
+    write(source, prices, "wrong", 5..15);
+
+    let file = tarn.dir().join("ann.properties");
+    let properties = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
+         sasl.jaas.config={PLAIN_MODULE} required username=\"ann\" password=\"{PASSWORD}\";\n"
+    );
+    std::fs::write(&file, properties).unwrap();
+    let as_ann = format!(
+        "--command-config {0} --to-command-config {0} --to-bootstrap-server {1}",
+        file.display(),
+        kafka_settings.bootstrap("USERS")
+    );
+    for line in [
+        offered(&tarn.bootstrap(), &TOPICS[..3]),
+        format!("undo m {prices} --to {before} --yes"),
+    ] {
+        let undo = || succeeds(&settings.bootstrap("USERS"), &format!("{line} {as_ann}"));
+        assert_eq!(undo()["verified"], true);
+        assert_eq!(undo()["topics"], json!([]));
+    }
+    for (topic, offset) in TOPICS.into_iter().zip([14, 4, 4, 4]) {
+        assert_eq!(table(source, topic), numbered("old", 0..10), "{topic}");
+        await_offset(source, "readers", topic, offset);
+        await_config(source, topic, "segment.ms", "3600000");
+    }
+    await_output(
+        &tarn.bootstrap(),
+        "status m",
+        "is up to date with its source",
+    );
+
+    // The new topic is younger than this time.
+    let copy = succeeds(
+        &tarn.bootstrap(),
+        &format!("restore m {recreated} --since {before} --dry-run"),
+    );
+    assert!(
+        copy["warnings"].to_string().contains("The first point"),
+        "{copy}"
+    );
+    tarn.check_healthy();
+}

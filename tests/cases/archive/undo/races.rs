@@ -1,0 +1,186 @@
+//! An undo is held at one request, while a producer or another undo overtakes it.
+
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, Mutex};
+
+use tarn_tests::link::{Direction, Link};
+use tarn_tests::ports::free_port;
+use tarn_wire::ApiKey;
+
+use super::*;
+
+struct Trap {
+    api: ApiKey,
+    content: &'static [u8],
+    held: Sender<Sender<()>>,
+}
+
+/// A listener on which a test can hold requests.
+struct Gate {
+    link: Link,
+    traps: Arc<Mutex<Vec<Trap>>>,
+}
+
+impl Gate {
+    fn new() -> (Gate, Settings) {
+        let port = free_port();
+        let front = free_port();
+        let traps = Arc::new(Mutex::new(Vec::new()));
+        let armed = traps.clone();
+        let link = Link::tapping(front, port, Direction::Requests, move |frame| {
+            let matches = |trap: &mut Trap| {
+                frame.starts_with(&trap.api.0.to_be_bytes())
+                    && frame
+                        .windows(trap.content.len())
+                        .any(|part| part == trap.content)
+            };
+            let trap = armed.lock().unwrap().extract_if(.., matches).next();
+            if let Some(trap) = trap {
+                let (hold, released) = mpsc::channel();
+                trap.held.send(hold).ok();
+                released.recv_timeout(4 * SOON).ok();
+            }
+        });
+        (
+            Gate { link, traps },
+            Settings::default().listener_at("GATE", "PLAINTEXT", port, front),
+        )
+    }
+
+    /// Holds the next such request, until the value that [`held`] returns is dropped.
+    fn trap(&self, api: ApiKey, content: &'static [u8]) -> Receiver<Sender<()>> {
+        let (held, arrival) = mpsc::channel();
+        self.traps.lock().unwrap().push(Trap { api, content, held });
+        arrival
+    }
+}
+
+#[track_caller]
+fn held(trap: &Receiver<Sender<()>>, run: &Process) -> Sender<()> {
+    let hold = trap.recv_timeout(2 * SOON);
+    assert!(hold.is_ok(), "the request was not sent: {}", run.output());
+    hold.unwrap()
+}
+
+#[track_caller]
+fn exits(mut run: Process, code: i32, words: &str) {
+    let status = run.wait(2 * SOON).unwrap();
+    assert!(
+        status.code() == Some(code) && run.output().contains(words),
+        "{status}: {}",
+        run.output()
+    );
+}
+
+#[test]
+fn a_newer_value_survives_a_kill_before_its_repair_and_the_cleaner() {
+    let (gate, settings) = Gate::new();
+    let kafka = own_kafka(&settings);
+    let source = &kafka.cluster();
+    let configs = json!({"cleanup.policy": "compact", "segment.ms": "3600000",
+        "min.cleanable.dirty.ratio": "0", "max.compaction.lag.ms": "604800000"});
+    let yesterday_ms = now_ms() - DAY_MS;
+    for topic in ["table", "control"] {
+        source.create_topic(topic, 1, configs.clone());
+        write_at(source, topic, "old", 0..3, yesterday_ms);
+    }
+    let configs_now = || source.call("topic_config", json!({"topic": "table"}))["configs"].take();
+    let configs_before = configs_now();
+    let tarn = mirror_of(&kafka, Settings::default(), ARCHIVE, &["table"]);
+    let at = &tarn.bootstrap();
+    let undo = format!("undo m table --to {} --yes", time_text(next_point(at)));
+    for topic in ["table", "table", "control"] {
+        write_at(source, topic, "wrong", 0..3, yesterday_ms);
+    }
+
+    let append = gate.trap(ApiKey::PRODUCE, b"old 1");
+    let line = format!("{undo} --to-bootstrap-server {}", gate.link.bootstrap());
+    let mut run = spawn(at, &line, &tarn.dir().join("undo.log"));
+    let append = held(&append, &run);
+    write_at(source, "table", "new", 1..2, yesterday_ms);
+    let read_back = gate.trap(ApiKey::LIST_OFFSETS, b"table");
+    drop(append);
+    let _read_back = held(&read_back, &run);
+    run.kill();
+    assert_eq!(table(source, "table"), numbered("old", 0..3));
+
+    // These records close the segments.
+    for topic in ["table", "control"] {
+        write(source, topic, "new", 3..4);
+    }
+    wait::until(2 * SOON, "the cleaner has run", || {
+        let left = values(source, "control", "old");
+        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+    });
+    let report = succeeds(at, &undo).to_string();
+    assert_eq!(table(source, "table"), ["old 0", "new 1", "old 2", "new 3"]);
+    assert_eq!(configs_now(), configs_before);
+    assert!(report.contains("about 3 keys"), "{report}");
+}
+
+#[test]
+fn only_one_of_two_different_undos_writes() {
+    /// The mirror's name, and the action.
+    const BUILD: &[u8] = b"\x02m\x02";
+    let source = &Kafka::shared().cluster();
+    let topic = &unique("contested");
+    source.create_topic(topic, 1, json!({}));
+    write(source, topic, "old", 0..10);
+    let (gate, settings) = Gate::new();
+    let tarn = mirror(settings, ARCHIVE, &[topic]);
+    let at = &tarn.bootstrap();
+    // With --force, each run is another producer.
+    let undo = &format!(
+        "undo m {topic} --since {} --force --yes",
+        time_text(next_point(at))
+    );
+    let delete = || {
+        tarn.await_caught_up(source, topic, 1, SOON);
+        delete_records(source, topic, 0, -1);
+    };
+    let start = |api, content| {
+        let trap = gate.trap(api, content);
+        let run = spawn(
+            &gate.link.bootstrap(),
+            undo,
+            &tarn.dir().join(unique("undo")),
+        );
+        (held(&trap, &run), run)
+    };
+    let check = || {
+        assert_eq!(values(source, topic, ""), numbered("old", 0..10));
+        let topics = tarn.cluster().call("list_topics", json!({})).to_string();
+        assert!(!topics.contains("tarn-undo"), "{topics}");
+    };
+
+    // One finishes before the other creates its staging topic.
+    delete();
+    let (build, slow) = start(ApiKey::MIRROR_ARCHIVE, BUILD);
+    succeeds(at, undo);
+    drop(build);
+    exits(slow, 2, "Another undo");
+    check();
+
+    // One finds a staging topic without checkpoints, whose creator then copies from it.
+    delete();
+    let (checkpoint, creator) = start(ApiKey::OFFSET_COMMIT, b"tarn-undo-m");
+    let (vote, rival) = start(ApiKey::PRODUCE, b"discard ");
+    let verified = gate.trap(ApiKey::OFFSET_COMMIT, b"\"isVerified\":true");
+    drop(checkpoint);
+    let verified = held(&verified, &creator);
+    drop(vote);
+    exits(rival, 2, "Another undo");
+    drop(verified);
+    exits(creator, 0, "Returned 10 records");
+    check();
+
+    // The same, but the creator's vote comes second.
+    delete();
+    let (checkpoint, creator) = start(ApiKey::OFFSET_COMMIT, b"tarn-undo-m");
+    let (deletion, rival) = start(ApiKey::DELETE_TOPICS, b"\0");
+    drop(checkpoint);
+    exits(creator, 2, "Another undo");
+    drop(deletion);
+    exits(rival, 0, "Returned 10 records");
+    check();
+}
