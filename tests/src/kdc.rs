@@ -128,6 +128,15 @@ impl Kdc {
         self.add_key(principal, &self.keytab(principal));
     }
 
+    /// Makes a login take one more request, as Active Directory does.
+    pub fn require_preauthentication(&self, principal: &str) {
+        run(
+            self.dir(),
+            "kadmin.local",
+            &["modprinc", "+requires_preauth", principal],
+        );
+    }
+
     /// Gives a principal a new key, and replaces its keytab with one that has only that key.
     ///
     /// # Panics

@@ -98,5 +98,5 @@ pub(crate) fn target_client(bootstrap: &str, config: Option<&Path>) -> Result<Cl
 pub(crate) fn security(written: Vec<(String, String)>) -> Result<ClientSecurity, InvalidKey> {
     let written: Properties = written.into_iter().collect();
     let resolved = Providers::of_tool(&written)?.resolve_all(&written)?;
-    ClientSecurity::new(&resolved, &LoginRules::unrestricted())
+    ClientSecurity::new(&resolved, &LoginRules::of_tool())
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_security::ClientSecurity;
+use tarn_security::sasl::Mechanism;
 use tarn_transport::Transport;
 use tarn_types::BoxFuture;
 use tarn_wire::fetch_stream::{FetchEvent, FetchLimits, FetchStream};
@@ -117,9 +118,13 @@ impl Connection {
     /// is not a Kafka.
     pub async fn open(peer: Peer, options: ConnectionOptions) -> Result<Connection> {
         let login = options.security.login.as_ref();
-        if login.is_some_and(|login| login.has_other_encoding()) {
+        let has_other_encoding = login.is_some_and(|login| login.has_other_encoding());
+        let needs_ticket = login.is_some_and(|login| login.mechanism() == Mechanism::Gssapi);
+        if has_other_encoding || needs_ticket {
             match Connection::open_once(peer.clone(), options.clone()).await {
-                Err(ClientError::Login { .. }) => {}
+                Err(ClientError::Login { .. }) if has_other_encoding => {}
+                // The broker does not wait for a slow KDC. The ticket is cached now.
+                Err(ClientError::Closed { .. }) if needs_ticket => {}
                 outcome => return outcome,
             }
         }

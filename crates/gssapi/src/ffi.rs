@@ -146,6 +146,27 @@ impl<'a> KeyValueSet<'a> {
     }
 }
 
+/// `krb5_keytab_entry`.
+#[repr(C)]
+#[derive(Default)]
+pub(crate) struct KeytabEntry {
+    magic: i32,
+    pub(crate) principal: Object,
+    timestamp: i32,
+    version: u32,
+    key: KeyBlock,
+}
+
+/// `krb5_keyblock`.
+#[repr(C)]
+#[derive(Default)]
+struct KeyBlock {
+    magic: i32,
+    encryption_type: i32,
+    length: u32,
+    contents: *mut u8,
+}
+
 /// A name, credential, context or cache.
 type Object = *mut c_void;
 /// An optional argument that this crate never passes.
@@ -205,7 +226,18 @@ functions! {
     krb5_cc_destroy(Object, Object) -> i32;
     krb5_cc_resolve(Object, *const c_char, *mut Object) -> i32;
     krb5_free_context(Object);
+    krb5_free_error_message(Object, *const c_char);
+    krb5_free_keytab_entry_contents(Object, *mut KeytabEntry) -> i32;
+    krb5_free_unparsed_name(Object, *mut c_char);
+    krb5_get_error_message(Object, i32) -> *const c_char;
     krb5_init_context(*mut Object) -> i32;
+    krb5_kt_add_entry(Object, Object, *mut KeytabEntry) -> i32;
+    krb5_kt_close(Object, Object) -> i32;
+    krb5_kt_end_seq_get(Object, Object, *mut Object) -> i32;
+    krb5_kt_next_entry(Object, Object, *mut KeytabEntry, *mut Object) -> i32;
+    krb5_kt_resolve(Object, *const c_char, *mut Object) -> i32;
+    krb5_kt_start_seq_get(Object, Object, *mut Object) -> i32;
+    krb5_unparse_name(Object, Object, *mut *mut c_char) -> i32;
 }
 
 /// A failure is not remembered, so the package can be installed while the process runs.

@@ -6,12 +6,15 @@
 #![expect(unsafe_code, reason = "calls a C library")]
 
 mod ffi;
+mod keytab;
 
 use std::ffi::{CStr, CString, c_int, c_void};
 use std::ptr::{null, null_mut};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ffi::{Buffer, Functions, KeyValue, KeyValueSet, Oid, OidSet, OwnedBuffer, Release, functions};
+use keytab::Keytab;
 
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,7 +70,7 @@ impl Name {
         Name::import(text, ffi::PRINCIPAL_NAME)
     }
 
-    /// `SERVICE@HOST`, or `SERVICE` for that service on any host.
+    /// `SERVICE@HOST`. The library may look the host up in DNS when the name is used.
     pub fn service(text: &str) -> Result<Name, Error> {
         Name::import(text, ffi::SERVICE_NAME)
     }
@@ -148,6 +151,20 @@ impl Credential {
     pub fn of_service(name: &Name, keytab: &str) -> Result<Credential, Error> {
         let store = [(c"keytab", &*format!("FILE:{keytab}"))];
         Credential::acquire(Some(name), ffi::ACCEPT, &store)
+    }
+
+    /// Of `service` on every host for which the file `keytab` has a key. The library can select
+    /// these keys by a name without a host, but it then looks this machine up in DNS.
+    pub fn of_service_on_any_host(service: &str, keytab: &str) -> Result<Credential, Error> {
+        static COPIES: AtomicU64 = AtomicU64::new(0);
+        let copy_name = format!("MEMORY:keys-{}", COPIES.fetch_add(1, Ordering::Relaxed));
+        let copy = Keytab::open(&c_string(&copy_name)?)?;
+        let file = Keytab::open(&c_string(&format!("FILE:{keytab}"))?)?;
+        if !file.copy_service(service, &copy)? {
+            let text = format!("the keytab {keytab} has no key of the service {service}");
+            return Err(Error::Failed(text));
+        }
+        Credential::acquire(None, ffi::ACCEPT, &[(c"keytab", &copy_name)])
     }
 
     /// Of a client whose keys are in the file `keytab`. Asks the KDC for a ticket, and stores it in

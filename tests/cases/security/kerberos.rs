@@ -1,6 +1,7 @@
 //! GSSAPI with a real KDC: mirrors of a Kafka that requires it, and its clients after a failover.
 
 mod faults;
+mod lost_site;
 mod rules;
 
 use std::fs;
@@ -60,17 +61,21 @@ fn client(kdc: &Kdc, principal: &str, broker: &Settings) -> Settings {
 
 /// Its mirrors may use the KDC's keytabs.
 fn launch(kdc: &Kdc, settings: &Settings, variables: &[(&str, String)]) -> Tarn {
+    let mut launcher = vec!["env".to_owned()];
+    for (name, value) in kdc.environment().iter().chain(variables) {
+        launcher.push(format!("{name}={value}"));
+    }
+    launch_under(kdc, settings, &launcher)
+}
+
+fn launch_under(kdc: &Kdc, settings: &Settings, launcher: &[String]) -> Tarn {
     let (scratch, placement) = (Scratch::new("tarn"), placements(1).remove(0));
     let allowed = kdc.dir().display();
     let settings = settings
         .clone()
         .set("config.providers.remote.allowed.paths", allowed);
     tarn::write_config(scratch.path(), &placement, &settings.pairs());
-    let mut launcher = vec!["env".to_owned()];
-    for (name, value) in kdc.environment().iter().chain(variables) {
-        launcher.push(format!("{name}={value}"));
-    }
-    tarn::run_under(scratch.path(), &launcher);
+    tarn::run_under(scratch.path(), launcher);
     Tarn::launch_in(scratch, &placement)
 }
 

@@ -17,6 +17,8 @@ pub struct LoginRules {
     pub(super) aws_environment: bool,
     /// The Kerberos tickets of the process's user may be used.
     pub(super) ticket_cache: bool,
+    /// Nothing retries a login that fails.
+    pub(super) is_tool: bool,
 }
 
 impl LoginRules {
@@ -35,16 +37,26 @@ impl LoginRules {
             any_url: false,
             aws_environment: keys::flag(broker, AWS_ENVIRONMENT),
             ticket_cache: false,
+            is_tool: false,
         }
     }
 
     /// For a tool: it runs with the rights of the person who wrote its configuration.
+    pub fn of_tool() -> LoginRules {
+        LoginRules {
+            is_tool: true,
+            ..LoginRules::unrestricted()
+        }
+    }
+
+    /// For configs that the owner of the process has written.
     pub fn unrestricted() -> LoginRules {
         LoginRules {
             urls: Vec::new(),
             any_url: true,
             aws_environment: true,
             ticket_cache: true,
+            is_tool: false,
         }
     }
 

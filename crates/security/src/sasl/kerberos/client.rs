@@ -13,6 +13,9 @@ use crate::{InvalidKey, Properties};
 
 const TIMEOUT: &str = "sasl.login.read.timeout.ms";
 const TIMEOUT_MS_DEFAULT: u64 = 4_000;
+/// A tool makes one attempt, in which the library must get past the KDCs that are down. Its own
+/// `--timeout` usually ends sooner.
+const TOOL_TIMEOUT_MS_DEFAULT: u64 = 300_000;
 
 /// Where a client's tickets come from.
 #[derive(Clone)]
@@ -77,12 +80,17 @@ impl KerberosClient {
         load_library("sasl.mechanism")?;
         let unnamed = || InvalidKey::new(SERVICE_NAME, "is required for GSSAPI; usually kafka");
         let timeout_ms = keys::number(properties, TIMEOUT, 1..=u64::from(u32::MAX))?;
+        let default_ms = if rules.is_tool {
+            TOOL_TIMEOUT_MS_DEFAULT
+        } else {
+            TIMEOUT_MS_DEFAULT
+        };
         Ok(KerberosClient {
             service: service_name(properties, options)?
                 .ok_or_else(unnamed)?
                 .to_owned(),
             tickets: Tickets::of(options, rules)?,
-            timeout: Duration::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT)),
+            timeout: Duration::from_millis(timeout_ms.unwrap_or(default_ms)),
         })
     }
 

@@ -1,4 +1,4 @@
-//! The listener's side of GSSAPI. It needs only its keytab, and never contacts the KDC.
+//! The listener's side of GSSAPI. It needs only its keytab, and never contacts the KDC or DNS.
 
 use std::env;
 use std::fs::{self, File};
@@ -111,7 +111,7 @@ impl KerberosServer {
         let (service, keytab) = (self.service.clone(), self.keytab.clone());
         on_thread(move || {
             let _permit = permit;
-            Credential::of_service(&Name::service(&service)?, &keytab)?.accept(&token)
+            Credential::of_service_on_any_host(&service, &keytab)?.accept(&token)
         })
         .await
     }
