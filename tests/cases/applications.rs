@@ -6,6 +6,7 @@
 
 mod application;
 mod connect;
+mod cuts;
 mod debezium;
 mod flink;
 mod librdkafka;

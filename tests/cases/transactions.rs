@@ -1,10 +1,11 @@
 //! Transactions: the protocol beside Kafka's, real clients and tools, faults, and mirroring.
 
-mod adoption;
+pub(crate) mod adoption;
 mod auditors;
 mod bank;
 mod boundary;
 mod clients;
+mod cuts;
 mod failover;
 mod mirroring;
 mod producer;

@@ -307,6 +307,23 @@ impl Admin {
         known
     }
 
+    /// Lets producers without KIP-890 repeat their last commit after a switchover. Only warns if
+    /// that fails, because the topics have moved.
+    pub(crate) async fn adopt_final_commits(&self, mirror: &str, topics: &[String]) {
+        let action = ConsistentAction::AdoptFinal;
+        match self
+            .consistent((mirror, topics), action, None, ADOPTION_WAIT)
+            .await
+        {
+            Err(error) if !error.is_unknown_action() => self.events.warn(format!(
+                "Cannot adopt the last commits of the source: {error}. A producer that was cut off \
+                 during a commit may write that transaction again. Run the command again before \
+                 you move such producers."
+            )),
+            _ => {}
+        }
+    }
+
     /// Waits until the commits of the source can be repeated on this cluster. Only warns if they
     /// cannot yet, because the topics have failed over.
     pub(crate) async fn await_adoption(&self, mirror: &str, limit: Duration) {

@@ -34,6 +34,8 @@ pub enum Phase {
         #[serde(skip)]
         problem: Option<String>,
     },
+    /// The source's open transactions are aborted.
+    Transactions { aborted_ids: BTreeSet<String> },
     /// The source is quiet and the lag is 0.
     Quiet { quiet_ms: i64 },
     /// Consumer groups have had their final sync.
@@ -136,6 +138,7 @@ impl Phase {
             Phase::Begin { .. } => "begin",
             Phase::CatchUp { .. } => "catch-up",
             Phase::Fence { .. } => "fence",
+            Phase::Transactions { .. } => "transactions",
             Phase::Quiet { .. } => "quiet",
             Phase::GroupsSynced { .. }
             | Phase::GroupsCopied { .. }
@@ -181,6 +184,9 @@ impl Phase {
                 topics,
                 problem,
             } => fence_text(*fenced, &of_topics(*topics), problem.as_deref()),
+            Transactions { aborted_ids } => {
+                wording.count(aborted_ids.len(), "open transaction") + " aborted at the source"
+            }
             Quiet { quiet_ms } => quiet_text(*quiet_ms),
             GroupsSynced { groups, skipped } => {
                 wording.count(*groups, "group") + &format!(" synced, {skipped} skipped")

@@ -52,6 +52,8 @@ pub struct PromoteOptions {
     pub lease: Duration,
     /// Whether to deny writes at the source with an ACL.
     pub fence: bool,
+    /// Abort the source's open transactions on the topics, instead of waiting for them.
+    pub abort_transactions: bool,
     /// Continue although groups, ACLs or configs cannot be synced.
     pub force: bool,
 }
@@ -63,6 +65,7 @@ impl Default for PromoteOptions {
             quiet_period: Duration::from_secs(5),
             lease: Duration::from_secs(30),
             fence: true,
+            abort_transactions: false,
             force: false,
         }
     }
@@ -410,6 +413,7 @@ impl<'a> Promotion<'a> {
             admin
                 .torn_transactions(mirror, topics, PLAIN_ADOPTION_WAIT)
                 .await;
+            admin.adopt_final_commits(mirror, topics).await;
             admin.await_adoption(mirror, ADOPTION_WAIT).await;
         };
         tokio::join!(watched, adopted);

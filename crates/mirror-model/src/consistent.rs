@@ -9,12 +9,19 @@ pub enum ConsistentAction {
     Preview = 1,
     /// Fail over at the current point.
     FailOver = 2,
+    /// After a switchover: read the source's final state, and adopt every commit that is whole.
+    AdoptFinal = 3,
 }
 
 impl ConsistentAction {
     /// `None` for an unknown value.
     pub fn from_code(code: i8) -> Option<ConsistentAction> {
-        let all = [Self::Describe, Self::Preview, Self::FailOver];
+        let all = [
+            Self::Describe,
+            Self::Preview,
+            Self::FailOver,
+            Self::AdoptFinal,
+        ];
         all.into_iter().find(|it| *it as i8 == code)
     }
 }

@@ -24,13 +24,25 @@ pub enum PromoteAction {
     Check = 6,
     /// As `Check`, and also lower the group offsets that are ahead of the source's.
     FinalSync = 7,
+    /// Abort the source's open transactions on the topics.
+    AbortTransactions = 8,
 }
 
 impl PromoteAction {
     /// `None` for an action of a later release.
     pub fn from_wire(number: i8) -> Option<PromoteAction> {
         use PromoteAction::*;
-        let all = [Begin, Renew, Fence, Commit, Abort, Lift, Check, FinalSync];
+        let all = [
+            Begin,
+            Renew,
+            Fence,
+            Commit,
+            Abort,
+            Lift,
+            Check,
+            FinalSync,
+            AbortTransactions,
+        ];
         all.into_iter().find(|it| *it as i8 == number)
     }
 }

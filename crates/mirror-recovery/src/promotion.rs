@@ -6,6 +6,7 @@
 mod check;
 mod leases;
 mod markers;
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -134,6 +135,14 @@ impl Promotions {
     }
 }
 
+fn check_begin(request: &PromoteMirrorTopicsRequest) -> Result<(), MirrorError> {
+    if request.topics.is_empty() || !LEASE_MS.contains(&request.lease_ms) {
+        let text = "a promotion requires at least one topic and a lease between 1 s and 1 h";
+        return Err(MirrorError::InvalidRequest(text.into()));
+    }
+    Ok(())
+}
+
 fn check_rights(
     rights: &Rights,
     action: PromoteAction,
@@ -180,14 +189,8 @@ impl Promotions {
         let step = |name, decision: Step| self.promotion_step(name, &run, decision);
         let mut answer = PromoteMirrorTopicsResponse::default();
         match action {
-            PromoteAction::Begin
-                if run.topics.is_empty() || !LEASE_MS.contains(&request.lease_ms) =>
-            {
-                let text =
-                    "a promotion requires at least one topic and a lease between 1 s and 1 h";
-                return Err(MirrorError::InvalidRequest(text.into()));
-            }
             PromoteAction::Begin => {
+                check_begin(&request)?;
                 step(STORE_PROMOTION, PromoteTopics::begin).await?;
                 // Partitions and settings that the source has got lately.
                 self.refresher.refresh_soon(mirror);
@@ -200,6 +203,7 @@ impl Promotions {
             PromoteAction::Check | PromoteAction::FinalSync => {
                 answer = self.check(rights, &run, action).await?
             }
+            PromoteAction::AbortTransactions => answer = self.abort_open(caller, &run).await?,
             PromoteAction::Commit => {
                 step(COMMIT_PROMOTION, PromoteTopics::commit).await?;
                 note("committed");

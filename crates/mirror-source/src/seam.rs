@@ -18,7 +18,7 @@ pub mod groups;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use tarn_client::{LeaderView, PartitionEnd, PartitionEnds, PartitionKey};
+use tarn_client::{LeaderView, PartitionEnd, PartitionEnds, PartitionKey, Versions};
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::{Acl, InvalidAcl};
 use tarn_mirror_model::config::SourceSettings;
@@ -178,6 +178,17 @@ pub type LogEndsByPartition = BTreeMap<(Str, i32), i64>;
 /// The SCRAM mechanisms of each user, by their numbers on the wire.
 pub type ScramMechanisms = BTreeMap<Str, BTreeSet<i8>>;
 
+/// A transaction that is open at the source.
+#[derive(Clone, Debug)]
+pub struct SourceTransaction {
+    /// Its transactional id.
+    pub id: Str,
+    pub(crate) coordinator: NodeId,
+    pub(crate) producer_id: i64,
+    pub(crate) producer_epoch: i16,
+    pub(crate) timeout_ms: i32,
+}
+
 /// A source cluster of one mirror. Cheap to clone behind its `Arc`; connects when first asked.
 pub trait Source: Send + Sync + 'static {
     /// Asks who the source is. Fresh, never cached.
@@ -272,9 +283,24 @@ pub trait Source: Send + Sync + 'static {
     fn scram_users(&self) -> BoxFuture<'_, Result<ScramMechanisms, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("listing SCRAM users".into())) })
     }
+    /// The request versions that one of its brokers advertises.
+    fn api_versions(&self) -> BoxFuture<'_, Result<Versions, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("ApiVersions".into())) })
+    }
     /// Whether it has a transactional id that the mirror may describe.
     fn has_transactional_ids(&self) -> BoxFuture<'_, Result<bool, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("ListTransactions".into())) })
+    }
+    /// The open transactions that include one of `topics`, as far as the mirror may describe them.
+    fn open_transactions(
+        &self,
+        _topics: BTreeSet<Str>,
+    ) -> BoxFuture<'_, Result<Vec<SourceTransaction>, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("ListTransactions".into())) })
+    }
+    /// Starts to abort a transaction, which fences its producer at the source.
+    fn abort_transaction(&self, _: SourceTransaction) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("InitProducerId".into())) })
     }
     /// Where the source has these topics from. Empty when it is no Tarn.
     fn trace(

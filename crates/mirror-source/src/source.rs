@@ -22,6 +22,7 @@ mod quotas;
 mod reader;
 mod topics;
 mod trace;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tarn_client::{
     ClientError, Cluster, ClusterOptions, ConnectionOptions, HostPort, LeaderView, MetadataTopics,
-    text_cut,
+    Versions, text_cut,
 };
 use tarn_fetch::{ConnectionPool, NoOffset};
 use tarn_metadata::QuotaKey;
@@ -48,7 +49,7 @@ use crate::claims::OFFSET_END_MAX;
 use crate::seam::groups::{GroupConfigQuery, GroupQuery, SourceGroupConfigs, SourceGroups};
 use crate::seam::{
     PartitionAssignment, Reachability, ScramMechanisms, Source, SourceAcls, SourceCluster,
-    SourceError, SourceMirror, SourceTopic, SourceTopicConfigs, TopicAnswer,
+    SourceError, SourceMirror, SourceTopic, SourceTopicConfigs, SourceTransaction, TopicAnswer,
 };
 pub use content::REMOTE_READ_WAIT_MS;
 pub(crate) use content::{Finding, Subject, batch_from, compare_all};
@@ -483,6 +484,21 @@ impl Source for SourceClient {
 
     fn scram_users(&self) -> BoxFuture<'_, Result<ScramMechanisms, SourceError>> {
         Box::pin(inventory::scram_users(self))
+    }
+
+    fn api_versions(&self) -> BoxFuture<'_, Result<Versions, SourceError>> {
+        Box::pin(inventory::api_versions(self))
+    }
+
+    fn open_transactions(
+        &self,
+        topics: BTreeSet<Str>,
+    ) -> BoxFuture<'_, Result<Vec<SourceTransaction>, SourceError>> {
+        Box::pin(transactions::open(self, topics))
+    }
+
+    fn abort_transaction(&self, open: SourceTransaction) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(transactions::abort(self, open))
     }
 
     fn has_transactional_ids(&self) -> BoxFuture<'_, Result<bool, SourceError>> {

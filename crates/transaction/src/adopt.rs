@@ -39,6 +39,33 @@ fn partitions(source: &AdoptedTransaction) -> impl Iterator<Item = TopicPartitio
     partitions.map(|it| TopicPartition::new(it.topic.detach(), it.partition))
 }
 
+fn owner(source: &AdoptedTransaction) -> Option<Producer> {
+    known(source.owner_producer_id, source.owner_producer_epoch)
+}
+
+/// Reserves an id that is unused here for its latest producer at the source.
+fn adopt_owner(next: &mut Transaction, source: &AdoptedTransaction, now_ms: i64) {
+    let is_unused = next.is_adopted && next.is_idle_since(i64::MAX);
+    let Some(owner) = owner(source).filter(|_| is_unused) else {
+        return;
+    };
+    if owner.id != next.producer.id || owner.epoch > next.producer.epoch {
+        next.producer = owner;
+        next.previous = None;
+        // A mirror of this cluster must not attribute an earlier commit to the owner.
+        next.state = State::Empty;
+        next.updated_ms = now_ms;
+    }
+    if source.timeout_ms > 0 {
+        next.timeout_ms = source.timeout_ms;
+    }
+    next.repeatable_until_ms = if next.producer == owner {
+        source.repeatable_until_ms
+    } else {
+        -1
+    };
+}
+
 /// Pure. Nothing that a local producer depends on is replaced.
 fn decide(
     stored: Option<&Transaction>,
@@ -80,9 +107,12 @@ fn decide(
             adopted_at: metadata_offset,
             ..adopted(producer, State::Ongoing)
         }),
-        _ => (stored.cloned()).or_else(|| Some(adopted(committed?, State::CompleteCommit))),
+        _ => (stored.cloned())
+            .or_else(|| Some(adopted(committed?, State::CompleteCommit)))
+            .or_else(|| Some(adopted(owner(source)?, State::Empty))),
     };
     if let Some(next) = &mut next {
+        adopt_owner(next, source, now_ms);
         next.adopted_commit = committed.filter(|it| !is_known(it)).or(earlier);
         // An id that was about to expire must last for the job that is restored.
         if next.adopted_commit != earlier && next.is_idle_since(now_ms) {

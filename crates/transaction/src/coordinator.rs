@@ -9,7 +9,7 @@ use tarn_coordinator::{
     partition_for_key,
 };
 use tarn_group::GroupCoordinator;
-use tarn_metadata::{Delta, Image, TRANSACTION_VERSION};
+use tarn_metadata::{Delta, Image, PARTIAL_FAILURE_FORMAT, TRANSACTION_VERSION};
 use tarn_replica::{Producer, ReplicaManager};
 use tarn_types::{Clock, NodeId, topics};
 use tarn_wire::{ErrorCode, Str};
@@ -194,12 +194,16 @@ impl TransactionCoordinator {
     {
         let partition = self.partition_of(id)?;
         let deadline = Instant::now() + patience;
+        let stores_origin = self.image().allows_format(PARTIAL_FAILURE_FORMAT);
         loop {
             let completed = self.completion(id).notified();
             let (id, decide) = (id.clone(), decide.clone());
             let turn = move |shard: &mut TransactionShard, now_ms: i64| {
                 let stored = shard.transactions.get(&id);
-                let step = decide(stored, Context { now_ms, fresh_id })?;
+                let mut step = decide(stored, Context { now_ms, fresh_id })?;
+                if !stores_origin && let Some(next) = &mut step.next {
+                    next.origin = None;
+                }
                 if let (Some(stored), Some(next)) = (stored, &step.next) {
                     stored.check_replacement(next);
                 }

@@ -4,7 +4,7 @@
 //! `state` is the pure state machine of one transactional id. `shard` binds it to the coordinator
 //! runtime, and `markers` finishes the transactions that it has decided. `verify` and
 //! `write_markers` are the side of a partition leader. `adopt` takes over the transactions of a
-//! mirror's source at a failover.
+//! mirror's source at a failover, and `moved` its running producers.
 //!
 //! Invariants (docs/invariants.md):
 //! * T-1 a decision is replicated before a client or a partition learns of it, and never changes.
@@ -12,12 +12,14 @@
 //!   The next transaction of the id cannot begin before that.
 //! * T-3 a partition accepts a transactional batch only for a transaction that will send it a
 //!   marker.
+//! * T-4 a producer that a mirror's source has fenced never fences its successor.
 
 mod admin;
 mod adopt;
 mod config;
 mod coordinator;
 mod markers;
+mod moved;
 mod producer_api;
 mod records;
 mod shard;

@@ -21,6 +21,7 @@ use tarn_wire::messages::{
 use tarn_wire::{ErrorCode, Str};
 
 use crate::coordinator::TransactionCoordinator;
+use crate::moved;
 use crate::shard::{TransactionShard, is_overtaken_by_mirror};
 use crate::state::{self, Context, Decision, Protocol, Rejection, Step, Transaction};
 
@@ -185,8 +186,19 @@ impl TransactionCoordinator {
             }
             stored.end(producer, commit, protocol, context)
         };
+        let may_continue = !commit
+            && protocol == Protocol::V2
+            && self.is_enabled()
+            && moved::may_have_moved(&self.image(), producer);
+        let timeout_ms_max = self.config.timeout_ms_max;
+        let decide = move |stored: Option<&Transaction>, context| match end(stored, context) {
+            Err(Rejection::Error(UNKNOWN_ID)) if may_continue => {
+                moved::abort(stored, producer, timeout_ms_max, context)
+            }
+            decision => decision,
+        };
         let result = self
-            .decide_allocating(&request.transactional_id, allocate, end)
+            .decide_allocating(&request.transactional_id, allocate, decide)
             .await;
         let next = result.unwrap_or(NO_PRODUCER);
         EndTxnResponse {

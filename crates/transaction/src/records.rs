@@ -74,6 +74,9 @@ fn to_value(it: &Transaction) -> TransactionLogValue {
         metadata_offset: it.metadata_offset,
         is_adopted: it.is_adopted,
         adopted_at_offset: it.adopted_at,
+        repeatable_until_ms: it.repeatable_until_ms,
+        origin_producer_id: it.origin.map_or(-1, |origin| origin.id),
+        origin_producer_epoch: it.origin.map_or(-1, |origin| origin.epoch),
         adopted_producer_id: it.adopted_commit.map_or(-1, |adopted| adopted.id),
         adopted_producer_epoch: it.adopted_commit.map_or(-1, |adopted| adopted.epoch),
         ..Default::default()
@@ -133,6 +136,11 @@ fn parse_value(value: Bytes) -> Result<Transaction, ReplayError> {
         metadata_offset: value.metadata_offset,
         is_adopted: value.is_adopted,
         adopted_at: value.adopted_at_offset,
+        repeatable_until_ms: value.repeatable_until_ms,
+        origin: known(value.origin_producer_id).map(|id| Producer {
+            id,
+            epoch: value.origin_producer_epoch,
+        }),
         adopted_commit: known(value.adopted_producer_id).map(|id| Producer {
             id,
             epoch: value.adopted_producer_epoch,

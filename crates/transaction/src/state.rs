@@ -94,6 +94,11 @@ pub(crate) struct Transaction {
     pub(crate) adopted_commit: Option<Producer>,
     /// The metadata offset of the latest failover whose open transaction was adopted, or -1.
     pub(crate) adopted_at: i64,
+    /// Until then, a commit of the adopted `producer` repeats its last one at the source, although
+    /// all its transactions have the same epoch.
+    pub(crate) repeatable_until_ms: i64,
+    /// The id and epoch that the running producer had on the cluster from which it came.
+    pub(crate) origin: Option<Producer>,
 }
 
 /// What a decision needs besides the request.
@@ -159,12 +164,18 @@ pub(crate) fn init(
     timeout_ms: i32,
     context: Context,
 ) -> Decision {
+    let is_arriving = expected.is_some_and(|caller| stored.is_none_or(|id| id.yields_to(caller)));
+    let origin = if is_arriving || expected.is_none() {
+        expected
+    } else {
+        stored.and_then(|stored| stored.origin)
+    };
     let producer = match stored {
         // Also for a producer that comes from another cluster, or whose id has expired.
         None => context.fresh_producer()?,
         Some(stored) => {
             let is_retry = expected.is_some() && expected == stored.previous;
-            let may_replace = is_retry || stored.is_adopted;
+            let may_replace = is_retry || is_arriving;
             if expected.is_some_and(|it| !may_replace && !stored.is_held_by(it)) {
                 return Err(ErrorCode::PRODUCER_FENCED.into());
             }
@@ -174,6 +185,7 @@ pub(crate) fn init(
             if stored.state == State::Ongoing {
                 let fenced = Transaction {
                     previous: expected,
+                    origin,
                     ..stored.aborted(context.now_ms)
                 };
                 return Ok(Step {
@@ -197,6 +209,7 @@ pub(crate) fn init(
     };
     Step::store(Transaction {
         previous: expected,
+        origin,
         adopted_commit: stored.and_then(|it| it.adopted_commit),
         adopted_at: stored.map_or(-1, |it| it.adopted_at),
         ..Transaction::empty(producer, timeout_ms, context.now_ms)
@@ -219,6 +232,8 @@ impl Transaction {
             is_adopted: false,
             adopted_commit: None,
             adopted_at: -1,
+            repeatable_until_ms: -1,
+            origin: None,
         }
     }
 
@@ -230,6 +245,22 @@ impl Transaction {
 
     fn is_held_by(&self, producer: Producer) -> bool {
         producer == self.successor() && producer.epoch < i16::MAX
+    }
+
+    /// Whether a running producer of another cluster may take the id. That cluster's order of
+    /// producers decides, not the order in which they arrive. Guards T-4.
+    fn yields_to(&self, caller: Producer) -> bool {
+        if self.is_adopted {
+            return caller.id == self.producer.id && caller.epoch >= self.producer.epoch;
+        }
+        self.origin
+            .is_some_and(|origin| caller.id == origin.id && caller.epoch > origin.epoch)
+    }
+
+    /// Whether the last transaction of a producer of a mirror's source is committed here.
+    pub(crate) fn has_adopted_commit(&self, producer: Producer, now_ms: i64) -> bool {
+        self.adopted_commit == Some(producer)
+            || self.producer == producer && now_ms < self.repeatable_until_ms
     }
 
     /// Whether `producer` may write now.
@@ -318,7 +349,7 @@ impl Transaction {
         now_ms: i64,
     ) -> Decision {
         let is_open = self.is_adopted && self.state == State::Ongoing && self.producer == producer;
-        let is_repeated = commit && self.adopted_commit == Some(producer);
+        let is_repeated = commit && self.has_adopted_commit(producer, now_ms);
         if !is_open && !is_repeated {
             return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING.into());
         }

@@ -13,6 +13,7 @@ use tarn_wire::{ErrorCode, Str};
 use tokio::time::Instant;
 
 use crate::coordinator::TransactionCoordinator;
+use crate::moved::may_have_moved;
 use crate::records::by_topic;
 
 const ADD_PARTITIONS_VERSION: i16 = 5;
@@ -26,6 +27,9 @@ pub struct Verification {
     not_added: ErrorCode,
     /// An error after which the producer sends the same write to the same broker.
     retry: ErrorCode,
+    /// A producer of a mirror's source recovers only from INVALID_PRODUCER_EPOCH. In a Produce
+    /// without KIP-890, that error would be fatal for librdkafka.
+    recovers_from_old_epoch: bool,
 }
 
 impl Verification {
@@ -35,11 +39,12 @@ impl Verification {
     }
 
     fn of_offset_commit(version: i16) -> Verification {
-        Verification::new(
-            version >= 5,
-            version >= 4,
-            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        )
+        let retry = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+        Verification {
+            // Kafka Streams then creates a new producer, with either protocol.
+            recovers_from_old_epoch: true,
+            ..Verification::new(version >= 5, version >= 4, retry)
+        }
     }
 
     fn new(adds: bool, knows_abortable: bool, retry: ErrorCode) -> Verification {
@@ -51,6 +56,7 @@ impl Verification {
             adds,
             not_added,
             retry,
+            recovers_from_old_epoch: adds,
         }
     }
 
@@ -123,6 +129,12 @@ impl TransactionCoordinator {
             if code.is_none() {
                 return Ok(());
             }
+            if code == ErrorCode::INVALID_PRODUCER_ID_MAPPING
+                && how.recovers_from_old_epoch
+                && may_have_moved(&self.image(), producer)
+            {
+                return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
+            }
             if code != ErrorCode::CONCURRENT_TRANSACTIONS || !how.adds || next_attempt >= deadline {
                 return Err(how.translate(code));
             }
@@ -170,26 +182,8 @@ impl TransactionCoordinator {
             let partitions = [TopicPartition::new(topics::CONSUMER_OFFSETS, index)];
             let how = Verification::of_offset_commit(version);
             let id = &request.transactional_id;
-            match self.verify(id, producer, &partitions, how).await {
-                // With KIP-890, this can be the first request of a source's producer, as when its
-                // consumer has passed an offset gap. Kafka Streams recovers only from being fenced.
-                Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
-                    if how.adds && self.has_failed_over(request) =>
-                {
-                    Err(ErrorCode::INVALID_PRODUCER_EPOCH)
-                }
-                verified => verified,
-            }
+            self.verify(id, producer, &partitions, how).await
         };
         self.parts.groups.txn_offset_commit(request, verify).await
-    }
-
-    /// Whether any topic of the commit has been failed over.
-    fn has_failed_over(&self, request: &TxnOffsetCommitRequest) -> bool {
-        let image = self.image();
-        request.topics.iter().any(|topic| {
-            let first = image.partition(&topic.name, 0);
-            first.is_some_and(|partition| partition.mirror.failover.is_some())
-        })
     }
 }

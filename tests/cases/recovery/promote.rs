@@ -13,6 +13,8 @@ use tarn_tests::wait;
 use self::scene::*;
 use crate::cluster::mirror::{Victim, id_of};
 use crate::fixture::{leave_open, sample_topic};
+use crate::subcommands::shell;
+use crate::transactions::protocol::Raw;
 
 const PHASES: [&str; 7] = [
     "begin", "catch-up", "fence", "quiet", "groups", "commit", "writable",
@@ -74,6 +76,42 @@ fn an_open_transaction_is_waited_for(scene: &Scene, topics: &[String]) {
     scene.assert_as_before(topics);
     source.call("txn_commit", name.clone());
     source.call("producer_close", name);
+}
+
+#[test]
+fn an_abort_needs_permission_on_both_clusters() {
+    const TRANSACTIONAL_ID: i8 = 5;
+    let [source, tarn] = [(); 2].map(|()| Tarn::start_with(&RIGHTS));
+    source.cluster().create_topic("t", 1, json!({}));
+    tarn.create_mirror(
+        "m",
+        &source.bootstrap(),
+        &[("mirror.acl.sync.enable", "false")],
+    );
+    tarn.add_topics("m", "t");
+    let source_port = source.port();
+    Raw::begin(source_port, "allowed", "t", "open");
+    let denied = [("here", tarn.port()), ("there", source_port)].map(|(id, port)| {
+        let producer = Raw::begin(source_port, id, "t", "open");
+        for rule in [ALLOW_ALL, DENY_WRITE] {
+            create_acl(port, TRANSACTIONAL_ID, id, rule);
+        }
+        producer
+    });
+    // Interrupts the command once it waits for the other two.
+    let script = "tarn mirror promote m t --abort-transactions --yes >log 2>&1 &
+         while kill -0 $! && ! grep -q 'aborted at the source' log; do sleep 0.1; done
+         kill $!; wait; cat log";
+    let log = shell(&tarn, script).stdout;
+    let reports = [
+        "1 open transaction aborted",
+        "you need WRITE",
+        "principal needs WRITE",
+    ];
+    assert!(reports.iter().all(|words| log.contains(words)), "{log}");
+    for producer in denied {
+        producer.await_state("Ongoing");
+    }
 }
 
 fn a_fence_stops_producers_and_groups_move(scene: &Scene, tarn: &Tarn, topics: &[String]) {

@@ -23,7 +23,7 @@ use crate::subcommands::{json, text};
 const STOPS_THE_JOB: i64 = 49;
 /// The versions of EndTxn without and with KIP-890.
 const VERSIONS: [i16; 2] = [3, 5];
-pub(super) const PLAIN: &str = "failover m --all";
+pub(crate) const PLAIN: &str = "failover m --all";
 pub(super) const CONSISTENT: &str = "failover m --all --consistent";
 
 /// A mirror of `topics` that has a consistent point. The ids of `job` are two-phase.
@@ -35,7 +35,7 @@ pub(super) fn mirror(source: &str, topics: &[&str], job: &str) -> Tarn {
     tarn
 }
 
-pub(super) fn await_preview(tarn: &Tarn, line: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+pub(crate) fn await_preview(tarn: &Tarn, line: &str, is_it: impl Fn(&Value) -> bool) -> Value {
     wait::until(SOON, line, || {
         let preview = json(tarn, &format!("{line} --dry-run"))["consistency"].take();
         is_it(&preview)
@@ -78,7 +78,7 @@ fn a_commit_can_be_repeated_after_every_kind_of_failover_if_it_is_whole() {
             .map(|version| commit(kafka.port(), &id(&version.to_string()), &topic, version));
         let elsewhere = commit(kafka.port(), &id("elsewhere"), &other, 3);
         // Without KIP-890, the EndTxn of a second transaction looks like that of the first. Only
-        // Flink is known to have none.
+        // Flink is known to have none, unless a switchover has just read the source's final state.
         let ordinary = commit(kafka.port(), &format!("{topic}-ordinary"), &topic, 3);
         let mut running = commit(kafka.port(), &id("running"), &topic, 3);
         assert_eq!([running.add(), running.produce(11, 1, "second")], [0, 0]);
@@ -94,6 +94,11 @@ fn a_commit_can_be_repeated_after_every_kind_of_failover_if_it_is_whole() {
                 raw.await_commit_at(tarn.port()).unwrap();
             }
         }
+        let expected = match line {
+            PLAIN | CONSISTENT => STOPS_THE_JOB,
+            _ => 0,
+        };
+        assert_eq!(ordinary.commit_at(tarn.port(), 3), expected, "{line}");
         for _ in 0..2 {
             let port = tarn.port();
             assert_eq!(early.commit_at(port, 3), 0, "{line}");
@@ -103,14 +108,54 @@ fn a_commit_can_be_repeated_after_every_kind_of_failover_if_it_is_whole() {
             {
                 assert_eq!(raw.commit_at(port, version), 0, "{line}");
             }
-            let rejected = [&elsewhere, &ordinary, &running].map(|it| it.commit_at(port, 3));
-            assert_eq!(rejected, [STOPS_THE_JOB; 3], "{line}");
+            let rejected = [&elsewhere, &running].map(|it| it.commit_at(port, 3));
+            assert_eq!(rejected, [STOPS_THE_JOB; 2], "{line}");
             // The id is used again, and the job is then restored once more.
             commit(port, &id("3"), &topic, 5);
             tarn.kill();
             tarn.restart();
+            ordinary.await_commit_error(port, STOPS_THE_JOB);
         }
     }
+}
+
+/// What a restored job with one subtask does to abort the transactions after its checkpoint.
+/// Returns how many ids of each subtask were in use.
+fn probe(port: u16, job: &str, topic: &str) -> Vec<usize> {
+    let used_ids = |subtask: usize| {
+        let producers =
+            (1..).map(|number| Raw::init(port, &format!("{job}-{subtask}-{number}"), topic));
+        producers.take_while(|producer| producer.epoch > 0).count()
+    };
+    (0..).map(used_ids).take_while(|count| *count > 0).collect()
+}
+
+#[test]
+fn a_restored_job_finds_the_open_transactions_beyond_an_idle_subtask() {
+    let kafka = Kafka::shared();
+    let job = unique("job");
+    let topic = sample_topic(kafka, "sink", 1, 0);
+    let mut tarn = mirror(&kafka.bootstrap(), &[&topic], &job);
+    for number in 1..=7 {
+        Raw::init(kafka.port(), &format!("{job}-1-{number}"), &topic);
+    }
+    // The last subtask was idle at first.
+    Raw::init(kafka.port(), &format!("{job}-2-1"), &topic);
+    prepare(kafka.port(), (&format!("{job}-0"), 1), &topic);
+    prepare(kafka.port(), (&format!("{job}-2"), 2), &topic);
+    await_preview(&tarn, CONSISTENT, |point| {
+        point["preparedIds"][1].is_string()
+    });
+    tarn.kill();
+    tarn.restart();
+    await_preview(&tarn, PLAIN, |point| point["available"] == true);
+
+    text(&tarn, &format!("{CONSISTENT} --yes"));
+    // Probing initializes more ids, which the mirror would read.
+    for port in [tarn.port(), kafka.port()] {
+        assert_eq!(probe(port, &job, &topic), [2, 7, 3]);
+    }
+    await_stable(&tarn.cluster(), &topic, 0);
 }
 
 #[test]
@@ -127,6 +172,7 @@ fn a_prepared_transaction_is_committed_on_tarn_and_returns_to_kafka() {
     source.produce_many(&input, 1, 5, 10, json!({}));
     let too_new = prepare(kafka.port(), (&second, 1), &topic);
     assert_eq!(too_new.commit_at(kafka.port(), 3), 0);
+    too_new.await_state("CompleteCommit");
     let unflushed = Raw::begin(kafka.port(), &format!("{first}-2"), &topic, "unflushed");
     await_copy(&tarn, &source, &topic);
     let aborted = json!([format!("{second}-1")]);

@@ -77,7 +77,7 @@ fn an_application_of_kafka_continues_exactly_once_after_a_failover() {
 
     assert_eq!(
         (survivor.produce(12, 1, "late"), survivor.end(5, true)),
-        (49, 49)
+        (47, 49)
     );
     // INVALID_PRODUCER_EPOCH, from which Kafka Streams recovers.
     assert_eq!(survivor.commit_offset(5, 1), 47);

@@ -34,8 +34,10 @@ pub(crate) struct Raw {
     port: u16,
     id: String,
     topic: String,
+    /// At first the name of the topic.
+    pub(super) group: String,
     producer_id: i64,
-    epoch: i64,
+    pub(super) epoch: i64,
 }
 
 impl Raw {
@@ -44,6 +46,7 @@ impl Raw {
         let mut raw = Raw {
             port,
             id,
+            group: topic.clone(),
             topic,
             producer_id: -1,
             epoch: -1,
@@ -84,6 +87,14 @@ impl Raw {
         })
     }
 
+    /// Waits until a repeated commit gets this error.
+    pub(super) fn await_commit_error(&self, port: u16, expected: i64) {
+        wait::until(SOON, "the commit is rejected", || {
+            let code = self.commit_at(port, 3);
+            (code == expected).then_some(()).ok_or(code.to_string())
+        });
+    }
+
     /// Continues at another cluster.
     pub(super) fn move_to(&mut self, port: u16) {
         self.port = port;
@@ -91,8 +102,16 @@ impl Raw {
 
     /// InitProducerId as a running producer sends it.
     pub(super) fn bump_epoch(&mut self) {
+        assert_eq!(self.try_bump_epoch(), 0);
+    }
+
+    pub(super) fn try_bump_epoch(&mut self) -> i64 {
         let request = json!({"TransactionTimeoutMs": 600_000});
-        self.adopt(&self.call_as_producer("InitProducerId", 4, request));
+        let response = self.call_as_producer("InitProducerId", 4, request);
+        if error(&response) == 0 {
+            self.adopt(&response);
+        }
+        error(&response)
     }
 
     fn adopt(&mut self, answer: &Value) {
@@ -149,15 +168,18 @@ impl Raw {
         error(&answer)
     }
 
-    /// The group has the name of the topic.
+    pub(super) fn add_offsets(&self) -> i64 {
+        error(&self.call_as_producer("AddOffsetsToTxn", 3, json!({"GroupId": self.group})))
+    }
+
     pub(super) fn commit_offset(&self, version: i16, offset: i64) -> i64 {
-        let request = json!({"GroupId": self.topic,
+        let request = json!({"GroupId": self.group,
             "Topics": [{"Name": self.topic, "Partitions": [{"CommittedOffset": offset}]}]});
         error(&self.call_as_producer("TxnOffsetCommit", version, request))
     }
 
-    fn fetch_offset(&self, stable: bool) -> (i64, i64) {
-        let request = json!({"GroupId": self.topic, "RequireStable": stable,
+    pub(super) fn fetch_offset(&self, stable: bool) -> (i64, i64) {
+        let request = json!({"GroupId": self.group, "RequireStable": stable,
             "Topics": [{"Name": self.topic, "PartitionIndexes": [0]}]});
         let answer = self.call("OffsetFetch", 7, request);
         let offset = answer["Topics"][0]["Partitions"][0]["CommittedOffset"].as_i64();
@@ -172,15 +194,23 @@ impl Raw {
         error(&self.call("WriteTxnMarkers", 2, request))
     }
 
-    pub(super) fn await_state(&self, state: &str) {
-        wait::until(SOON, state, || {
+    pub(crate) fn await_state(&self, state: &str) {
+        self.await_any_state(&[state]);
+    }
+
+    pub(super) fn await_any_state(&self, states: &[&str]) {
+        wait::until(SOON, &states.join(" or "), || {
             let answer = self.call(
                 "DescribeTransactions",
                 0,
                 json!({"TransactionalIds": [self.id]}),
             );
             let found = &answer["TransactionStates"][0]["TransactionState"];
-            (found == state).then_some(()).ok_or(answer.to_string())
+            states
+                .iter()
+                .any(|state| found == state)
+                .then_some(())
+                .ok_or(answer.to_string())
         });
     }
 }

@@ -1,6 +1,7 @@
 //! The phases of a promotion up to the commit point. They have no time limit of their own, and may
 //! be dropped at any await: `promote.rs` applies the deadline and aborts.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -11,6 +12,7 @@ use super::Promotion;
 use super::quiet::{Ends, Quiet};
 use crate::error::AdminError;
 use crate::error_codes::accepted;
+use crate::findings;
 use crate::phases::Phase;
 use crate::retry::POLL;
 
@@ -18,6 +20,9 @@ use crate::retry::POLL;
 const FENCE_LAG_MAX: Duration = Duration::from_secs(5);
 /// So many renewals are sent in the time of one lease.
 const RENEWALS_PER_LEASE: u32 = 5;
+/// A coordinator that is busy with an id ignores its abort. A producer that is still connected
+/// begins new transactions, so the search must end.
+const ABORT_ROUNDS_MAX: usize = 3;
 
 impl Promotion<'_> {
     /// Ends with the commit, or with the reason why there may be none.
@@ -51,6 +56,9 @@ impl Promotion<'_> {
         self.catch_up().await?;
         self.require(|| self.tail_findings()).await?;
         self.fence().await?;
+        if self.plan.options.abort_transactions {
+            self.abort_transactions().await?;
+        }
         let quiet = Mutex::new(Quiet::default());
         loop {
             self.until(|| self.check_quiet(&quiet)).await?;
@@ -134,6 +142,27 @@ impl Promotion<'_> {
             topics: self.plan.topics.len(),
             problem: why.map(String::from),
         });
+        Ok(())
+    }
+
+    async fn abort_transactions(&self) -> Result<(), AdminError> {
+        let mut aborted_ids = BTreeSet::new();
+        for _ in 0..ABORT_ROUNDS_MAX {
+            let abort = || self.send(&self.admin.cluster, PromoteAction::AbortTransactions);
+            let response = match self.until(abort).await {
+                Err(error) if error.is_unknown_action() => {
+                    let text = "a broker runs a release without --abort-transactions";
+                    return Err(AdminError::Precondition(text.into()));
+                }
+                response => response?,
+            };
+            if response.aborted_ids.is_empty() && response.findings.is_empty() {
+                break;
+            }
+            self.warn(findings::selected(response.findings, &self.plan.requested));
+            aborted_ids.extend(response.aborted_ids.into_iter().map(String::from));
+        }
+        self.report(Phase::Transactions { aborted_ids });
         Ok(())
     }
 

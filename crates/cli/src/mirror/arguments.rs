@@ -158,6 +158,9 @@ pub(super) struct Promote {
     /// Change no ACL at the source. Stop the producers yourself.
     #[arg(long)]
     pub(super) no_fence: bool,
+    /// Abort the source's open transactions on these topics, except two-phase ones.
+    #[arg(long)]
+    pub(super) abort_transactions: bool,
     /// How long a fence outlives a killed command [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub(super) lease: Option<Duration>,

@@ -193,6 +193,7 @@ impl Session<'_> {
             quiet_period: it.quiet_period.unwrap_or(default.quiet_period),
             lease: it.lease.unwrap_or(default.lease),
             fence: !it.no_fence,
+            abort_transactions: it.abort_transactions,
             force: it.force,
         };
         let plan = self
@@ -245,8 +246,12 @@ impl Session<'_> {
             .cloned()
             .chain(finding_lines(&loss.findings));
         let warnings = self.console.layout.lines("Warning: ", warnings);
+        let aborts = match it.abort_transactions {
+            true => "Open transactions are aborted at the source, even if the promote fails.\n",
+            false => "",
+        };
         format!(
-            "{producers}.\nGroups, ACLs and configs are checked when the promote starts.\n\
+            "{producers}.\n{aborts}Groups, ACLs and configs are checked when the promote starts.\n\
              The topics fail over when the lag (now {lag}) is 0.\n{warnings}"
         )
     }

@@ -36,6 +36,7 @@ pub(super) async fn promote(
             .unwrap_or(default.quiet_period),
         lease: own.duration("lease")?.unwrap_or(default.lease),
         fence: !own.has("no-fence"),
+        abort_transactions: false,
         force: own.has("force"),
     };
     let plan = admin.plan_promote(mirror, &topics, options).await?;

@@ -54,6 +54,12 @@ fn to_wire((id, adoption): (String, Adoption)) -> AdoptedTransaction {
         adopted.committed_producer_id = producer.id;
         adopted.committed_producer_epoch = producer.epoch;
     }
+    if let Some(owner) = adoption.owner {
+        adopted.owner_producer_id = owner.producer.id;
+        adopted.owner_producer_epoch = owner.producer.epoch;
+        adopted.timeout_ms = owner.timeout_ms;
+        adopted.repeatable_until_ms = owner.repeatable_until_ms.unwrap_or(-1);
+    }
     if let Some(open) = adoption.open {
         adopted.open_producer_id = open.producer.id;
         adopted.open_producer_epoch = open.producer.epoch;

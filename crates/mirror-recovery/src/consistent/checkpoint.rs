@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use tarn_coordinator::{
     CoordinatorRecord, LoadedRecord, ReplayError, ReplicaStore, Runtime, RuntimeConfig, Shard,
 };
-use tarn_metadata::Image;
+use tarn_metadata::{APPLICATION_FORMAT, Image, PARTIAL_FAILURE_FORMAT};
 use tarn_mirror_control::access::need_broker;
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::revision::Caller;
@@ -28,12 +28,15 @@ const VERSION: u8 = 1;
 /// Below the topic's `max.message.bytes`.
 pub(super) const CHECKPOINT_BYTES_MAX: usize = 8_000_000;
 
-/// The checkpoint of a follower of the source with this cluster id. `has_applications` needs
-/// format 4.
-pub(super) fn encode(cluster_id: &str, follower: &Follower, has_applications: bool) -> Bytes {
+/// The checkpoint of a follower of the source with this cluster id, in the format of `image`.
+pub(super) fn encode(cluster_id: &str, follower: &Follower, image: &Image) -> Bytes {
+    let applications = &follower.tracker.applications;
     let mut bytes = postcard::to_extend(&(cluster_id, follower), vec![VERSION]);
-    if has_applications {
-        bytes = bytes.and_then(|it| postcard::to_extend(&follower.tracker.applications, it));
+    if image.allows_format(APPLICATION_FORMAT) {
+        bytes = bytes.and_then(|bytes| postcard::to_extend(applications, bytes));
+    }
+    if image.allows_format(PARTIAL_FAILURE_FORMAT) {
+        bytes = bytes.and_then(|bytes| postcard::to_extend(&applications.ids.owners, bytes));
     }
     bytes.unwrap_or_default().into()
 }
@@ -41,10 +44,13 @@ pub(super) fn encode(cluster_id: &str, follower: &Follower, has_applications: bo
 /// `None` if it is empty, of another source or of an unknown version.
 pub(super) fn decode(cluster_id: &str, checkpoint: &[u8]) -> Option<Follower> {
     let body = checkpoint.strip_prefix(&[VERSION])?;
-    let ((source, mut follower), rest): ((&str, Follower), _) =
+    let ((source, mut follower), mut rest): ((&str, Follower), _) =
         postcard::take_from_bytes(body).ok()?;
     if !rest.is_empty() {
-        follower.tracker.applications = postcard::from_bytes(rest).ok()?;
+        (follower.tracker.applications, rest) = postcard::take_from_bytes(rest).ok()?;
+    }
+    if !rest.is_empty() {
+        follower.tracker.applications.ids.owners = postcard::from_bytes(rest).ok()?;
     }
     (source == cluster_id).then_some(follower)
 }

@@ -17,6 +17,7 @@ mod report;
 mod source;
 mod stages;
 mod stored;
+mod switchover;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -366,7 +367,9 @@ impl<'a> Cycle<'a> {
     }
 
     fn may_read_source(&self) -> bool {
-        !self.view.active.is_empty() || self.last_active.elapsed() < AFTER_FAILOVER
+        !self.view.active.is_empty()
+            || self.last_active.elapsed() < AFTER_FAILOVER
+            || self.adopting.watches_source
     }
 
     /// `None` unless transactions are tracked.

@@ -77,7 +77,8 @@ impl ConsistentPoints {
             false => &caller.rights,
         };
         let (mirror, commits) = (&request.mirror_name, action == ConsistentAction::FailOver);
-        let operation = if commits { Alter } else { Describe };
+        let changes = commits || action == ConsistentAction::AdoptFinal;
+        let operation = if changes { Alter } else { Describe };
         need(rights, operation, Resource::mirror(mirror))?;
         let image = self.sync.broker.image();
         if image.mirror(mirror).is_none() {
@@ -94,11 +95,11 @@ impl ConsistentPoints {
             ConsistentAction::Describe => self.last_known_point(mirror)?,
             _ => {
                 let command = Command::begin(&self.sync.history, caller);
-                let topics = self.members(&request, commits.then_some(rights))?;
+                let topics = self.members(&request, changes.then_some(rights))?;
                 let done = Vec::from_iter(topics.iter().map(TopicResult::done));
                 let requested = Some(request.offset_gap).filter(|gap| *gap != -1);
                 let gap = offset_gap(&image, &self.sync.broker.config(mirror), requested)?;
-                let response = self.in_loop(mirror, topics, commits, gap).await?;
+                let response = self.in_loop(mirror, topics, action, gap).await?;
                 let verb = (commits && response.committed).then_some("consistent remove");
                 command.of_topics(mirror, verb, &Ok(done));
                 response
@@ -140,13 +141,13 @@ impl ConsistentPoints {
         &self,
         mirror: &str,
         topics: BTreeSet<Str>,
-        commits: bool,
+        action: ConsistentAction,
         offset_gap: i32,
     ) -> Result<Response, MirrorError> {
         let (done, response) = oneshot::channel();
         let request = PointRequest {
             topics,
-            commits,
+            action,
             offset_gap,
             done,
         };

@@ -17,6 +17,7 @@ pub(crate) mod handover;
 pub(crate) mod ids;
 mod log;
 mod open;
+mod owners;
 pub(crate) mod point;
 mod progress;
 mod solve;
@@ -439,6 +440,7 @@ impl Tracker {
 
     /// Forgets old ties and empty groups. Returns false if too much remains.
     pub(crate) fn tidy(&mut self, now_ms: i64) -> bool {
+        self.applications.ids.owners.forget_old();
         self.ties.retain(|_, at_ms| now_ms - *at_ms < TIE_MS);
         let pending = self.logs.values().flat_map(Log::pending_offsets);
         let pending = BTreeSet::from_iter(pending.map(|it| &it.group));

@@ -1,5 +1,4 @@
-//! Creates and deletes ACLs at the source: the only change that a mirror ever makes there. Not
-//! here: which ones (`promotion/fence.rs`).
+//! Creates and deletes ACLs at the source. Not here: which ones (`promotion/fence.rs`).
 
 use tarn_metadata::acl::Acl;
 use tarn_wire::messages::{CreateAclsRequest, DeleteAclsRequest};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tarn_client::{MetadataTopics, text_cut};
+use tarn_client::{MetadataTopics, Versions, text_cut};
 use tarn_metadata::ResourceType;
 use tarn_mirror_model::config::comparison::{EffectiveConfigs, compared_broker_configs};
 use tarn_mirror_model::task::join_all;
@@ -23,7 +23,7 @@ const USERS_MAX: usize = 100_000;
 /// Maximum length of a broker config's value. Kerberos rules can be long.
 const VALUE_BYTES_MAX: usize = 32 * 1024;
 
-fn accepted(api: &str, code: i16) -> Result<(), SourceError> {
+pub(super) fn accepted(api: &str, code: i16) -> Result<(), SourceError> {
     let text = || format!("{api} returned {}", ErrorCode(code).name());
     match ErrorCode(code) {
         ErrorCode::NONE => Ok(()),
@@ -35,6 +35,12 @@ fn accepted(api: &str, code: i16) -> Result<(), SourceError> {
 pub(super) async fn broker_ids(client: &SourceClient) -> Result<BTreeSet<NodeId>, SourceError> {
     let brokers = client.metadata(&MetadataTopics::None).await?.brokers;
     Ok(brokers.iter().map(|it| NodeId(it.node_id)).collect())
+}
+
+pub(super) async fn api_versions(client: &SourceClient) -> Result<Versions, SourceError> {
+    let broker = client.cluster()?.any().await;
+    let broker = broker.map_err(|error| source_error(&error))?;
+    Ok(Versions::clone(broker.versions()))
 }
 
 /// Asks the live broker with the lowest id.

@@ -69,6 +69,26 @@ impl Id {
         self.apply(init(self.0.as_ref(), None, 1_000, CONTEXT))
     }
 
+    fn adopt_owner(&mut self, owner: Producer, repeatable_until_ms: i64) {
+        let source = AdoptedTransaction {
+            owner_producer_id: owner.id,
+            owner_producer_epoch: owner.epoch,
+            repeatable_until_ms,
+            timeout_ms: 1_000,
+            ..Default::default()
+        };
+        self.store(decide(self.0.as_ref(), 1, &source, CONTEXT.now_ms).next);
+    }
+
+    fn arrive(&mut self, producer: Producer) -> Result<Producer, Rejection> {
+        self.apply(crate::moved::abort(
+            self.0.as_ref(),
+            producer,
+            9_000,
+            CONTEXT,
+        ))
+    }
+
     fn get(&self) -> &Transaction {
         self.0.as_ref().unwrap()
     }
@@ -144,4 +164,46 @@ fn a_failback_does_not_take_a_local_producer_for_one_of_the_source() {
     let mut id = Id(Some(Transaction::empty(COMMITTED, 1_000, SEEN_MS + 1)));
     id.adopt();
     assert_eq!(id.get().adopted_commit, None);
+}
+
+#[test]
+fn a_commit_that_shares_its_epoch_is_repeated_until_it_expires_or_is_revoked() {
+    let mut id = Id::default();
+    let later_ms = CONTEXT.now_ms + 1;
+    for until_ms in [-1, later_ms, -1, CONTEXT.now_ms, later_ms] {
+        id.adopt_owner(OPEN, until_ms);
+        let expected = if until_ms == later_ms {
+            Ok(OPEN)
+        } else {
+            UNKNOWN
+        };
+        assert_eq!(id.commit(OPEN, Protocol::V1), expected);
+        assert_eq!(id.commit(COMMITTED, Protocol::V1), UNKNOWN);
+    }
+    assert_eq!(id.arrive(OPEN), UNKNOWN, "a commit cannot be aborted");
+    id.init().unwrap();
+    id.adopt_owner(OPEN, later_ms);
+    assert_eq!(id.commit(OPEN, Protocol::V1), UNKNOWN);
+}
+
+#[test]
+fn the_successor_keeps_the_id_whichever_producer_arrives_first() {
+    let [zombie, successor] = [COMMITTED, OPEN];
+    let fenced = Err(ErrorCode::PRODUCER_FENCED.into());
+    for known in [None, Some(zombie), Some(successor)] {
+        let mut id = Id::default();
+        known.inspect(|owner| id.adopt_owner(*owner, -1));
+        let early = id.arrive(zombie);
+        assert_eq!(early == fenced, known == Some(successor));
+        let continued = id.arrive(successor).unwrap();
+        assert_eq!(id.arrive(successor), Ok(continued), "a retry");
+        assert_eq!(id.arrive(zombie), fenced);
+        assert!(!early.is_ok_and(|early| id.get().check_writer(early).is_ok()));
+        assert_eq!(id.get().check_writer(continued), Ok(()));
+        assert_eq!(id.get().timeout_ms, known.map_or(9_000, |_| 1_000));
+
+        // A new instance on this cluster succeeds every producer of the source.
+        id.init().unwrap();
+        assert_eq!(id.arrive(Producer { epoch: 9, ..OPEN }), fenced);
+    }
 }

@@ -20,3 +20,8 @@ fields
     Partitions []AdoptedPartition 0+
       Topic string 0+
       Partition int32 0+
+# The id's latest known producer at the source, which has fenced all earlier ones; -1 if unknown.
+    OwnerProducerId int64 0+ tag=0 default=-1
+    OwnerProducerEpoch int16 0+ tag=1 default=-1
+# Until then, a commit of the owner repeats its last one, which is whole here. -1 revokes that.
+    RepeatableUntilMs int64 0+ tag=2 default=-1

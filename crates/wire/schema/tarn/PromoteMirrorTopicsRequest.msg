@@ -4,7 +4,8 @@ flexible 0+
 listeners broker
 fields
   MirrorName string 0+
-# 0 begin, 1 renew the lease, 2 fence, 3 commit, 4 abort, 5 lift fences, 6 check, 7 final sync.
+# 0 begin, 1 renew the lease, 2 fence, 3 commit, 4 abort, 5 lift fences, 6 check, 7 final sync,
+# 8 abort the open transactions at the source.
   Action int8 0+
 # Chosen by the caller, the same in all requests of one run.
   PromotionId uuid 0+

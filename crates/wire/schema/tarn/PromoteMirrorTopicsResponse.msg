@@ -18,3 +18,5 @@ fields
     Topic string 0+
     Text string 0+
     Blocking bool 0+
+# Of abort transactions: their ids. Findings names those that stay open.
+  AbortedIds []string 0+ tag=2

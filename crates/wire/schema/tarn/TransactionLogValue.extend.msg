@@ -11,3 +11,8 @@ fields
   AdoptedProducerEpoch int16 1+ tag=10005 default=-1 ignorable
 # The metadata offset of the latest failover whose open transaction was adopted for this id.
   AdoptedAtOffset int64 1+ tag=10006 default=-1 ignorable
+# Until then, the adopted producer may repeat its commit although its transactions share an epoch.
+  RepeatableUntilMs int64 1+ tag=10007 default=-1 ignorable
+# The id and epoch that the running producer had on the cluster from which it came.
+  OriginProducerId int64 1+ tag=10008 default=-1 ignorable
+  OriginProducerEpoch int16 1+ tag=10009 default=-1 ignorable

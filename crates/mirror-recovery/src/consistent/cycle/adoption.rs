@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use serde::{Deserialize, Serialize};
-use tarn_metadata::{ConsistentPoint, Image};
+use tarn_metadata::{ConsistentPoint, DesiredState, Image, PARTIAL_FAILURE_FORMAT};
 use tarn_mirror_control::commands::consistent;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::{Event, EventKind};
@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 
 use super::Cycle;
 use crate::consistent::checkpoint;
+use crate::consistent::tracker::Tracker;
 use crate::consistent::tracker::handover::{Adoptions, Effects};
-use crate::consistent::tracker::{Producer, Tracker};
 
 /// The consistent failovers that are remembered once their transactions are adopted.
 const HANDOVERS_MAX: usize = 8;
@@ -40,8 +40,14 @@ pub(super) struct Adopting {
     running_id: Option<i64>,
     /// `None` until those of the previous coordinator are read.
     handovers: Option<Vec<Handover>>,
-    /// The commits of plain failovers that have been sent.
-    sent: HashMap<String, Option<Producer>>,
+    /// The owners, and the commits of plain failovers, that have been sent.
+    sent: Adoptions,
+    /// Some of those commits hold only while their producer begins nothing else at the source.
+    pub watches_source: bool,
+    /// The topics whose switchover has read the source's final state.
+    pub switched_topics: BTreeSet<Str>,
+    /// Until then, their final commits can be repeated.
+    pub repeatable_until_ms: i64,
     /// The tracker or the metadata has changed since they were.
     pub is_due: bool,
 }
@@ -49,6 +55,32 @@ pub(super) struct Adopting {
 impl Adopting {
     pub(super) fn is_unread(&self) -> bool {
         self.handovers.is_none()
+    }
+
+    /// Remembers `adoptions` as sent, and returns the changes. A final commit that is no longer
+    /// among them is revoked.
+    fn replace_sent(&mut self, mut adoptions: Adoptions) -> Adoptions {
+        for (id, sent) in &self.sent {
+            if let Some(mut owner) = sent.owner
+                && owner.repeatable_until_ms.take().is_some()
+            {
+                adoptions
+                    .entry(id.clone())
+                    .or_default()
+                    .owner
+                    .get_or_insert(owner);
+            }
+        }
+        let mut owners = adoptions.values().filter_map(|adoption| adoption.owner);
+        self.watches_source = owners.any(|owner| owner.repeatable_until_ms.is_some());
+        let changes = adoptions
+            .iter()
+            .filter(|(id, adoption)| self.sent.get(*id) != Some(adoption));
+        let changes = changes
+            .map(|(id, adoption)| (id.clone(), adoption.clone()))
+            .collect();
+        self.sent = adoptions;
+        changes
     }
 }
 
@@ -153,8 +185,48 @@ impl Cycle<'_> {
         }
     }
 
-    /// Of the topics that have had a plain failover or a switchover.
+    /// Adds the owners of the ids after any failover, and their final commits after a switchover.
+    fn add_owners(&self, adoptions: &mut Adoptions) {
+        let image = &self.view.image;
+        let members = image.members_of(self.round.mirror);
+        let stopped = members.filter(|(_, member)| member.desired == DesiredState::Stopped);
+        let stopped = BTreeSet::from_iter(stopped.map(|(topic, _)| topic.as_str()));
+        let is_due = !stopped.is_empty() && image.allows_format(PARTIAL_FAILURE_FORMAT);
+        let Some(tracker) = self
+            .tracker()
+            .filter(|tracker| is_due && tracker.is_started())
+        else {
+            return;
+        };
+        let switched = &self.adopting.switched_topics;
+        let mut finals = Vec::new();
+        if !switched.is_empty() {
+            finals = self.in_scope(switched, |scope| tracker.final_commits(scope));
+        }
+        let is_stopped = |topic: &str| stopped.contains(topic);
+        // A cluster without transactions needs no `__transaction_state`.
+        if adoptions.is_empty() && finals.is_empty() && !tracker.has_writers(&is_stopped) {
+            return;
+        }
+        let mut owners = tracker.owners(&is_stopped);
+        for id in finals {
+            if let Some(owner) = owners.get_mut(id.as_str()) {
+                owner.repeatable_until_ms = Some(self.adopting.repeatable_until_ms);
+            }
+        }
+        for (id, owner) in owners {
+            adoptions.entry(id.to_owned()).or_default().owner = Some(owner);
+        }
+    }
+
+    /// What the tracker adopts for the topics that have failed over, as far as it has changed.
     fn unsent_commits(&mut self) -> Adoptions {
+        let has_expired = self.round.broker.now_ms() >= self.adopting.repeatable_until_ms;
+        let active = &self.view.active;
+        self.adopting
+            .switched_topics
+            .retain(|topic| !has_expired && !active.contains_key(topic));
+        self.adopting.watches_source &= !has_expired;
         if !std::mem::take(&mut self.adopting.is_due) {
             return Adoptions::new();
         }
@@ -167,10 +239,8 @@ impl Cycle<'_> {
             true => Adoptions::new(),
             false => self.handover(&stopped, false).0,
         };
-        let all = adoptions.iter().map(|(id, it)| (id.clone(), it.committed));
-        let sent = std::mem::replace(&mut self.adopting.sent, all.collect());
-        adoptions.retain(|id, it| sent.get(id) != Some(&it.committed));
-        adoptions
+        self.add_owners(&mut adoptions);
+        self.adopting.replace_sent(adoptions)
     }
 
     /// The task of [`Cycle::adopt`] has ended.

@@ -89,15 +89,12 @@ impl Cycle<'_> {
         }
     }
 
-    /// What a failover of `topics` adopts. Nothing if this cluster cannot store it.
-    pub(super) fn handover(
+    /// Calls `judge` with the scope of a failover of `topics`.
+    pub(super) fn in_scope<T>(
         &self,
         topics: &BTreeSet<Str>,
-        is_consistent: bool,
-    ) -> (Adoptions, Effects) {
-        let Some(tracker) = self.tracker().filter(|it| it.is_started()) else {
-            return Default::default();
-        };
+        judge: impl FnOnce(&Scope<'_>) -> T,
+    ) -> T {
         let (image, boundary) = (&self.view.image, &self.view.boundary);
         let mut members = image.members_of(self.round.mirror);
         let scope = Scope {
@@ -107,10 +104,22 @@ impl Cycle<'_> {
             has_all: boundary.is_only_mirror() && members.all(|it| topics.contains(it.0)),
             keeps_prepared: self.can_adopt() && stop::can_leave_open(image),
         };
-        let (mut adoptions, mut effects) = match is_consistent {
-            true => tracker.consistent_handover(&scope),
-            false => tracker.plain_handover(&scope),
+        judge(&scope)
+    }
+
+    /// What a failover of `topics` adopts. Nothing if this cluster cannot store it.
+    pub(super) fn handover(
+        &self,
+        topics: &BTreeSet<Str>,
+        is_consistent: bool,
+    ) -> (Adoptions, Effects) {
+        let Some(tracker) = self.tracker().filter(|it| it.is_started()) else {
+            return Default::default();
         };
+        let (mut adoptions, mut effects) = self.in_scope(topics, |scope| match is_consistent {
+            true => tracker.consistent_handover(scope),
+            false => tracker.plain_handover(scope),
+        });
         if !self.can_adopt() {
             (adoptions, effects.adopted_commits) = (Adoptions::new(), 0);
         }

@@ -8,6 +8,7 @@ use tarn_metadata::{ConsistentPoint, DesiredState, Image};
 use tarn_mirror_control::commands::consistent::{self, ConsistentFailover};
 use tarn_mirror_control::durable;
 use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_model::consistent::ConsistentAction;
 use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
@@ -41,7 +42,7 @@ const PARTITIONS_NAMED_MAX: usize = 20;
 pub(in crate::consistent) struct PointRequest {
     /// Members of the mirror.
     pub topics: BTreeSet<Str>,
-    pub commits: bool,
+    pub action: ConsistentAction,
     pub offset_gap: i32,
     pub done: oneshot::Sender<Result<ConsistentMirrorFailoverResponse, MirrorError>>,
 }
@@ -153,9 +154,14 @@ impl Cycle<'_> {
         &mut self,
         request: &PointRequest,
     ) -> Result<ConsistentMirrorFailoverResponse, MirrorError> {
-        let (topics, commits) = (&request.topics, request.commits);
+        let topics = &request.topics;
+        let commits = request.action == ConsistentAction::FailOver;
         if self.stored.is_restoring() {
             return Err(unavailable(CHECKPOINT_UNREAD));
+        }
+        if request.action == ConsistentAction::AdoptFinal {
+            self.adopt_final(topics).await?;
+            return Ok(ConsistentMirrorFailoverResponse::default());
         }
         if commits && self.is_undecided {
             // The last attempt may have been decided after all.

@@ -273,9 +273,9 @@ impl Cycle<'_> {
     }
 
     fn encode_checkpoint(&self) -> Bytes {
-        let (source, has_applications) = (self.source_cluster_id(), self.has_applications());
+        let source = self.source_cluster_id();
         let follower = self.follower.as_ref().filter(|it| it.tracker.is_started());
-        let encoded = follower.map(|it| checkpoint::encode(&source, it, has_applications));
+        let encoded = follower.map(|it| checkpoint::encode(&source, it, &self.view.image));
         encoded.unwrap_or_default()
     }
 

@@ -195,7 +195,7 @@ impl Reader<'_> {
 
     fn id_record(&mut self, value: &TransactionLogValue) -> IdRecord {
         let status = match value.transaction_status {
-            EMPTY => Status::Empty,
+            EMPTY if !value.is_adopted => Status::Empty,
             ONGOING => Status::Ongoing,
             PREPARE_COMMIT => Status::PrepareCommit,
             COMPLETE_COMMIT => Status::CompleteCommit,
@@ -211,11 +211,17 @@ impl Reader<'_> {
         partitions.dedup();
         let has_own_epoch = value.client_transaction_version >= EPOCH_PER_TRANSACTION
             && matches!(status, Status::PrepareCommit | Status::CompleteCommit);
+        // A Tarn source records that a running producer has raised its own epoch.
+        let is_own_bump = value.last_producer_epoch >= 0 && value.previous_producer_id < 0;
+        let epoch = match status {
+            Status::Empty if is_own_bump => value.last_producer_epoch,
+            _ => value.producer_epoch.saturating_sub(has_own_epoch.into()),
+        };
         IdRecord {
             status,
             producer: Producer {
                 id: value.producer_id,
-                epoch: value.producer_epoch.saturating_sub(has_own_epoch.into()),
+                epoch,
             },
             has_own_epoch,
             partitions,
@@ -234,6 +240,7 @@ impl Reader<'_> {
         let id = TransactionLogKey::decode(&mut key, 0)?.transactional_id;
         let tombstone = || TransactionLogValue {
             transaction_status: -1,
+            producer_id: -1,
             ..Default::default()
         };
         let value = decode_value::<TransactionLogValue>(record)?.unwrap_or_else(tombstone);

@@ -1,6 +1,6 @@
 //! What a failover hands over to the transaction coordinators of this cluster.
 //!
-//! An id is left out unless its transaction is known to be whole. Its producer then gets
+//! A transaction is left out unless it is known to be whole. Its producer then gets
 //! INVALID_PRODUCER_ID_MAPPING, which stops a job instead of losing its output. Guards M-16.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,11 +23,24 @@ pub(crate) struct OpenTransaction {
     pub partitions: Vec<(String, i32)>,
 }
 
+/// The latest known producer of an id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AdoptedOwner {
+    pub producer: Producer,
+    /// 0 if it is unknown.
+    pub timeout_ms: i32,
+    /// Until then, it may repeat its last commit although its transactions share an epoch.
+    pub repeatable_until_ms: Option<i64>,
+}
+
 /// What is adopted of one transactional id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Adoption {
     pub committed: Option<Producer>,
     pub open: Option<OpenTransaction>,
+    /// The tracker still knows it after a failover, so no handover stores it.
+    #[serde(skip)]
+    pub owner: Option<AdoptedOwner>,
 }
 
 pub(crate) type Adoptions = BTreeMap<String, Adoption>;
@@ -101,10 +114,14 @@ impl<'a> Judge<'a> {
             && !self.writing.contains(&producer)
     }
 
-    fn can_repeat(&self, id: &str, commit: &KeptCommit) -> bool {
+    fn has_topics_of(&self, commit: &KeptCommit) -> bool {
         let has_all = self.scope.has_all && self.whole.len() == self.tracker.topics.len();
+        (commit.topics.as_ref()).map_or(has_all, |topics| self.covers(topics))
+    }
+
+    fn can_repeat(&self, id: &str, commit: &KeptCommit) -> bool {
         commit.is_repeatable
-            && (commit.topics.as_ref()).map_or(has_all, |topics| self.covers(topics))
+            && self.has_topics_of(commit)
             && (commit.has_own_epoch || self.is_last_of_epoch(id, commit.producer))
     }
 
@@ -157,11 +174,17 @@ fn open_at_cut(log: &Log) -> impl Iterator<Item = i64> {
     (open.chain(unkept)).filter_map(move |(id, records)| (records?.start < cut).then_some(id))
 }
 
+/// The prefix of a Flink job's ids.
+fn flink_job(id: &str) -> Option<&str> {
+    let (subtask, _) = flink_subtask(id)?;
+    Some(subtask.rsplit_once('-')?.0)
+}
+
 impl Adoption {
     fn of(committed: Producer) -> Adoption {
         Adoption {
             committed: Some(committed),
-            open: None,
+            ..Adoption::default()
         }
     }
 }
@@ -227,6 +250,87 @@ impl Tracker {
         (adoptions, effects)
     }
 
+    /// The ids whose latest record completes a commit without KIP-890 that is whole here. It is
+    /// their last transaction only if the source's transaction log has been read to its end.
+    pub(crate) fn final_commits(&self, scope: &Scope<'_>) -> Vec<&String> {
+        let judge = Judge::new(self, scope);
+        let ids = &self.applications.ids;
+        let unkept = BTreeSet::from_iter(ids.unfinished().map(|(id, _)| id));
+        let whole = ids.owners.iter().filter(|(id, owner)| {
+            owner
+                .commit
+                .as_ref()
+                .is_some_and(|commit| judge.has_topics_of(commit))
+                && !unkept.contains(id)
+                && !judge.writing.contains(&owner.producer)
+        });
+        whole.map(|(id, _)| id).collect()
+    }
+
+    /// For each id or Flink job whose topics are known: whether one of them is selected.
+    fn writers(&self, is_selected: &dyn Fn(&str) -> bool) -> BTreeMap<&str, bool> {
+        let ids = &self.applications.ids;
+        let mut writers = BTreeMap::new();
+        let mut note = |id, commit: &KeptCommit| {
+            for topic in commit.topics.iter().flatten() {
+                let application = flink_job(id).unwrap_or(id);
+                *writers.entry(application).or_default() |=
+                    is_selected(&self.names[*topic as usize]);
+            }
+        };
+        for (id, commit) in ids.table.iter() {
+            note(id, commit);
+        }
+        for (id, transaction) in ids.unfinished() {
+            note(id, &transaction.as_commit());
+        }
+        for (id, owner) in ids.owners.iter() {
+            if let Some(commit) = &owner.commit {
+                note(id, commit);
+            }
+        }
+        writers
+    }
+
+    /// The owners of all ids, except those of applications that write only to other topics.
+    pub(crate) fn owners(
+        &self,
+        is_selected: &dyn Fn(&str) -> bool,
+    ) -> BTreeMap<&str, AdoptedOwner> {
+        let ids = &self.applications.ids;
+        let writers = self.writers(is_selected);
+        let committed = ids
+            .table
+            .iter()
+            .map(|(id, commit)| (id, commit.producer, 0));
+        let unfinished = ids
+            .unfinished()
+            .map(|(id, open)| (id, open.producer, open.timeout_ms));
+        let latest = ids
+            .owners
+            .iter()
+            .map(|(id, owner)| (id, owner.producer, owner.timeout_ms));
+        let mut owners = BTreeMap::new();
+        for (id, producer, timeout_ms) in committed.chain(unfinished).chain(latest) {
+            if writers.get(flink_job(id).unwrap_or(id)) != Some(&false) {
+                let owner = AdoptedOwner {
+                    producer,
+                    timeout_ms,
+                    repeatable_until_ms: None,
+                };
+                owners.insert(id.as_str(), owner);
+            }
+        }
+        owners
+    }
+
+    /// Whether any transaction is known to have written to a selected topic.
+    pub(crate) fn has_writers(&self, is_selected: &dyn Fn(&str) -> bool) -> bool {
+        self.data_logs()
+            .any(|(id, log)| log.has_transactions && is_selected(self.topic_of(id)))
+            || self.writers(is_selected).into_values().any(|writes| writes)
+    }
+
     /// Whether an offsets topic of Connect can be ahead of its output after a failover.
     pub(crate) fn may_be_ahead(&self, topic: &str, is_consistent: bool) -> bool {
         let mut logs = self
@@ -250,7 +354,7 @@ impl Tracker {
         let kept = kept.filter(|it| it.1.topics.as_ref().is_some_and(is_mirrored));
         let unfinished = (ids.unfinished()).filter(|it| self.is_mirrored(&it.1.partitions));
         let all = kept.map(|it| it.0).chain(unfinished.map(|it| it.0));
-        all.filter_map(|id| Some((flink_subtask(id)?.0.rsplit_once('-')?.0, id.as_str())))
+        all.filter_map(|id| Some((flink_job(id)?, id.as_str())))
             .collect()
     }
 }

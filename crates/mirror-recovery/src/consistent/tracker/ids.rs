@@ -10,6 +10,7 @@ use tarn_mirror_model::config::applications::flink_subtask;
 use tarn_wire::messages::read_mirror_bounds_response::ScannedLog;
 
 use super::log::Log;
+use super::owners::{IdOwner, Owners};
 use super::table::{CommitTable, IDS_MAX, KeptCommit};
 use super::ties::data_topics;
 use super::{LogId, Producer, Tracker};
@@ -89,6 +90,9 @@ pub(crate) struct Ids {
     pub(super) writing: BTreeMap<i64, i16>,
     pub(super) flushes: u64,
     pub table: CommitTable,
+    /// A checkpoint has them last, where format 4 has nothing.
+    #[serde(skip)]
+    pub owners: Owners,
     /// An open transaction of the source may be missing.
     #[serde(skip)]
     pub(super) is_incomplete: bool,
@@ -99,6 +103,32 @@ impl Ids {
     pub(super) fn unfinished(&self) -> impl Iterator<Item = (&String, &Unfinished)> {
         let committed = self.committed.iter().map(|((id, _), it)| (id, it));
         committed.chain(&self.open)
+    }
+
+    /// Takes any record, with the commit that it completes if that is tracked.
+    fn set_owner(&mut self, id: &str, record: &IdRecord, commit: Option<KeptCommit>) {
+        let before = self.owners.remove(id).map(|owner| owner.producer);
+        let is_in_table = flink_subtask(id).is_some()
+            && commit.as_ref().is_some_and(|commit| commit.is_repeatable);
+        if is_in_table || record.producer.id < 0 {
+            return;
+        }
+        let mut producer = record.producer;
+        if record.status == Status::Ended {
+            // The client may not know that an abort has raised its epoch.
+            producer.epoch = match before {
+                Some(before) if before.id == producer.id => before.epoch,
+                _ => producer.epoch.saturating_sub(1),
+            };
+        }
+        producer.epoch = producer.epoch.max(0);
+        let owner = IdOwner {
+            producer,
+            timeout_ms: record.timeout_ms,
+            updated_ms: record.updated_ms,
+            commit: commit.filter(|commit| !commit.has_own_epoch && commit.producer == producer),
+        };
+        self.owners.insert(id, owner);
     }
 
     fn initialized(&mut self, id: &str, time_ms: i64) {
@@ -246,14 +276,19 @@ impl Tracker {
             self.applications.ids.is_incomplete = true;
             return;
         }
+        let commit = match record.status {
+            Status::CompleteCommit => self.id_committed(id, &record),
+            _ => None,
+        };
         let ids = &mut self.applications.ids;
+        ids.set_owner(id, &record, commit);
         match record.status {
             Status::Ongoing => ids.update(id, record, None, now_ms),
             Status::PrepareCommit => {
                 let sequence = self.incomplete.get(id).copied();
                 ids.update(id, record, sequence, now_ms);
             }
-            Status::CompleteCommit => self.id_committed(id, &record),
+            Status::CompleteCommit => {}
             Status::Empty => {
                 ids.open.remove(id);
                 ids.initialized(id, record.updated_ms);
@@ -273,25 +308,27 @@ impl Tracker {
         self.applications.coverage.reset();
     }
 
-    fn id_committed(&mut self, id: &str, record: &IdRecord) {
+    /// Returns the commit, unless it was not tracked.
+    fn id_committed(&mut self, id: &str, record: &IdRecord) -> Option<KeptCommit> {
         let ids = &mut self.applications.ids;
         let open = ids.open.remove(id);
-        match open.and_then(|it| Some((it.sequence?, it))) {
+        let commit = match open.and_then(|it| Some((it.sequence?, it))) {
             Some((sequence, transaction)) if self.transactions.contains_key(&sequence) => {
+                let commit = transaction.as_commit();
                 ids.committed.insert((id.to_owned(), sequence), transaction);
+                return Some(commit);
             }
-            Some((_, transaction)) => ids.table.insert(id, transaction.as_commit()),
-            None if !self.is_started && record.producer.epoch >= 0 => {
-                let commit = KeptCommit {
-                    producer: record.producer,
-                    has_own_epoch: record.has_own_epoch,
-                    is_repeatable: true,
-                    topics: None,
-                    time_ms: record.started_ms,
-                };
-                ids.table.insert(id, commit);
-            }
-            None => {}
-        }
+            Some((_, transaction)) => transaction.as_commit(),
+            None if !self.is_started && record.producer.epoch >= 0 => KeptCommit {
+                producer: record.producer,
+                has_own_epoch: record.has_own_epoch,
+                is_repeatable: true,
+                topics: None,
+                time_ms: record.started_ms,
+            },
+            None => return None,
+        };
+        ids.table.insert(id, commit.clone());
+        Some(commit)
     }
 }

@@ -38,23 +38,23 @@ pub(crate) struct CommitTable {
     recent: Commits,
 }
 
-/// Keeps the newest commits of each Flink subtask. A job that uses a new id for every checkpoint
+/// Keeps the newest entries of each Flink subtask. A job that uses a new id for every checkpoint
 /// therefore does not displace one that is stopped.
-fn trim(commits: &mut Commits) {
-    if commits.len() <= IDS_MAX {
+pub(super) fn trim<T>(entries: &mut BTreeMap<String, T>, len_max: usize, time_ms: fn(&T) -> i64) {
+    if entries.len() <= len_max {
         return;
     }
-    let mut all = Vec::from_iter(std::mem::take(commits));
-    all.sort_by_key(|(_, commit)| Reverse(commit.time_ms));
+    let mut all = Vec::from_iter(std::mem::take(entries));
+    all.sort_by_key(|(_, entry)| Reverse(time_ms(entry)));
     let mut counts = HashMap::<String, usize>::new();
-    let mut ranked = Vec::from_iter(all.into_iter().map(|(id, commit)| {
+    let mut ranked = Vec::from_iter(all.into_iter().map(|(id, entry)| {
         let subtask = flink_subtask(&id).map_or(id.as_str(), |it| it.0);
         let count = counts.entry(subtask.to_owned()).or_default();
         *count += 1;
-        (*count, id, commit)
+        (*count, id, entry)
     }));
     ranked.sort_by_key(|it| it.0);
-    commits.extend(ranked.into_iter().take(IDS_MAX).map(|it| (it.1, it.2)));
+    entries.extend(ranked.into_iter().take(len_max).map(|it| (it.1, it.2)));
 }
 
 impl CommitTable {
@@ -70,7 +70,7 @@ impl CommitTable {
             self.recent.insert(id.to_owned(), commit);
         }
         if self.recent.len() > IDS_MAX + IDS_MAX / 4 {
-            trim(&mut self.recent);
+            trim(&mut self.recent, IDS_MAX, |commit| commit.time_ms);
         }
     }
 
@@ -90,7 +90,7 @@ impl CommitTable {
     pub(crate) fn merged(&self) -> Commits {
         let mut all = self.older.clone();
         all.extend(self.recent.clone());
-        trim(&mut all);
+        trim(&mut all, IDS_MAX, |commit| commit.time_ms);
         all
     }
 
