@@ -7,6 +7,10 @@ use tarn_wire::Str;
 
 use crate::classic::Limits;
 
+/// The version of OffsetCommit and OffsetFetch for offsets in ZooKeeper. As on a KRaft cluster, it
+/// gets UNSUPPORTED_VERSION.
+pub const ZOOKEEPER_OFFSETS_VERSION: i16 = 0;
+
 /// Settings; the defaults are those of a single broker.
 #[derive(Clone, Debug)]
 pub struct GroupConfig {

@@ -28,7 +28,7 @@ mod share;
 mod stats;
 mod streams;
 
-pub use config::GroupConfig;
+pub use config::{GroupConfig, ZOOKEEPER_OFFSETS_VERSION};
 pub use consumer::TopicAccess;
 pub use coordinator::{AnswerBudget, GroupCoordinator, RequestContext};
 pub use re2::{Alphabet, InvalidExpression, Re2};

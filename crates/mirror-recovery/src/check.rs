@@ -14,6 +14,7 @@ mod groups;
 mod internal_topics;
 mod local;
 mod report;
+mod requests;
 mod security;
 mod survey;
 mod topics;
@@ -288,6 +289,7 @@ fn evaluate(facts: &Facts, report: &mut Report) {
     groups::consistent_point(facts, report);
     applications::check(facts, report);
     groups::features(facts, report);
+    requests::check(facts, report);
     security::check(facts, report);
     cluster::brokers(facts, report);
     cluster::replication(facts, report);

@@ -8,7 +8,7 @@ use std::io::Read;
 
 use crate::RecordsError;
 use crate::compressor::Compressor;
-use crate::decoder::{Decoder, Unpaced};
+use crate::decoder::{Decoder, StreamPace, Unpaced};
 
 /// Cap for callers without a better idea: far above any record Kafka would take, far below a
 /// machine's memory.
@@ -74,9 +74,18 @@ impl Compression {
                 false => Ok(data.to_vec()),
             };
         }
+        self.decompress_paced(data, limit, &mut Unpaced)
+    }
+
+    /// As [`Compression::decompress`], at this `pace`.
+    pub fn decompress_paced(
+        self,
+        data: &[u8],
+        limit: usize,
+        pace: &mut dyn StreamPace,
+    ) -> Result<Vec<u8>, RecordsError> {
         let mut out = Vec::new();
-        let mut pace = Unpaced;
-        let mut decoder = Decoder::new(self, data, limit, &mut pace)?;
+        let mut decoder = Decoder::new(self, data, limit, pace)?;
         match decoder.read_to_end(&mut out) {
             Ok(_) => Ok(out),
             // The decoder's own errors travel inside.

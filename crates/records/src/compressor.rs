@@ -48,6 +48,16 @@ impl Compressor {
         Compressor { codec, level: None }
     }
 
+    /// Compresses `data` at this `pace`.
+    pub fn compress_paced(
+        self,
+        data: &[u8],
+        pace: &mut dyn StreamPace,
+    ) -> Result<Vec<u8>, RecordsError> {
+        let paced = Decoder::new(Compression::None, data, usize::MAX, pace)?;
+        self.compress(paced, Vec::new(), usize::MAX)
+    }
+
     /// Compresses what `data` gives behind what `into` holds; `into` may not grow above
     /// `bytes_max`.
     pub(crate) fn compress(

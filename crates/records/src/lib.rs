@@ -3,7 +3,7 @@
 //!
 //! Does no I/O, knows no topic and no log. Nothing here panics, whatever the bytes: every length is
 //! checked before use and every decompression has an output cap. Formats v0/v1 are recognised and
-//! refused with their own error.
+//! refused with their own error; `tarn-message-set` converts them.
 //!
 //! Progress over a log is measured in batches, never in records: the next offset is
 //! [`BatchHeader::next_offset`], which holds for batches whose records were compacted away too.

@@ -40,6 +40,7 @@ pub struct RecordIter {
     pos: usize,
     index: i32,
     over: bool,
+    keeps_headers: bool,
 }
 
 /// Records of the batch at the start of `batch`. Uncompressed keys and values share the buffer;
@@ -59,16 +60,29 @@ pub(crate) fn iter(
         Compression::None => payload,
         codec => Bytes::from(codec.decompress(&payload, limit)?),
     };
-    Ok(RecordIter {
-        header: *header,
-        payload,
-        pos: 0,
-        index: 0,
-        over: false,
-    })
+    Ok(RecordIter::new(header, payload))
 }
 
 impl RecordIter {
+    /// The records in the decompressed `payload` of the batch with this `header`.
+    pub fn new(header: &BatchHeader, payload: Bytes) -> RecordIter {
+        RecordIter {
+            header: *header,
+            payload,
+            pos: 0,
+            index: 0,
+            over: false,
+            keeps_headers: true,
+        }
+    }
+
+    /// Leaves [`Record::headers`] empty. Decoded headers can be far larger than their encoding.
+    #[must_use]
+    pub fn without_headers(mut self) -> RecordIter {
+        self.keeps_headers = false;
+        self
+    }
+
     fn shared(&self, part: Option<&[u8]>) -> Option<Bytes> {
         part.map(|p| {
             if p.is_empty() {
@@ -102,6 +116,9 @@ impl RecordIter {
                 .ok_or("bad header key")?
                 .ok_or("null header key")?;
             let value = nullable(&mut c).ok_or("bad header value")?;
+            if !self.keeps_headers {
+                continue;
+            }
             headers.push(Header {
                 key: self.shared(Some(key)).unwrap_or_default(),
                 value: self.shared(value),

@@ -9,9 +9,11 @@ pub(crate) mod failures;
 mod metering;
 mod produce_pace;
 mod refused_batches;
+mod rejected_versions;
 mod response_writer;
 mod routes;
 
+use std::fmt::Display;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,6 +21,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use tarn_security::acl::Rights;
 use tarn_types::BoxFuture;
+use tarn_wire::messages::FetchRequest;
 use tarn_wire::{
     ApiKey, ErrorCode, ErrorForm, Frame, Message, Reader, Request, Str, VersionRange, WireError,
 };
@@ -176,6 +179,12 @@ impl Call {
         self.client_id.as_deref().unwrap_or_default()
     }
 
+    /// Logs that this request fails because of its version.
+    pub(crate) fn log_rejected_version(&self, reason: &dyn Display) {
+        let client_id = self.client_id();
+        rejected_versions::log(&self.connection, self.key, self.version, client_id, reason);
+    }
+
     /// `ThrottleTimeMs` of a response that is encoded now.
     fn throttle_time_ms(&self) -> i32 {
         let left = |account: &Account| account.throttle_time_ms(tokio::time::Instant::now());
@@ -284,6 +293,10 @@ impl Route {
         let mut versions = api.versions;
         if self.key == ApiKey::CREATE_TOPICS && mirror_enabled {
             versions.max = CREATE_TOPICS_WITH_MIRROR;
+        }
+        // The metadata log is never converted.
+        if self.key == ApiKey::FETCH && controller {
+            versions.min = FetchRequest::VERSIONS.min;
         }
         // The only API of Kafka 4.3 with an unstable version.
         if self.key == ApiKey::INIT_PRODUCER_ID && node.live.offers_unstable {
@@ -402,6 +415,9 @@ pub(crate) async fn handle(
     let Some((row, route)) =
         route.filter(|(_, route)| route.accepts(version, node, connection.listener.controller))
     else {
+        let client_id = header.client_id.as_deref().unwrap_or_default();
+        let reason = "this listener does not serve it";
+        rejected_versions::log(connection, key, version, client_id, &reason);
         return Err(Refusal::Unsupported { key, version });
     };
     // Detached: a client id must not keep the whole frame in memory, nor stand in the way of

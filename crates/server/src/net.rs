@@ -2,7 +2,7 @@
 //! inside a frame.
 
 pub(crate) mod budget;
-mod cold;
+pub(crate) mod cold;
 pub(crate) mod connection;
 pub(crate) mod frames;
 pub(crate) mod handshake;

@@ -72,8 +72,10 @@ fn emit_message(out: &mut String, message: &Message, all: &[Message]) {
         out,
         "impl Message for {name} {{ const NAME: &'static str = \"{name}\"; const VERSIONS: \
          VersionRange = VersionRange::new({}..={}); const FLEXIBLE_FROM: i16 = {flexible}; \
-         {setter} }}",
-        versions.min, versions.max
+         const OLDEST_VERSION: i16 = {}; {setter} }}",
+        message.current_from.unwrap_or(versions.min),
+        versions.max,
+        versions.min
     )
     .unwrap();
     let Some(key) = message.key else { return };

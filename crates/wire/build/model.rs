@@ -47,6 +47,8 @@ pub(crate) struct Field {
     pub(crate) tag: Option<(u32, Versions)>,
     pub(crate) default: Option<String>,
     pub(crate) ignorable: bool,
+    /// Only in a file that extends a message: the field that this one follows.
+    pub(crate) after: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -72,6 +74,10 @@ pub(crate) struct Message {
     pub(crate) kind: Kind,
     pub(crate) key: Option<i16>,
     pub(crate) versions: Versions,
+    /// The first version that is not a legacy version, if `versions` includes those.
+    pub(crate) current_from: Option<i16>,
+    /// Only in a file that extends a message: the first legacy version.
+    pub(crate) legacy_from: Option<i16>,
     /// First flexible version, `i16::MAX` if none.
     pub(crate) flexible: i16,
     /// A second body under the key of another message; the key's tables describe the other one.

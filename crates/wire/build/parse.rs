@@ -19,6 +19,9 @@
 //! file, and may set its `versions`. Its lines `ignorable STRUCT.FIELD` name fields that Kafka's
 //! schema does not call ignorable because Kafka's own handlers leave them out by version: an answer
 //! may lose them. Lines that start with `#` are comments.
+//!
+//! `legacy-from N` in such a file restores the versions that Kafka 4.0 removed. A field of those
+//! versions takes its place with `after=FIELD`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -72,6 +75,10 @@ fn extend(message: &mut Message, extension: Message) -> Result<()> {
     if extension.versions != EVERY_VERSION {
         message.versions = extension.versions;
     }
+    if let Some(oldest) = extension.legacy_from {
+        message.current_from = Some(message.versions.min);
+        message.versions.min = oldest;
+    }
     for (within, name) in extension.also_ignorable {
         let place = format!("{}: ignorable {within}.{name}", message.name);
         let fields = message
@@ -90,9 +97,23 @@ fn extend(message: &mut Message, extension: Message) -> Result<()> {
     }
     for addition in extension.structs {
         match message.structs.iter_mut().find(|s| s.name == addition.name) {
-            Some(existing) => existing.fields.extend(addition.fields),
+            Some(existing) => add_fields(existing, addition.fields)?,
             None => message.structs.push(addition),
         }
+    }
+    Ok(())
+}
+
+fn add_fields(target: &mut Struct, fields: Vec<Field>) -> Result<()> {
+    for field in fields {
+        let index = match &field.after {
+            None => target.fields.len(),
+            Some(name) => {
+                let previous = target.fields.iter().position(|other| other.name == *name);
+                previous.ok_or_else(|| format!("{}: no field {name}", target.name))? + 1
+            }
+        };
+        target.fields.insert(index, field);
     }
     Ok(())
 }
@@ -208,6 +229,8 @@ fn head(line: &str) -> Result<(Message, bool)> {
         kind,
         key,
         versions: EVERY_VERSION,
+        current_from: None,
+        legacy_from: None,
         flexible: i16::MAX,
         is_variant: false,
         also_ignorable: Vec::new(),
@@ -220,6 +243,7 @@ fn property(message: &mut Message, words: &[&str]) -> Result<()> {
     match words {
         ["versions", range] => message.versions = versions(range)?,
         ["flexible", range] => message.flexible = versions(range)?.min,
+        ["legacy-from", version] => message.legacy_from = Some(versions(version)?.min),
         ["variant"] => message.is_variant = true,
         ["ignorable", place] => {
             let (within, field) = place.split_once('.').ok_or("STRUCT.FIELD expected")?;
@@ -264,6 +288,7 @@ fn field(words: &[&str]) -> Result<Field> {
         tag: None,
         default: None,
         ignorable: false,
+        after: None,
     };
     for option in options {
         match option.split_once('=').unwrap_or((option, "")) {
@@ -285,6 +310,7 @@ fn field(words: &[&str]) -> Result<Field> {
                 })
             }
             ("default", value) => field.default = Some(value.trim_matches('"').to_owned()),
+            ("after", name) => field.after = Some(name.to_owned()),
             ("ignorable", "") => field.ignorable = true,
             // A map key says that the list is a set; the codec keeps lists as they come.
             ("key", "") => {}

@@ -73,8 +73,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// Versions the request codec knows. Narrower than announced for Produce (see the table), wider
-    /// for unstable versions.
+    /// Versions the request codec knows. Unlike the announced ones, they include unstable versions.
     pub fn codec(&self) -> VersionRange {
         messages::request_versions(self.key).unwrap_or(self.versions)
     }
@@ -136,16 +135,14 @@ macro_rules! apis {
     };
 }
 
-// Produce is announced from 0 although bodies exist from 3 only: old librdkafka takes a higher
-// minimum for "no compression supported" (KIP-896), and Kafka does the same. A request below 3 is
-// answered UNSUPPORTED_VERSION.
+// The APIs that Tarn serves to clients start where they do in Kafka 3.9, before KIP-896.
 apis! {
     0 PRODUCE Produce 0 13 BROKER PLAIN;
-    1 FETCH Fetch 4 18 BOTH PLAIN;
-    2 LIST_OFFSETS ListOffsets 1 11 BROKER PLAIN;
+    1 FETCH Fetch 0 18 BOTH PLAIN;
+    2 LIST_OFFSETS ListOffsets 0 11 BROKER PLAIN;
     3 METADATA Metadata 0 13 BROKER PLAIN;
-    8 OFFSET_COMMIT OffsetCommit 2 10 BROKER PLAIN;
-    9 OFFSET_FETCH OffsetFetch 1 10 BROKER PLAIN;
+    8 OFFSET_COMMIT OffsetCommit 0 10 BROKER PLAIN;
+    9 OFFSET_FETCH OffsetFetch 0 10 BROKER PLAIN;
     10 FIND_COORDINATOR FindCoordinator 0 6 BROKER PLAIN;
     11 JOIN_GROUP JoinGroup 0 9 BROKER PLAIN;
     12 HEARTBEAT Heartbeat 0 4 BROKER PLAIN;
@@ -155,23 +152,23 @@ apis! {
     16 LIST_GROUPS ListGroups 0 5 BROKER PLAIN;
     17 SASL_HANDSHAKE SaslHandshake 0 1 BOTH PLAIN;
     18 API_VERSIONS ApiVersions 0 4 BOTH PLAIN;
-    19 CREATE_TOPICS CreateTopics 2 7 BOTH FORWARDED;
-    20 DELETE_TOPICS DeleteTopics 1 6 BOTH FORWARDED;
+    19 CREATE_TOPICS CreateTopics 0 7 BOTH FORWARDED;
+    20 DELETE_TOPICS DeleteTopics 0 6 BOTH FORWARDED;
     21 DELETE_RECORDS DeleteRecords 0 2 BROKER PLAIN;
     22 INIT_PRODUCER_ID InitProducerId 0 5 BROKER PLAIN;
-    23 OFFSET_FOR_LEADER_EPOCH OffsetForLeaderEpoch 2 4 BROKER PLAIN;
+    23 OFFSET_FOR_LEADER_EPOCH OffsetForLeaderEpoch 0 4 BROKER PLAIN;
     24 ADD_PARTITIONS_TO_TXN AddPartitionsToTxn 0 5 BROKER PLAIN;
     25 ADD_OFFSETS_TO_TXN AddOffsetsToTxn 0 4 BROKER PLAIN;
     26 END_TXN EndTxn 0 5 BROKER PLAIN;
-    27 WRITE_TXN_MARKERS WriteTxnMarkers 1 2 BROKER PLAIN;
+    27 WRITE_TXN_MARKERS WriteTxnMarkers 0 2 BROKER PLAIN;
     28 TXN_OFFSET_COMMIT TxnOffsetCommit 0 5 BROKER PLAIN;
-    29 DESCRIBE_ACLS DescribeAcls 1 3 BOTH PLAIN;
-    30 CREATE_ACLS CreateAcls 1 3 BOTH FORWARDED;
-    31 DELETE_ACLS DeleteAcls 1 3 BOTH FORWARDED;
-    32 DESCRIBE_CONFIGS DescribeConfigs 1 4 BOTH PLAIN;
+    29 DESCRIBE_ACLS DescribeAcls 0 3 BOTH PLAIN;
+    30 CREATE_ACLS CreateAcls 0 3 BOTH FORWARDED;
+    31 DELETE_ACLS DeleteAcls 0 3 BOTH FORWARDED;
+    32 DESCRIBE_CONFIGS DescribeConfigs 0 4 BOTH PLAIN;
     33 ALTER_CONFIGS AlterConfigs 0 2 BOTH FORWARDED;
     34 ALTER_REPLICA_LOG_DIRS AlterReplicaLogDirs 1 2 BROKER PLAIN;
-    35 DESCRIBE_LOG_DIRS DescribeLogDirs 1 5 BROKER PLAIN;
+    35 DESCRIBE_LOG_DIRS DescribeLogDirs 0 5 BROKER PLAIN;
     36 SASL_AUTHENTICATE SaslAuthenticate 0 2 BOTH PLAIN;
     37 CREATE_PARTITIONS CreatePartitions 0 3 BOTH FORWARDED;
     38 CREATE_DELEGATION_TOKEN CreateDelegationToken 1 3 BOTH FORWARDED;

@@ -41,9 +41,12 @@ impl VersionRange {
 pub trait Message: Codec + Default + Clone + std::fmt::Debug + PartialEq {
     /// Kafka's name.
     const NAME: &'static str;
-    /// Versions the codec knows, unstable ones included. What is announced stands in
+    /// Versions that Tarn may send, unstable ones included. What is announced stands in
     /// [`crate::apis`].
     const VERSIONS: VersionRange;
+    /// The first version that the codec knows. Those below [`Message::VERSIONS`] are legacy
+    /// versions, which Kafka 4.0 removed and Tarn only serves.
+    const OLDEST_VERSION: i16 = Self::VERSIONS.min;
     /// First version with compact lengths and tagged fields; `i16::MAX` if there is none.
     const FLEXIBLE_FROM: i16;
 
@@ -79,13 +82,13 @@ pub trait RecordMessage: Message {
 }
 
 fn check_version<M: Message>(version: i16) -> Result<(), WireError> {
-    if M::VERSIONS.contains(version) {
+    if (M::OLDEST_VERSION..=M::VERSIONS.max).contains(&version) {
         return Ok(());
     }
     Err(WireError::UnsupportedVersion {
         message: M::NAME,
         version,
-        min: M::VERSIONS.min,
+        min: M::OLDEST_VERSION,
         max: M::VERSIONS.max,
     })
 }

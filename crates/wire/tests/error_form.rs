@@ -20,10 +20,10 @@ struct Forms {
 
 impl ResponseVisitor for Forms {
     fn response<M: Message + Sample + ErrorForm>(&mut self) {
-        for version in M::VERSIONS.min..=M::VERSIONS.max {
+        for version in M::OLDEST_VERSION..=M::VERSIONS.max {
             // Values that another version has, which is what a handler that forgets the version
             // makes.
-            for from in [M::VERSIONS.min, M::VERSIONS.max] {
+            for from in [M::OLDEST_VERSION, M::VERSIONS.max] {
                 let message: M = sample(&mut Gen::new(self.seed), from);
                 self.refused += usize::from(encode_body(&message, version).is_err());
                 let form = message.error_form(version, ErrorCode::UNKNOWN_SERVER_ERROR);

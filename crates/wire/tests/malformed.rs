@@ -83,7 +83,7 @@ fn body<M: Message + Sample>(version: i16) -> Bytes {
 
 impl Visitor for Broken {
     fn message<M: Message + Sample>(&mut self) {
-        for version in M::VERSIONS.min..=M::VERSIONS.max {
+        for version in M::OLDEST_VERSION..=M::VERSIONS.max {
             let body = body::<M>(version);
             for cut in 0..body.len() {
                 self.decode::<M>(&body[..cut], version);

@@ -13,7 +13,7 @@ struct RoundTrip {
 
 impl Visitor for RoundTrip {
     fn message<M: Message + Sample>(&mut self) {
-        for version in M::VERSIONS.min..=M::VERSIONS.max {
+        for version in M::OLDEST_VERSION..=M::VERSIONS.max {
             let mut g = Gen::new(self.seed.wrapping_add(version as u64));
             for _ in 0..3 {
                 let message: M = sample(&mut g, version);

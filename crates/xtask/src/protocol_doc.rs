@@ -27,8 +27,8 @@ cluster mirroring APIs and Tarn's own. For the missing features, see
 
 * As in Kafka, a malformed request, an unsupported API or an unsupported version closes the
   connection. An unsupported version of ApiVersions gets UNSUPPORTED_VERSION instead.
-* Produce is advertised from version 0, because old librdkafka releases otherwise disable
-  compression. Versions below 3 fail with UNSUPPORTED_VERSION for each partition.
+* The versions that Kafka 4.0 removed are [served](compatibility.md#old-clients) as in Kafka 3.9. A
+  controller listener serves Fetch only from version 4.
 * Fetch 19 is accepted but not advertised. InitProducerId 6 is advertised only with
   `unstable.api.versions.enable=true`.
 * While `transaction.version` is 0, FindCoordinator and InitProducerId reject a transactional id

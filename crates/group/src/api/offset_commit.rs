@@ -15,7 +15,7 @@ use tarn_wire::messages::{
 };
 use tarn_wire::{ErrorCode, Str};
 
-use crate::config::OFFSET_METADATA_BYTES_MAX;
+use crate::config::{OFFSET_METADATA_BYTES_MAX, ZOOKEEPER_OFFSETS_VERSION};
 use crate::coordinator::{GroupCoordinator, PIECE_PARTITIONS, Refused};
 use crate::managed::{CommitPartition, Committer, GroupType};
 use crate::offsets::{CommittedOffset, Origin};
@@ -59,7 +59,8 @@ pub(super) fn is_missing(error: ErrorCode) -> bool {
 }
 
 impl GroupCoordinator {
-    /// OffsetCommit v2–10. Offsets of mirror topics are committed like all others.
+    /// OffsetCommit. Offsets of mirror topics are committed like all others. The commit time is
+    /// always the broker's, although version 1 can carry the client's.
     pub async fn offset_commit(
         &self,
         request: OffsetCommitRequest,
@@ -105,12 +106,19 @@ impl GroupCoordinator {
         request: &OffsetCommitRequest,
         version: i16,
     ) -> Result<Vec<ErrorCode>, Refused> {
-        let partition = self.partition_of(&request.group_id)?;
         let image = self.replicas.image();
         let mut items: Vec<Item> = Vec::new();
         for topic in &request.topics {
             self.check_topic(&image, topic, version, &mut items);
         }
+        if version == ZOOKEEPER_OFFSETS_VERSION {
+            let code = |item: &Item| match item.value {
+                Err(error) if is_missing(error) => error,
+                _ => ErrorCode::UNSUPPORTED_VERSION,
+            };
+            return Ok(items.iter().map(code).collect());
+        }
+        let partition = self.partition_of(&request.group_id)?;
         let group = request.group_id.detach();
         let commit = Commit {
             group,

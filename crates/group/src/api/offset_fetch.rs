@@ -9,6 +9,7 @@ use tarn_wire::messages::offset_fetch_response::{
 use tarn_wire::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
+use crate::config::ZOOKEEPER_OFFSETS_VERSION;
 use crate::coordinator::{AnswerBudget, GroupCoordinator, PIECE_PARTITIONS, Refused};
 use crate::group::Kind;
 use crate::offsets::{CommittedOffset, GroupOffsets};
@@ -63,7 +64,7 @@ struct Answered {
 }
 
 impl GroupCoordinator {
-    /// OffsetFetch v1–10. A partition named again is answered again, as Kafka does, as long as
+    /// OffsetFetch. A partition named again is answered again, as Kafka does, as long as
     /// the budget lasts.
     pub async fn offset_fetch(
         &self,
@@ -154,12 +155,15 @@ impl GroupCoordinator {
                 };
             topics.into_iter().map(ask).collect()
         });
-        // Only version 1 has to say an error for each partition.
+        // Only versions 0 and 1 have to say an error for each partition.
         let again = asked.clone().filter(|_| version < 2);
-        match self
-            .fetch_offsets(&request.group_id, asked, request.require_stable, budget)
-            .await
-        {
+        let fetched = if version == ZOOKEEPER_OFFSETS_VERSION {
+            Err(Refused(ErrorCode::UNSUPPORTED_VERSION))
+        } else {
+            self.fetch_offsets(&request.group_id, asked, request.require_stable, budget)
+                .await
+        };
+        match fetched {
             Ok(topics) => OffsetFetchResponse {
                 topics: topics.into_iter().map(single_topic).collect(),
                 ..Default::default()

@@ -131,6 +131,26 @@ impl PartitionLog {
         }
     }
 
+    /// The first offsets of the local segments that have no record after `timestamp`, up to the
+    /// first segment that has one. As for retention, the file's time stands in for records without
+    /// a timestamp. Blocks on disk.
+    pub fn segment_starts_until(&self, timestamp: i64) -> Result<Vec<i64>, LogError> {
+        self.with_snapshot(|segments, _| {
+            let mut starts = Vec::new();
+            for segment in segments.iter() {
+                let newest = match segment.largest_timestamp()?.0 {
+                    largest @ 0.. => largest,
+                    _ => segment.modified_ms()?.unwrap_or(i64::MAX),
+                };
+                if newest > timestamp {
+                    break;
+                }
+                starts.push(segment.base_offset.max(self.local_start_offset()));
+            }
+            Ok(starts)
+        })
+    }
+
     fn local_offset_for_timestamp(
         &self,
         timestamp: i64,

@@ -154,10 +154,25 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
          available."),
 ];
 
+/// Whether a topic's records are converted for consumers that use Fetch v0 to v3.
+pub const DOWN_CONVERSION: &str = "message.downconversion.enable";
+
+/// Configs that Kafka 4.0 removed, and that tools written for Kafka 3 still set. DescribeConfigs
+/// returns one only if it is set or requested by name.
+#[rustfmt::skip]
+pub const LEGACY_TOPIC_CONFIGS: &[ConfigDef] = &[
+    key(DOWN_CONVERSION, Boolean, "true", Any, &[],
+        "Whether records are converted for consumers that use Fetch v0 to v3. If false, they get \
+         UNSUPPORTED_VERSION."),
+    key("message.format.version", String, "3.0-IV1", Any, &[],
+        "Records are always stored in message format v2.").ignored(),
+];
+
 /// Finds a topic key.
 pub fn find(name: &str) -> Option<&'static ConfigDef> {
     TOPIC_CONFIGS
         .binary_search_by(|def| def.name.cmp(name))
         .ok()
         .map(|index| &TOPIC_CONFIGS[index])
+        .or_else(|| LEGACY_TOPIC_CONFIGS.iter().find(|def| def.name == name))
 }

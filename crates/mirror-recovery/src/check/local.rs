@@ -10,6 +10,7 @@ use tarn_mirror_model::config::check::CheckSettings;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_security::acl::Authorizer;
 use tarn_types::NodeId;
+use tarn_wire::ApiKey;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
 use super::facts::mirrored_topics;
@@ -77,6 +78,8 @@ pub trait LocalNode: Send + Sync + 'static {
     fn logins(&self) -> Logins;
     /// The value of a broker config at startup, or its default.
     fn static_config(&self, name: &str) -> Option<String>;
+    /// Whether it implements an API.
+    fn serves(&self, key: ApiKey) -> bool;
     /// Its authorizer.
     fn authorizer(&self) -> Option<&Authorizer>;
     /// The replication factors of internal topics that its configs set.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tarn_client::Versions;
 use tarn_metadata::TRANSACTION_VERSION;
 use tarn_metadata::acl::Acl;
 use tarn_mirror_control::broker::Broker;
@@ -87,6 +88,7 @@ pub(super) type SourceTopics = BTreeMap<Str, usize>;
 #[derive(Clone, Default)]
 pub(super) struct Survey {
     pub broker_ids: Known<BTreeSet<NodeId>>,
+    pub api_versions: Known<Versions>,
     pub topics: Known<SourceTopics>,
     /// The topics for which each group has offsets.
     pub groups: Known<BTreeMap<Str, BTreeSet<Str>>>,
@@ -116,6 +118,7 @@ impl Survey {
     pub(super) async fn update(&mut self, broker: &Broker, source: &dyn Source, wait: Duration) {
         if let Some(error) = &self.broker_ids.error {
             let errors = [
+                &mut self.api_versions.error,
                 &mut self.topics.error,
                 &mut self.groups.error,
                 &mut self.acls.error,
@@ -139,13 +142,15 @@ impl Survey {
                 _ => Ok(false),
             }
         };
-        let ((topics, groups), acls, users, has_ids) = tokio::join!(
+        let ((topics, groups), acls, users, has_ids, api_versions) = tokio::join!(
             topics_and_groups,
             within(wait_ms, source.acls()),
             within(wait_ms, source.scram_users()),
             transactional_ids,
+            within(wait_ms, source.api_versions()),
         );
         let now_ms = broker.now_ms();
+        self.api_versions.update(api_versions, now_ms);
         self.topics.update(topics, now_ms);
         self.groups.update(groups, now_ms);
         let acls = or_default(acls).map(|it| it.valid);

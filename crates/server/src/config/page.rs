@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tarn_metadata::config::ConfigDef;
-use tarn_metadata::config::topic::TOPIC_CONFIGS;
+use tarn_metadata::config::topic::{LEGACY_TOPIC_CONFIGS, TOPIC_CONFIGS};
 use tarn_metadata::group_config::GROUP_CONFIGS;
 use tarn_mirror::config::{ALIASES, KEYS as MIRROR_CONFIGS};
 
@@ -108,7 +108,8 @@ pub fn configuration_page() -> String {
         page += &table(rows.map(|key| (&key.def, dynamic(key))));
     }
     page += TOPICS;
-    page += &table(TOPIC_CONFIGS.iter().map(|def| (def, "yes")));
+    let topic_configs = || TOPIC_CONFIGS.iter().chain(LEGACY_TOPIC_CONFIGS);
+    page += &table(topic_configs().map(|def| (def, "yes")));
     page += GROUPS;
     page += &table(GROUP_CONFIGS.iter().map(|def| (def, "yes")));
     page += MIRRORS;
@@ -128,7 +129,10 @@ pub fn configuration_page() -> String {
     };
     page += IGNORED;
     page += &format!("\n### Ignored broker configs\n{}", broker(false));
-    page += &format!("\n### Ignored topic configs\n{}", by_reason(TOPIC_CONFIGS));
+    page += &format!(
+        "\n### Ignored topic configs\n{}",
+        by_reason(topic_configs())
+    );
     page += &format!(
         "\n### Ignored mirror configs\n{}",
         by_reason(MIRROR_CONFIGS)

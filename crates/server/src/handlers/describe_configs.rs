@@ -175,6 +175,7 @@ fn entry(
         name: Str::from(def.name),
         value: hide(value),
         read_only,
+        is_default: source == Source::Default,
         config_source: source as i8,
         is_sensitive: def.sensitive,
         synonyms,
@@ -320,8 +321,12 @@ fn topic(
         ));
     }
     let set = image.topic_configs(name);
+    let legacy = topic_keys::LEGACY_TOPIC_CONFIGS.iter().filter(|def| {
+        asked(resource).is_some() || set.is_some_and(|set| set.get(def.name).is_some())
+    });
     let mut configs: Vec<_> = topic_keys::TOPIC_CONFIGS
         .iter()
+        .chain(legacy)
         .filter(|def| is_asked(resource, def.name))
         .map(|def| {
             let layers = inherited_layers(node, image, def, set, Source::Topic);

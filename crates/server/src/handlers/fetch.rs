@@ -1,5 +1,7 @@
 //! Fetch (1): session, resolution of topics, the read (with its wait) in the replica crate, and the
-//! answer with file ranges.
+//! answer with file ranges. Old consumers get converted records instead (`down_conversion`).
+
+mod down_conversion;
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -18,6 +20,7 @@ use tarn_wire::messages::{FetchRequest, FetchResponse};
 use tarn_wire::{ErrorCode, Records, Str, Uuid};
 use tokio::time::Instant;
 
+use super::legacy_errors::for_legacy_client;
 use crate::access::cluster::Refusable;
 use crate::access::{Access, Named};
 use crate::dispatch::Call;
@@ -202,18 +205,27 @@ async fn read(
         let session = FollowerSession::new(request, keys, reads);
         return read_for_follower(node, call, &params, session).await;
     }
-    let answers = tokio::select! {
-        answers = tarn_replica::fetch(&params, &reads) => answers,
-        () = node.stop.cancelled() => {
-            params.max_wait_ms = 0;
-            tarn_replica::fetch(&params, &reads).await
+    let answers = match down_conversion::format_for(call.version) {
+        Some(format) if params.reader == Reader::Consumer => {
+            Box::pin(down_conversion::fetch(node, call, format, params, reads)).await
         }
+        _ => long_poll(node, &mut params, &reads).await,
     };
-    drop(reads);
     for ((at, key), data) in read_keys.into_iter().zip(answers) {
         pieces[at] = Some(Piece { key, data });
     }
     pieces.into_iter().flatten().collect()
+}
+
+/// Reads, and stops waiting for records when the node shuts down.
+async fn long_poll(node: &Node, params: &mut FetchParams, reads: &[FetchRead]) -> Vec<FetchData> {
+    tokio::select! {
+        answers = tarn_replica::fetch(params, reads) => answers,
+        () = node.stop.cancelled() => {
+            params.max_wait_ms = 0;
+            tarn_replica::fetch(params, reads).await
+        }
+    }
 }
 
 /// Only nodes read the metadata log: it has the credentials of users and mirrors.
@@ -388,9 +400,12 @@ fn respond(node: &Node, call: &Call, session_id: i32, pieces: Vec<Piece>) -> Fet
     let mut leaders: Vec<NodeId> = Vec::new();
     for Piece {
         key: (topic, index),
-        data,
+        mut data,
     } in pieces
     {
+        if down_conversion::format_for(call.version).is_some() {
+            data.error = for_legacy_client(data.error);
+        }
         if let Some((leader, _)) = data
             .current_leader
             .filter(|(leader, _)| leader.is_known() && !leaders.contains(leader))

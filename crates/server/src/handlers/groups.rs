@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tarn_group::RequestContext;
+use tarn_group::{RequestContext, ZOOKEEPER_OFFSETS_VERSION};
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
@@ -109,12 +109,19 @@ pub(crate) async fn delete_groups(
     node.groups.delete_groups(request).await
 }
 
+fn log_if_for_zookeeper(call: &Call) {
+    if call.version == ZOOKEEPER_OFFSETS_VERSION {
+        call.log_rejected_version(&"this version keeps offsets in ZooKeeper");
+    }
+}
+
 /// OffsetCommit (8).
 pub(crate) async fn offset_commit(
     node: &Arc<Node>,
     call: &Call,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
+    log_if_for_zookeeper(call);
     node.groups.offset_commit(request, call.version).await
 }
 
@@ -124,6 +131,7 @@ pub(crate) async fn offset_fetch(
     call: &Call,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
+    log_if_for_zookeeper(call);
     let reserve = |bytes: usize| call.reserve(bytes);
     node.groups
         .offset_fetch(request, call.version, &reserve)

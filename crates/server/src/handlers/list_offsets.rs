@@ -1,5 +1,7 @@
 //! ListOffsets (2): ends, starts and times of partitions.
 
+mod segments;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,7 +58,9 @@ pub(crate) async fn handle(
             let is_bound = matches!(asked.timestamp, LATEST_TIMESTAMP | EARLIEST_TIMESTAMP);
             let wants_log_end =
                 request.replica_id == DEBUGGING_REPLICA_ID && asked.timestamp == LATEST_TIMESTAMP;
-            partitions.push(if wants_log_end || (is_bound && !is_consumer) {
+            partitions.push(if call.version == segments::VERSION {
+                segments::list(node, call, &topic.name, asked).await
+            } else if wants_log_end || (is_bound && !is_consumer) {
                 bound_for_replica(node, &topic.name, asked)
             } else {
                 list(node, call, &topic.name, asked, isolation, deadline).await

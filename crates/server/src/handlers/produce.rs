@@ -1,8 +1,10 @@
 //! Produce (0): batches are changed in place in the receive buffer and written from there; the
 //! acknowledgement is awaited without holding up the next request of the connection. Compressed
 //! batches are checked on other threads first, and brought into the topic's codec there. A
-//! transaction's first batch in a partition waits for its coordinator (`verification`).
+//! transaction's first batch in a partition waits for its coordinator (`verification`). The
+//! message sets of old producers become batches first (`up_conversion`).
 
+mod up_conversion;
 mod verification;
 
 use std::ops::Range;
@@ -11,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use tarn_log::{AppendInfo, CheckedBatch, LogError, PRODUCED_BYTES_MAX, Urgency};
+use tarn_message_set::Format;
 use tarn_records::{
     BatchHeader, Compression, Compressor, RECORD_ERRORS_MAX, RecordError, StreamPace, Unpaced,
 };
@@ -24,6 +27,7 @@ use tarn_wire::messages::produce_response::{
 use tarn_wire::messages::{ProduceRequest, ProduceResponse};
 use tarn_wire::{ErrorCode, Records, Str, Uuid};
 
+use super::legacy_errors::for_legacy_client;
 use crate::access::{Access, Named};
 use crate::dispatch::{Answer, Call, Decision, Refusal};
 use crate::node::Node;
@@ -38,7 +42,7 @@ const ZSTD_FROM: i16 = 7;
 const LEADER_HINT_FROM: i16 = 10;
 /// First version whose transactional producers get a new epoch with each transaction (KIP-890).
 const EPOCH_PER_TRANSACTION_FROM: i16 = 12;
-/// The byte of a batch with the codec in its low bits, in every format.
+/// The byte of a batch with the codec in its low bits.
 const COMPRESSION_OFFSET: usize = 22;
 const COMPRESSION_BITS: u8 = 0x07;
 /// Compressed batches up to this size are checked without leaving the worker, as long as not more
@@ -105,7 +109,8 @@ pub(crate) fn handle(
     let question = id.and_then(|id| verification::begin(id, &mut parts, &body));
     // From here on nothing but `body` holds the frame, so that it can be changed in place.
     drop(request);
-    if question.is_none() && !parts.iter().any(|part| part.codecs(&body).is_some()) {
+    let is_legacy = call.version < BATCHES_FROM;
+    if !is_legacy && question.is_none() && !parts.iter().any(|part| part.codecs(&body).is_some()) {
         return append_all(node, call, asked, parts, body).map(Decision::Made);
     }
     let node = node.clone();
@@ -115,7 +120,13 @@ pub(crate) fn handle(
             Box::pin(question.ask(&node, call.version, &mut parts)).await;
         }
         for part in &mut parts {
-            if let Some(codecs) = part.codecs(&body) {
+            if is_legacy && let Some((partition, set)) = part.message_set(&body) {
+                let converted = Box::pin(up_conversion::convert(&node, partition, set)).await;
+                part.checked = Some(converted.map(|(batch, checked)| Prepared {
+                    checked,
+                    recompressed: Some(batch),
+                }));
+            } else if let Some(codecs) = part.codecs(&body) {
                 part.checked = check_records(&node, part, codecs, &body).await;
             }
         }
@@ -139,6 +150,13 @@ struct Codecs {
 }
 
 impl Part {
+    /// Its partition and records, if they are in message format v0 or v1.
+    fn message_set(&self, body: &Bytes) -> Option<(Arc<Partition>, Bytes)> {
+        let partition = self.target.as_ref().ok()?;
+        let set = body.slice(self.range.clone()?);
+        Format::of(&set).map(|_| (partition.clone(), set))
+    }
+
     /// The codecs when either makes the batch more than bytes to be walked.
     fn codecs(&self, body: &Bytes) -> Option<Codecs> {
         let partition = self.target.as_ref().ok()?;
@@ -421,10 +439,6 @@ fn try_append(
     frame: &mut BytesMut,
 ) -> Result<(Arc<Partition>, AppendInfo), PartRefusal> {
     let (acks, (name, id)) = (asked.acks, &asked.topics[part.topic]);
-    if call.version < BATCHES_FROM {
-        let text = format!("Produce below version {BATCHES_FROM} is not supported");
-        return Err(PartRefusal::new(ErrorCode::UNSUPPORTED_VERSION, text));
-    }
     if !(-1..=1).contains(&acks) {
         let text = format!("acks must be -1, 0 or 1, not {acks}");
         return Err(PartRefusal::new(ErrorCode::INVALID_REQUIRED_ACKS, text));
@@ -566,6 +580,9 @@ fn refused(index: i32, refusal: PartRefusal, version: i16) -> PartitionProduceRe
         error_message: Some(Str::from(refusal.message)),
         ..PartitionProduceResponse::default()
     };
+    if version < BATCHES_FROM {
+        response.error_code = for_legacy_client(refusal.code).0;
+    }
     if let Some((leader, leader_epoch)) = refusal.leader
         && version >= LEADER_HINT_FROM
     {

@@ -72,7 +72,7 @@ pub(super) fn lend_if_warm<T>(range: &FileRange, user: impl FnOnce(&[u8]) -> T) 
 }
 
 /// The bytes of a range, which the caller bounds, read on a blocking thread.
-pub(super) async fn copy(range: FileRange) -> io::Result<Bytes> {
+pub(crate) async fn copy(range: FileRange) -> io::Result<Bytes> {
     let loads = loads_of(&range.file)?;
     let _permit = loads.acquire().await.map_err(io::Error::other)?;
     let read = tokio::task::spawn_blocking(move || {

@@ -95,6 +95,27 @@ impl AnswerMeter {
         };
     }
 
+    /// Raises the charge of a response that is built in its encoded form to `bytes`, if the budget
+    /// has room now. `response.max.bytes` does not apply.
+    pub(crate) fn try_hold(&self, bytes: usize) -> bool {
+        if bytes <= FREE_BYTES {
+            return true;
+        }
+        let mut running = self.running.lock();
+        let charge = running.charge.get_or_insert_with(|| self.share.charge());
+        charge.try_grow(bytes)
+    }
+
+    /// As [`AnswerMeter::try_hold`], but waits for room.
+    pub(crate) async fn hold(&self, bytes: usize) {
+        if self.try_hold(bytes) {
+            return;
+        }
+        let mut charge = self.finish().unwrap_or_else(|| self.share.charge());
+        charge.grow(bytes).await;
+        self.running.lock().charge = Some(charge);
+    }
+
     /// The answer is made: gives what it was charged with, and begins anew.
     pub(crate) fn finish(&self) -> Option<Charge> {
         std::mem::take(&mut *self.running.lock()).charge

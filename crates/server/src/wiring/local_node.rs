@@ -6,9 +6,11 @@ use tarn_mirror::service::check::{InternalReplication, LocalNode, LogDirSpace, L
 use tarn_replica::ReplicaManager;
 use tarn_security::acl::Authorizer;
 use tarn_security::sasl::{Authenticator, KERBEROS_RULES, Mechanism, jaas_options};
+use tarn_wire::ApiKey;
 
 use super::internal_topics::GROWING;
 use crate::config::Config;
+use crate::dispatch::ROUTES;
 use crate::handlers::describe_log_dirs::space;
 use crate::tls::TlsListeners;
 
@@ -100,6 +102,10 @@ impl LocalNode for ThisNode {
             })
         });
         configured.collect()
+    }
+
+    fn serves(&self, key: ApiKey) -> bool {
+        ROUTES.iter().any(|route| route.key == key)
     }
 
     fn authorizer(&self) -> Option<&Authorizer> {

@@ -215,19 +215,3 @@ async fn every_version_of_find_coordinator_answers_for_every_key_type() {
         }
     }
 }
-
-/// Produce is announced from version 0 for the sake of old librdkafka, and closed the connection
-/// below 3.
-#[tokio::test(flavor = "multi_thread")]
-async fn versions_of_produce_before_record_batches_are_refused_with_an_answer() {
-    let node = start().await;
-    let mut client = Client::connect(node.server.address()).await;
-    client.create("t", 1, &[]).await;
-    for version in 0..=2 {
-        let request = produce_request("t", 0, batch(&[b"x"]), 1);
-        let answer = client.call(version, &request).await;
-        let partition = &answer.responses[0].partition_responses[0];
-        assert_eq!((partition.error_code, partition.base_offset), (35, -1));
-    }
-    assert_eq!(client.produce("t", 0, batch(&[b"x"]), -1).await, (0, 0));
-}

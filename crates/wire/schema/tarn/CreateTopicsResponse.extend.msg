@@ -1,2 +1,3 @@
 extend CreateTopicsResponse
 versions 2-8
+legacy-from 0

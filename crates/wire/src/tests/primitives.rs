@@ -186,9 +186,6 @@ fn the_api_table_agrees_with_the_schemas() {
             api.versions.max <= codec.max,
             "{api:?}: announced but unknown to the codec"
         );
-        assert!(
-            api.versions.min == codec.min || api.key == ApiKey::PRODUCE,
-            "{api:?}"
-        );
+        assert_eq!(api.versions.min, codec.min, "{api:?}");
     }
 }

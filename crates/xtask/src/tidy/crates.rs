@@ -8,7 +8,7 @@ use super::{Repository, Violations};
 const LAYERS: &[&[&str]] = &[
     &["gssapi", "os"],
     &["records", "transport", "wire"],
-    &["types"],
+    &["message-set", "types"],
     &["log"],
     &["metadata"],
     &["raft"],

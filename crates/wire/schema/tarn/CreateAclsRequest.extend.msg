@@ -1,0 +1,2 @@
+extend CreateAclsRequest
+legacy-from 0

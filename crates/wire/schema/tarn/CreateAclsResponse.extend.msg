@@ -1,0 +1,2 @@
+extend CreateAclsResponse
+legacy-from 0

@@ -1,0 +1,2 @@
+extend DeleteAclsRequest
+legacy-from 0

@@ -1,0 +1,2 @@
+extend DeleteAclsResponse
+legacy-from 0

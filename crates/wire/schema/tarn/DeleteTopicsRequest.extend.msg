@@ -1,0 +1,2 @@
+extend DeleteTopicsRequest
+legacy-from 0

@@ -1,0 +1,2 @@
+extend DeleteTopicsResponse
+legacy-from 0

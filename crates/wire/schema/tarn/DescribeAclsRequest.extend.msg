@@ -1,0 +1,2 @@
+extend DescribeAclsRequest
+legacy-from 0

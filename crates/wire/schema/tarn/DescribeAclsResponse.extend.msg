@@ -1,0 +1,2 @@
+extend DescribeAclsResponse
+legacy-from 0

@@ -1,0 +1,2 @@
+extend DescribeLogDirsRequest
+legacy-from 0

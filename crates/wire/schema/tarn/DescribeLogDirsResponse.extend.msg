@@ -1,0 +1,2 @@
+extend DescribeLogDirsResponse
+legacy-from 0

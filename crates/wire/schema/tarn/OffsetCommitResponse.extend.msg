@@ -1,0 +1,2 @@
+extend OffsetCommitResponse
+legacy-from 0

@@ -1,0 +1,2 @@
+extend OffsetFetchRequest
+legacy-from 0

@@ -1,0 +1,2 @@
+extend OffsetFetchResponse
+legacy-from 0

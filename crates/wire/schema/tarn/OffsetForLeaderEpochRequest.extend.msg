@@ -1,0 +1,2 @@
+extend OffsetForLeaderEpochRequest
+legacy-from 0

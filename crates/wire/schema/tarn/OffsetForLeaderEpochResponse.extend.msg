@@ -1,0 +1,2 @@
+extend OffsetForLeaderEpochResponse
+legacy-from 0

@@ -1,0 +1,2 @@
+extend WriteTxnMarkersRequest
+legacy-from 0

@@ -1,0 +1,2 @@
+extend WriteTxnMarkersResponse
+legacy-from 0
