@@ -51,7 +51,7 @@ pub(crate) fn command_of(client: &str) -> Option<Vec<String>> {
 }
 
 /// The outcome of each step of a client at one address.
-fn outcomes(words: &[String], bootstrap: &str, prefix: &str) -> Vec<(String, String)> {
+pub(crate) fn outcomes(words: &[String], bootstrap: &str, prefix: &str) -> Vec<(String, String)> {
     let mut run = Command::new(&words[0]);
     run.args(&words[1..]).args([bootstrap, prefix]);
     let output = process::run(run, RUN_LIMIT).unwrap_or_else(|e| panic!("{e:#}"));

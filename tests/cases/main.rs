@@ -31,6 +31,7 @@ mod history;
 mod install;
 mod kafka_failback;
 mod kfake;
+mod legacy;
 mod life;
 mod offset_gap;
 mod quorum;

@@ -2,6 +2,7 @@
 # Installs one of the clients that the cases run beside a real Kafka, into a cache that every run shares, and prints the command that runs it, a word
 # a line. The command takes an address and a prefix for names.
 #   install.sh java-VERSION|librdkafka-1.9|librdkafka|kafka-python-2|kafka-python-3|aiokafka|kafkajs|platformatic|sarama-1.26|sarama|kafka-go|franz-go
+#   install.sh sarama-1.38|kafka-python-pinned|message-sets      users of old request versions, which take an address and topics
 #   install.sh franz-go-tests      the tests of franz-go's pkg/kgo, which take their arguments from the environment
 #   install.sh kfake               franz-go's broker, which takes a topic, its partitions and ports
 #   install.sh apicurio            Apicurio Registry, which takes its settings from the environment
@@ -96,17 +97,25 @@ apicurio() {
 }
 
 codecs=(python-snappy==0.7.3 lz4==4.4.5 zstandard==0.25.0)
+
+kafka_python_2() { # program
+  client=kafka-python-2
+  python_client "$1" kafka-python==2.0.2 xxhash==3.5.0 "${codecs[@]}"
+}
+
 case $client in
   java-*) java_client ;;
   librdkafka) python_client confluent.py confluent-kafka==2.16.1 ;;
-  kafka-python-2) python_client kafka_python.py kafka-python==2.0.2 "${codecs[@]}" ;;
+  kafka-python-2) kafka_python_2 kafka_python.py ;;
+  kafka-python-pinned) kafka_python_2 pinned.py ;;
+  message-sets) kafka_python_2 message_sets.py ;;
   kafka-python-3) python_client kafka_python.py kafka-python==3.0.12 "${codecs[@]}" ;;
   aiokafka) python_client aio_kafka.py aiokafka==0.14.0 cramjam==2.14.0 ;;
   kafkajs) node_client kafkajs.js ;;
   platformatic) node_client platformatic.mjs ;;
   sarama) go_client sarama ;;
   sarama-1.26) go_client sarama -modfile=old.mod -tags=old ;;
-  librdkafka-1.9|kafka-go|franz-go) go_client "$client" ;;
+  librdkafka-1.9|kafka-go|franz-go|sarama-1.38) go_client "$client" ;;
   franz-go-tests) franz_go_tests ;;
   kfake) kfake ;;
   apicurio) apicurio ;;

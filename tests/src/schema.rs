@@ -106,6 +106,7 @@ pub struct Field {
     /// Its default, as the schema writes it.
     pub default: Option<String>,
     tag: Option<(u32, Versions)>,
+    after: Option<String>,
 }
 
 impl Field {
@@ -122,10 +123,12 @@ impl Field {
             nullable: None,
             default: None,
             tag: None,
+            after: None,
         };
         for option in options {
             match option.split_once('=') {
                 Some(("null", range)) => field.nullable = Some(Versions::parse(range)?),
+                Some(("after", name)) => field.after = Some(name.to_owned()),
                 Some(("tag", number)) => field.tag = Some((number.parse()?, versions)),
                 Some(("tagged", range)) => {
                     let range = Versions::parse(range)?;
@@ -160,6 +163,7 @@ pub struct Message {
     pub key: Option<i16>,
     /// Versions with a body.
     pub versions: Versions,
+    legacy_from: Option<i16>,
     flexible: i16,
     structs: BTreeMap<String, Vec<Field>>,
 }
@@ -207,8 +211,14 @@ pub fn load() -> Result<BTreeMap<String, Message>> {
         if extension.versions.max != i16::MAX {
             message.versions = extension.versions;
         }
-        for (name, fields) in extension.structs {
-            message.structs.entry(name).or_default().extend(fields);
+        message.versions.min = extension.legacy_from.unwrap_or(message.versions.min);
+        for (name, added) in extension.structs {
+            let fields = message.structs.entry(name).or_default();
+            for field in added {
+                let precedes = |other: &Field| field.after.as_ref() == Some(&other.name);
+                let previous = fields.iter().position(precedes);
+                fields.insert(previous.map_or(fields.len(), |index| index + 1), field);
+            }
         }
     }
     Ok(messages)
@@ -223,6 +233,7 @@ fn parse(text: &str) -> Result<(Message, bool)> {
     let mut message = Message {
         key: head.get(3).map(|key| key.parse()).transpose()?,
         versions: Versions::parse("0+")?,
+        legacy_from: None,
         flexible: i16::MAX,
         structs: BTreeMap::from([(name.clone(), Vec::new())]),
         name: name.clone(),
@@ -233,6 +244,7 @@ fn parse(text: &str) -> Result<(Message, bool)> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match (depth, words.as_slice()) {
             (0, ["versions", range]) => message.versions = Versions::parse(range)?,
+            (0, ["legacy-from", version]) => message.legacy_from = Some(version.parse()?),
             (0, ["flexible", range]) => message.flexible = Versions::parse(range)?.min,
             (0, ["struct", name, ..]) => open = vec![(*name).to_owned()],
             (0, _) => {}

@@ -64,7 +64,7 @@ impl Visitor for Kinds<'_> {
         let Some(&(min, max)) = self.announced.get(&api.key.0) else {
             return;
         };
-        for version in min.max(M::VERSIONS.min)..=max.min(M::VERSIONS.max) {
+        for version in min.max(M::OLDEST_VERSION)..=max.min(M::VERSIONS.max) {
             self.kinds.push(Kind {
                 name: M::NAME,
                 key: api.key.0,

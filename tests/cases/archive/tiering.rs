@@ -16,6 +16,7 @@ use super::{
     run, size, succeeds, time_text,
 };
 use crate::fixture::{SOON, leave_open, three_transactions, unique};
+use crate::legacy::fetching::OldConsumer;
 use crate::share_consumers::clients::{await_lines, console_consumer};
 use crate::share_consumers::configure;
 
@@ -85,6 +86,14 @@ fn every_reader_gets_the_remote_offsets() {
     tarn.kill();
     tarn.restart();
     let (at, here) = (&tarn.bootstrap(), tarn.cluster());
+    let offset_of = |record: &String| record.split(':').nth(1).unwrap().parse::<i64>().unwrap();
+    let offsets = Vec::from_iter(source.consume(topic, 0, false).iter().map(offset_of));
+    let old_consumer = OldConsumer {
+        port: tarn.port(),
+        topic,
+        partition_max_bytes: 1 << 20,
+    };
+    assert!(old_consumer.read(offsets.len()) == offsets);
     for committed in [false, true] {
         let expected = source.consume(topic, 0, committed);
         assert!(here.consume(topic, 0, committed) == expected);

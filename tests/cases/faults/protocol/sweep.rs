@@ -548,7 +548,7 @@ fn every_announced_version_answers_on_every_error_path() {
         (2, 3),
         (2, 74),
         (3, 3),
-        (0, 35),
+        (8, 35),
         (0, 44),
     ] {
         assert!(

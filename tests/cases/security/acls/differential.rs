@@ -102,8 +102,10 @@ struct Api {
     version: i16,
 }
 
-/// What Tarn announces to stock clients. The logins are used by every cell.
+/// What Tarn announces to stock clients, without the versions that Kafka 4 lacks. The logins are
+/// used by every cell.
 fn served(tarn: &Tarn) -> Vec<Api> {
+    let of_kafka = raw::api_versions(Kafka::shared().port()).unwrap();
     let mut all = Vec::new();
     for (port, controller) in tarn.ports().into_iter().zip([false, true]) {
         for (key, (min, max)) in raw::api_versions(port).unwrap() {
@@ -111,7 +113,8 @@ fn served(tarn: &Tarn) -> Vec<Api> {
             if name.starts_with("Sasl") || ["AppendMetadata", "RelayMessages"].contains(&name) {
                 continue;
             }
-            // Both announce Produce from 0 on, and serve it from 3 on.
+            let min = of_kafka.get(&key).map_or(min, |range| min.max(range.0));
+            // Kafka announces Produce from 0 on, and serves it from 3 on.
             let min = if name == "Produce" { 3 } else { min };
             all.extend((min..=max).map(|version| Api {
                 controller,
