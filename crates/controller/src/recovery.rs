@@ -131,6 +131,7 @@ fn records_without(image: &Image, lost: &BTreeSet<NodeId>) -> (Vec<Record>, Outc
             _ => {}
         }
     }
+    records.extend(image.archive_recovery(now_ms()).map(Record::from));
     (records, outcomes)
 }
 

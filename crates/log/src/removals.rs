@@ -13,6 +13,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -58,7 +59,7 @@ pub struct Removal {
     /// The size of the segments.
     pub bytes: u64,
     /// [`crate::LogView::compacted_to`] before the change.
-    pub(crate) compacted_to: i64,
+    pub compacted_to: i64,
 }
 
 impl Removal {
@@ -103,6 +104,7 @@ pub struct Removals {
     root: PathBuf,
     all: Mutex<BTreeMap<LogKey, Vec<Removal>>>,
     failure: Mutex<Option<ArchiveFailure>>,
+    lost_ms: AtomicI64,
     /// Held while a partition's directory is changed.
     changing: Mutex<()>,
 }
@@ -129,6 +131,7 @@ impl Removals {
             root: log_dir.join(FOLDER),
             all: Mutex::default(),
             failure: Mutex::default(),
+            lost_ms: AtomicI64::new(0),
             changing: Mutex::default(),
         }
     }
@@ -207,7 +210,18 @@ impl Removals {
         self.failure.lock().clone()
     }
 
+    /// This process has lost removals that the states up to the returned time may need; 0 if none.
+    pub fn lost_ms(&self) -> i64 {
+        self.lost_ms.load(Ordering::Acquire)
+    }
+
+    /// Raises [`Self::lost_ms`]. Call it before the removals are gone.
+    pub fn note_loss(&self, time_ms: i64) {
+        self.lost_ms.fetch_max(time_ms, Ordering::AcqRel);
+    }
+
     pub(crate) fn note_failure(&self, failure: ArchiveFailure) {
+        self.note_loss(failure.time_ms);
         *self.failure.lock() = Some(failure);
     }
 

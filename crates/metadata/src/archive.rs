@@ -11,7 +11,7 @@ use tarn_wire::messages::ArchiveRecord;
 use tarn_wire::messages::archive_record::{ArchiveWindow, TierEpoch, TierTimestamp};
 use tarn_wire::{Str, Uuid};
 
-pub use self::partition::{ArchiveState, Contents, PartitionArchive, Tier};
+pub use self::partition::{ArchiveState, Contents, PartitionArchive, Tier, span};
 pub use self::retention::{Retention, Window};
 use crate::Record;
 
@@ -23,14 +23,18 @@ pub const DURABLE_ARCHIVE_FORMAT: i16 = 5;
 const NO_PARTITION: i32 = -1;
 /// The partition of a record that is about a mirror.
 const OF_MIRROR: i32 = -2;
+/// The partition of a record that is about a topic's former mirror.
+const OF_DEPARTURE: i32 = -3;
 
 /// This cluster's archive in the bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     /// Distinguishes its objects from those of an earlier cluster with the same cluster ID.
     pub id: Uuid,
     /// When an operator last accepted the loss of what the bucket had, in epoch ms, or 0.
     pub replaced_ms: i64,
+    /// When the quorum was last recovered, or 0. The metadata may lack commits from before that.
+    pub recovered_ms: i64,
 }
 
 /// The purges of a topic. Times are in epoch ms, or 0.
@@ -74,6 +78,8 @@ pub enum ArchiveChange {
     Purge(Uuid, Purge),
     /// The windows of this mirror have changed.
     Retention(Str, Retention),
+    /// The topic with this ID left this mirror at this time; `None` once those points have expired.
+    Departure(Uuid, Str, Option<i64>),
     /// The state of a partition has changed.
     Partition(PartitionArchive),
     /// The bucket no longer has anything of a partition.
@@ -87,6 +93,7 @@ impl From<&ArchiveRecord> for ArchiveChange {
             NO_PARTITION if record.topic_id.is_zero() => ArchiveChange::Identity(Identity {
                 id: record.manifest_id,
                 replaced_ms: record.replaced_ms,
+                recovered_ms: record.recovered_ms,
             }),
             NO_PARTITION => {
                 let purge = Purge {
@@ -103,6 +110,10 @@ impl From<&ArchiveRecord> for ArchiveChange {
                 });
                 ArchiveChange::Retention(record.mirror_name.detach(), Retention(windows.collect()))
             }
+            OF_DEPARTURE => {
+                let left_ms = (!record.is_removed).then_some(record.closed_ms);
+                ArchiveChange::Departure(record.topic_id, record.mirror_name.detach(), left_ms)
+            }
             _ if record.is_removed => ArchiveChange::Removal(key),
             _ => ArchiveChange::Partition(decode_partition(key, record)),
         }
@@ -116,6 +127,7 @@ impl From<ArchiveChange> for Record {
                 partition_id: NO_PARTITION,
                 manifest_id: identity.id,
                 replaced_ms: identity.replaced_ms,
+                recovered_ms: identity.recovered_ms,
                 ..Default::default()
             },
             ArchiveChange::Purge(topic_id, purge) => ArchiveRecord {
@@ -134,6 +146,14 @@ impl From<ArchiveChange> for Record {
                     records_ms: window.records_ms,
                     ..Default::default()
                 })),
+                ..Default::default()
+            },
+            ArchiveChange::Departure(topic_id, mirror_name, left_ms) => ArchiveRecord {
+                topic_id,
+                partition_id: OF_DEPARTURE,
+                mirror_name,
+                is_removed: left_ms.is_none(),
+                closed_ms: left_ms.unwrap_or(0),
                 ..Default::default()
             },
             ArchiveChange::Partition(partition) => encode_partition(partition),
@@ -178,7 +198,11 @@ fn decode_partition(key: TopicIdPartition, record: &ArchiveRecord) -> PartitionA
         window_ms: record.window_ms,
         purged_ms: record.purged_ms,
         lost_objects: record.lost_objects,
-        skipped_offset: record.skipped_offset,
+        unverified: match record.skipped_offset {
+            0 => record.unverified_from_ms..record.unverified_until_ms,
+            _ => 0..record.captured_ms.saturating_add(1),
+        },
+        claimed_ms: record.claimed_ms,
         contents: Contents {
             sequence: record.manifest_sequence,
             manifest_id: record.manifest_id,
@@ -249,7 +273,9 @@ fn encode_partition(partition: PartitionArchive) -> ArchiveRecord {
         tier_epochs: epochs.collect(),
         tier_timestamps: bounds.collect(),
         lost_objects: partition.lost_objects,
-        skipped_offset: partition.skipped_offset,
+        unverified_from_ms: partition.unverified.start,
+        unverified_until_ms: partition.unverified.end,
+        claimed_ms: partition.claimed_ms,
         ..Default::default()
     }
 }

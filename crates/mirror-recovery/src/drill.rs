@@ -279,6 +279,9 @@ async fn on_partition(
             closed.map(|()| DrillPartitionResult::default())
         }
         DrillAction::ChooseEnds => {
+            store_tier_start(broker, &partition)
+                .await
+                .map_err(|error| failed(error.to_string()))?;
             let is_written = || {
                 !image.allows_format(PARTIAL_FAILURE_FORMAT)
                     || config.is_gap_immediate(topic)
@@ -313,6 +316,24 @@ async fn on_partition(
         partition_index: index,
         ..done.map_err(failed)?
     })
+}
+
+/// A drill borrows the tier from the metadata, whose log start offset can trail that of the leader.
+async fn store_tier_start(
+    broker: &Broker,
+    partition: &Partition,
+) -> Result<(), tarn_tiering::TieringError> {
+    let key = tarn_types::TopicIdPartition::new(partition.topic_id(), partition.index());
+    let offset = partition.log().log_start_offset();
+    let raise = move |image: &Image| {
+        // After a gap, the offset may be that of the local part only. The drill gets no tier then.
+        let raised = image.raise_tier_start(key, offset);
+        Vec::from_iter(raised.filter(|raised| offset <= raised.tier.offsets.end))
+    };
+    if raise(&broker.image()).is_empty() {
+        return Ok(());
+    }
+    tarn_tiering::commit(&broker.controller, raise).await
 }
 
 async fn close_segment(log: &Arc<PartitionLog>, now: TimeMs) -> Result<(), String> {

@@ -107,6 +107,21 @@ pub(crate) fn reconfigured_by_mirror(before: &Image, image: &Image, delta: &Delt
 }
 
 impl Partition {
+    /// Whether local retention must wait, because a repair needs the whole log on disk. It does not
+    /// wait once the disk is nearly full and would not hold the repair's copy.
+    pub fn stays_local_for_repair(&self) -> bool {
+        let log = self.log();
+        let disk = log.dir_state();
+        let is_full = || {
+            disk.free_percent()
+                .is_some_and(|free| free < FREE_PERCENT_MIN)
+                && disk
+                    .free_bytes()
+                    .is_some_and(|free| free < log.size_bytes())
+        };
+        log.is_suspect() && !log.has_remote_part() && !is_full()
+    }
+
     /// Whether a mirror must pause, because what it has not uploaded yet would fill the disk.
     pub fn awaits_upload(&self) -> bool {
         let (backlog, disk) = (self.log().upload_backlog(), self.log().dir_state());

@@ -102,7 +102,8 @@ impl TopicConfig {
             },
         };
         if image.allows_format(ARCHIVE_FORMAT) {
-            config.log.archive = archive(&lookup);
+            let mirror = image.removals_mirror(topic);
+            config.log.archive = mirror.map(|mirror| Arc::from(mirror.as_str()));
             apply_tiering(&lookup, &mut config.log);
         }
         config
@@ -117,15 +118,6 @@ const LOCAL_SEGMENTS_MIN: i64 = 4;
 /// They are not made smaller or younger than this for it.
 const TIERED_SEGMENT_BYTES_MIN: u32 = 16 << 20;
 const TIERED_SEGMENT_MS_MIN: i64 = 60_000;
-
-/// The topic's mirror, if that has an archive.
-fn archive(lookup: &Lookup<'_>) -> Option<Arc<str>> {
-    let mirror = &lookup.image.membership(lookup.topic)?.mirror;
-    lookup
-        .image
-        .keeps_removals(mirror)
-        .then(|| mirror.as_str().into())
-}
 
 fn apply_tiering(lookup: &Lookup<'_>, log: &mut LogConfig) {
     let (image, topic) = (lookup.image, lookup.topic);

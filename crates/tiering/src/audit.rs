@@ -1,6 +1,7 @@
 //! Compares the objects of a partition with its manifest, and deletes its garbage.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use tarn_archive::{ArchiveError, Manifest, ObjectId, PartitionFolder};
 
@@ -61,11 +62,17 @@ pub(crate) async fn run(
     })
 }
 
-/// The newest manifest that can be read, for a partition whose metadata has gone back in time.
+/// The newest manifest with one of these `sequences` that can be read, for a partition whose
+/// metadata has gone back in time.
 pub(crate) async fn newest_manifest(
     folder: &PartitionFolder,
+    sequences: Range<i64>,
 ) -> Result<Option<(ObjectId, Manifest)>, ArchiveError> {
-    let ids = BTreeSet::from_iter(folder.manifest_ids().await?);
+    if sequences.is_empty() {
+        return Ok(None);
+    }
+    let mut ids = BTreeSet::from_iter(folder.manifest_ids().await?);
+    ids.retain(|id| sequences.contains(&id.sequence));
     for id in ids.into_iter().rev() {
         match folder.manifest(id).await {
             Err(error) if is_loss(&error) => {}

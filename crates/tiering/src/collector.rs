@@ -181,7 +181,7 @@ impl Step {
         let mut manifest = match folder.manifest(committed_id(&current)).await {
             Err(error) if is_loss(&error) => {
                 is_outdated = true;
-                match audit::newest_manifest(&folder).await? {
+                match audit::newest_manifest(&folder, 0..i64::MAX).await? {
                     Some((id, newest)) if self.policy.may_adopt(&current, id.sequence) => newest,
                     _ if self.policy.is_replacing(&current) => {
                         let cleared = current.clear(now_ms()).map(ArchiveChange::Partition);
@@ -193,8 +193,16 @@ impl Step {
             }
             manifest => manifest?,
         };
-        if is_outdated {
+        let forgotten = self.policy.forgotten_sequences(&current);
+        if is_outdated && let Some((_, newest)) = audit::newest_manifest(&folder, forgotten).await?
+        {
+            // The partition may have been opened again, and then later points have it.
+            current.state = ArchiveState::Closed { since_ms: now_ms() };
+            manifest = newest;
+        } else if is_outdated {
             manifest.expire(self.policy.horizon_ms.unwrap_or(i64::MAX));
+        }
+        if is_outdated {
             let id = service.next_manifest_id(&current);
             folder.put_manifest(id, &manifest).await?;
             current.contents = contents(id, &manifest, current.contents.end_offset);
@@ -213,7 +221,9 @@ impl Step {
                 _ => return Ok(0),
             }
         }
-        let is_purging = self.disposal == Disposal::Trim && self.policy.is_purging(&current);
+        let is_purging = self.disposal == Disposal::Trim
+            && self.policy.is_purging(&current)
+            && !self.policy.is_recovering(&self.base);
         let time_ms = match is_purging {
             true => i64::MAX,
             false => now_ms() - periods.deletion_delay_ms,
@@ -221,23 +231,35 @@ impl Step {
         let id = committed_id(&current);
         let audit = audit::run(&folder, id, &manifest, &self.borrowed, time_ms).await?;
         let is_clean = audit.is_clean?;
-        let mut next = current.clone();
-        next.lost_objects = service.storable(audit.lost);
-        if audit.lost > current.lost_objects as usize {
-            tracing::error!(key = ?next.key, objects = audit.lost, "the bucket has lost objects");
-        }
-        if is_purging && is_clean {
-            next = next
-                .complete_purge(self.policy.purge.through_ms())
-                .unwrap_or(next);
-        }
-        if next != current {
-            change(service, &current, Some(ArchiveChange::Partition(next))).await?;
-        }
+        self.finish_audit(service, &current, audit.lost, is_purging && is_clean)
+            .await?;
         Ok(if is_clean {
             periods.audit_ms
         } else {
             periods.deletion_delay_ms
         })
+    }
+
+    async fn finish_audit(
+        &self,
+        service: &Service,
+        current: &PartitionArchive,
+        lost: usize,
+        is_purged: bool,
+    ) -> Result<(), TieringError> {
+        let mut next = current.clone();
+        next.lost_objects = service.storable(lost);
+        if lost > current.lost_objects as usize {
+            tracing::error!(key = ?next.key, objects = lost, "the bucket has lost objects");
+        }
+        if is_purged {
+            next = next
+                .complete_purge(self.policy.purge.through_ms())
+                .unwrap_or(next);
+        }
+        if next != *current {
+            change(service, current, Some(ArchiveChange::Partition(next))).await?;
+        }
+        Ok(())
     }
 }

@@ -12,7 +12,7 @@ use tarn_metadata::archive::{
 };
 use tarn_mirror_model::task::blocking;
 use tarn_replica::Partition;
-use tarn_types::{LeaderEpoch, NodeId, now_ms};
+use tarn_types::{LeaderEpoch, NodeId, TimeMs, now_ms};
 use tarn_wire::{Str, Uuid};
 use tracing::{error, warn};
 
@@ -30,6 +30,8 @@ const TIER_EPOCHS_MAX: usize = 256;
 pub(crate) struct Job {
     pub partition: Arc<Partition>,
     pub epoch: LeaderEpoch,
+    /// Before this time, the replica may have been behind or offline.
+    pub leading_since_ms: i64,
     pub base: Arc<PartitionArchive>,
     pub mirror: Str,
     pub policy: Policy,
@@ -63,8 +65,9 @@ pub(crate) struct Draft {
 /// The manifest on which an upload builds.
 enum Base {
     Committed(Manifest),
-    /// Another manifest, which is committed before it is compared with the log.
-    Adopted(Manifest),
+    /// Another manifest, which is committed before it is compared with the log, and the offsets
+    /// that readers get from it.
+    Adopted(Manifest, Range<i64>),
 }
 
 pub(crate) fn contents(id: ObjectId, manifest: &Manifest, end_offset: i64) -> Contents {
@@ -111,9 +114,9 @@ impl Job {
         let assigned = image.partition_by_id(&next.key.topic_id, next.key.partition)?;
         let current = observe::archive_of(image, next.key);
         let is_leader = assigned.leader == leader && assigned.leader_epoch == self.epoch;
-        // A purge deletes the objects of a first upload, and then leaves no trace in the state.
-        let is_purged = self.base.state == ArchiveState::Empty
-            && image.purge(next.key.topic_id) != self.policy.purge;
+        // A purge deletes the objects of a first upload, and then leaves no trace in the state. And
+        // a manifest that was captured after a purge counts as erased.
+        let is_purged = image.purge(next.key.topic_id) != self.policy.purge;
         if !is_leader || is_purged || observe::awaits_truncation(image, &self.partition, &current) {
             return None;
         }
@@ -138,11 +141,39 @@ impl Job {
         start.max(manifest.start_offset()).min(local_start)..local_start
     }
 
+    /// The newest manifest whose commit a recovery of the quorum may have lost.
+    async fn find_forgotten(&self, folder: &PartitionFolder) -> Result<Option<Base>, TieringError> {
+        let sequences = self.policy.forgotten_sequences(&self.base);
+        let Some((_, newest)) = newest_manifest(folder, sequences).await? else {
+            return Ok(None);
+        };
+        let log = self.partition.log().clone();
+        let mut remote = self.remote_offsets(&newest);
+        let start = newest.start_offset().max(self.base.tier.offsets.start);
+        if self.base.tier_offsets().is_none() && start < remote.end && !log.config().compact {
+            // The first tier may be forgotten too. Deleted segments would be in the local archive.
+            let view = blocking(move || log.view(TimeMs(i64::MAX), start)).await;
+            if !view.is_ok_and(|view| view.start_offset() <= start) {
+                remote.start = start;
+            }
+        }
+        if newest.end_from(remote.start) < remote.end {
+            if self.partition.log().has_remote_part() {
+                return Ok(None);
+            }
+            remote.start = remote.end;
+        }
+        Ok(Some(Base::Adopted(newest, remote)))
+    }
+
     async fn find_base(
         &self,
         service: &Service,
         folder: &PartitionFolder,
     ) -> Result<Base, TieringError> {
+        if let Some(forgotten) = self.find_forgotten(folder).await? {
+            return Ok(forgotten);
+        }
         let Some(id) = manifest_id(&self.base) else {
             return Ok(Base::Committed(Manifest::default()));
         };
@@ -152,12 +183,11 @@ impl Job {
             committed => committed,
         };
         service.check_marker().await?;
-        if let Some((newest_id, newest)) = newest_manifest(folder).await? {
+        if let Some((newest_id, newest)) = newest_manifest(folder, 0..i64::MAX).await? {
             let remote = self.remote_offsets(&newest);
             let is_better = self.policy.may_adopt(&self.base, newest_id.sequence);
             if is_better && newest.end_from(remote.start) >= remote.end {
-                warn!(partition = ?self.partition, "continuing from the bucket's newest manifest");
-                return Ok(Base::Adopted(newest));
+                return Ok(Base::Adopted(newest, remote));
             }
         }
         let error = match committed {
@@ -170,19 +200,35 @@ impl Job {
         let is_unwanted = self.policy.is_erasing(&self.base) || self.base.is_stale;
         if self.policy.is_replacing(&self.base) || (is_unwanted && remote.is_empty()) {
             warn!(partition = ?self.partition, %error, "uploading the log again");
-            let manifest = Manifest::of_lost(remote, &self.base.tier.epochs, now_ms());
+            let mut manifest = Manifest::of_lost(remote, &self.base.tier.epochs, now_ms());
+            // The disk no longer has the earlier states, and a compacted one could pass for them.
+            if log.may_be_compacted() {
+                manifest.captured_ms = self.base.contents.captured_ms;
+            }
             return Ok(Base::Committed(manifest));
         }
         Err(TieringError::ManifestLost(error))
     }
 
-    /// Readers get only those offsets of an adopted manifest that are not on disk.
-    fn adopt(&self, id: ObjectId, manifest: Manifest) -> Draft {
-        let remote = self.remote_offsets(&manifest);
+    fn adopt(
+        &self,
+        service: &Service,
+        id: ObjectId,
+        manifest: Manifest,
+        remote: Range<i64>,
+    ) -> Draft {
+        warn!(partition = ?self.partition, "continuing from the bucket's newest manifest");
         let mut next = PartitionArchive::clone(&self.base);
+        if next.state == ArchiveState::Empty {
+            next.state = ArchiveState::Open;
+            next.mirror_name = self.mirror.clone();
+            next.window_ms = self.policy.window_ms.unwrap_or(0);
+        }
+        next.is_stale &= remote.is_empty();
+        next.unverified = self.unverified(service, now_ms());
         next.contents = contents(id, &manifest, remote.end);
         next.contents.captured_ms = manifest.captured_ms.min(self.base.contents.captured_ms);
-        if self.base.tier_offsets().is_some() {
+        if self.base.tier_offsets().is_some() || !remote.is_empty() {
             next.tier = tier(&manifest, remote);
         }
         Draft {
@@ -211,6 +257,44 @@ impl Job {
         Ok(())
     }
 
+    fn upload_of(
+        &self,
+        service: &Service,
+        folder: &PartitionFolder,
+        id: ObjectId,
+        bytes_max: u64,
+    ) -> Upload {
+        let uploads = self.policy.uploads(&self.base);
+        Upload {
+            buffers: service.buffers.clone(),
+            folder: folder.clone(),
+            log: self.partition.log().clone(),
+            sequence: id.sequence,
+            keeps_history: self.policy.horizon_ms.is_some(),
+            erases_below: self.erases_below,
+            replaces: self.base.is_stale,
+            bytes_max: if uploads { bytes_max } else { 0 },
+            now_ms: now_ms(),
+        }
+    }
+
+    /// The times up to `now_ms` that are not captured yet, and whose states this replica may lack.
+    fn unverified(&self, service: &Service, now_ms: i64) -> Range<i64> {
+        let is_stored = service
+            .controller
+            .image()
+            .allows_format(DURABLE_ARCHIVE_FORMAT);
+        if !is_stored || self.policy.horizon_ms.is_none() {
+            return 0..0;
+        }
+        if self.policy.is_replacing(&self.base) {
+            return 0..now_ms + 1;
+        }
+        let lost_ms = self.partition.log().dir_state().removals().lost_ms();
+        let last_ms = self.leading_since_ms.max(lost_ms).min(now_ms);
+        self.base.contents.captured_ms + 1..last_ms + 1
+    }
+
     /// Uploads about `bytes_max`. `written` gets the name of every object that may be stored.
     pub(crate) async fn upload(
         &self,
@@ -222,7 +306,7 @@ impl Job {
         let id = service.next_manifest_id(&self.base);
         let mut manifest = match self.find_base(service, folder).await? {
             Base::Committed(manifest) => manifest,
-            Base::Adopted(manifest) => return Ok(self.adopt(id, manifest)),
+            Base::Adopted(manifest, remote) => return Ok(self.adopt(service, id, manifest, remote)),
         };
         let log = self.partition.log();
         if log.has_remote_part() && service.replicas.applies_retention(&self.partition) {
@@ -230,21 +314,7 @@ impl Job {
         }
         let before = manifest.ids();
         let generation = log.generation();
-        let upload = Upload {
-            buffers: service.buffers.clone(),
-            folder: folder.clone(),
-            log: log.clone(),
-            sequence: id.sequence,
-            keeps_history: self.policy.horizon_ms.is_some(),
-            erases_below: self.erases_below,
-            replaces: self.base.is_stale,
-            bytes_max: if self.policy.uploads(&self.base) {
-                bytes_max
-            } else {
-                0
-            },
-            now_ms: now_ms(),
-        };
+        let upload = self.upload_of(service, folder, id, bytes_max);
         let mut lost = BTreeSet::new();
         if self.verifies && !before.is_empty() {
             lost = manifest.lost(&folder.object_sizes().await?);
@@ -259,10 +329,16 @@ impl Job {
         let horizon_ms = self.policy.horizon_ms.unwrap_or(i64::MAX);
         uploaded.manifest.expire(horizon_ms);
         let kept = uploaded.manifest.ids();
+        // The commit also releases what the log has deleted since the upload was scheduled.
+        let has_deleted = uploaded.manifest.start_offset() > self.base.contents.start_offset;
+        if has_deleted && upload.keeps_history && !self.verifies {
+            lost = uploaded.manifest.lost(&folder.object_sizes().await?);
+        }
         let mut next = self.next_state(id, &uploaded, upload.now_ms)?;
+        next.unverified = self.unverified(service, upload.now_ms);
         let image = service.controller.image();
         if image.allows_format(DURABLE_ARCHIVE_FORMAT) {
-            self.add_hints(&mut next, &uploaded.manifest).await?;
+            self.add_timestamps(&mut next, &uploaded.manifest).await?;
         }
         let objects = lost.intersection(&kept).count();
         next.lost_objects = service.storable(objects);
@@ -282,22 +358,11 @@ impl Job {
         })
     }
 
-    /// Sets the fields that format 4 lacks.
-    async fn add_hints(
+    async fn add_timestamps(
         &self,
         next: &mut PartitionArchive,
         manifest: &Manifest,
     ) -> Result<(), LogError> {
-        let is_replacing = self.policy.is_replacing(&self.base);
-        let uploaded_before = if is_replacing {
-            0
-        } else {
-            self.base.contents.end_offset
-        };
-        let start = manifest.start_offset();
-        if next.skipped_offset > start || !manifest.covers(uploaded_before..start) {
-            next.skipped_offset = start;
-        }
         if next.tier_offsets().is_none() {
             return Ok(());
         }
@@ -350,7 +415,7 @@ impl Job {
             window_ms: self.policy.window_ms.unwrap_or(last_window_ms),
             contents: contents(id, &uploaded.manifest, uploaded.end_offset),
             tier: tier(&uploaded.manifest, start..tier_end),
-            ..*base
+            ..base.clone()
         })
     }
 }

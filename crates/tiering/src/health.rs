@@ -28,6 +28,8 @@ pub enum Operation {
     Collect(TopicIdPartition),
     /// Bringing the remote part of a compacted log back to disk.
     Recall(TopicIdPartition),
+    /// Adding what the leaders of a partition have lacked.
+    Backfill(TopicIdPartition),
     /// Uploading the restore points of a mirror, and deleting expired ones.
     Points(Str),
 }
@@ -41,6 +43,7 @@ impl Display for Operation {
             Operation::Upload(key)
             | Operation::Audit(key)
             | Operation::Collect(key)
+            | Operation::Backfill(key)
             | Operation::Recall(key) => {
                 write!(
                     f,

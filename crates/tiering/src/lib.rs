@@ -9,6 +9,7 @@
 //! later audit deletes them.
 
 mod audit;
+mod claim;
 mod collector;
 mod draft;
 mod garbage;
@@ -28,10 +29,11 @@ use tarn_replica::ReplicaManager;
 use tokio::runtime::Handle;
 
 pub use self::audit::is_loss;
+pub use self::claim::Claim;
 pub use self::health::{Failure, Health, Operation};
 pub use self::observe::has_expired_objects;
 pub use self::remote::{Remote, TieringError, borrowed_manifests, commit, manifest_id};
-pub use self::schedule::{Periods, is_released};
+pub use self::schedule::{Holder, Periods, is_released};
 use self::service::Service;
 
 /// Starts the background work, which ends with [`Remote::tasks`].

@@ -49,6 +49,8 @@ pub(crate) fn policy(
     let retention = image.archive_retention(mirror_of(image, archive), now_ms);
     let retention = retention.unwrap_or_else(|| Retention::fixed(archive.window_ms));
     let horizon_ms = retention.horizon_ms(purge.through_ms(), TimeMs(now_ms));
+    let former_ms = image.former_horizon_ms(archive.key.topic_id, now_ms);
+    let horizon_ms = horizon_ms.min(former_ms.unwrap_or(i64::MAX));
     let has_points = match archive.state {
         _ if window.is_some() => true,
         ArchiveState::Open => archive.window_ms > 0,
@@ -61,6 +63,7 @@ pub(crate) fn policy(
         horizon_ms: has_points.then_some(horizon_ms),
         purge,
         replaced_ms: image.bucket_replaced_ms(),
+        recovered_ms: image.archive_identity().unwrap_or_default().recovered_ms,
     }
 }
 

@@ -1,7 +1,8 @@
-//! Brings the remote part of a log back to disk when its topic has become compacted.
+//! Brings the remote part of a log back to disk when its topic has become compacted, or when
+//! it needs a repair.
 //!
-//! The leader goes first, and its followers then do the same. The tier ends once all of them have
-//! the whole log, and only then is the log compacted or repaired.
+//! The leader goes first, and its followers then do the same. The tier of a compacted topic ends
+//! once all of them have the whole log, and only then is the log compacted or repaired.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,7 +76,7 @@ async fn recall(partition: &Partition) -> Result<(), LogError> {
     let copy = Arc::new(blocking(move || log.begin_recall(TimeMs(now_ms()))).await?);
     info!(
         ?partition,
-        "downloading the remote records, because the log is no longer tiered"
+        "downloading the remote records, to compact or to repair the log"
     );
     let result = complete(partition, &copy).await;
     // This removes the files of the old log, or of the unused copy.

@@ -34,6 +34,9 @@ pub enum TieringError {
     /// A new manifest lacks records that are no longer on disk.
     #[error("the manifest has no object with the remote offset {0}")]
     Incomplete(i64),
+    /// The state on which some work was based is no longer that of the metadata.
+    #[error("the partition's state in the archive has changed in the meantime")]
+    Superseded,
 }
 
 /// The bucket of `archive.url`, and what this broker does with it.
@@ -93,6 +96,18 @@ pub async fn commit<C: Into<Record>>(
     controller.submit("update the archive", decide).await
 }
 
+/// Commits one transition, and returns the new state. Fails if the transition is not allowed.
+pub(crate) async fn transition(
+    controller: &Controller,
+    decide: impl Fn(&Image) -> Option<PartitionArchive> + Send + 'static,
+) -> Result<PartitionArchive, TieringError> {
+    let decide = move |image: &Image, _: &mut Ctx| {
+        let next = decide(image).ok_or(TieringError::Superseded)?;
+        Ok((vec![next.clone().into()], next))
+    };
+    controller.submit("update the archive", decide).await
+}
+
 impl Remote {
     /// Makes no request.
     pub fn new(bucket: Arc<Bucket>, downloads: Arc<Downloads>, cluster_id: &str) -> Remote {
@@ -122,7 +137,10 @@ impl Remote {
             self.folder_with(id).create().await?;
             let unless_taken = move |image: &Image| match image.archive_id() {
                 Some(_) => Vec::new(),
-                None => vec![ArchiveChange::Identity(Identity { id, replaced_ms: 0 })],
+                None => vec![ArchiveChange::Identity(Identity {
+                    id,
+                    ..Identity::default()
+                })],
             };
             commit(controller, unless_taken).await?;
         }
@@ -140,11 +158,11 @@ impl Remote {
         self.folder_with(id).create().await?;
         let now_ms = now_ms();
         let decide = move |image: &Image| {
-            // The clock of a leader, and so its sequence numbers, may be ahead of this one.
-            let sequences = image.archives().map(|archive| archive.contents.sequence);
-            let latest_ms = sequences.fold(image.bucket_replaced_ms(), i64::max);
-            let replaced_ms = now_ms.max(latest_ms + 1);
-            vec![ArchiveChange::Identity(Identity { id, replaced_ms })]
+            let identity = image.archive_identity().map(|identity| Identity {
+                replaced_ms: image.after_all_manifests(now_ms),
+                ..identity
+            });
+            Vec::from_iter(identity.map(ArchiveChange::Identity))
         };
         commit(controller, decide).await
     }

@@ -4,8 +4,10 @@
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
+
 use tarn_archive::{OBJECT_BYTES, Object};
-use tarn_log::RemovalKind;
+use tarn_log::{Removal, RemovalKind};
 use tarn_metadata::archive::{ArchiveState, PartitionArchive, Purge};
 use tarn_types::TimeMs;
 
@@ -51,6 +53,8 @@ pub(crate) struct Policy {
     pub purge: Purge,
     /// When the bucket was last replaced.
     pub replaced_ms: i64,
+    /// When the quorum was last recovered.
+    pub recovered_ms: i64,
 }
 
 impl Policy {
@@ -74,8 +78,26 @@ impl Policy {
         self.purge.through_ms() > archive.purged_ms
     }
 
+    /// Whether a full purge has yet to reach the manifest. A drill can delay the deletion of its
+    /// objects for days, and what is uploaded in the meantime must not be erased.
     pub(crate) fn is_erasing(&self, archive: &PartitionArchive) -> bool {
         self.purge.erased_ms > archive.purged_ms
+            && archive.contents.captured_ms <= self.purge.erased_ms + MINUTE_MS
+    }
+
+    /// Whether the bucket may have a later manifest, whose commit the metadata has lost.
+    pub(crate) fn is_recovering(&self, archive: &PartitionArchive) -> bool {
+        archive.contents.sequence < self.recovered_ms
+    }
+
+    /// The sequence numbers that such a manifest can have.
+    pub(crate) fn forgotten_sequences(&self, archive: &PartitionArchive) -> Range<i64> {
+        let known_ms = match archive.state {
+            // The objects of a purged first upload are deleted, but its manifest can arrive late.
+            ArchiveState::Empty => archive.contents.sequence.max(self.purge.erased_ms),
+            _ => archive.contents.sequence,
+        };
+        known_ms + 1..self.recovered_ms
     }
 
     /// Whether the manifest was written to a bucket that has been replaced since.
@@ -193,7 +215,9 @@ impl Situation<'_> {
             return uploads && (has_history || log.high_watermark > log.start_offset);
         }
         let needs_tier = policy.is_tiered || log.start_offset < log.local_start_offset;
-        (uploads && (has_history || log.high_watermark > archive.contents.end_offset))
+        let is_behind = log.high_watermark > archive.contents.end_offset
+            || archive.unverified.end > archive.contents.captured_ms + 1;
+        (uploads && (has_history || is_behind))
             || log.start_offset > archive.contents.start_offset
             || log.end_offset < archive.contents.end_offset
             || (archive.state == ArchiveState::Open) != policy.window_ms.is_some()
@@ -245,6 +269,12 @@ impl Situation<'_> {
             || (self.log.wants_eviction && !self.may_evict())
     }
 
+    /// Whether another broker is changing the manifest.
+    pub(crate) fn is_claimed(&self) -> bool {
+        let claimed_ms = Some(self.archive.claimed_ms);
+        is_recent(claimed_ms, self.periods.trust_ms, TimeMs(self.now_ms))
+    }
+
     pub(crate) fn upload_reason(&self) -> Option<UploadReason> {
         let Situation {
             archive,
@@ -253,8 +283,11 @@ impl Situation<'_> {
             progress,
             ..
         } = *self;
-        if log.awaits_truncation || !policy.needs_leader(archive) {
+        if log.awaits_truncation || self.is_claimed() || !policy.needs_leader(archive) {
             return None;
+        }
+        if policy.is_recovering(archive) {
+            return Some(UploadReason::Repair);
         }
         let has_changed = self.has_changed();
         if archive.state == ArchiveState::Empty {
@@ -313,6 +346,23 @@ impl Situation<'_> {
     }
 }
 
+/// Whether a broker may claim the manifest now.
+pub(crate) fn may_claim(
+    archive: &PartitionArchive,
+    policy: &Policy,
+    periods: Periods,
+    now_ms: i64,
+) -> bool {
+    !policy.is_replacing(archive)
+        && !policy.is_recovering(archive)
+        && !policy.is_erasing(archive)
+        && !is_recent(
+            Some(archive.claimed_ms),
+            2 * periods.trust_ms,
+            TimeMs(now_ms),
+        )
+}
+
 /// What the collector does with a partition that needs no leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disposal {
@@ -346,6 +396,7 @@ pub(crate) fn disposal(
         ArchiveState::Borrowed { .. } => Disposal::Keep,
         ArchiveState::Empty => Disposal::Delete,
         _ if policy.is_erasing(archive) => Disposal::Clear,
+        _ if policy.is_recovering(archive) => Disposal::Trim,
         _ if policy.horizon_ms.is_none() && is_delay_over => Disposal::Clear,
         _ if is_purging || policy.is_replacing(archive) => Disposal::Trim,
         _ if policy.has_expired(archive, periods.deletion_delay_ms) => Disposal::Trim,
@@ -353,24 +404,38 @@ pub(crate) fn disposal(
     }
 }
 
-/// Whether a replica may discard a removal of this kind, time and end offset, because an upload has
-/// seen it and has found the bucket intact.
-pub fn is_released(
-    archive: &PartitionArchive,
-    kind: RemovalKind,
-    TimeMs(time_ms): TimeMs,
-    end_offset: i64,
-) -> bool {
+/// What a broker knows of a partition besides its state in the metadata.
+#[derive(Clone, Copy, Debug)]
+pub struct Holder {
+    /// The log start offset of its replica, or 0 if it has none.
+    pub log_start_offset: i64,
+    /// It has compared the manifest with the points of the unverified times, and can add nothing.
+    pub has_backfilled: bool,
+    /// When the bucket was last replaced.
+    pub replaced_ms: i64,
+}
+
+/// Whether a broker may discard a removal, because an upload has seen it and has found the bucket
+/// intact, and because the bucket has every point that the removal could restore.
+///
+/// Guards A-7.
+pub fn is_released(archive: &PartitionArchive, holder: Holder, removal: &Removal) -> bool {
     let contents = &archive.contents;
-    if archive.state == ArchiveState::Empty || archive.lost_objects > 0 {
+    let is_intact = archive.state != ArchiveState::Empty
+        && archive.lost_objects == 0
+        && contents.sequence >= holder.replaced_ms
+        && (archive.unverified.is_empty() || holder.has_backfilled);
+    if !is_intact {
         return false;
     }
-    if kind != RemovalKind::Deleted {
-        return archive.window_ms > 0 && time_ms + CLOCK_SKEW_MS <= contents.captured_ms;
+    if removal.kind != RemovalKind::Deleted {
+        return archive.window_ms > 0 && removal.time_ms + CLOCK_SKEW_MS <= contents.captured_ms;
     }
-    let is_evicted = end_offset <= archive.tier.offsets.end;
-    let is_uploaded = archive.skipped_offset < end_offset && end_offset <= contents.end_offset;
-    is_uploaded && (is_evicted || end_offset <= contents.start_offset)
+    let end = removal.offsets.end;
+    let log_start = holder.log_start_offset.max(archive.tier.offsets.start);
+    let is_evicted = log_start < end && end <= archive.tier.offsets.end;
+    let is_seen = end <= contents.start_offset;
+    !archive.is_stale && end <= contents.end_offset && (is_evicted || is_seen)
 }
 
 /// The end of the first `objects` that retention deletes: those whose records are all older than

@@ -67,7 +67,14 @@ impl Service {
     /// The name of the manifest after that of `archive`. Its sequence number is a time, so it gives
     /// the age of garbage, and it increases even if the metadata has gone back.
     pub(crate) fn next_manifest_id(&self, archive: &PartitionArchive) -> ObjectId {
-        let earliest = now_ms().max(self.controller.image().bucket_replaced_ms());
+        let identity = self
+            .controller
+            .image()
+            .archive_identity()
+            .unwrap_or_default();
+        let earliest = now_ms()
+            .max(identity.replaced_ms)
+            .max(identity.recovered_ms);
         ObjectId::new(earliest.max(archive.contents.sequence + 1))
     }
 

@@ -47,6 +47,16 @@ fn renewed(image: &Image, archive: &PartitionArchive, now_ms: i64) -> Option<Par
     Some(next)
 }
 
+/// As [`renewed`], for the claim with the manifest `id`.
+fn held(
+    image: &Image,
+    archive: &PartitionArchive,
+    id: ObjectId,
+    now_ms: i64,
+) -> Option<PartitionArchive> {
+    renewed(image, archive, now_ms).filter(|archive| manifest_id(archive) == Some(id))
+}
+
 /// Claims a partition, and returns the name for its manifest. Its objects get that sequence number.
 pub async fn begin(
     controller: &Controller,
@@ -58,14 +68,14 @@ pub async fn begin(
     next.state = ArchiveState::Closed { since_ms: now_ms() };
     next.contents = contents(id, &Manifest::default(), 0);
     let decide = move |image: &Image| match image.topic_by_id(&key.topic_id) {
-        Some(_) => Vec::new(),
-        None => Vec::from_iter(archive_of(image, key).commit(&base, &next)),
+        Some(_) => None,
+        None => archive_of(image, key).commit(&base, &next),
     };
-    remote::commit(controller, decide).await?;
+    remote::transition(controller, decide).await?;
     Ok(id)
 }
 
-/// Makes the stored manifest `id` the tier of its partition, unless the claim has been lost.
+/// Makes the stored manifest `id` the tier of its partition. Fails if the claim has been lost.
 pub async fn complete(
     controller: &Controller,
     key: TopicIdPartition,
@@ -77,15 +87,13 @@ pub async fn complete(
     let tier = tier(manifest, offsets);
     let now_ms = now_ms();
     let decide = move |image: &Image| {
-        let claimed = renewed(image, &archive_of(image, key), now_ms);
-        let claimed = claimed.filter(|archive| manifest_id(archive) == Some(id));
-        Vec::from_iter(claimed.map(|archive| PartitionArchive {
+        Some(PartitionArchive {
             contents,
             tier: tier.clone(),
-            ..archive
-        }))
+            ..held(image, &archive_of(image, key), id, now_ms)?
+        })
     };
-    remote::commit(controller, decide).await
+    remote::transition(controller, decide).await.map(drop)
 }
 
 /// Extends the claims on the partitions of a topic.
@@ -101,6 +109,25 @@ pub async fn renew(controller: &Controller, topic_id: Uuid) -> Result<(), Tierin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_claim_that_was_taken_over_or_abandoned_cannot_be_completed() {
+        let id = ObjectId::new(7);
+        let mut own = PartitionArchive::empty(TopicIdPartition::new(Uuid::random(), 0));
+        own.state = ArchiveState::Closed { since_ms: 1 };
+        own.contents = contents(id, &Manifest::default(), 0);
+        let mut taken = own.clone();
+        taken.contents.sequence += 1;
+        let table = [
+            (taken, false),
+            (own.abandon().unwrap(), false),
+            (PartitionArchive::empty(own.key), false),
+            (own, true),
+        ];
+        for (archive, expected) in table {
+            assert_eq!(held(&Image::default(), &archive, id, 2).is_some(), expected);
+        }
+    }
 
     #[test]
     fn only_the_objects_of_a_topic_that_never_existed_are_abandoned() {

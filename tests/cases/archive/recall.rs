@@ -89,3 +89,75 @@ fn every_replica_gets_its_remote_records_back_before_any_is_repaired_or_compacte
     succeeds(at, "verify m");
     nodes.check_healthy();
 }
+
+#[test]
+fn the_repair_of_a_formerly_compacted_topic_covers_its_remote_records() {
+    let origin = Tarn::start_with(&quick(Settings::default()).pairs());
+    let source = origin.cluster();
+    let write = |key: &str, value: Value| {
+        let options = json!({"enable.idempotence": "false"});
+        source.produce("t", json!([{"key": key, "value": value}]), options);
+    };
+    let set_policy = |policy: &str| {
+        source.call(
+            "alter_topic",
+            json!({"topic": "t", "set": {"cleanup.policy": policy}}),
+        );
+    };
+    let compact_to = |records: usize| {
+        (0..2).for_each(|_| write("small", json!("value")));
+        (0..3).for_each(|_| write("large", json!("v".repeat(600_000))));
+        set_policy("compact");
+        wait::until(SETTLE_LIMIT, "the source is compacted", || {
+            let count = source.consume("t", 0, false).len();
+            (count == records).then_some(()).ok_or(count.to_string())
+        });
+        set_policy("delete");
+    };
+    let configs = json!({"segment.bytes": "1048576", "min.cleanable.dirty.ratio": "0",
+        "delete.retention.ms": "1"});
+    source.create_topic("t", 1, configs);
+    write("kept", json!("value"));
+    write("deleted", json!("value"));
+    compact_to(5);
+    let set_tombstone_retention = |ms: &str| {
+        source.call(
+            "alter_topic",
+            json!({"topic": "t", "set": {"delete.retention.ms": ms}}),
+        );
+    };
+    // The first copy then needs no repair.
+    set_tombstone_retention("86400000");
+    let bucket = Scratch::new("bucket");
+    let settings = directory_bucket(bucket.path()).set("log.local.retention.bytes", 1);
+    let nodes = TarnCluster::start(&settings.pairs());
+    let at = &nodes.bootstrap();
+    succeeds(
+        at,
+        &format!("create m --source {} {TIERING}", source.bootstrap),
+    );
+    succeeds(at, "add m t --replication-factor 3");
+    let await_tiered = || {
+        for id in nodes.ids() {
+            await_disk(&nodes, id, "is tiered", |offsets| {
+                offsets.first() > Some(&1)
+            });
+        }
+    };
+    await_tiered();
+
+    succeeds(at, "pause m t");
+    set_tombstone_retention("1");
+    write("deleted", Value::Null);
+    compact_to(4);
+    succeeds(at, "resume m t");
+    let expected = source.consume("t", 0, false);
+    wait::until(SETTLE_LIMIT, "the deleted key is gone", || {
+        let found = nodes.cluster().consume("t", 0, false);
+        (found == expected)
+            .then_some(())
+            .ok_or(format!("{} records", found.len()))
+    });
+    await_tiered();
+    assert!(nodes.cluster().consume("t", 0, false) == expected);
+}

@@ -6,10 +6,11 @@ use std::ops::Range;
 use tarn_log::{LogError, LogView};
 
 use crate::manifest::{EarlyAbort, Manifest, Object};
+use crate::point::PointPartition;
 
 /// Offsets without an object.
 #[derive(Clone, Debug)]
-pub(super) struct Gap {
+pub(crate) struct Gap {
     pub offsets: Range<i64>,
     pub bytes: u64,
     /// The time from which its objects belong to the log.
@@ -34,7 +35,7 @@ pub(super) struct State {
 }
 
 /// Whether `view` has the batches of `object`. `None` if neither has any.
-pub(super) fn has_object(view: &LogView, object: &Object) -> Result<Option<bool>, LogError> {
+pub(crate) fn has_object(view: &LogView, object: &Object) -> Result<Option<bool>, LogError> {
     let offsets = object.offsets.clone();
     if offsets.end > view.end_offset() {
         return Ok(Some(false));
@@ -54,18 +55,30 @@ pub(super) fn has_object(view: &LogView, object: &Object) -> Result<Option<bool>
 }
 
 impl State {
+    /// Whether the points of this state, which reach at least `end_offset`, accept how far
+    /// `object` was compacted. A repair or a truncation can change that for equal batches.
+    fn allows_compaction_of(&self, object: &Object, end_offset: i64) -> bool {
+        let strictest = PointPartition {
+            high_watermark: end_offset,
+            compacted_to: self.view.compacted_to(),
+            ..PointPartition::default()
+        };
+        strictest.allows_compaction_to(object.compacted_to)
+    }
+
     /// Removes the current objects that differ from the view.
     pub(super) fn compare(&self, manifest: &mut Manifest) -> Result<(), LogError> {
         let since_ms = manifest.captured_ms + 1;
         let is_comparable = |object: &mut Object| object.offsets.end > self.trusted_below;
-        let mut kept = Vec::new();
+        let mut kept = Vec::<Object>::new();
         while let Some(object) = manifest.current.pop_if(is_comparable) {
             if object.offsets.end > self.trusted_above {
                 kept.push(object);
                 continue;
             }
             let has = has_object(&self.view, &object)?;
-            if has != Some(false) {
+            let end_offset = kept.first().unwrap_or(&object).offsets.end;
+            if has != Some(false) && self.allows_compaction_of(&object, end_offset) {
                 kept.push(object);
                 // Without a cleaner, equal batches have equal logs before them.
                 if has == Some(true) && self.view.compacted_to() == 0 {

@@ -1,5 +1,7 @@
 //! The archive and tiering over a simulated bucket: generated plans and scripted cases.
 
+mod durability;
+
 use std::fs;
 use std::path::Path;
 
@@ -9,7 +11,8 @@ use tarn_model::archive::BucketFault::*;
 use tarn_model::archive::Mode::*;
 use tarn_model::archive::Origin::*;
 use tarn_model::archive::Step::*;
-use tarn_model::archive::{Arrivals, Branch, Plan, Return, Step};
+use tarn_model::archive::{Arrivals, Branch, Mistake, Plan, Return, Step};
+use tarn_model::incident::Interruption;
 
 use crate::s3::DENIED;
 use crate::{child, run_selected, steps_of};
@@ -431,4 +434,136 @@ fn a_restored_table_keeps_its_start_offset() {
         Restore(BucketAlone, 0),
     ];
     check(Plan::script(BucketArchive, steps), &[]);
+}
+
+#[test]
+fn a_point_from_before_a_change_to_compaction_keeps_every_record() {
+    let steps = [
+        Write(20),
+        Mark,
+        FailOver,
+        Mark,
+        EnableCompaction,
+        Write(1),
+        WaitMs(2_000),
+        ExpectReleased,
+        RestoreAll(Destination),
+    ];
+    check(Plan::script(BucketArchive, steps), &[]);
+}
+
+/// The failback truncates a compacted log, which then awaits a repair until the failover.
+#[test]
+fn objects_from_before_a_repair_block_no_later_point() {
+    let steps = [
+        EnableCompaction,
+        Write(20),
+        FailOver,
+        Write(20),
+        Write(1),
+        WaitMs(1_000),
+        MirrorAgain(Return::FailBack),
+        FailOver,
+        Mark,
+        Upload,
+        Restore(BucketAlone, 0),
+    ];
+    let mut plan = Plan::script(BucketArchive, steps);
+    plan.configs.push("archive.upload.interval.ms=3000".into());
+    check(plan, &[]);
+}
+
+#[test]
+fn a_topic_that_is_deleted_during_its_first_upload_leaves_no_object() {
+    let steps = [
+        Upload,
+        BreakBucket(DeniesManifests),
+        DeleteUploadingTopic,
+        ExpectNoGarbage,
+    ];
+    check(Plan::script(TieredWithoutMirror, steps), &[WriteDenied]);
+}
+
+/// The other nodes have the first mark from their former replicas, but not the second.
+#[test]
+fn a_drain_keeps_the_points_of_the_only_replica() {
+    let steps = [
+        Write(5),
+        Mark,
+        MoveToNewBroker,
+        Write(5),
+        Mark,
+        DeletePercent(100),
+        Drain,
+        RestoreAll(Destination),
+    ];
+    check_on_three_nodes(Plan::script(LocalArchive, steps), &[RestoredDrained]);
+}
+
+#[test]
+fn a_transaction_that_a_restore_aborts_has_replaced_no_value() {
+    let steps = [
+        EnableCompaction,
+        Write(20),
+        Transact { commits: true },
+        WaitMs(2_000),
+        ExpectReleased,
+        Restore(Destination, 0),
+    ];
+    check(Plan::script(BucketArchive, steps), &[RestoredCompacted]);
+}
+
+/// The pause delays the repair, and the skipped hours leave no better point.
+#[test]
+fn a_point_that_awaited_a_repair_keeps_its_values() {
+    let steps = [
+        EnableCompaction,
+        Write(20),
+        FailOver,
+        Write(20),
+        Write(1),
+        WaitMs(1_000),
+        MirrorAgain(Return::FailBack),
+        expect("pause m t", 0, ""),
+        SkipHours(2),
+        Mark,
+        expect("resume m t", 0, ""),
+        Write(20),
+        Write(1),
+        WaitMs(7_000),
+        Restore(Destination, 0),
+    ];
+    check(Plan::script(BucketArchive, steps), &[RestoredCompacted]);
+}
+
+#[test]
+fn a_deletion_from_a_replaced_topic_blocks_no_undo() {
+    let steps = [
+        Write(5),
+        Mark,
+        DeletePercent(50),
+        expect("status m", 0, "tarn mirror undo m t --since"),
+        UndoMistake(Mistake::RecreatedTopic, Interruption::Kill, 0),
+        expect("undo m t --yes", 0, ""),
+    ];
+    check(Plan::script(LocalArchive, steps), &[]);
+}
+
+/// The mark equals a point from before the cleaner ran, so at first the bucket has only that one.
+#[test]
+fn a_purge_leaves_the_later_points_in_the_bucket() {
+    let steps = [
+        EnableCompaction,
+        Write(20),
+        Write(1),
+        WaitMs(6_000),
+        Mark,
+        Upload,
+        PurgeBefore(0),
+        Upload,
+        Restore(BucketAlone, 0),
+    ];
+    let mut plan = Plan::script(BucketArchive, steps);
+    plan.configs.push("log.cleaner.backoff.ms=5000".into());
+    check(plan, &[]);
 }

@@ -16,6 +16,9 @@ use super::{PartitionLog, Writer};
 use crate::error::LogError;
 use crate::partition_metadata::{CompactionState, Integrity, PartitionMetadata};
 
+/// Holes that are copied at shorter intervals belong to one catch-up.
+const CATCH_UP_PAUSE_MS: i64 = 1_000;
+
 /// Changes with every hole, truncation and replacement, and so invalidates a repair in progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Generation(pub i64);
@@ -26,6 +29,8 @@ pub(super) struct Tracking {
     pub(super) stored: CompactionState,
     pub(super) generation: Generation,
     pub(super) first_copy: Option<CopyPoint>,
+    /// When the last hole was copied, in epoch ms.
+    last_hole_ms: i64,
     /// The cleaner changes nothing while this is above 0.
     pub(super) cleaner_pauses: usize,
 }
@@ -120,7 +125,13 @@ impl PartitionLog {
         if initial.is_none() && at.source_end.is_some() {
             tracking.first_copy = None;
         }
+        let is_new_catch_up = at.time.0 - tracking.last_hole_ms > CATCH_UP_PAUSE_MS;
+        tracking.last_hole_ms = at.time.0;
         drop(tracking);
+        // The state of a suspect follower does not change, but its earlier states end here.
+        if is_new_catch_up && at.source_end.is_none() && self.is_suspect() {
+            self.retain_compaction_state();
+        }
         self.store_compaction(|state| match initial {
             None => {
                 state.integrity = Integrity::Suspect;

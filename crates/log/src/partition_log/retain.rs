@@ -8,6 +8,7 @@ use std::io::{self, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::PartitionLog;
 use crate::file_io::copy_synced;
@@ -87,7 +88,12 @@ impl PartitionLog {
         let is_first = removals.with(&key, <[Removal]>::is_empty);
         let is_deletion = doomed.kind == RemovalKind::Deleted;
         let is_needed = match doomed.kind {
-            RemovalKind::Deleted => !self.is_remote(doomed.offsets.end),
+            // Only local retention has just compared the bucket. A follower cannot distinguish the
+            // two, and relies on its leader's copy.
+            RemovalKind::Deleted => {
+                doomed.offsets.end <= self.deleted_below.load(Ordering::Acquire)
+                    || !self.is_remote(doomed.offsets.end)
+            }
             RemovalKind::Compacted => true,
             RemovalKind::Truncated => doomed.bytes() > 0,
         };

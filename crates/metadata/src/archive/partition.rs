@@ -83,12 +83,25 @@ pub struct PartitionArchive {
     pub purged_ms: i64,
     /// The objects that the bucket has lost, and that could not be uploaded again.
     pub lost_objects: i32,
-    /// A leader lacked deleted records below this offset, so only other replicas may have them.
-    pub skipped_offset: i64,
+    /// The leaders that uploaded these times may have lacked their states, so the manifest must
+    /// be compared with their restore points.
+    pub unverified: Range<i64>,
+    /// When a broker last claimed the manifest to add such states, or 0.
+    pub claimed_ms: i64,
     /// The committed manifest.
     pub contents: Contents,
     /// What readers may get from the bucket.
     pub tier: Tier,
+}
+
+/// The smallest range that includes both, of which either may be empty.
+pub fn span(first: &Range<i64>, second: &Range<i64>) -> Range<i64> {
+    match (first.is_empty(), second.is_empty()) {
+        (true, true) => 0..0,
+        (true, false) => second.clone(),
+        (false, true) => first.clone(),
+        (false, false) => first.start.min(second.start)..first.end.max(second.end),
+    }
 }
 
 impl PartitionArchive {
@@ -103,7 +116,8 @@ impl PartitionArchive {
             window_ms: 0,
             purged_ms: 0,
             lost_objects: 0,
-            skipped_offset: 0,
+            unverified: 0..0,
+            claimed_ms: 0,
             contents: Contents::default(),
             tier: Tier::default(),
         }
@@ -140,7 +154,7 @@ impl PartitionArchive {
         next
     }
 
-    /// Commits the manifest of `new`, which was built on `base`.
+    /// Commits the manifest of `new`, which was built on `base`, and adds its unverified times.
     ///
     /// Guards A-3.
     pub fn commit(&self, base: &Self, new: &Self) -> Option<PartitionArchive> {
@@ -154,11 +168,27 @@ impl PartitionArchive {
         let mut next = new.clone();
         next.version = self.version + 1;
         next.purged_ms = new.purged_ms.max(self.purged_ms);
+        next.unverified = span(&self.unverified, &new.unverified);
         // DeleteRecords may have been acknowledged during the upload.
         if self.tier.offsets.start > base.tier.offsets.start {
             next.tier.offsets.start = new.tier.offsets.start.max(self.tier.offsets.start);
         }
         Some(next)
+    }
+
+    /// Ends the uploads in progress, so that a broker can add what the leaders have lacked.
+    pub fn claim(&self, now_ms: i64) -> Option<PartitionArchive> {
+        let mut next = self.next_version();
+        next.claimed_ms = now_ms;
+        (!self.unverified.is_empty()).then_some(next)
+    }
+
+    /// Records that of the times that were unverified in `base`, only `lacking` are left.
+    pub fn verify(&self, base: &Self, lacking: Range<i64>) -> Option<PartitionArchive> {
+        let is_current = self.unverified == base.unverified && self.claimed_ms == base.claimed_ms;
+        let mut next = self.clone();
+        next.unverified = lacking;
+        (is_current && next != *self).then_some(next)
     }
 
     /// Raises the log start offset of the tier.
@@ -195,6 +225,7 @@ impl PartitionArchive {
         borrower.state = ArchiveState::Borrowed { origin };
         borrower.mirror_name = Str::default();
         borrower.lost_objects = 0;
+        borrower.unverified = 0..0;
         borrower.contents.bytes = 0;
         borrower.tier.offsets.end = offsets.end.min(end_offset);
         Some(borrower)
@@ -232,6 +263,7 @@ impl PartitionArchive {
         let mut next = self.next_version();
         next.state = ArchiveState::Empty;
         next.lost_objects = 0;
+        next.unverified = 0..0;
         next.contents = Contents {
             // This includes the objects of uploads that were never committed.
             sequence: self.contents.sequence.max(now_ms),

@@ -6,6 +6,7 @@ use tarn_types::TimeMs;
 
 use super::ArchiveState::{Borrowed, Closed, Empty, Open};
 use super::*;
+use crate::Image;
 
 const TOPIC: Uuid = Uuid([1; 16]);
 const OTHER: Uuid = Uuid([2; 16]);
@@ -66,6 +67,45 @@ fn a_commit_undoes_no_change_from_during_its_upload() {
     assert_eq!(committed.purged_ms, 8);
 }
 
+#[test]
+fn only_a_check_of_all_unverified_times_removes_any() {
+    let mut base = uploaded(Open, 1, 90);
+    base.unverified = 10..20;
+    // What an upload adds during the check, and the times before and after the check's result.
+    let table = [(0..0, 10..20, Some(12..13)), (30..40, 10..40, None)];
+    for (added, before, after) in table {
+        let mut new = uploaded(Open, 2, 90);
+        new.unverified = added;
+        let current = base.commit(&base, &new).unwrap();
+        assert_eq!(current.unverified, before);
+        let verified = current.verify(&base, 12..13);
+        assert_eq!(verified.map(|next| next.unverified), after);
+    }
+    let claimed = base.claim(50).unwrap();
+    assert_eq!(claimed.verify(&base, 0..0), None);
+    assert_eq!(claimed.commit(&base, &uploaded(Open, 2, 90)), None);
+}
+
+#[test]
+fn a_former_mirror_keeps_records_until_its_last_point_of_the_topic_expires() {
+    // When the topic left, the time, the horizon, and the time of leaving to record.
+    let table = [
+        (i64::MAX, 1_200, Some(200), vec![Some(1_200)]),
+        (500, 1_200, Some(200), vec![]),
+        (500, 1_500, None, vec![None]),
+    ];
+    let departure = |left_ms| ArchiveChange::Departure(TOPIC, "m".into(), left_ms);
+    for (left_ms, now_ms, horizon_ms, recorded) in table {
+        let retention = ArchiveChange::Retention("m".into(), Retention::fixed(1_000));
+        let records = [retention, departure(Some(left_ms))].map(Record::from);
+        let (image, _) = Image::default().apply(&records, 9, 1).unwrap();
+        assert_eq!(image.former_horizon_ms(TOPIC, now_ms), horizon_ms);
+        assert_eq!(image.former_horizon_ms(OTHER, now_ms), None);
+        let expected = Vec::from_iter(recorded.into_iter().map(departure));
+        assert_eq!(image.departure_changes(now_ms), expected);
+    }
+}
+
 /// The retention after each change, given as its time and the new window.
 fn after(changes: &[(i64, i64)]) -> Retention {
     let mut retention = Retention::default();
@@ -116,15 +156,20 @@ fn many_changes_take_bounded_space_and_shorten_nothing() {
 
 #[test]
 fn every_change_survives_its_encoding() {
-    let open = uploaded(Open, 1, 90);
+    let mut open = uploaded(Open, 1, 90);
+    open.unverified = 3..8;
     let identity = Identity {
         id: OTHER,
         replaced_ms: 5,
+        recovered_ms: 6,
     };
     let changes = [
         ArchiveChange::Identity(identity),
         ArchiveChange::Purge(TOPIC, Purge::default().erase(5).expire(9)),
         ArchiveChange::Retention("m".into(), after(&[(0, 1_000), (250, 7)])),
+        ArchiveChange::Departure(TOPIC, "m".into(), Some(9)),
+        ArchiveChange::Departure(TOPIC, "m".into(), None),
+        ArchiveChange::Partition(open.claim(9).unwrap()),
         ArchiveChange::Removal(open.key),
         ArchiveChange::Partition(open.lend(OTHER, 50).unwrap()),
         ArchiveChange::Partition(open.close(9).unwrap()),

@@ -344,6 +344,7 @@ impl Image {
         change.before = Some(topic);
         delta.merge(gone);
         self.end_tiers(record.topic_id, delta);
+        self.leave_mirror(&name, None, delta);
         let resource = ConfigResource::topic(name.clone());
         if self.configs.contains_key(&resource) {
             Arc::make_mut(&mut self.configs).remove(&resource);
@@ -390,6 +391,7 @@ impl Image {
         delta: &mut Delta,
     ) -> Result<(), MetadataError> {
         let topic = record.topic_name.detach();
+        self.leave_mirror(&topic, record.mirror_name.as_ref(), delta);
         let memberships = Arc::make_mut(&mut self.memberships);
         match &record.mirror_name {
             None => {

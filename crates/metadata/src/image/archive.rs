@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_types::TopicIdPartition;
+use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 
 use super::{ConfigResource, DesiredState, Image, Membership};
@@ -15,12 +15,16 @@ use crate::{ARCHIVE_FORMAT, Delta};
 
 /// The default and the largest value of `mirror.archive.point.interval.ms`.
 const POINT_INTERVAL_MS_MAX: i64 = 60_000;
+/// The time of a departure until a broker has recorded it, because records have no time.
+const UNDATED_MS: i64 = i64::MAX;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Archives {
     identity: Option<Identity>,
     purges: BTreeMap<Uuid, Purge>,
     retentions: BTreeMap<Str, Retention>,
+    /// The former mirrors whose points have a topic, each with the time at which the topic left.
+    departures: BTreeMap<Uuid, BTreeMap<Str, i64>>,
     partitions: BTreeMap<TopicIdPartition, Arc<PartitionArchive>>,
 }
 
@@ -33,6 +37,15 @@ impl Archives {
         }
         for (mirror, retention) in &self.retentions {
             changes.push(ArchiveChange::Retention(mirror.clone(), retention.clone()));
+        }
+        for (topic_id, mirrors) in &self.departures {
+            for (mirror, left_ms) in mirrors {
+                changes.push(ArchiveChange::Departure(
+                    *topic_id,
+                    mirror.clone(),
+                    Some(*left_ms),
+                ));
+            }
         }
         for partition in self.partitions.values() {
             changes.push(ArchiveChange::Partition(PartitionArchive::clone(partition)));
@@ -70,6 +83,28 @@ impl Image {
         self.purge(topic_id).through_ms()
     }
 
+    /// This cluster's archive in the bucket; `None` until the first upload.
+    pub fn archive_identity(&self) -> Option<Identity> {
+        self.archives.identity
+    }
+
+    /// A time from `now_ms` on that is after every committed manifest and every change of the
+    /// identity. The clock of a leader, and so its sequence numbers, may be ahead of the caller's.
+    pub fn after_all_manifests(&self, now_ms: i64) -> i64 {
+        let identity = self.archives.identity.unwrap_or_default();
+        let sequences = self.archives().map(|archive| archive.contents.sequence);
+        let latest_ms = sequences.fold(identity.replaced_ms.max(identity.recovered_ms), i64::max);
+        now_ms.max(latest_ms + 1)
+    }
+
+    /// The change that tells the leaders that the quorum was recovered from this image.
+    pub fn archive_recovery(&self, now_ms: i64) -> Option<ArchiveChange> {
+        let mut identity = self.archives.identity?;
+        identity.recovered_ms = self.after_all_manifests(now_ms);
+        self.allows_format(DURABLE_ARCHIVE_FORMAT)
+            .then_some(ArchiveChange::Identity(identity))
+    }
+
     /// [`Identity::id`]; `None` until the first upload.
     pub fn archive_id(&self) -> Option<Uuid> {
         Some(self.archives.identity?.id)
@@ -102,6 +137,67 @@ impl Image {
     /// Whether the logs of a mirror keep what they remove, for new points or for earlier ones.
     pub fn keeps_removals(&self, mirror: &str) -> bool {
         self.archives.retentions.contains_key(mirror) || self.archive_window(mirror).is_some()
+    }
+
+    /// The mirror under whose name a topic's logs keep what they remove: its own, or a former one.
+    pub fn removals_mirror(&self, topic: &str) -> Option<&Str> {
+        if let Some(member) = self.membership(topic)
+            && self.keeps_removals(&member.mirror)
+        {
+            return Some(&member.mirror);
+        }
+        let former = self.archives.departures.get(&self.topic(topic)?.id)?;
+        former.keys().next()
+    }
+
+    /// [`Retention::horizon_ms`] of a mirror for a topic.
+    fn horizon_ms(&self, mirror: &str, topic_id: Uuid, now_ms: i64) -> Option<i64> {
+        let retention = self.archive_retention(mirror, now_ms)?;
+        Some(retention.horizon_ms(self.purged_ms(topic_id), TimeMs(now_ms)))
+    }
+
+    /// The earliest horizon of the former mirrors whose points still have a topic.
+    pub fn former_horizon_ms(&self, topic_id: Uuid, now_ms: i64) -> Option<i64> {
+        let former = self.archives.departures.get(&topic_id)?;
+        let horizons = former.iter().filter_map(|(mirror, left_ms)| {
+            self.horizon_ms(mirror, topic_id, now_ms)
+                .filter(|horizon_ms| horizon_ms < left_ms)
+        });
+        horizons.min()
+    }
+
+    /// What dates the new departures, and forgets those whose points have expired.
+    pub fn departure_changes(&self, now_ms: i64) -> Vec<ArchiveChange> {
+        let mut changes = Vec::new();
+        for (&topic_id, mirrors) in &self.archives.departures {
+            for (mirror, &left_ms) in mirrors {
+                let horizon_ms = self.horizon_ms(mirror, topic_id, now_ms);
+                if horizon_ms.is_none_or(|horizon_ms| horizon_ms >= left_ms) {
+                    changes.push(ArchiveChange::Departure(topic_id, mirror.clone(), None));
+                } else if left_ms == UNDATED_MS {
+                    changes.push(ArchiveChange::Departure(
+                        topic_id,
+                        mirror.clone(),
+                        Some(now_ms),
+                    ));
+                }
+            }
+        }
+        changes
+    }
+
+    /// Call it before the mirror of a topic becomes `next`.
+    pub(super) fn leave_mirror(&mut self, topic: &str, next: Option<&Str>, delta: &mut Delta) {
+        if let Some(member) = self.membership(topic)
+            && Some(&member.mirror) != next
+            && !member.is_wanted()
+            && self.keeps_removals(&member.mirror)
+            && self.allows_format(DURABLE_ARCHIVE_FORMAT)
+        {
+            let mirror = member.mirror.clone();
+            let change = ArchiveChange::Departure(member.topic_id, mirror, Some(UNDATED_MS));
+            self.change_archive(change, delta);
+        }
     }
 
     /// The windows that are recorded, by mirror.
@@ -137,6 +233,21 @@ impl Image {
             }
             ArchiveChange::Retention(mirror, retention) => {
                 archives.retentions.insert(mirror, retention);
+            }
+            ArchiveChange::Departure(topic_id, mirror, left_ms) => {
+                let former = archives.departures.entry(topic_id).or_default();
+                match left_ms {
+                    Some(left_ms) => former.insert(mirror, left_ms),
+                    None => former.remove(&mirror),
+                };
+                if former.is_empty() {
+                    archives.departures.remove(&topic_id);
+                }
+                if let Some(topic) = self.topic_by_id(&topic_id) {
+                    delta
+                        .configs
+                        .insert(ConfigResource::topic(topic.name.clone()));
+                }
             }
             ArchiveChange::Partition(partition) => {
                 delta.archives.insert(partition.key);

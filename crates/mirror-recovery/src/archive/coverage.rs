@@ -1,28 +1,34 @@
-//! Finds the points that the brokers' disks can still restore. Without a bucket, a point is lost
-//! with the last broker that had its records.
+//! Finds the points that can still be restored. A point is lost with the last broker or bucket that
+//! had its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use tarn_archive::point::Point;
+use tarn_archive::Restorable;
+use tarn_archive::point::{Point, PointPartition};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::archive::ArchiveAction;
+use tarn_tiering::{is_loss, manifest_id};
 use tarn_types::{NodeId, TopicIdPartition};
 use tarn_wire::messages::MirrorArchiveRequest as Request;
 use tarn_wire::messages::mirror_archive_request::RestorePartition;
 use tarn_wire::messages::mirror_archive_response::ArchiveTopic;
 use tarn_wire::{Str, Uuid};
+use tokio::time::{Instant, timeout_at};
 
-use super::Archive;
+use super::{Archive, sources};
 
 /// One listing probes at most so many points. The remaining topics are listed unchecked.
 const PROBES_MAX: usize = 64;
+/// The same for the time in which it reads the bucket.
+const BUCKET_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Who has the records of one partition in a point.
 #[derive(Debug, Default)]
 pub(super) struct Holders {
-    /// The log start offset in the point.
-    pub start_offset: i64,
+    /// The partition in the point.
+    pub log: PointPartition,
     /// The offset from which each broker has the records.
     pub brokers: BTreeMap<NodeId, i64>,
 }
@@ -41,24 +47,58 @@ struct Search<'a> {
     archive: &'a Arc<Archive>,
     mirror: &'a Str,
     probed: BTreeMap<i64, BTreeMap<Uuid, Coverage>>,
+    deadline: Instant,
 }
 
 impl Search<'_> {
+    /// Whether the bucket has what the disks lack of a partition; `None` if that is unknown.
+    async fn is_complete(
+        &self,
+        key: TopicIdPartition,
+        holders: &Holders,
+        time_ms: i64,
+    ) -> Option<bool> {
+        let log = &holders.log;
+        let local_start = holders
+            .brokers
+            .values()
+            .copied()
+            .fold(log.end_offset, i64::min);
+        if local_start <= log.start_offset {
+            return Some(true);
+        }
+        let image = self.archive.broker.image();
+        let uploaded = image
+            .archive(key)
+            .filter(|uploaded| manifest_id(uploaded).is_some());
+        let Some((remote, uploaded)) = self.archive.remote.as_ref().zip(uploaded) else {
+            return Some(false);
+        };
+        let is_intact = uploaded.lost_objects == 0
+            && uploaded.contents.sequence >= image.bucket_replaced_ms()
+            && !uploaded.unverified.contains(&time_ms);
+        if is_intact {
+            return Some(true);
+        }
+        let folder = remote.partition(&image, uploaded);
+        let load = Restorable::load(&folder, manifest_id(uploaded), Duration::ZERO);
+        match timeout_at(self.deadline, load).await.ok()? {
+            Ok(source) => Some(sources::objects(&source, time_ms, log, local_start).is_ok()),
+            Err(error) => is_loss(&error).then_some(false),
+        }
+    }
+
     async fn coverage(&mut self, topic_id: Uuid, time_ms: i64) -> Option<Coverage> {
         if !self.probed.contains_key(&time_ms) && self.probed.len() < PROBES_MAX {
             let mut topics = BTreeMap::new();
             for (key, holders) in self
                 .archive
-                .holders(self.mirror, time_ms, None)
+                .holders(self.mirror, time_ms, None, None)
                 .await
                 .ok()?
             {
                 let coverage = topics.entry(key.topic_id).or_insert(Coverage::Complete);
-                if !holders
-                    .brokers
-                    .values()
-                    .any(|offset| *offset <= holders.start_offset)
-                {
+                if *coverage != Coverage::Lost && !self.is_complete(key, &holders, time_ms).await? {
                     *coverage = Coverage::Lost;
                 }
             }
@@ -93,12 +133,14 @@ pub(super) fn times_of<'a>(topic: &ArchiveTopic, times: &'a [i64]) -> &'a [i64] 
 }
 
 impl Archive {
-    /// Who has the partitions of a point that have records, or `only` some of them.
+    /// Who has the partitions of a point that have records, or `only` some of them. With a broker
+    /// that is `drained`, the others count only if they also have every later point.
     pub(super) async fn holders(
         self: &Arc<Self>,
         mirror: &Str,
         time_ms: i64,
         only: Option<&BTreeSet<TopicIdPartition>>,
+        drained: Option<NodeId>,
     ) -> Result<BTreeMap<TopicIdPartition, Holders>, MirrorError> {
         let point: Point = self
             .point_of_brokers(mirror, time_ms)
@@ -107,6 +149,7 @@ impl Archive {
         let mut request = Request {
             mirror_name: mirror.clone(),
             action: ArchiveAction::Probe as i8,
+            drained_brokers: Vec::from_iter(drained.map(|id| id.0)),
             time_ms,
             ..Default::default()
         };
@@ -116,7 +159,7 @@ impl Archive {
                 let key = TopicIdPartition::new(Uuid(topic.id), partition_index);
                 let is_wanted = only.is_none_or(|only| only.contains(&key));
                 if is_wanted && partition.start_offset < partition.end_offset {
-                    all.entry(key).or_default().start_offset = partition.start_offset;
+                    all.entry(key).or_default().log = partition.clone();
                     request.partitions.push(RestorePartition {
                         topic_name: topic.name.as_str().into(),
                         partition_index,
@@ -148,9 +191,15 @@ impl Archive {
         topics: &mut [ArchiveTopic],
         times: &mut Vec<i64>,
     ) -> Option<Str> {
-        let warning = match self.remote {
-            None => self.skip_lost_points(mirror, topics, times).await,
-            Some(_) => None,
+        let image = self.broker.image();
+        let may_be_lost = self.remote.is_none()
+            || times
+                .first()
+                .is_some_and(|time_ms| *time_ms < image.bucket_replaced_ms())
+            || image.archives().any(|uploaded| uploaded.lost_objects > 0);
+        let warning = match may_be_lost {
+            true => self.skip_lost_points(mirror, topics, times).await,
+            false => None,
         };
         // The bucket can have points from before the brokers' first.
         let first_of = |topic: &ArchiveTopic| match warning {
@@ -162,8 +211,8 @@ impl Archive {
         warning
     }
 
-    /// Moves the first point of each topic past those whose records no running broker has, and
-    /// returns a warning if there are any.
+    /// Moves the first point of each topic past those whose records neither a running broker nor
+    /// the bucket has, and returns a warning if there are any.
     async fn skip_lost_points(
         self: &Arc<Self>,
         mirror: &Str,
@@ -174,6 +223,7 @@ impl Archive {
             archive: self,
             mirror,
             probed: BTreeMap::new(),
+            deadline: Instant::now() + BUCKET_WAIT_MAX,
         };
         let mut affected = None;
         for topic in topics {
@@ -190,7 +240,11 @@ impl Archive {
                 affected = Some(&topic.topic_name);
             }
         }
-        let text = "Points whose records no running broker has are not listed, for example of";
+        let holders = match self.remote {
+            Some(_) => "neither the bucket nor a running broker",
+            None => "no running broker",
+        };
+        let text = format!("Points whose records {holders} has are not listed, for example of");
         Some(format!("{text} {}", affected?).into())
     }
 }

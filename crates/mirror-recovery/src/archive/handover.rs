@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_log::{LogDirState, LogKey, Removal};
+use tarn_log::{LogDirState, LogKey, Removal, RemovalKind};
 use tarn_metadata::archive::DURABLE_ARCHIVE_FORMAT;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::archive::ArchiveAction;
@@ -149,8 +149,27 @@ impl Archive {
         Ok(())
     }
 
+    /// Whether this broker has had every state of a log since `time_ms`. It has not if its replica
+    /// was moved away, jumped over deleted offsets, or copied offsets after their compaction.
+    pub(super) fn has_followed(&self, key: TopicIdPartition, time_ms: i64) -> bool {
+        let Some(log) = self.live_log(key) else {
+            return false;
+        };
+        let name = (key.topic_id.to_string(), key.partition);
+        let is_restart = |removal: &Removal| {
+            let is_whole = removal.kind == RemovalKind::Truncated && removal.offsets.start == 0;
+            removal.time_ms > time_ms && (is_whole || removal.compacted_to == i64::MAX)
+        };
+        let is_interrupted = self.online_dirs().any(|dir| {
+            let removals = dir.removals();
+            removals.with(&name, |all| all.iter().any(is_restart))
+                || !removals.moved_keys(&name).is_empty()
+        });
+        !is_interrupted && !log.is_suspect()
+    }
+
     /// The histories on this broker, except where a staying replica has the oldest point that the
-    /// bucket lacks, and therefore also the later ones.
+    /// bucket lacks, and has followed the log since.
     async fn unique_histories(
         self: &Arc<Self>,
         mirror: &Str,
@@ -168,11 +187,14 @@ impl Archive {
                 };
                 topic.purged_ms = image.purged_ms(key.topic_id);
                 let intact = image.archive(key).filter(|archive| {
-                    let is_skipped =
-                        |removal: &Removal| removal.offsets.end <= archive.skipped_offset;
-                    archive.lost_objects == 0 && !removals.iter().any(is_skipped)
+                    archive.lost_objects == 0
+                        && archive.contents.sequence >= image.bucket_replaced_ms()
                 });
-                let captured_ms = intact.map_or(0, |archive| archive.contents.captured_ms);
+                let captured_ms = match intact {
+                    Some(archive) if archive.unverified.is_empty() => archive.contents.captured_ms,
+                    Some(archive) => archive.unverified.start - 1,
+                    None => 0,
+                };
                 let first = times_of(topic, &times)
                     .iter()
                     .find(|time_ms| **time_ms > captured_ms);
@@ -189,7 +211,8 @@ impl Archive {
         for (time_ms, mut histories) in by_point {
             let keys =
                 BTreeSet::from_iter(histories.iter().map(|history| parse_key(&history.name)));
-            let holders = self.holders(mirror, time_ms, Some(&keys)).await?;
+            let drained = Some(self.broker.id());
+            let holders = self.holders(mirror, time_ms, Some(&keys), drained).await?;
             histories.retain(|history| {
                 let key = parse_key(&history.name);
                 let Some(holders) = holders.get(&key) else {
@@ -198,7 +221,7 @@ impl Archive {
                 let own = holders
                     .brokers
                     .get(&self.broker.id())
-                    .unwrap_or(&holders.start_offset);
+                    .unwrap_or(&holders.log.start_offset);
                 let has_as_much = |id| holders.brokers.get(&id).is_some_and(|offset| offset <= own);
                 !self
                     .staying_replicas(key, staying)

@@ -11,7 +11,7 @@ use tarn_metadata::Image;
 use tarn_metadata::archive::{ArchiveChange, DURABLE_ARCHIVE_FORMAT, Retention};
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::task::{Task, blocking};
-use tarn_tiering::is_released;
+use tarn_tiering::{Holder, is_released};
 use tarn_types::{TimeMs, TopicIdPartition, defaults};
 use tarn_wire::{Str, Uuid};
 
@@ -64,7 +64,7 @@ fn mirrors_of(image: &Image) -> BTreeSet<&Str> {
 
 /// What brings the recorded windows up to date with the configs and the time.
 fn window_changes(image: &Image, now_ms: i64) -> Vec<ArchiveChange> {
-    let mut changes = Vec::new();
+    let mut changes = image.departure_changes(now_ms);
     for mirror in mirrors_of(image) {
         let retention = image.archive_retention(mirror, now_ms);
         if retention.as_ref() != image.stored_retentions().get(mirror) {
@@ -186,34 +186,65 @@ impl Archive {
             }
             retentions.insert(mirror, retention);
         }
-        let is_needless = |key: TopicIdPartition, removal: &Removal| {
-            let purged_ms = image.purged_ms(key.topic_id);
+        for dir in self.online_dirs() {
+            let mut names = Vec::new();
+            dir.removals().for_each(|name, _| names.push(name.clone()));
+            for name in names {
+                if let Some(time_ms) = self.needless_until(&image, &retentions, dir, &name) {
+                    result = result.and(dir.removals().discard(&name, time_ms));
+                }
+            }
+        }
+        result.and(self.enforce_bounds(&image))
+    }
+
+    /// The time up to which the removals of a log have expired or are in the bucket.
+    fn needless_until(
+        &self,
+        image: &Image,
+        retentions: &BTreeMap<Str, Retention>,
+        dir: &LogDirState,
+        name: &LogKey,
+    ) -> Option<i64> {
+        let key = parse_key(name);
+        let now_ms = self.broker.now_ms();
+        let purged_ms = image.purged_ms(key.topic_id);
+        let former_ms = image.former_horizon_ms(key.topic_id, now_ms);
+        let has_expired = |removal: &Removal| {
             let horizon_ms = match retentions.get(&*removal.mirror) {
                 Some(retention) => retention.horizon_ms(purged_ms, TimeMs(now_ms)),
                 None => purged_ms,
             };
-            let is_uploaded = image.archive(key).is_some_and(|archive| {
-                is_released(
-                    archive,
-                    removal.kind,
-                    TimeMs(removal.time_ms),
-                    removal.offsets.end,
-                )
-            });
-            removal.time_ms <= horizon_ms || is_uploaded
+            removal.time_ms <= horizon_ms.min(former_ms.unwrap_or(i64::MAX))
         };
-        for dir in self.online_dirs() {
-            let mut due = Vec::new();
-            dir.removals().for_each(|name, all| {
-                let key = parse_key(name);
-                let needless = all.iter().take_while(|removal| is_needless(key, removal));
-                due.extend(needless.last().map(|last| (name.clone(), last.time_ms)));
-            });
-            for (name, time_ms) in due {
-                result = result.and(dir.removals().discard(&name, time_ms));
+        let log = self.live_log(key);
+        let assigned = image.partition_by_id(&key.topic_id, key.partition);
+        let is_replica =
+            assigned.is_some_and(|assigned| assigned.replicas.contains(&self.broker.id()));
+        // Without the log, it is unknown which states its removals give.
+        let uploaded = image.archive(key).filter(|_| log.is_some() || !is_replica);
+        let finding = uploaded.and_then(|uploaded| self.finding(image, uploaded));
+        let is_suspect = log.as_ref().is_some_and(|log| log.is_suspect());
+        dir.removals().with(name, |all| {
+            let holder = Holder {
+                log_start_offset: log.as_ref().map_or(0, |log| log.log_start_offset()),
+                has_backfilled: finding.is_some_and(|finding| !finding.can_supply),
+                replaced_ms: image.bucket_replaced_ms(),
+            };
+            let is_needless = |removal: &&Removal| {
+                has_expired(removal)
+                    || uploaded.is_some_and(|uploaded| is_released(uploaded, holder, removal))
+            };
+            let mut count = all.iter().take_while(is_needless).count();
+            // A state that awaits a repair is recognized only by the removal before it.
+            let awaits_repair = all
+                .get(count)
+                .map_or(is_suspect, |next| next.compacted_to == i64::MAX);
+            if awaits_repair && !has_expired(all[..count].last()?) {
+                count -= 1;
             }
-        }
-        result.and(self.enforce_bounds(&image))
+            Some(all[..count].last()?.time_ms)
+        })
     }
 
     fn update_summary(&self, image: &Image, mirror: &Str, now_ms: i64) -> io::Result<()> {
@@ -295,6 +326,7 @@ impl Archive {
         removal: &Removal,
         bound: &str,
     ) -> io::Result<()> {
+        dir.removals().note_loss(removal.time_ms);
         dir.removals().discard(key, removal.time_ms)?;
         self.note_discarded(&Str::from(&*removal.mirror), removal.time_ms, bound)
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_archive::point::{Point, PointTopic};
+use tarn_archive::point::{Point, PointPartition, PointTopic};
 use tarn_archive::{ArchiveError, ArchiveFolder};
 use tarn_client::Backoff;
 use tarn_metadata::Image;
@@ -24,6 +24,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// A point waits for its topics for two upload intervals and this margin. It is then uploaded
 /// without those that the bucket lacks, so that one partition cannot hold back all others.
 const WAIT_MARGIN_MS: i64 = 60_000;
+/// A point waits for a backfill to begin for this many times [`Periods::trust_ms`].
+const BACKFILL_WAIT_PERIODS: i64 = 3;
 /// A point that equals the previous one is uploaded after this time, or after half the window.
 const RENEWAL_MS_MAX: i64 = 3_600_000;
 
@@ -91,18 +93,47 @@ pub(super) async fn run(archive: Arc<Archive>, remote: Arc<Remote>, task: Task) 
     }
 }
 
-/// Whether the bucket has every partition of a topic as it was at `time_ms`.
-fn is_uploaded(image: &Image, topic: &PointTopic, time_ms: i64) -> bool {
-    (0..).zip(&topic.partitions).all(|(index, partition)| {
-        let archive = image.archive(TopicIdPartition::new(Uuid(topic.id), index));
-        let has_records = archive.is_some_and(|archive| {
-            let contents = &archive.contents;
+/// Whether the bucket has a log as it was at some time, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Presence {
+    Uploaded,
+    Awaited,
+    /// No upload is expected soon, so later points do not wait for it.
+    Lacking,
+}
+
+/// The presence of the worst partition of a topic.
+fn presence(archive: &Archive, image: &Image, topic: &PointTopic, time_ms: i64) -> Presence {
+    let backfill_ms = BACKFILL_WAIT_PERIODS * Periods::of(&archive.broker.replicas).trust_ms;
+    let of_partition = |(index, log): (i32, &PointPartition)| {
+        if log.start_offset == log.high_watermark {
+            return Presence::Uploaded;
+        }
+        let key = TopicIdPartition::new(Uuid(topic.id), index);
+        let uploaded = image.archive(key).filter(|partition| {
+            let contents = &partition.contents;
             contents.sequence >= image.bucket_replaced_ms()
-                && (contents.captured_ms >= time_ms
-                    || contents.end_offset >= partition.high_watermark)
+                && (contents.captured_ms >= time_ms || contents.end_offset >= log.high_watermark)
         });
-        has_records || partition.start_offset == partition.high_watermark
-    })
+        let partition = match uploaded {
+            Some(partition) if partition.unverified.contains(&time_ms) => partition,
+            Some(_) => return Presence::Uploaded,
+            None if image.topic_by_id(&key.topic_id).is_none() => return Presence::Lacking,
+            None => return Presence::Awaited,
+        };
+        let Some(finding) = archive.finding(image, partition) else {
+            return Presence::Awaited;
+        };
+        if !finding.lacking.iter().any(|times| times.contains(&time_ms)) {
+            Presence::Uploaded
+        } else if archive.broker.now_ms() - finding.time_ms < backfill_ms {
+            Presence::Awaited
+        } else {
+            Presence::Lacking
+        }
+    };
+    let all = (0..).zip(&topic.partitions).map(of_partition);
+    all.max().unwrap_or(Presence::Uploaded)
 }
 
 impl Points {
@@ -172,6 +203,11 @@ impl Points {
             .store
             .with(mirror, |stored| stored.points.keys().last().copied());
         let newest_ms = newest.unwrap_or(0);
+        let completed = archive.findings.completed.lock().remove(mirror);
+        if let Some(completed) = completed {
+            let times = archive.local_catalog(mirror).await.times;
+            self.pending.extend(times.range(completed));
+        }
         if newest_ms == self.asked_ms || !self.pending.is_empty() {
             return;
         }
@@ -185,6 +221,24 @@ impl Points {
             .copied()
             .filter(is_new)
             .collect();
+        self.renew_after_purges(archive, mirror, &times);
+    }
+
+    /// A purged point can lose its objects, so it no longer stands for the equal ones after it.
+    fn renew_after_purges(&mut self, archive: &Archive, mirror: &str, times: &BTreeSet<i64>) {
+        let image = archive.broker.image();
+        let purges = archive.store.with(mirror, |stored| {
+            let ids = stored.summary.topics.keys();
+            BTreeSet::from_iter(ids.map(|id| image.purged_ms(Uuid(*id))))
+        });
+        for purged_ms in purges {
+            if let Some(&kept_ms) = times.range(purged_ms + 1..).next()
+                && let Some(&stored_ms) = self.in_bucket.range(..=kept_ms).next_back()
+                && stored_ms <= purged_ms
+            {
+                self.pending.insert(kept_ms);
+            }
+        }
     }
 
     /// The oldest pending point, once the bucket has its records. A point that is passed over
@@ -212,20 +266,25 @@ impl Points {
                 }
             };
             let image = archive.broker.image();
-            let is_lacking = |topic: &PointTopic| !is_uploaded(&image, topic, time_ms);
-            let exists = |topic: &PointTopic| image.topic_by_id(&Uuid(topic.id)).is_some();
-            let is_awaited = point
-                .topics
-                .iter()
-                .any(|topic| is_lacking(topic) && exists(topic));
+            let presence = |topic: &PointTopic| presence(archive, &image, topic, time_ms);
+            let mut lacking =
+                BTreeMap::from_iter(point.topics.iter().map(|topic| (topic.id, presence(topic))));
+            lacking.retain(|_, presence| *presence != Presence::Uploaded);
+            let is_awaited = lacking
+                .values()
+                .any(|presence| *presence == Presence::Awaited);
             let waited_ms = archive.broker.now_ms() - time_ms.max(self.healthy_since_ms);
             if is_awaited && waited_ms < wait_ms {
                 self.waiting = Some((time_ms, point));
                 return None;
             }
-            let lacking = point.topics.extract_if(.., |topic| is_lacking(topic));
-            point.omitted_topics.extend(lacking.map(|topic| topic.name));
-            if !point.topics.is_empty() {
+            let omitted = point
+                .topics
+                .extract_if(.., |topic| lacking.contains_key(&topic.id));
+            point.omitted_topics.extend(omitted.map(|topic| topic.name));
+            // The stored point may have a topic that this one lacks.
+            let may_replace = lacking.is_empty() || !self.in_bucket.contains(&time_ms);
+            if may_replace && !point.topics.is_empty() {
                 return Some((time_ms, point));
             }
             self.pending.remove(&time_ms);

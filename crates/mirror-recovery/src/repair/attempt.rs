@@ -78,7 +78,7 @@ impl<'a> Attempt<'a> {
     ) -> Result<(), RepairError> {
         let log = self.partition.log().clone();
         // A repair replaces only what is on disk.
-        if log.config().compact && log.has_tier() {
+        if (log.config().compact && log.has_tier()) || self.partition.needs_recall() {
             return Err(RepairError::Tiered);
         }
         let Some(mut upstream) = Upstream::choose(self.repairs, self.partition).await? else {
@@ -126,6 +126,10 @@ impl<'a> Attempt<'a> {
         let upstream_end = self.partition.high_watermark();
         staged.set_upstream_end(upstream_end);
         self.await_consistent_point(upstream_end).await?;
+        // On a full disk, local retention does not wait for the repair.
+        if self.partition.needs_recall() {
+            return Err(RepairError::Tiered);
+        }
         let from = upstream.name();
         let integrity = match upstream.integrity() {
             Integrity::Intact => Integrity::Repaired,

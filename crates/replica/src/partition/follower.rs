@@ -107,10 +107,12 @@ impl Partition {
         self.is_behind() && self.guard() == MirrorGuard::Writable
     }
 
-    /// Whether this replica should download its remote part. The leader of a compacted topic does
-    /// so first, because followers delete what their leader does not have on disk.
+    /// Whether this replica should download its remote part, to compact or to repair it. The leader
+    /// does so first, because followers delete what their leader does not have on disk.
     pub fn needs_recall(&self) -> bool {
-        if !self.log.has_remote_part() || self.log.config().local_retention.is_some() {
+        let is_tiered = self.log.config().local_retention.is_some();
+        let awaits_repair = self.log.is_suspect() && self.guard() != MirrorGuard::Writable;
+        if !self.log.has_remote_part() || (is_tiered && !awaits_repair) {
             return false;
         }
         let leader_start = match &*self.role() {
@@ -119,7 +121,7 @@ impl Partition {
         };
         match leader_start {
             Some(start) => start >= 0 && start <= self.log.log_start_offset(),
-            None => self.is_leader() && self.log.config().compact,
+            None => self.is_leader() && (self.log.config().compact || awaits_repair),
         }
     }
 

@@ -110,6 +110,8 @@ fn every_upload_has_a_reason() {
         (|c| { c.policy.purge.expired_ms = 5; c.progress.purged_ms = 5 }, None),
         (|c| c.progress.needs_repair = true, Some(Upload::Repair)),
         (|c| c.policy.replaced_ms = NOW, Some(Upload::Repair)),
+        (|c| c.policy.recovered_ms = NOW, Some(Upload::Repair)),
+        (|c| { c.log.start_offset = 20; c.archive.claimed_ms = NOW }, None),
         (elect_with_older_metadata, Some(Upload::Repair)),
         (|c| c.log.has_expired_objects = true, Some(Upload::Expiry)),
         (|c| c.archive.contents.oldest_removal_ms = Some(NOW - HOUR_MS), None),
@@ -166,17 +168,78 @@ fn older_metadata_is_not_taken_for_a_deletion() {
 
 #[test]
 #[rustfmt::skip]
+fn only_a_manifest_from_before_a_recovery_can_have_been_forgotten() {
+    fn recover_without_record(case: &mut Case) {
+        case.archive = PartitionArchive::empty(case.archive.key);
+        case.policy.recovered_ms = NOW;
+    }
+    let decide = |situation: &Situation<'_>| {
+        situation.policy.forgotten_sequences(situation.archive).contains(&(NOW - 2))
+    };
+    check(decide, &[
+        (|_| {}, false),
+        (|c| c.policy.recovered_ms = NOW, true),
+        (|c| c.policy.recovered_ms = NOW - 2, false),
+        (|c| { c.policy.recovered_ms = NOW; c.archive.contents.sequence = NOW - 2 }, false),
+        (recover_without_record, true),
+        (|c| { recover_without_record(c); c.policy.purge.erased_ms = NOW - 1 }, false),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn the_leader_and_the_other_brokers_take_turns() {
+    let decide = |situation: &Situation<'_>| {
+        let is_free = may_claim(situation.archive, &situation.policy, situation.periods, NOW);
+        [!situation.is_claimed(), is_free]
+    };
+    check(decide, &[
+        (|_| {}, [true, true]),
+        (|c| c.archive.claimed_ms = NOW, [false, false]),
+        (|c| c.archive.claimed_ms = NOW - MINUTE_MS, [true, false]),
+        (|c| c.archive.claimed_ms = NOW - 2 * MINUTE_MS, [true, true]),
+        (|c| c.policy.replaced_ms = NOW, [true, false]),
+        (|c| c.policy.recovered_ms = NOW, [true, false]),
+        (|c| c.policy.purge.erased_ms = NOW, [true, false]),
+    ]);
+}
+
+/// For a removal of the offsets 20 to 30 from just before the last upload.
+fn releases(situation: &Situation<'_>, kind: &str, has_backfilled: bool) -> bool {
+    let name = format!("{}.{kind}.20.30.1.0", NOW - CLOCK_SKEW_MS);
+    let holder = Holder {
+        log_start_offset: situation.log.start_offset,
+        has_backfilled,
+        replaced_ms: situation.policy.replaced_ms,
+    };
+    is_released(
+        situation.archive,
+        holder,
+        &Removal::parse(&"m".into(), &name).unwrap(),
+    )
+}
+
+#[test]
+#[rustfmt::skip]
 fn a_removal_is_released_only_by_a_later_upload_to_an_intact_bucket() {
-    let time = TimeMs(NOW - CLOCK_SKEW_MS);
-    check(|situation| is_released(situation.archive, RemovalKind::Deleted, time, 30), &[
-        (|_| {}, true),
+    check(|situation| releases(situation, "deleted", true), &[
+        (|c| c.archive.unverified = 5..9, true),
         (|c| c.archive.lost_objects = 1, false),
-        (|c| c.archive.skipped_offset = 30, false),
+    ]);
+    check(|situation| releases(situation, "deleted", false), &[
+        (|_| {}, true),
+        (|c| c.archive.unverified = 5..9, false),
+        (|c| c.policy.replaced_ms = NOW, false),
+        (|c| c.archive.is_stale = true, false),
+        (|c| c.log.start_offset = 30, false),
+        (|c| c.archive.tier.offsets.start = 30, false),
+        (|c| { c.log.start_offset = 30; c.archive.contents.start_offset = 30 }, true),
         (close, false),
         (|c| { close(c); c.archive.contents.start_offset = 30 }, true),
         (|c| c.archive = c.archive.truncate(20), false),
     ]);
-    check(|situation| is_released(situation.archive, RemovalKind::Compacted, time, 30), &[
+    check(|situation| releases(situation, "compacted", false), &[
+        (|c| c.archive.unverified = 5..9, false),
         (|_| {}, true),
         (|c| c.archive.contents.captured_ms = NOW - 1, false),
         (|c| c.archive.window_ms = 0, false),
@@ -199,7 +262,10 @@ fn objects_are_given_up_only_when_nothing_needs_them() {
         (close, [Keep, Keep, Keep]),
         (|c| { close(c); c.policy.horizon_ms = None }, [Keep, Clear, Keep]),
         (|c| { c.archive.state = CLOSED; c.policy.horizon_ms = None }, [Keep, Keep, Keep]),
-        (|c| { close(c); c.policy.purge.erased_ms = 5 }, [Clear, Clear, Keep]),
+        (|c| { close(c); c.policy.purge.erased_ms = NOW }, [Clear, Clear, Keep]),
+        (|c| { close(c); c.policy.purge.erased_ms = NOW - HOUR_MS }, [Trim, Trim, Keep]),
+        (|c| { close(c); c.policy = Policy { recovered_ms: NOW, ..Policy::default() } },
+            [Trim, Trim, Keep]),
         (|c| { close(c); c.policy.purge.expired_ms = 5 }, [Trim, Trim, Keep]),
         (|c| { close(c); c.archive.contents.oldest_removal_ms = Some(5) }, [Trim, Trim, Keep]),
         (|c| { close(c); c.archive.state = ArchiveState::Empty }, [Delete, Delete, Keep]),

@@ -49,7 +49,9 @@ fn evict(
     now: TimeMs,
 ) -> Result<bool, LogError> {
     let log = partition.log();
-    if log.evictable_to(i64::MAX, now)? <= log.local_start_offset() {
+    if log.evictable_to(i64::MAX, now)? <= log.local_start_offset()
+        || partition.stays_local_for_repair()
+    {
         return Ok(false);
     }
     // A consistent failover must find on disk what it truncates or aborts.
@@ -189,6 +191,7 @@ impl Survey {
                 let job = Job {
                     partition,
                     epoch,
+                    leading_since_ms: tracked.since_ms,
                     base: archive.clone(),
                     mirror: mirror.clone(),
                     policy,

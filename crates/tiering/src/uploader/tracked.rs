@@ -52,6 +52,8 @@ struct Erasure {
 #[derive(Debug, Default)]
 pub(super) struct Tracked {
     pub epoch: LeaderEpoch,
+    /// Since when this broker has been seen to lead, in epoch ms.
+    pub since_ms: i64,
     pub progress: Progress,
     /// Since when the bucket differs from the log.
     pub changed_since: Option<Instant>,
@@ -69,6 +71,7 @@ impl Tracked {
     pub(super) fn new(epoch: LeaderEpoch) -> Tracked {
         Tracked {
             epoch,
+            since_ms: now_ms(),
             ..Tracked::default()
         }
     }
@@ -106,6 +109,8 @@ impl Tracked {
             self.progress.verified_ms = draft.verified_ms;
             self.progress.audited_ms = draft.verified_ms;
             self.progress.needs_repair = false;
+        } else if draft.next.lost_objects > 0 {
+            self.progress.needs_repair = true;
         }
         if draft.next.contents.captured_ms > base.contents.captured_ms {
             self.changed_since = None;

@@ -3,7 +3,8 @@ versions 0
 flexible 0+
 fields
 # Partition -1 has the purges of a topic; with the zero id, ManifestId identifies the archive.
-# Partition -2 has the windows of a mirror. It and the tagged fields need format 5.
+# Partition -2 has the windows of a mirror, and -3 says that a topic left a mirror at ClosedMs.
+# They and the tagged fields need format 5.
   TopicId uuid 0+
   PartitionId int32 0+
 # The bucket no longer has anything of the partition.
@@ -57,5 +58,12 @@ fields
     UntilMs int64 0+
     RetentionMs int64 0+
     RecordsMs int64 0+
-# A leader lacked deleted records below this offset, so they were never uploaded.
+# No longer written. Above 0, all times up to CapturedMs are unverified.
   SkippedOffset int64 0+ tag=5
+# The leaders that uploaded these times may have lacked their states.
+  UnverifiedFromMs int64 0+ tag=6
+  UnverifiedUntilMs int64 0+ tag=7
+# When a broker last claimed the manifest, to add such states.
+  ClaimedMs int64 0+ tag=8
+# Of the archive: when the metadata quorum was recovered.
+  RecoveredMs int64 0+ tag=9
