@@ -146,7 +146,9 @@ impl Archive {
                 ..CurrentPoint::default()
             },
         };
-        standing::complete(&mut current, &self.broker.image(), mirror, &bounds);
+        let image = self.broker.image();
+        let is_compacted = |topic: &str| self.broker.replicas.is_compacted(&image, topic);
+        standing::complete(&mut current, &image, mirror, &bounds, is_compacted);
         lower_to_source(stored, &bounds);
         Ok(current)
     }

@@ -7,7 +7,7 @@ use tarn_types::TopicIdPartition;
 use tarn_wire::Uuid;
 
 use crate::consistent::CurrentPoint;
-use crate::offsets::bounds::Bounds;
+use crate::offsets::bounds::{Bounds, allowed_compaction};
 
 /// A smaller lag is not recorded, so that an idle mirror has equal points.
 const CURRENT_LAG_MS_MAX: i64 = 10_000;
@@ -39,21 +39,24 @@ fn lag(topic: &TopicImage, bounds: &Bounds, time_ms: i64) -> Standing {
 }
 
 /// `None` while a partition has no leader, or is still failing over.
-fn writable(image: &Image, topic: &TopicImage, bounds: &Bounds) -> Option<PointTopic> {
+fn writable(
+    image: &Image,
+    topic: &TopicImage,
+    bounds: &Bounds,
+    is_compacted: bool,
+) -> Option<PointTopic> {
     let mut partitions = Vec::new();
     let mut has_transactions = false;
     for key in keys(topic) {
         let log = bounds.get(&key).filter(|log| log.stable_offset >= 0)?;
         has_transactions |= log.has_transactions;
+        let stable_offset = log.stable_offset.min(log.high_watermark);
         partitions.push(PointPartition {
             start_offset: log.log_start_offset.min(log.high_watermark),
             end_offset: log.high_watermark,
             high_watermark: log.high_watermark,
             last_epoch: log.last_epoch,
-            compacted_to: log
-                .stable_offset
-                .min(log.high_watermark)
-                .max(log.compaction_bound),
+            compacted_to: allowed_compaction(log, stable_offset, is_compacted),
             commits: Vec::new(),
         });
     }
@@ -77,7 +80,13 @@ fn writable(image: &Image, topic: &TopicImage, bounds: &Bounds) -> Option<PointT
 }
 
 /// `bounds` must have been read before the time of the point.
-pub(super) fn complete(point: &mut CurrentPoint, image: &Image, mirror: &str, bounds: &Bounds) {
+pub(super) fn complete(
+    point: &mut CurrentPoint,
+    image: &Image,
+    mirror: &str,
+    bounds: &Bounds,
+    is_compacted: impl Fn(&str) -> bool,
+) {
     let has_failed_over = |name: &str| {
         image
             .membership(name)
@@ -93,7 +102,7 @@ pub(super) fn complete(point: &mut CurrentPoint, image: &Image, mirror: &str, bo
         if has_failed_over(name)
             && let Some(topic) = image.topic_by_id(&member.topic_id)
         {
-            match writable(image, topic, bounds) {
+            match writable(image, topic, bounds, is_compacted(name)) {
                 Some(topic) => point.topics.push(topic),
                 None => point.omitted_topics.push(name.to_string()),
             }

@@ -81,6 +81,19 @@ fn bounds_of(
     }
 }
 
+/// How far a log may be compacted and still serve a restore point that aborts nothing below
+/// `stable_offset`. A topic that is not compacted at the point must keep all of its records.
+pub(crate) fn allowed_compaction(
+    log: &MirrorBounds,
+    stable_offset: i64,
+    is_compacted: bool,
+) -> i64 {
+    match log.compaction_bound {
+        0 if !is_compacted => 0,
+        bound => bound.max(stable_offset),
+    }
+}
+
 /// The offset below which a copy has no open transaction; `None` unless the log is a copy.
 pub(crate) fn stable_offset(log: &MirrorBounds) -> Option<i64> {
     match log.stable_offset {

@@ -34,7 +34,11 @@ pub(crate) struct CurrentPoint {
 }
 
 /// `None` if a new leader does not show the end of the point yet.
-fn partition(log: &MirrorBounds, point: Option<&PartitionPoint<'_>>) -> Option<PointPartition> {
+fn partition(
+    log: &MirrorBounds,
+    point: Option<&PartitionPoint<'_>>,
+    is_compacted: bool,
+) -> Option<PointPartition> {
     let last_stable = bounds::stable_offset(log)?;
     let point = point.filter(|it| it.offset != i64::MAX);
     let stable = point.map_or(last_stable, |it| it.stable);
@@ -47,7 +51,7 @@ fn partition(log: &MirrorBounds, point: Option<&PartitionPoint<'_>>) -> Option<P
         end_offset,
         high_watermark,
         last_epoch: log.last_epoch,
-        compacted_to: stable.min(end_offset).max(log.compaction_bound),
+        compacted_to: bounds::allowed_compaction(log, stable.min(end_offset), is_compacted),
         commits: point.map(|it| it.commits.clone()).unwrap_or_default(),
     })
 }
@@ -109,9 +113,11 @@ impl Cycle<'_> {
         let tie_of = BTreeMap::from_iter(tie_of);
         let topics = self.view.active.iter().filter_map(|(name, id)| {
             let topic = image.topic_by_id(id)?;
+            let is_compacted = self.round.broker.replicas.is_compacted(image, name);
             let partitions = (0..topic.partition_count()).map(|index| {
                 let log = self.bounds.get(&TopicIdPartition::new(*id, index))?;
-                partition(log, points.get(&(name.as_str(), index)).copied())
+                let point = points.get(&(name.as_str(), index)).copied();
+                partition(log, point, is_compacted)
             });
             let configs = image
                 .topic_configs(name)
@@ -182,7 +188,7 @@ mod tests {
             commits: Vec::new(),
         };
         for (point, end, limit) in [(Some(&point), 74, 70), (None, 90, 80)] {
-            let found = partition(&log, point).unwrap();
+            let found = partition(&log, point, true).unwrap();
             assert_eq!(found.end_offset, end);
             assert!(found.allows_compaction_to(limit) && !found.allows_compaction_to(limit + 1));
         }
