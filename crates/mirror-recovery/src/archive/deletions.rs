@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use tarn_metadata::Image;
 use tarn_mirror_control::commands::retention;
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_control::revision::Caller;
@@ -15,6 +16,7 @@ use tarn_mirror_model::task::blocking;
 use tarn_replica::Partition;
 use tarn_tiering::manifest_id;
 use tarn_types::{TimeMs, TopicIdPartition};
+use tarn_wire::Uuid;
 use tarn_wire::messages::MirrorArchiveRequest;
 
 use super::{Archive, time_text};
@@ -28,6 +30,7 @@ const MANIFEST_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5)
 /// The unusual deletions of one topic on this broker.
 #[derive(Clone, Debug)]
 pub(super) struct Deletion {
+    topic_id: Uuid,
     /// When the first was noticed, or when the retention that caused it was lowered.
     pub first_ms: i64,
     pub last_ms: i64,
@@ -35,6 +38,11 @@ pub(super) struct Deletion {
 }
 
 impl Deletion {
+    /// Its time means nothing to a later topic of the same name, whose undo it would block.
+    pub(super) fn has_topic(&self, image: &Image) -> bool {
+        image.topic_by_id(&self.topic_id).is_some()
+    }
+
     pub(super) fn text(&self, mirror: &str, topic: &str) -> String {
         format!(
             "at least {} deleted that the topic's retention would have kept. To get them back: \
@@ -188,13 +196,15 @@ impl Archive {
             return;
         }
         let this = Deletion {
+            topic_id: name.topic_id,
             // A point from before the limits were lowered has the right configs.
             first_ms: seen.retention_ms.seen_ms.min(seen.retention_bytes.seen_ms),
             last_ms: now_ms,
             offsets: deleted.end - deleted.start,
         };
+        let image = self.broker.image();
         let mut all = self.deletions.lock();
-        all.retain(|_, it| now_ms - it.last_ms < MEMORY_MS);
+        all.retain(|_, it| now_ms - it.last_ms < MEMORY_MS && it.has_topic(&image));
         let event = Event::of_topic(
             &name.mirror,
             &name.topic,

@@ -64,7 +64,9 @@ impl Archive {
         let uploads = failures.filter(|failure| matches!(failure.operation, Operation::Upload(_)));
         let failing_uploads = uploads.count();
         let deletions = self.deletions.lock();
-        let deletions = deletions.iter().filter(|it| it.0.0 == *mirror);
+        let deletions = deletions
+            .iter()
+            .filter(|((of, _), deletion)| *of == *mirror && deletion.has_topic(&image));
         Some(ArchiveMetrics {
             local_bytes,
             bucket_bytes: led.map(|it| it.contents.bytes).sum(),
@@ -79,8 +81,9 @@ impl Archive {
     pub(crate) fn notices(&self, mirror: &Str) -> Vec<Notice> {
         let now_ms = self.broker.now_ms();
         let mut notices = Vec::new();
+        let image = self.broker.image();
         for ((of, topic), deletion) in self.deletions.lock().iter() {
-            if of == mirror && now_ms - deletion.last_ms < MEMORY_MS {
+            if of == mirror && now_ms - deletion.last_ms < MEMORY_MS && deletion.has_topic(&image) {
                 let notice = Notice::of_topic(Cause::Deletion, topic, deletion.text(mirror, topic));
                 notices.push(notice.since(deletion.first_ms));
             }
