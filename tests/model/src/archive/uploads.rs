@@ -134,10 +134,14 @@ impl World<'_> {
         for (index, partition) in state.partitions.iter().enumerate() {
             let mut missing = partition.live();
             if state.is_compacted {
-                let values = missing.table();
+                let keys = missing
+                    .0
+                    .iter()
+                    .map(|(offset, record)| (record.key, *offset));
+                let latest = BTreeMap::from_iter(keys);
                 missing
                     .0
-                    .retain(|_, record| values.get(&record.key) == Some(&record.id));
+                    .retain(|offset, record| latest[&record.key] == *offset && !record.tombstone);
             }
             for log in self.objects(index)?.values() {
                 missing
