@@ -362,8 +362,9 @@ impl MirrorAppend {
                 latest_epoch: latest,
             });
         }
-        // Only in a compacted topic can such a batch be what a cleaner has left.
-        let is_offset_gap = h.record_count == 0 && h.producer_id < 0 && !log.config().compact;
+        // A batch that a cleaner has emptied keeps its timestamp, if its records had one.
+        let is_blank = h.record_count == 0 && h.producer_id < 0 && h.max_timestamp < 0;
+        let is_offset_gap = is_blank && !log.config().compact;
         let lacks_records = h.record_count <= h.last_offset_delta && !is_offset_gap;
         if h.base_offset > next_offset || lacks_records {
             log.note_hole(h.base_offset, self.copy_point())?;

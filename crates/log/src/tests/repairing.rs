@@ -157,6 +157,20 @@ fn an_offset_gap_is_not_taken_for_compaction() {
 }
 
 #[test]
+fn an_emptied_batch_is_not_taken_for_an_offset_gap() {
+    let home = Home::new();
+    let copy = home.open(&LogConfig::default());
+    write(&copy, None, "a", Some("old"));
+    let mut tombstone = BatchBuilder::new().base_offset(1);
+    tombstone.add(NOW, Some(b"a"), None, &[]);
+    let tombstone = tombstone.build().unwrap();
+    let batch = batches(&tombstone).next().unwrap().unwrap();
+    let emptied = batch.emptied().unwrap();
+    copy.append_verbatim(1, &emptied, NOW).unwrap();
+    assert!(copy.is_suspect());
+}
+
+#[test]
 fn markers_and_tombstones_expire_in_an_idle_log_once_all_replicas_have_them() {
     let (home, log) = open();
     write(&log, Some(1), "a", Some("aborted"));
