@@ -8,7 +8,7 @@ use crate::random::Random;
 
 const EPISODES: usize = 9;
 /// About as many requests as an undo sends.
-const UNDO_REQUESTS: usize = 100;
+const UNDO_REQUESTS: usize = 200;
 const INTERRUPTIONS: [Interruption; 2] = [Interruption::Kill, Interruption::LoseResponse];
 /// Consecutive seeds take these in turn.
 const MODES: [Mode; 9] = [
