@@ -5,6 +5,7 @@ mod erasure;
 mod faults;
 mod losses;
 mod mistakes;
+mod policy;
 mod rebuilt;
 mod recall;
 mod tiering;

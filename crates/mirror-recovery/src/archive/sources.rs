@@ -45,6 +45,14 @@ fn has_removals_since(time_ms: i64, oldest_ms: Option<i64>, given_up_ms: i64) ->
     given_up_ms <= time_ms || oldest_ms.is_some_and(|oldest_ms| oldest_ms <= time_ms)
 }
 
+/// Whether the point has the partition's topic, without `compact` in its `cleanup.policy`.
+fn needs_every_record(loaded: &LoadedPoint, key: TopicIdPartition) -> bool {
+    let compacts =
+        |(name, value): &(String, String)| name == "cleanup.policy" && value.contains("compact");
+    let mut topics = loaded.point.topics.iter();
+    topics.any(|topic| topic.id == key.topic_id.0 && !topic.configs.iter().any(compacts))
+}
+
 /// The offset from which `view` has the point.
 fn check_view(view: &LogView, point: &PointPartition) -> Result<i64, Unavailable> {
     let (start, last) = (
@@ -157,6 +165,32 @@ impl Archive {
         captured_ms.max(discarded_ms).max(dir.removals().lost_ms())
     }
 
+    /// Whether the bucket is known to have a partition as it was at `time_ms`.
+    fn is_in_bucket(&self, key: TopicIdPartition, time_ms: i64) -> bool {
+        let image = self.broker.image();
+        image.archive(key).is_some_and(|archive| {
+            (image.bucket_replaced_ms()..=archive.contents.captured_ms).contains(&time_ms)
+                && !archive.unverified.contains(&time_ms)
+                && archive.lost_objects == 0
+        })
+    }
+
+    /// Whether [`check_view`] would also accept a later state than the point needs.
+    fn needs_all_removals(
+        &self,
+        view: &LogView,
+        key: TopicIdPartition,
+        loaded: &LoadedPoint,
+    ) -> bool {
+        match view.compacted_to() {
+            0 => false,
+            // All logs that await a repair have this bound.
+            i64::MAX => true,
+            // The bound guarantees only the latest value of each key.
+            _ => needs_every_record(loaded, key) && self.is_in_bucket(key, loaded.time_ms),
+        }
+    }
+
     /// The log directory that has the most of a point that is not empty. Blocks on disk.
     pub(super) fn local_source(
         &self,
@@ -195,8 +229,7 @@ impl Archive {
                 None => LogView::of_deleted(dir, name, TimeMs(time_ms), point.start_offset)?,
             };
             let start_offset = check_view(&view, point)?;
-            // All logs that await a repair have this bound, so a later one would pass the check.
-            if view.compacted_to() == i64::MAX {
+            if self.needs_all_removals(&view, key, loaded) {
                 let oldest_ms = dir.removals().with(name, |all| Some(all.first()?.time_ms));
                 if !has_removals_since(
                     time_ms,
