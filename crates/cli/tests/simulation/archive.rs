@@ -549,7 +549,7 @@ fn a_deletion_from_a_replaced_topic_blocks_no_undo() {
     check(Plan::script(LocalArchive, steps), &[]);
 }
 
-/// The mark equals a point from before the cleaner ran, so at first the bucket has only that one.
+/// The mark equals a point from before the cleaner ran, whose objects the purge removes.
 #[test]
 fn a_purge_leaves_the_later_points_in_the_bucket() {
     let steps = [

@@ -221,24 +221,6 @@ impl Points {
             .copied()
             .filter(is_new)
             .collect();
-        self.renew_after_purges(archive, mirror, &times);
-    }
-
-    /// A purged point can lose its objects, so it no longer stands for the equal ones after it.
-    fn renew_after_purges(&mut self, archive: &Archive, mirror: &str, times: &BTreeSet<i64>) {
-        let image = archive.broker.image();
-        let purges = archive.store.with(mirror, |stored| {
-            let ids = stored.summary.topics.keys();
-            BTreeSet::from_iter(ids.map(|id| image.purged_ms(Uuid(*id))))
-        });
-        for purged_ms in purges {
-            if let Some(&kept_ms) = times.range(purged_ms + 1..).next()
-                && let Some(&stored_ms) = self.in_bucket.range(..=kept_ms).next_back()
-                && stored_ms <= purged_ms
-            {
-                self.pending.insert(kept_ms);
-            }
-        }
     }
 
     /// The oldest pending point, once the bucket has its records. A point that is passed over
@@ -309,12 +291,16 @@ impl Points {
             .iter()
             .map(|topic| image.purged_ms(Uuid(topic.id)));
         let outdated_ms = purges.fold(time_ms - renewal_ms, i64::max);
+        // A cleaner replaces objects between equal points, and the replaced ones expire first.
+        let mut logs = point.topics.iter().flat_map(|topic| &topic.partitions);
+        let may_be_cleaned = logs.any(|log| log.compacted_to > 0);
         let bytes = blocking(move || point.encode()).await?;
         let previous_ms = self.in_bucket.range(..=time_ms).next_back();
         if let Some((last_ms, last_bytes)) = &self.last_uploaded
             && previous_ms == Some(last_ms)
             && *last_ms > outdated_ms
             && *last_bytes == bytes
+            && !may_be_cleaned
         {
             return Ok(());
         }
