@@ -173,9 +173,9 @@ mod tests {
         let page = page(routes).unwrap();
         for row in [
             "| 0 | Produce | yes | 0–13 |",
-            "| 1 | Fetch | yes | 4–18 | 4–19 |",
-            "| 2 | ListOffsets | no |  | 1–11 |  |",
-            "| 29 | DescribeAcls | yes | 1–3 |",
+            "| 1 | Fetch | yes | 0–18 | 0–19 |",
+            "| 2 | ListOffsets | no |  | 0–11 |  |",
+            "| 29 | DescribeAcls | yes | 0–3 |",
             "| 94 | CreateMirror | yes | 0 |",
         ] {
             assert!(page.contains(row), "{row} in {page}");

@@ -51,12 +51,12 @@ fn each_state_allows_only_its_transitions() {
 fn a_commit_undoes_no_change_from_during_its_upload() {
     let base = uploaded(Open, 1, 90);
     let new = uploaded(Open, 3, 100);
-    let rival = base.commit(&base, &uploaded(Open, 2, 95));
+    let concurrent = base.commit(&base, &uploaded(Open, 2, 95));
     for current in [
         Some(base.truncate(50)),
         base.delete_topic(),
         base.close(9),
-        rival,
+        concurrent,
     ] {
         assert_eq!(current.unwrap().commit(&base, &new), None);
     }

@@ -306,7 +306,9 @@ async fn every_kind_of_resource_that_is_listed_is_described() {
             include_synonyms: true,
             ..Default::default()
         };
-        for answer in all(&mut client, &request).await {
+        // Version 0 has neither synonyms nor sources.
+        for version in 1..=DescribeConfigsRequest::KEY.api().unwrap().versions.max {
+            let answer = client.call(version, &request).await;
             let result = &answer.results[0];
             assert_eq!((result.error_code, result.configs.len()), (code, keys));
             let source = if kind == 8 { 6 } else { 5 };

@@ -164,12 +164,12 @@ fn only_one_of_two_different_undos_writes() {
     // One finds a staging topic without checkpoints, whose creator then copies from it.
     delete();
     let (checkpoint, creator) = start(ApiKey::OFFSET_COMMIT, b"tarn-undo-m");
-    let (vote, rival) = start(ApiKey::PRODUCE, b"discard ");
+    let (vote, concurrent) = start(ApiKey::PRODUCE, b"discard ");
     let verified = gate.trap(ApiKey::OFFSET_COMMIT, b"\"isVerified\":true");
     drop(checkpoint);
     let verified = held(&verified, &creator);
     drop(vote);
-    exits(rival, 2, "Another undo");
+    exits(concurrent, 2, "Another undo");
     drop(verified);
     exits(creator, 0, "Returned 10 records");
     check();
@@ -177,10 +177,10 @@ fn only_one_of_two_different_undos_writes() {
     // The same, but the creator's vote comes second.
     delete();
     let (checkpoint, creator) = start(ApiKey::OFFSET_COMMIT, b"tarn-undo-m");
-    let (deletion, rival) = start(ApiKey::DELETE_TOPICS, b"\0");
+    let (deletion, concurrent) = start(ApiKey::DELETE_TOPICS, b"\0");
     drop(checkpoint);
     exits(creator, 2, "Another undo");
     drop(deletion);
-    exits(rival, 0, "Returned 10 records");
+    exits(concurrent, 0, "Returned 10 records");
     check();
 }
