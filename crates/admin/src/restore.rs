@@ -368,6 +368,9 @@ impl Restore<'_> {
     async fn run(&self) -> Result<(), AdminError> {
         let (admin, plan, prefix) = (self.admin, self.plan, self.plan.request.prefix.as_str());
         let built = self.build().await?;
+        for ((at, _), log) in &built {
+            check_gaps(&plan.logs[*at], log)?;
+        }
         let ends = self.ends(&built)?;
         self.create(&built).await?;
         admin.await_served(ends).await?;
@@ -506,5 +509,59 @@ impl Restore<'_> {
             let _ = self.admin.call_own_at(NodeId(*broker), &request).await;
         }
         deleted
+    }
+}
+
+/// Fails if a log lacks offsets that its plan had found. Records can leave the archive in between.
+fn check_gaps(planned: &RestoredPartition, built: &RestoredPartition) -> Result<(), AdminError> {
+    for gap in &built.gaps {
+        let mut next = gap.start_offset;
+        for known in &planned.gaps {
+            if known.start_offset <= next {
+                next = next.max(known.end_offset);
+            }
+        }
+        if next < gap.end_offset {
+            return Err(AdminError::Failed(format!(
+                "Nothing was restored, because offset {next} of {}-{} is no longer where the plan \
+                 found it. Run the command again",
+                planned.topic_name, planned.partition_index
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_wire::messages::mirror_archive_response::MissingOffsets;
+
+    use super::*;
+
+    fn lacking(gaps: &[(i64, i64)]) -> RestoredPartition {
+        let gap = |&(start_offset, end_offset): &(i64, i64)| MissingOffsets {
+            start_offset,
+            end_offset,
+            ..Default::default()
+        };
+        RestoredPartition {
+            gaps: gaps.iter().map(gap).collect(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_restored_log_lacks_only_what_its_plan_has_reported() {
+        let planned = lacking(&[(10, 20), (20, 30), (40, 50)]);
+        for (gap, is_accepted) in [
+            ((10, 30), true),
+            ((45, 50), true),
+            ((9, 20), false),
+            ((20, 50), false),
+            ((50, 51), false),
+        ] {
+            let result = check_gaps(&planned, &lacking(&[gap]));
+            assert_eq!(result.is_ok(), is_accepted, "{gap:?}");
+        }
     }
 }

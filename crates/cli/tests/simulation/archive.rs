@@ -567,3 +567,12 @@ fn a_purge_leaves_the_later_points_in_the_bucket() {
     plan.configs.push("log.cleaner.backoff.ms=5000".into());
     check(plan, &[]);
 }
+
+/// The log is empty at the mark, so its released segments could pass for offsets that it skipped.
+/// They are released while the undo runs.
+#[test]
+fn an_undo_takes_released_records_from_the_bucket() {
+    let plan = Plan::generate(918);
+    let steps = steps_of(|dir| child::archive(&plan, dir));
+    assert!(steps.contains("Undo(Kill, 24)"), "{steps}");
+}

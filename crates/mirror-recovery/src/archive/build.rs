@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Archive;
 use super::catalog::{LoadedPoint, rejected};
+use super::gaps;
 use super::plan::{restored, topic_of};
 use super::sources::{self, Unavailable};
 use super::transfer::{OUTAGE_MAX, Progress, Transfer};
@@ -286,6 +287,9 @@ impl Archive {
                 progress: job.progress.clone(),
                 cancel: job.cancel.clone(),
             };
+            let lacking = transfer.objects.iter().filter(|object| object.is_gap());
+            let lacking = lacking.map(|gap| gaps::missing(gap.offsets.clone()));
+            job.progress.lock().gaps.extend(lacking);
             if let Some(remote) = self.remote.as_ref().filter(|_| job.is_tiered) {
                 let key = TopicIdPartition::new(job.id, job.key.partition);
                 let copy =
@@ -326,10 +330,13 @@ impl Archive {
         let _no_cleaning = live.as_ref().map(|it| it.pause_cleaner());
         let is_own = job.loaded.foreign.is_none();
         let local = is_own.then(|| self.local_source(job.key, &job.loaded, &job.point));
+        job.progress.lock().gaps.clear();
         match local {
             Some(Ok(local)) => {
                 let start_offset = job.local_start_offset.clamp(local.start_offset, end_offset);
                 log.add_view(&local.view, start_offset..end_offset)?;
+                let lacking = local.view.gaps().filter(|gap| gap.end > start_offset);
+                job.progress.lock().gaps.extend(lacking.map(gaps::missing));
                 Ok(start_offset)
             }
             Some(Err(why)) if self.remote.is_none() && job.point.start_offset < end_offset => {

@@ -165,6 +165,13 @@ impl Archive {
         captured_ms.max(discarded_ms).max(dir.removals().lost_ms())
     }
 
+    /// Deleted segments below this offset may have left the disk, because the bucket has them.
+    fn released_below(&self, key: TopicIdPartition) -> i64 {
+        let image = self.broker.image();
+        let archive = image.archive(key);
+        archive.map_or(0, |archive| archive.contents.start_offset)
+    }
+
     /// Whether the bucket is known to have a partition as it was at `time_ms`.
     fn is_in_bucket(&self, key: TopicIdPartition, time_ms: i64) -> bool {
         let image = self.broker.image();
@@ -212,6 +219,7 @@ impl Archive {
                     if let Some(undeletion) = undeletion(loaded, key)
                         && let Some(offset) = undeletion.empty_at
                         && view.start_offset() <= undeletion.log_start
+                        && view.start_offset() > self.released_below(key)
                     {
                         view.skip_from(offset);
                     }
