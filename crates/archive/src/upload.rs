@@ -228,7 +228,9 @@ impl Upload {
         let since_ms = manifest.captured_ms + 1;
         let follows_truncation =
             self.next_change(since_ms, &[RemovalKind::Truncated]) == Some(since_ms);
-        let trusted_above = match change_ms.is_none() || follows_truncation {
+        // A replica that was moved away and back had no log in between, but its partition had.
+        let is_shortened = follows_truncation && view.end_offset() > 0;
+        let trusted_above = match change_ms.is_none() || is_shortened {
             true => i64::MAX,
             false => view.exact_end_offset(),
         };
