@@ -568,11 +568,26 @@ fn a_purge_leaves_the_later_points_in_the_bucket() {
     check(plan, &[]);
 }
 
+/// Runs a generated plan whose timing matters. It must still have this step.
+fn check_seed(seed: u64, step: &str) {
+    let plan = Plan::generate(seed);
+    let steps = steps_of(|dir| child::archive(&plan, dir));
+    assert!(steps.contains(step), "{steps}");
+}
+
+#[test]
+fn points_reach_the_bucket_in_order_after_a_long_outage() {
+    check_seed(1_121, "BreakBucket(CorruptsWrites)");
+}
+
+#[test]
+fn a_replica_that_returns_keeps_the_objects_from_its_absence() {
+    check_seed(1_152, "MoveToNewBroker");
+}
+
 /// The log is empty at the mark, so its released segments could pass for offsets that it skipped.
 /// They are released while the undo runs.
 #[test]
 fn an_undo_takes_released_records_from_the_bucket() {
-    let plan = Plan::generate(918);
-    let steps = steps_of(|dir| child::archive(&plan, dir));
-    assert!(steps.contains("Undo(Kill, 24)"), "{steps}");
+    check_seed(918, "Undo(Kill, 24)");
 }

@@ -49,6 +49,8 @@ struct Points {
     /// The later points that need no further attempt.
     done: BTreeSet<i64>,
     pending: BTreeSet<i64>,
+    /// Formerly pending points whose records did not arrive in time.
+    overdue: BTreeSet<i64>,
     /// The newest point on this broker when the other brokers were last asked for theirs.
     asked_ms: i64,
     last_uploaded: Option<(i64, Bytes)>,
@@ -213,6 +215,7 @@ impl Points {
         }
         let times = archive.local_catalog(mirror).await.times;
         self.asked_ms = newest_ms;
+        self.overdue.clear();
         self.done.retain(|time_ms| times.contains(time_ms));
         // A point that is newer than the newest one here may still be on its way to the brokers.
         let is_new = |time_ms: &i64| Some(*time_ms) > self.inherited_ms && *time_ms <= newest_ms;
@@ -233,6 +236,7 @@ impl Points {
     ) -> Option<(i64, Point)> {
         loop {
             let time_ms = *self.pending.first()?;
+            let has_waited = self.waiting.is_some();
             let read = match self.waiting.take() {
                 Some((waiting_ms, point)) if waiting_ms == time_ms => Ok(point),
                 _ => archive.point_of_brokers(mirror, time_ms).await,
@@ -260,6 +264,11 @@ impl Points {
                 self.waiting = Some((time_ms, point));
                 return None;
             }
+            // Their records have arrived too, and the bucket's newest point implies the earlier.
+            if has_waited && !is_awaited && !self.overdue.is_empty() {
+                self.pending.append(&mut self.overdue);
+                continue;
+            }
             let omitted = point
                 .topics
                 .extract_if(.., |topic| lacking.contains_key(&topic.id));
@@ -270,7 +279,10 @@ impl Points {
                 return Some((time_ms, point));
             }
             self.pending.remove(&time_ms);
-            self.done.extend((!is_awaited).then_some(time_ms));
+            match is_awaited {
+                true => self.overdue.insert(time_ms),
+                false => self.done.insert(time_ms),
+            };
         }
     }
 
