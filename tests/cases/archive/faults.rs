@@ -232,8 +232,10 @@ fn the_bucket_gets_the_points_from_while_the_first_broker_was_down() {
     site.nodes.node(1).kill();
     site.produce();
     let expected = site.read(&site.source.bootstrap, topic);
+    // librdkafka can report that all brokers are down if one of its first addresses is.
+    let running = [2, 3].map(|id| site.nodes.node(id).bootstrap()).join(",");
     wait::until(SETTLE_LIMIT, "the mirror catches up", || {
-        let read = site.read(at, topic);
+        let read = site.read(&running, topic);
         (read == expected)
             .then_some(())
             .ok_or(read.len().to_string())
