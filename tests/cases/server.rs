@@ -1,9 +1,10 @@
 //! The server as a process: start, bad surroundings, clean end, recovery from damage.
 
-use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
+use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 use serde_json::json;
 use tarn_tests::ports::free_port;
 use tarn_tests::process::{self, Output, Process, Scratch};
@@ -219,6 +220,23 @@ fn a_torn_tail_is_cut_at_the_last_whole_batch() {
     );
     here.produce("t", json!([{"value": "next"}]), json!({}));
     tarn.check_healthy();
+}
+
+/// franz-go fails its records if a connection ends in order before its first response.
+#[test]
+fn a_shutdown_resets_only_the_connections_that_were_not_used_yet() {
+    let mut tarn = Tarn::start();
+    let mut unused = raw::RawClient::connect(tarn.port()).unwrap();
+    unused.call(0, &ApiVersionsRequest::default()).unwrap();
+    let mut used = raw::RawClient::connect(tarn.port()).unwrap();
+    used.call(1, &MetadataRequest::default()).unwrap();
+    tarn.stop();
+    let end_of = |mut client: raw::RawClient| {
+        let error = client.read_frame().unwrap_err();
+        error.downcast_ref::<io::Error>().unwrap().kind()
+    };
+    assert_eq!(end_of(unused), io::ErrorKind::ConnectionReset);
+    assert_eq!(end_of(used), io::ErrorKind::UnexpectedEof);
 }
 
 #[test]

@@ -115,6 +115,14 @@ impl Transport {
         (ReadHalf::new(read, session), WriteHalf::new(write, session))
     }
 
+    /// Closes the connection with a TCP reset. Bytes that were not sent yet are discarded.
+    pub fn reset(mut self) {
+        // The peer would read the closing alert of TLS as an orderly end.
+        self.session = None;
+        // If this fails, the connection is still closed.
+        let _ = socket2::SockRef::from(&self.tcp).set_linger(Some(Duration::ZERO));
+    }
+
     fn parts(&mut self) -> (&mut TcpStream, Option<&mut Session>) {
         (
             &mut self.tcp,

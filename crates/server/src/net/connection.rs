@@ -18,7 +18,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_wire::{Frame, Segment};
+use tarn_wire::{ApiKey, Frame, Segment};
 
 use tarn_transport::{Incoming, ReadHalf, SocketOptions, Transport, WriteHalf};
 use tokio::sync::mpsc::error::TryRecvError;
@@ -94,6 +94,22 @@ pub(crate) async fn serve(
     let Some(mut transport) = stop.run_until_cancelled(established).await.flatten() else {
         return;
     };
+    let end = exchange(&mut transport, &node, &context, &settings, &stop).await;
+    if end.close == Close::Reset {
+        transport.reset();
+    }
+    let reason = end.reason;
+    tracing::debug!(%peer, listener = %settings.listener.name, reason, "connection closed");
+}
+
+/// Reads requests and writes responses until the connection ends or `stop` is cancelled.
+async fn exchange(
+    transport: &mut Transport,
+    node: &Arc<Node>,
+    context: &Arc<ConnectionContext>,
+    settings: &ConnectionSettings,
+    stop: &CancellationToken,
+) -> End {
     let (mut read_half, write_half) = transport.split();
     let write_half = &write_half;
     let queued = AtomicUsize::new(0);
@@ -111,9 +127,9 @@ pub(crate) async fn serve(
     // Pinned where they are made: a future that is passed on by value takes its room twice.
     let reading = pin!(read_requests(
         &mut read_half,
-        &node,
-        &context,
-        &settings,
+        node,
+        context,
+        settings,
         answers
     ));
     let writing = pin!(async {
@@ -133,11 +149,10 @@ pub(crate) async fn serve(
         }
         Ok(())
     });
-    let reason = tokio::select! {
-        () = stop.cancelled() => "the server is shutting down".to_owned(),
-        reason = both_sides(reading, writing) => reason,
-    };
-    tracing::debug!(%peer, listener = %settings.listener.name, reason, "connection closed");
+    tokio::select! {
+        () = stop.cancelled() => End::shutdown(Close::Reset),
+        end = both_sides(reading, writing) => end,
+    }
 }
 
 /// Registers no waker, because [`both_sides`] polls the writing side after the reading side. A task
@@ -155,7 +170,7 @@ fn take_queued<T>(queue: &mut mpsc::Receiver<T>) -> Poll<Option<T>> {
 async fn both_sides(
     mut reading: Pin<&mut impl Future<Output = End>>,
     mut writing: Pin<&mut impl Future<Output = io::Result<()>>>,
-) -> String {
+) -> End {
     let first_to_end = poll_fn(|cx| {
         // Also before the reading side, which could use up the task's budget.
         if let Poll::Ready(written) = writing.as_mut().poll(cx) {
@@ -168,32 +183,54 @@ async fn both_sides(
     });
     let end = match first_to_end.await {
         Ok(end) => end,
-        Err(Ok(())) => return "nothing left to write".to_owned(),
-        Err(Err(error)) => return error.to_string(),
+        Err(Ok(())) => return "nothing left to write".to_owned().into(),
+        Err(Err(error)) => return error.to_string().into(),
     };
-    let written = if end.by_peer {
+    let written = if end.close == Close::ByPeer {
         match tokio::time::timeout(HANGUP_GRACE, writing).await {
             Ok(written) => written,
-            Err(_) => return "closed by the peer with responses outstanding".to_owned(),
+            Err(_) => {
+                return "closed by the peer with responses outstanding"
+                    .to_owned()
+                    .into();
+            }
         }
     } else {
         writing.await
     };
-    written.map_or_else(|error| error.to_string(), |()| end.reason)
+    written.map_or_else(|error| error.to_string().into(), |()| end)
 }
 
 /// Why the reading side ended.
 struct End {
     reason: String,
+    close: Close,
+}
+
+/// How a connection is closed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Close {
     /// The peer hung up: nobody waits for what is not ready.
-    by_peer: bool,
+    ByPeer,
+    /// The server closes it after the outstanding responses.
+    Orderly,
+    /// The server resets it. franz-go retries after a reset. It takes an orderly close before its
+    /// first response for a wrong security config, and fails the buffered records.
+    Reset,
+}
+
+impl End {
+    fn shutdown(close: Close) -> End {
+        let reason = "the server is shutting down".to_owned();
+        End { reason, close }
+    }
 }
 
 impl From<String> for End {
     fn from(reason: String) -> End {
         End {
             reason,
-            by_peer: false,
+            close: Close::Orderly,
         }
     }
 }
@@ -324,6 +361,7 @@ async fn read_requests(
     let mut session = None;
     let mut mute = Mute::new(settings.limits.idle);
     let mut login_due = settings.sasl.as_deref().map(LoginDue::First);
+    let mut close_at_shutdown = Close::Reset;
     loop {
         if let Some(due) = login_due.take() {
             let login = LoginExchange {
@@ -344,7 +382,7 @@ async fn read_requests(
         let read = tokio::select! {
             biased;
             read = reader.next(read_half, &share) => read,
-            () = &mut stopping => return "the server is shutting down".to_owned().into(),
+            () = &mut stopping => return End::shutdown(close_at_shutdown),
         };
         let frame = match read {
             Ok(frame) => frame,
@@ -355,6 +393,13 @@ async fn read_requests(
         {
             login_due = Some(LoginDue::Again(*session, frame.bytes));
             continue;
+        }
+        if !frame
+            .bytes
+            .starts_with(&ApiKey::API_VERSIONS.0.to_be_bytes())
+        {
+            // A reset could discard the response.
+            close_at_shutdown = Close::Orderly;
         }
         let handled = match handle(node, context, frame.bytes, &mut answers).await {
             Ok(handled) => handled,
@@ -370,7 +415,7 @@ async fn read_requests(
             // Boxed, so that it adds nothing to connections that are never throttled.
             tokio::select! {
                 () = Box::pin(mute.wait(until, answers.transport)) => {}
-                () = &mut stopping => return "the server is shutting down".to_owned().into(),
+                () = &mut stopping => return End::shutdown(close_at_shutdown),
             }
         }
     }
@@ -390,7 +435,7 @@ async fn handle(
         () = answers.transport.hung_up(), if waits => {
             return Err(End {
                 reason: "closed by the peer while a request was waiting".to_owned(),
-                by_peer: true,
+                close: Close::ByPeer,
             });
         }
     };
@@ -418,7 +463,10 @@ fn refused(context: &ConnectionContext, refusal: &Refusal) -> End {
 /// Notes why no further frame comes.
 fn read_ended(context: &ConnectionContext, end: &ReadEnd) -> End {
     static SHORTAGES: LogLimit = LogLimit::new();
-    let by_peer = matches!(end, ReadEnd::Closed | ReadEnd::Cut);
+    let close = match end {
+        ReadEnd::Closed | ReadEnd::Cut => Close::ByPeer,
+        _ => Close::Orderly,
+    };
     if matches!(end, ReadEnd::NoBudget) {
         context.listener.counters.requests_over_budget.add(1);
         if let Some(suppressed) = SHORTAGES.pass() {
@@ -429,6 +477,6 @@ fn read_ended(context: &ConnectionContext, end: &ReadEnd) -> End {
     }
     End {
         reason: end.to_string(),
-        by_peer,
+        close,
     }
 }

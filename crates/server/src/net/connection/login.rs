@@ -16,7 +16,7 @@ use tarn_wire::messages::{
 use tarn_wire::{ApiKey, ErrorCode, Frame, Request, Segment, Str};
 use tokio::time::Instant;
 
-use super::{Answers, End, read_ended};
+use super::{Answers, Close, End, read_ended};
 use crate::config::{EnabledMechanism, ListenerSasl};
 use crate::dispatch::{self, Answer, Call, ConnectionContext};
 use crate::log_limit::LogLimit;
@@ -79,6 +79,10 @@ impl LoginExchange<'_, '_, '_> {
     pub(super) async fn run(mut self, due: LoginDue<'_>) -> Outcome<'_> {
         let (LoginDue::First(sasl) | LoginDue::Again(LoginSession { sasl, .. }, _)) = due;
         let stopping = self.node.stop.cancelled();
+        let close_at_shutdown = match due {
+            LoginDue::First(_) => Close::Reset,
+            LoginDue::Again(..) => Close::Orderly,
+        };
         let steps = async {
             match due {
                 LoginDue::First(_) => {
@@ -92,7 +96,7 @@ impl LoginExchange<'_, '_, '_> {
             outcome = steps => return outcome,
             () = tokio::time::sleep(sasl.timeout) => "authentication did not complete within \
                 sasl.server.login.timeout.ms",
-            () = stopping => "the server is shutting down",
+            () = stopping => return Err(End::shutdown(close_at_shutdown)),
         };
         Err(reason.to_owned().into())
     }
