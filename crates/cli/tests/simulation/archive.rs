@@ -568,6 +568,25 @@ fn a_purge_leaves_the_later_points_in_the_bucket() {
     check(plan, &[]);
 }
 
+#[test]
+fn a_purge_leaves_the_later_points_of_an_idle_mirror_in_the_bucket() {
+    let steps = [
+        Write(5),
+        WaitMs(3_000),
+        Mark,
+        Upload,
+        PurgeBefore(0),
+        Upload,
+        LoseDisk(2),
+        LoseDisk(3),
+        LoseDisk(1),
+        Restore(Destination, 0),
+    ];
+    let mut plan = Plan::script(BucketArchive, steps);
+    plan.nodes = 3;
+    check(plan, &[]);
+}
+
 /// Runs a generated plan whose timing matters. It must still have this step.
 fn check_seed(seed: u64, step: &str) {
     let plan = Plan::generate(seed);

@@ -1,4 +1,4 @@
-//! Gets the states of a log that its leader has lacked into the bucket, from whoever has them.
+//! Uploads the earlier states of a log that its leader lacks, from the brokers that have them.
 //!
 //! A leader marks the times that it uploads without having led as unverified. Each broker with a
 //! part of that log compares the manifest with their restore points, and uploads what it can add.

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tarn_archive::point::{Point, PointPartition, PointTopic};
 use tarn_archive::{ArchiveError, ArchiveFolder};
 use tarn_client::Backoff;
@@ -26,8 +25,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const WAIT_MARGIN_MS: i64 = 60_000;
 /// A point waits for a backfill to begin for this many times [`Periods::trust_ms`].
 const BACKFILL_WAIT_PERIODS: i64 = 3;
-/// A point that equals the previous one is uploaded after this time, or after half the window.
-const RENEWAL_MS_MAX: i64 = 3_600_000;
 
 /// The last listing of a mirror's points.
 #[derive(Debug)]
@@ -53,7 +50,6 @@ struct Points {
     overdue: BTreeSet<i64>,
     /// The newest point on this broker when the other brokers were last asked for theirs.
     asked_ms: i64,
-    last_uploaded: Option<(i64, Bytes)>,
     /// The first pending point, while it waits for its topics.
     waiting: Option<(i64, Point)>,
     healthy_since_ms: i64,
@@ -171,8 +167,10 @@ impl Points {
         self.find_pending(archive, mirror).await;
         let wait_ms = 2 * periods.upload_ms + WAIT_MARGIN_MS;
         while let Some((time_ms, point)) = self.next_point(archive, mirror, wait_ms).await {
-            self.upload(archive, &listing.folder, mirror, time_ms, point)
-                .await?;
+            // Also if it equals the previous one, which a purge or expiry can remove first.
+            let bytes = blocking(move || point.encode()).await?;
+            listing.folder.put_point(mirror, time_ms, bytes).await?;
+            self.in_bucket.insert(time_ms);
             self.pending.remove(&time_ms);
             self.done.insert(time_ms);
         }
@@ -286,43 +284,8 @@ impl Points {
         }
     }
 
-    /// Stores a point, unless the one before it is equal and stays valid.
-    async fn upload(
-        &mut self,
-        archive: &Archive,
-        folder: &ArchiveFolder,
-        mirror: &Str,
-        time_ms: i64,
-        point: Point,
-    ) -> Result<(), ArchiveError> {
-        let image = archive.broker.image();
-        let window = image.archive_window(mirror);
-        let renewal_ms = window.map_or(0, |window| RENEWAL_MS_MAX.min(window.retention_ms / 2));
-        let purges = point
-            .topics
-            .iter()
-            .map(|topic| image.purged_ms(Uuid(topic.id)));
-        let outdated_ms = purges.fold(time_ms - renewal_ms, i64::max);
-        // A cleaner replaces objects between equal points, and the replaced ones expire first.
-        let mut logs = point.topics.iter().flat_map(|topic| &topic.partitions);
-        let may_be_cleaned = logs.any(|log| log.compacted_to > 0);
-        let bytes = blocking(move || point.encode()).await?;
-        let previous_ms = self.in_bucket.range(..=time_ms).next_back();
-        if let Some((last_ms, last_bytes)) = &self.last_uploaded
-            && previous_ms == Some(last_ms)
-            && *last_ms > outdated_ms
-            && *last_bytes == bytes
-            && !may_be_cleaned
-        {
-            return Ok(());
-        }
-        folder.put_point(mirror, time_ms, bytes.clone()).await?;
-        self.in_bucket.insert(time_ms);
-        self.last_uploaded = Some((time_ms, bytes));
-        Ok(())
-    }
-
-    /// A point in the bucket also stands for the equal ones after it, and expires with them.
+    /// Earlier releases do not upload a point that equals the previous one. So a point in the
+    /// bucket expires with the local points that precede its successor.
     fn expired(&self, archive: &Archive, mirror: &str) -> Vec<i64> {
         let image = archive.broker.image();
         let now_ms = archive.broker.now_ms();

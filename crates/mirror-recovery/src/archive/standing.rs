@@ -9,7 +9,7 @@ use tarn_wire::Uuid;
 use crate::consistent::CurrentPoint;
 use crate::offsets::bounds::{Bounds, allowed_compaction};
 
-/// A smaller lag is not recorded, so that an idle mirror has equal points.
+/// A smaller lag is not recorded: the topic counts as current.
 const CURRENT_LAG_MS_MAX: i64 = 10_000;
 
 fn keys(topic: &TopicImage) -> impl Iterator<Item = TopicIdPartition> {

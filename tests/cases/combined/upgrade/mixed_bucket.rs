@@ -75,7 +75,7 @@ impl Standby {
         });
         let at = &self.nodes.bootstrap();
         let point_ms = next_point(at);
-        // Equal points are not uploaded.
+        // The former release does not upload equal points.
         source.produce_many("local", 1, 1, 100, json!({}));
         await_uploaded(at, point_ms);
         self.points.push((point_ms, expected));
