@@ -159,6 +159,10 @@ impl<'a> Cluster<'a> {
         self.layout.broker(broker)
     }
 
+    pub(crate) fn standby_address(&self, broker: i32) -> SocketAddr {
+        self.layout.standby(broker)
+    }
+
     pub(crate) fn data_dir(&self, node: i32) -> PathBuf {
         self.nodes.borrow()[node as usize - 1].data()
     }
@@ -507,12 +511,17 @@ impl<'a> Cluster<'a> {
         is_reached.then_some(()).ok_or(format!("{states:?}"))
     }
 
+    pub(crate) fn has_pending_repair(&self) -> Result<bool> {
+        let notices = self.tool("--describe --notices")?;
+        Ok(notices.contains("until it is repaired"))
+    }
+
     /// Whether a repair is pending, or was given up.
     pub(crate) fn doubts_its_table(&self) -> Result<bool> {
-        Ok(self
-            .tool("--describe --notices")?
-            .contains("until it is repaired")
-            || self.tool("--history")?.contains("no replica can confirm"))
+        Ok(
+            self.has_pending_repair()?
+                || self.tool("--history")?.contains("no replica can confirm"),
+        )
     }
 
     /// The first lost offset of each partition, where the report of the last failover has one.
