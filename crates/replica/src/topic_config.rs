@@ -87,8 +87,8 @@ impl TopicConfig {
                 } else {
                     TimestampType::CreateTime
                 },
-                timestamp_before_max_ms: lookup.number("message.timestamp.before.max.ms"),
-                timestamp_after_max_ms: lookup.number("message.timestamp.after.max.ms"),
+                timestamp_before_max_ms: lookup.timestamp_limit("message.timestamp.before.max.ms"),
+                timestamp_after_max_ms: lookup.timestamp_limit("message.timestamp.after.max.ms"),
                 producer_id_expiration_ms: lookup
                     .broker_value("producer.id.expiration.ms")
                     .and_then(|text| text.parse().ok())
@@ -307,9 +307,8 @@ impl<'a> Lookup<'a> {
     /// cannot be read is skipped.
     fn value(&self, key: &str) -> Option<ConfigValue> {
         let def = topic::find(key)?;
-        let set = self
-            .image
-            .topic_configs(self.topic)
+        let own = self.image.topic_configs(self.topic);
+        let set = own
             .and_then(|configs| configs.get(key))
             .map(|text| text.to_string());
         let synonyms = def.synonyms.iter().filter_map(|synonym| {
@@ -319,7 +318,7 @@ impl<'a> Lookup<'a> {
         let candidates = set
             .into_iter()
             .chain(synonyms)
-            .chain(def.default.map(str::to_owned));
+            .chain(topic::default_for(def, own).map(str::to_owned));
         for text in candidates {
             match def.parse(&text) {
                 Ok(value) => return Some(value),
@@ -336,6 +335,14 @@ impl<'a> Lookup<'a> {
         let number = self.value(key).and_then(|value| value.as_i64());
         debug_assert!(number.is_some(), "{key} is not an integer topic config");
         number.unwrap_or_default()
+    }
+
+    /// The limit of timestamps in one direction.
+    fn timestamp_limit(&self, key: &str) -> i64 {
+        match self.number(key) {
+            i64::MAX => self.number(topic::TIMESTAMP_DIFFERENCE),
+            limit => limit,
+        }
     }
 
     fn text(&self, key: &str) -> Option<String> {

@@ -1,5 +1,7 @@
 //! Compares Tarn with Kafka 3.9 in each request version that Kafka 4.0 removed.
 
+use std::time::UNIX_EPOCH;
+
 use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
@@ -21,6 +23,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.retention.ms", "-1"),
     ("message.max.bytes", "1048588"),
 ];
+const DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 /// Both brokers have the same bytes in these topics.
 const MIRRORED: [&str; 5] = [
     requests::TOPIC,
@@ -50,11 +53,13 @@ fn legacy_versions_get_the_responses_of_kafka_3_9() {
     assert!(features.ends_with(&format!(": {MISSING}\"]")), "{features}");
 
     let versions = legacy_versions(&kafka, &tarn);
+    check_topic_configs(&kafka, &tarn);
     let readable = format!("{},unconverted,to-zstd", MIRRORED.join(","));
     let observe = |cluster: Cluster, port| {
         create_own_topics(&cluster);
         let mut steps = outcomes(&client, &cluster.bootstrap, &readable);
         steps.extend(responses(port, &versions));
+        steps.extend(timestamp_limits(&cluster));
         steps
     };
     // Tarn is first, so that its mirror cannot copy the ACLs and offsets that the requests create.
@@ -87,6 +92,49 @@ fn describe_configs_v0_marks_the_defaults() {
             is_default
         );
     }
+}
+
+/// Tarn accepts every topic config of Kafka 3.9, with the value that Kafka reports.
+fn check_topic_configs(kafka: &Kafka, tarn: &Tarn) {
+    let resource = json!({"ResourceType": 2, "ResourceName": "codecs", "ConfigurationKeys": null});
+    let mut client = RawClient::connect(kafka.port()).unwrap();
+    let request = json!({"Resources": [resource]});
+    let response = client.call_json("DescribeConfigs", 1, &request).unwrap();
+    let mut configs = json!({});
+    for config in response["Results"][0]["Configs"].as_array().unwrap() {
+        configs[config["Name"].as_str().unwrap()] = config["Value"].clone();
+    }
+    assert!(configs[DIFFERENCE].is_string(), "{response}");
+    for cluster in [kafka.cluster(), tarn.cluster()] {
+        cluster.create_topic("every-config", 1, configs.clone());
+    }
+}
+
+/// Which timestamps a topic accepts, with the older limit alone and with a newer one.
+fn timestamp_limits(cluster: &Cluster) -> Vec<(String, String)> {
+    const HOUR_MS: i64 = 3_600_000;
+    let mut steps = Vec::new();
+    for (topic, newer) in [
+        ("limited", None),
+        ("limited-before", Some(("before", HOUR_MS))),
+        ("limited-after", Some(("after", 9 * HOUR_MS))),
+        ("unlimited-after", Some(("after", i64::MAX))),
+    ] {
+        let mut configs = json!({DIFFERENCE: (3 * HOUR_MS).to_string()});
+        if let Some((direction, ms)) = newer {
+            configs[format!("message.timestamp.{direction}.max.ms")] = ms.to_string().into();
+        }
+        cluster.create_topic(topic, 1, configs);
+        let now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+        let accepted = [-4, -2, 2, 4].map(|hours| {
+            let records = json!([{"value": "v", "timestamp": now_ms + hours * HOUR_MS}]);
+            let fields = json!({"topic": topic, "records": records});
+            cluster.try_call("produce", fields).is_ok()
+        });
+        assert!(accepted[2] && !accepted[0], "{topic}: {accepted:?}");
+        steps.push((topic.to_owned(), format!("{accepted:?}")));
+    }
+    steps
 }
 
 fn fill(source: &Cluster) {

@@ -4,6 +4,8 @@
 //! the replica crate's. `mirror.name` is not here: it is virtual, shown read-only to who asks for
 //! it and refused everywhere else ([`MIRROR_NAME`]).
 
+use std::sync::Arc;
+
 use tarn_types::defaults::text;
 
 use super::ConfigType::{self, Boolean, Double, Int, List, Long, String};
@@ -11,6 +13,7 @@ use super::Validator::{
     self, Any, AtLeast, Between, ExactOrBetween, Fraction, ListOf, OneOf, ThrottledReplicas,
 };
 use super::{BrokerSynonym, ConfigDef};
+use crate::Configs;
 
 /// The virtual key that shows a topic's mirror.
 pub const MIRROR_NAME: &str = "mirror.name";
@@ -157,6 +160,11 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
 /// Whether a topic's records are converted for consumers that use Fetch v0 to v3.
 pub const DOWN_CONVERSION: &str = "message.downconversion.enable";
 
+/// Limits timestamps in each direction that has no limit of its own.
+pub const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+/// Limits timestamps that are ahead of the broker's clock.
+pub const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
+
 /// Configs that Kafka 4.0 removed, and that tools written for Kafka 3 still set. DescribeConfigs
 /// returns one only if it is set or requested by name.
 #[rustfmt::skip]
@@ -166,7 +174,20 @@ pub const LEGACY_TOPIC_CONFIGS: &[ConfigDef] = &[
          UNSUPPORTED_VERSION."),
     key("message.format.version", String, "3.0-IV1", Any, &[],
         "Records are always stored in message format v2.").ignored(),
+    key(TIMESTAMP_DIFFERENCE, Long, MAX_TEXT, AtLeast(0), &[],
+        "If set, replaces message.timestamp.before.max.ms and message.timestamp.after.max.ms where \
+         they are not set or unlimited, as in Kafka 3.9."),
 ];
+
+/// The default of a config for a topic with these `own` configs. A topic that sets
+/// [`TIMESTAMP_DIFFERENCE`] has Kafka 3's default of [`TIMESTAMP_AFTER`], which is no limit.
+pub fn default_for(def: &ConfigDef, own: Option<&Arc<Configs>>) -> Option<&'static str> {
+    let has_difference = || own.is_some_and(|own| own.contains_key(TIMESTAMP_DIFFERENCE));
+    match def.name == TIMESTAMP_AFTER && has_difference() {
+        true => Some(MAX_TEXT),
+        false => def.default,
+    }
+}
 
 /// Finds a topic key.
 pub fn find(name: &str) -> Option<&'static ConfigDef> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tarn_metadata::config::ConfigValue;
+use tarn_metadata::config::{ConfigValue, topic};
 use tarn_metadata::{ConfigResource, Image, ResourceType};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::{carried_configs, synced_keys};
@@ -56,6 +56,13 @@ impl LocalConfigs {
     pub(super) fn of_topic(&self, topic: &str, keeps: impl Fn(&str) -> bool) -> EffectiveConfigs {
         let mut configs = self.topic_defaults.clone();
         let own = self.image.topic_configs(topic);
+        if let Some(def) = topic::find(topic::TIMESTAMP_AFTER)
+            && configs.get(def.name) == def.default
+            && keeps(topic::TIMESTAMP_DIFFERENCE)
+            && let Some(default) = topic::default_for(def, own)
+        {
+            configs.set(def.name, default);
+        }
         for (name, value) in own.into_iter().flat_map(|own| own.iter()) {
             if keeps(name) {
                 configs.set(name, value);

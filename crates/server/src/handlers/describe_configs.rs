@@ -266,7 +266,7 @@ fn inherited_layers(
     let default_name = def.synonyms.first().map_or(def.name, |it| it.name);
     layers.push(Layer {
         name: Str::from(default_name),
-        value: def.default.map(Str::from),
+        value: topic_keys::default_for(def, set).map(Str::from),
         source: Source::Default,
     });
     layers
