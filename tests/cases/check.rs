@@ -3,6 +3,7 @@
 mod configs;
 mod kafka;
 mod nodes;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -7,6 +7,7 @@ mod configs;
 mod connection;
 mod groups;
 mod layout;
+mod listeners;
 mod planner;
 mod quorum;
 mod reassign;

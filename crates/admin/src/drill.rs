@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use tarn_mirror_model::drill::DrillAction;
+use tarn_mirror_model::notice::Cause;
 use tarn_wire::messages::DrillMirrorTopicsRequest;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
 use tarn_wire::messages::drill_mirror_topics_response::DrillGroup;
@@ -217,7 +218,17 @@ impl Drill<'_> {
     }
 
     /// Reports the end of the test that the caller ran against the drill, and fails if that did.
-    pub fn report_test(&self, status: ExitStatus) -> Result<(), AdminError> {
+    pub async fn report_test(&self, status: ExitStatus) -> Result<(), AdminError> {
+        // A client can exit with 0 although its requests were rejected.
+        let described = self.admin.describe(Some(self.mirror)).await;
+        for row in described
+            .iter()
+            .flat_map(|description| &description.notices)
+        {
+            if row.notice.cause == Cause::RejectedRequests {
+                self.admin.events.warn(row.notice.sentence());
+            }
+        }
         self.report(Phase::Run {
             exit_code: status.code(),
             status,

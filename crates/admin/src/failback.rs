@@ -8,6 +8,7 @@
 
 mod acls;
 mod advice;
+mod alignment;
 pub(crate) mod batches;
 mod boundary;
 pub(crate) mod checkpoint;
@@ -16,16 +17,21 @@ mod connections;
 mod copier;
 mod fence;
 mod follow;
+mod forecast;
 pub(crate) mod groups;
 mod kafka_offset;
+mod keeping;
 mod key_table;
 mod lanes;
+mod markers;
 mod outcomes;
+mod padding;
 mod partition;
 mod plan;
 pub(crate) mod records;
 mod report;
 mod resume;
+mod slots;
 mod spanning;
 mod state;
 mod survey;
@@ -38,13 +44,13 @@ use std::time::{Duration, Instant};
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_security::ClientSecurity;
 
-pub use self::advice::STORED_OFFSETS;
 use self::checkpoint::Checkpoint;
 use self::follow::Follow;
 pub use self::plan::Failback;
 use self::plan::Transfer;
 pub use self::report::{
-    FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateItem, StateKind,
+    FailbackReport, GroupOutcome, GroupTranslation, PaddingPlan, PartitionFailback,
+    PartitionOffsets, StateItem, StateKind,
 };
 pub use self::resume::INCOMPLETE_STANDBY;
 use self::resume::Resume;
@@ -86,6 +92,11 @@ pub struct FailbackOptions {
     pub accept_removal: bool,
     /// The size up to which batches are merged, if not derived from Kafka's limits and quotas.
     pub max_batch_bytes: Option<usize>,
+    /// Whether to pad Kafka's logs, so that records keep their offsets. With `None`, each topic
+    /// follows the choice of an earlier run.
+    pub keep_offsets: Option<bool>,
+    /// The most markers that this run writes for that.
+    pub max_padding: i64,
 }
 
 impl Default for FailbackOptions {
@@ -104,6 +115,8 @@ impl Default for FailbackOptions {
             copy_acls: false,
             accept_removal: false,
             max_batch_bytes: None,
+            keep_offsets: None,
+            max_padding: 10_000_000,
         }
     }
 }
@@ -172,6 +185,7 @@ impl Failback<'_> {
             self.resume(&verified, began, cancellation).await?;
             self.report.resumed = true;
         }
+        self.admin.warn_of_open_listeners(&self.mirror.mirror).await;
         Ok(())
     }
 
@@ -238,8 +252,13 @@ impl Failback<'_> {
         let Some(copy) = &self.copy else {
             return Ok(BTreeMap::new());
         };
+        if self.report.padding.is_some() {
+            let stored = plan::checkpoints(&self.tarn, &self.mirror.mirror).await?;
+            keeping::adopt_attempts(&copy.lanes, &stored).await;
+        }
         loop {
             self.copy_records(copy, waiting_for).await?;
+            keeping::verify(&copy.lanes).await?;
             self.completed(copied(&self.report().await), began);
             *waiting_for.lock() = "the translation of group offsets".into();
             let clusters = (&self.tarn, &copy.kafka);

@@ -12,11 +12,9 @@ use self::sentences::Facts;
 pub use self::sentences::UndoOffer;
 pub use self::situation::Situation;
 use crate::client::Admin;
+use crate::client_access::ClientAccess;
 use crate::describe::{Description, NoticeRow, PartitionRow};
 use crate::error::AdminError;
-
-/// Brokers whose addresses are given to clients.
-const ADDRESSES_MAX: usize = 3;
 
 /// The verdict on one mirror. Only `situation` and `command` are meant for programs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -34,6 +32,9 @@ pub struct MirrorVerdict {
     /// What to undo, if that is the next command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undo: Option<UndoOffer>,
+    /// Where the applications connect. It is known only after a failover.
+    #[serde(skip)]
+    pub clients: ClientAccess,
 }
 
 impl fmt::Display for MirrorVerdict {
@@ -72,6 +73,7 @@ impl MirrorVerdict {
             advice,
             command,
             undo: facts.undo(),
+            clients: ClientAccess::default(),
         }
     }
 
@@ -91,30 +93,27 @@ impl MirrorVerdict {
     }
 }
 
-/// What remains to be done after a failover. `address` is this cluster's, for clients.
-pub fn steps_after_failover(mirror: &str, address: &str) -> Vec<String> {
+/// What remains to be done after a failover.
+pub fn steps_after_failover(mirror: &str, clients: &ClientAccess) -> Vec<String> {
     vec![
         "Keep clients away from the old source. A failover does not fence it.".into(),
         "If anything was lost, delete the state directories of Kafka Streams applications, and \
          rewind offsets that are stored outside Kafka to the end of the copy, unless an offset \
          gap covers the loss."
             .into(),
-        format!(
-            "Restart the applications with bootstrap.servers={address}, or point their DNS name \
-             at this cluster. Consumers resume at their synced offsets."
-        ),
+        clients.standby.clone().unwrap_or_else(|| {
+            format!(
+                "Restart the applications with bootstrap.servers={}, or point their DNS name at \
+                 this cluster. Consumers resume at their synced offsets.",
+                clients.address
+            )
+        }),
         format!("Keep the mirror. When Kafka is back: tarn mirror failback {mirror} --all"),
+        format!("Before that, to save any lost records: tarn mirror salvage {mirror} --all"),
     ]
 }
 
 impl Admin {
-    /// The advertised addresses of some brokers, on the listener that this client uses.
-    pub fn client_address(&self) -> String {
-        let brokers = self.cluster.view().brokers.into_values();
-        let addresses = brokers.map(|broker| broker.address.to_string());
-        Vec::from_iter(addresses.take(ADDRESSES_MAX)).join(",")
-    }
-
     /// The current verdict on a mirror.
     pub async fn verdict(&self, mirror: &str) -> Result<MirrorVerdict, AdminError> {
         let description = self.describe(Some(mirror)).await?;
@@ -128,9 +127,27 @@ impl Admin {
         description: &Description,
     ) -> MirrorVerdict {
         let Description { rows, notices, .. } = description;
-        let mut verdict = MirrorVerdict::new(mirror, rows, notices, &self.client_address());
+        let clients = match Situation::of(rows, notices) {
+            Situation::FailedOver | Situation::SplitBrain => {
+                self.client_access(mirror, false).await
+            }
+            _ => ClientAccess::default(),
+        };
+        let mut verdict = MirrorVerdict::new(mirror, rows, notices, &clients.address);
+        if clients.is_closed {
+            verdict.state += " A standby listener is closed, so applications cannot connect.";
+        }
+        verdict.clients = clients;
         if verdict.situation.is_after_failover() && verdict.loss.is_none() && self.is_tarn() {
-            verdict.loss = self.recorded_loss(mirror).await.headline();
+            let loss = self.recorded_loss(mirror).await;
+            verdict.loss = loss.headline();
+            if loss.lost() > Some(0) {
+                verdict.advice = format!(
+                    "While the source has the lost records, tarn mirror salvage {mirror} --all \
+                     saves them. {}",
+                    verdict.advice
+                );
+            }
         }
         verdict
     }

@@ -39,5 +39,6 @@ async fn run(drill: &Drill<'_>, test: DrillTest<'_>) -> Result<(), AdminError> {
         shell.stdout(std::io::stderr());
     }
     let status = shell.status().await;
-    drill.report_test(status.map_err(|e| AdminError::Failed(format!("Cannot run sh: {e}")))?)
+    let status = status.map_err(|e| AdminError::Failed(format!("Cannot run sh: {e}")))?;
+    drill.report_test(status).await
 }

@@ -183,8 +183,7 @@ impl Plan {
             }
             Work::Promote(plan) => {
                 admin.promote(plan, cancellation).await?;
-                let address = admin.client_address();
-                let step = format!("Start the applications with bootstrap.servers={address}.");
+                let step = admin.client_access(mirror, true).await.after_promote() + ".";
                 *report = json!({"nextSteps": [step]});
             }
             Work::Failback(plan) => plan.run(events, cancellation.clone(), report).await?,

@@ -20,8 +20,6 @@ const LINES_MAX: usize = 50;
 
 pub(crate) struct Snapshot {
     status: Status,
-    /// The address of this cluster for clients.
-    address: String,
     time_ms: i64,
     began: Instant,
     /// How often to poll. It grows with the partitions, which keeps the cost of a page constant.
@@ -54,7 +52,7 @@ impl StatusCache {
             let began = Instant::now();
             let mut status = admin.status(None, &Topics::All).await?;
             status.unreachable_brokers.extend(admin.stale_warning());
-            let snapshot = Snapshot::new(status, admin.client_address(), began);
+            let snapshot = Snapshot::new(status, began);
             *connected = Some(admin);
             Ok::<_, AdminError>(latest.insert(Arc::new(snapshot)).clone())
         };
@@ -75,9 +73,9 @@ fn partitions(mirror: &MirrorStatus) -> impl Iterator<Item = &PartitionStatus> {
     mirror.topics.iter().flat_map(|it| &it.partitions)
 }
 
-fn summary(it: &MirrorStatus, address: &str) -> Value {
+fn summary(it: &MirrorStatus) -> Value {
     let next_steps = match it.verdict.situation {
-        Situation::FailedOver => steps_after_failover(&it.mirror, address),
+        Situation::FailedOver => steps_after_failover(&it.mirror, &it.verdict.clients),
         _ => Vec::new(),
     };
     // Not the partitions that have failed over: local producers write to those.
@@ -107,11 +105,10 @@ fn summary(it: &MirrorStatus, address: &str) -> Value {
 }
 
 impl Snapshot {
-    fn new(status: Status, address: String, began: Instant) -> Snapshot {
+    fn new(status: Status, began: Instant) -> Snapshot {
         let count = status.mirrors.iter().flat_map(partitions).count() as u64;
         Snapshot {
             status,
-            address,
             time_ms: tarn_types::now_ms(),
             began,
             refresh: Duration::from_millis(count.clamp(2_000, 60_000)),
@@ -135,7 +132,7 @@ impl Snapshot {
         let mirrors = self.status.mirrors.iter();
         self.dated(json!({
             "unreachableBrokers": self.status.unreachable_brokers,
-            "mirrors": Vec::from_iter(mirrors.map(|it| summary(it, &self.address))),
+            "mirrors": Vec::from_iter(mirrors.map(summary)),
         }))
     }
 
@@ -210,7 +207,7 @@ mod tests {
             )],
             unreachable_brokers: Vec::new(),
         };
-        let snapshot = Snapshot::new(status, String::new(), Instant::now());
+        let snapshot = Snapshot::new(status, Instant::now());
         let page = |query| serde_json::from_value::<Page>(query).unwrap();
         let topics = snapshot.topics("", &page(json!({}))).unwrap();
         assert_eq!(topics["rows"].as_array().unwrap().len(), 50);

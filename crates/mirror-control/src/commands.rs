@@ -11,6 +11,7 @@ pub mod consistent;
 mod definition;
 pub mod drill;
 pub mod failback;
+pub mod fence;
 pub(crate) mod group_configs;
 mod growth;
 mod members;
@@ -21,6 +22,7 @@ pub(crate) mod quotas;
 pub mod rejoin;
 pub mod restore;
 pub mod retention;
+pub mod standby;
 mod topics;
 
 pub use self::carried::carried_configs;

@@ -31,6 +31,7 @@ durable_writes! {
     STORE_PROMOTION = "store a promotion",
     COMMIT_PROMOTION = "commit a promotion",
     STORE_FAILBACK = "store a failback",
+    STORE_STANDBY = "open or close standby listeners",
     CREATE_DRILL = "create drill topics",
     DELETE_DRILL = "delete drill topics",
     BUMP_EPOCHS = "bump leader epochs",

@@ -28,5 +28,6 @@ pub mod placement;
 pub mod refresh;
 pub mod replicas;
 pub mod revision;
+pub mod standby;
 pub mod stop;
 pub mod store;

@@ -28,6 +28,7 @@ pub enum Item {
     Verify,
     Fences,
     NodeIds,
+    Clients,
 }
 
 /// The result of an item, from best to worst.

@@ -16,6 +16,8 @@ pub mod older_peers;
 pub mod partition;
 pub mod promotion;
 pub mod rate;
+pub mod salvage;
+pub mod standby;
 pub mod state;
 pub mod stop_point;
 pub mod task;

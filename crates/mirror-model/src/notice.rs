@@ -104,6 +104,9 @@ impl Notice {
             (Cause::InvalidConfig | Cause::UnusedConfig, _) => format!("Config {item}"),
             (Cause::Quota, _) => format!("Quota {item}"),
             (Cause::Acl, _) => format!("ACL {item}"),
+            (Cause::ListenerClosed | Cause::ListenerBlocked, _)
+            | (Cause::ListenerOpen | Cause::ListenerOpenEarly, _) => format!("Listener {item}"),
+            (Cause::RejectedRequests, _) => format!("Clients of {item}"),
             (Cause::Task, _) => format!("Task {item}"),
             (Cause::VerifyRound, _) => format!("Verification on {item}"),
             (_, Subject::Topic(_)) => format!("Topic {item}"),

@@ -5,6 +5,7 @@
 
 mod applications;
 mod bucket;
+mod clients;
 mod cluster;
 mod configs;
 mod copy;
@@ -45,7 +46,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::facts::Facts;
-pub use self::local::{InternalReplication, LocalNode, LogDirSpace, Logins};
+pub use self::local::{ClientListener, InternalReplication, LocalNode, LogDirSpace, Logins};
 use self::report::Report;
 use self::survey::Survey;
 use crate::verify::results::Results;
@@ -295,6 +296,7 @@ fn evaluate(facts: &Facts, report: &mut Report) {
     cluster::replication(facts, report);
     internal_topics::check(facts, report);
     cluster::node_ids(facts, report);
+    clients::check(facts, report);
     notices(facts, report);
     configs::check(facts, report);
 }

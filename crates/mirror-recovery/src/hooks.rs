@@ -15,9 +15,18 @@ use crate::offsets::GroupSync;
 /// Connects the life cycle to the recovery features.
 pub(crate) struct RecoveryHooks {
     /// Lowers offsets after a truncation, and runs the final sync of a failover.
-    pub groups: Arc<GroupSync>,
+    groups: Arc<GroupSync>,
     /// Records what a failover loses.
-    pub losses: Arc<Losses>,
+    losses: Arc<Losses>,
+}
+
+impl RecoveryHooks {
+    pub(crate) fn new(groups: &Arc<GroupSync>, losses: &Arc<Losses>) -> Arc<RecoveryHooks> {
+        Arc::new(RecoveryHooks {
+            groups: groups.clone(),
+            losses: losses.clone(),
+        })
+    }
 }
 
 impl LifeCycleHooks for RecoveryHooks {

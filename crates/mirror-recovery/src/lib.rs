@@ -16,8 +16,11 @@ mod offsets;
 mod outlook;
 mod promotion;
 mod readiness;
+mod rejected_requests;
 mod repair;
+mod salvage;
 mod source_health;
+mod standby;
 mod topics;
 pub mod verify;
 
@@ -40,7 +43,7 @@ pub use self::archive::{Archive, ArchiveMetrics};
 use self::check::Checks;
 use self::configs::ConfigComparer;
 use self::consistent::ConsistentPoints;
-pub use self::consistent::LocalTransactions;
+pub use self::consistent::{LocalTransactions, SourceTransactions};
 pub use self::drill::Drills;
 pub use self::failback::Failbacks;
 pub use self::history::HistoryLog;
@@ -51,6 +54,7 @@ pub use self::offsets::{GroupSyncStats, LocalGroups};
 pub use self::promotion::Promotions;
 pub use self::readiness::Readiness;
 pub use self::repair::Repairs;
+pub use self::salvage::Salvages;
 pub use self::topics::RecordTopics;
 use self::verify::Verifier;
 pub use tarn_tiering::Remote;
@@ -83,6 +87,8 @@ pub struct Recovery {
     pub archive: Arc<Archive>,
     /// Failbacks to Apache Kafka.
     pub failbacks: Failbacks,
+    /// Salvages of lost records.
+    pub salvages: Arc<Salvages>,
 }
 
 fn new_verifier(describer: &Describer, events: &History) -> Arc<Verifier> {
@@ -144,11 +150,9 @@ impl Recovery {
             verifier: verifier.clone(),
             archive: archive.clone(),
             configs: ConfigComparer::new(broker.clone()),
+            rejected: Default::default(),
         });
-        life.start(Arc::new(RecoveryHooks {
-            groups: groups.clone(),
-            losses: losses.clone(),
-        }));
+        life.start(RecoveryHooks::new(&groups, &losses));
         let checks = Checks::start(readiness.clone(), history.clone(), &data.threads());
         let promotions = Promotions::start(
             store.clone(),
@@ -158,6 +162,7 @@ impl Recovery {
             readiness.clone(),
             checks.clone(),
         );
+        standby::start(broker, store, &points);
         let restores = archive.clone();
         let is_in_use = move |id: &str| restores.is_restoring(id);
         Recovery {
@@ -165,6 +170,7 @@ impl Recovery {
             checks,
             promotions,
             drills: Drills::start(broker.clone(), events.clone(), groups.clone(), is_in_use),
+            salvages: Salvages::new(describer, &losses, events),
             failbacks: Failbacks::new(broker.clone(), events.clone()),
             topics,
             history,

@@ -13,6 +13,7 @@ use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_control::refresh::Refresher;
 use tarn_mirror_control::revision::Caller;
+use tarn_mirror_control::standby;
 use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
@@ -31,6 +32,7 @@ use crate::history::hide_groups;
 use crate::loss::Losses;
 use crate::offsets::GroupSync;
 use crate::outlook;
+use crate::rejected_requests::RejectedRequests;
 use crate::repair::Repairs;
 use crate::verify::Verifier;
 
@@ -70,6 +72,8 @@ pub struct Readiness {
     pub(crate) archive: Arc<Archive>,
     /// Reports config differences.
     pub(crate) configs: ConfigComparer,
+    /// Reports clients whose request versions are rejected.
+    pub rejected: RejectedRequests,
 }
 
 impl Readiness {
@@ -84,9 +88,14 @@ impl Readiness {
         notices.extend(self.losses.incomplete_notices(mirror));
         notices.extend(self.verifier.notices(mirror));
         notices.extend(self.archive.notices(mirror));
-        let fences = self.refresher.fences(mirror).into_iter();
-        notices.extend(fences.map(|(topic, text)| Notice::of_topic(Cause::Fence, &topic, text)));
+        notices.extend(self.refresher.fences(mirror));
         notices.extend(crate::failback::notices(&self.broker, mirror));
+        notices.extend(standby::notices(
+            &self.broker.settings,
+            &self.broker.image(),
+            mirror,
+        ));
+        notices.extend(self.rejected.notice(self.broker.id(), self.broker.now_ms()));
         let tasks = self.broker.tasks.running();
         notices.extend(tasks.iter().filter_map(|it| self.task_notice(it)));
         notices

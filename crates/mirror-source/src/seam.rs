@@ -18,7 +18,7 @@ pub mod groups;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use tarn_client::{LeaderView, PartitionEnd, PartitionEnds, PartitionKey, Versions};
+use tarn_client::{HostPort, LeaderView, PartitionEnd, PartitionEnds, PartitionKey, Versions};
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::{Acl, InvalidAcl};
 use tarn_mirror_model::config::SourceSettings;
@@ -145,6 +145,17 @@ pub struct SourceMirror {
     pub active_topics: Vec<Str>,
     /// The rules by which it copies ACLs; empty if it copies none or does not say.
     pub acl_rules: Vec<String>,
+}
+
+/// Whether the source mirrors a topic from this cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReverseMirror {
+    /// It has no record of that.
+    Never,
+    /// It does now.
+    Active,
+    /// It did, and failed over after it had seen this leader epoch of ours.
+    FailedOver(LeaderEpoch),
 }
 
 /// Whether a source can be talked to, as last seen.
@@ -275,6 +286,10 @@ pub trait Source: Send + Sync + 'static {
     fn broker_ids(&self) -> BoxFuture<'_, Result<BTreeSet<NodeId>, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("listing brokers".into())) })
     }
+    /// The addresses that its live brokers advertise to the mirror.
+    fn broker_addresses(&self) -> BoxFuture<'_, Result<Vec<HostPort>, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("listing brokers".into())) })
+    }
     /// The compared configs of one of its brokers.
     fn broker_configs(&self) -> BoxFuture<'_, Result<EffectiveConfigs, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("describing brokers".into())) })
@@ -315,6 +330,14 @@ pub trait Source: Send + Sync + 'static {
         &self,
         cluster_id: Str,
     ) -> BoxFuture<'_, Result<Vec<SourceMirror>, SourceError>>;
+    /// Whether it has mirrored the first partition of `topic` from the cluster with this id.
+    fn reverse_mirror<'a>(
+        &'a self,
+        _cluster_id: &'a Str,
+        _topic: &'a SourceTopic,
+    ) -> BoxFuture<'a, Result<ReverseMirror, SourceError>> {
+        Box::pin(std::future::ready(Ok(ReverseMirror::Never)))
+    }
     /// As last seen by anything that talked to this source (fetchers included).
     fn reachability(&self) -> Reachability;
     /// Whether fewer than half of its brokers confirmed their leaders when they were last polled.

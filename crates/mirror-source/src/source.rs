@@ -48,8 +48,9 @@ use self::lookup::Lookups;
 use crate::claims::OFFSET_END_MAX;
 use crate::seam::groups::{GroupConfigQuery, GroupQuery, SourceGroupConfigs, SourceGroups};
 use crate::seam::{
-    PartitionAssignment, Reachability, ScramMechanisms, Source, SourceAcls, SourceCluster,
-    SourceError, SourceMirror, SourceTopic, SourceTopicConfigs, SourceTransaction, TopicAnswer,
+    PartitionAssignment, Reachability, ReverseMirror, ScramMechanisms, Source, SourceAcls,
+    SourceCluster, SourceError, SourceMirror, SourceTopic, SourceTopicConfigs, SourceTransaction,
+    TopicAnswer,
 };
 pub use content::REMOTE_READ_WAIT_MS;
 pub(crate) use content::{Finding, Subject, batch_from, compare_all};
@@ -478,6 +479,10 @@ impl Source for SourceClient {
         Box::pin(inventory::broker_ids(self))
     }
 
+    fn broker_addresses(&self) -> BoxFuture<'_, Result<Vec<HostPort>, SourceError>> {
+        Box::pin(inventory::broker_addresses(self))
+    }
+
     fn broker_configs(&self) -> BoxFuture<'_, Result<EffectiveConfigs, SourceError>> {
         Box::pin(inventory::broker_configs(self))
     }
@@ -517,6 +522,14 @@ impl Source for SourceClient {
         cluster_id: Str,
     ) -> BoxFuture<'_, Result<Vec<SourceMirror>, SourceError>> {
         Box::pin(lookup::mirrors_from(self, cluster_id))
+    }
+
+    fn reverse_mirror<'a>(
+        &'a self,
+        cluster_id: &'a Str,
+        topic: &'a SourceTopic,
+    ) -> BoxFuture<'a, Result<ReverseMirror, SourceError>> {
+        Box::pin(lookup::reverse_mirror(self, cluster_id, topic))
     }
 
     fn partition_ends(

@@ -40,7 +40,9 @@ use tarn_mirror_model::task::{Task, Tasks};
 use tarn_mirror_recovery::Recovery;
 use tarn_mirror_recovery::check::LocalNode;
 use tarn_mirror_recovery::verify::Verification;
-use tarn_mirror_recovery::{LocalGroups, LocalServices, LocalTransactions, Remote};
+use tarn_mirror_recovery::{
+    LocalGroups, LocalServices, LocalTransactions, Remote, SourceTransactions,
+};
 use tarn_mirror_source::seam::{DataPlane, FetchEvents};
 use tarn_mirror_source::throttles::ThrottleSettings;
 use tarn_replica::ReplicaManager;
@@ -184,9 +186,20 @@ impl MirrorService {
         Command::begin(&self.history, caller).of_configs(mirror, names);
     }
 
+    /// Reports in the status of every mirror that a request failed because of its version.
+    pub fn record_rejected_request(&self, key: ApiKey, version: i16, client_id: &str) {
+        let rejected = &self.recovery.readiness.rejected;
+        rejected.record(key, version, client_id, self.broker.now_ms());
+    }
+
     /// The mirrors that this broker verifies continuously. Never waits.
     pub fn verifications(&self) -> Vec<(Str, Verification)> {
         self.recovery.verifier.verifications()
+    }
+
+    /// The transaction logs of the sources.
+    pub fn source_transactions(&self) -> &SourceTransactions {
+        &self.recovery.points.source_transactions
     }
 
     /// Whom the data plane reports to.

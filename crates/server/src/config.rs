@@ -18,6 +18,7 @@ mod references;
 mod rules;
 mod sasl;
 mod security;
+mod standby;
 mod stored;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use std::sync::Arc;
 
 use tarn_metadata::config::{ConfigDef, ConfigValue};
 use tarn_metadata::group_config::GroupDefaults;
+use tarn_mirror::standby::StandbyListener;
 use tarn_security::acl::Authorizer;
 use tarn_security::properties_file::{parse as parse_properties, shown_key};
 use tarn_security::{Properties, Providers, RemoteRules, SecurityProtocol};
@@ -121,6 +123,8 @@ pub struct Config {
     pub listeners: Vec<Listener>,
     /// Controller listeners.
     pub controller_listeners: Vec<Listener>,
+    /// The broker listeners with `standby.mirror`.
+    pub(crate) standby_listeners: Vec<StandbyListener>,
     /// The HTTP listener of `metrics.listener`.
     pub(crate) metrics_listener: Option<Listener>,
     /// The web console of `console.listener`.
@@ -198,6 +202,7 @@ impl Config {
             });
         }
         between_nodes::check(&config)?;
+        config.standby_listeners = standby::listeners(&config)?;
         config.metrics_listener = metrics::listener(&config)?;
         config.console = ConsoleConfig::of(&config)?;
         let mut files = environment.secret_files;

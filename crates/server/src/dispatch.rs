@@ -180,9 +180,16 @@ impl Call {
     }
 
     /// Logs that this request fails because of its version.
-    pub(crate) fn log_rejected_version(&self, reason: &dyn Display) {
+    pub(crate) fn log_rejected_version(&self, node: &Node, reason: &dyn Display) {
         let client_id = self.client_id();
-        rejected_versions::log(&self.connection, self.key, self.version, client_id, reason);
+        rejected_versions::log(
+            node,
+            &self.connection,
+            self.key,
+            self.version,
+            client_id,
+            reason,
+        );
     }
 
     /// `ThrottleTimeMs` of a response that is encoded now.
@@ -417,7 +424,7 @@ pub(crate) async fn handle(
     else {
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let reason = "this listener does not serve it";
-        rejected_versions::log(connection, key, version, client_id, &reason);
+        rejected_versions::log(node, connection, key, version, client_id, &reason);
         return Err(Refusal::Unsupported { key, version });
     };
     // Detached: a client id must not keep the whole frame in memory, nor stand in the way of

@@ -16,6 +16,7 @@ pub(crate) mod requests;
 mod scrape;
 mod share_state;
 mod shares;
+mod standby;
 mod storage;
 mod transactions;
 
@@ -148,6 +149,15 @@ impl Monitored {
         Ok(())
     }
 
+    /// As [`Monitored::readiness`], for the clients of one listener.
+    fn listener_readiness(&self, listener: &str) -> Result<(), &'static str> {
+        self.readiness()?;
+        match self.node()?.standby_gate(listener) {
+            Some(gate) if !gate.is_open() => Err("the standby listener is closed"),
+            _ => Ok(()),
+        }
+    }
+
     /// The text of `/metrics`; `None` only by a defect.
     async fn scrape(self: Arc<Self>, format: Format) -> Option<String> {
         let mut turn = self.turn.clone().lock_owned().await;
@@ -183,6 +193,7 @@ impl Monitored {
             storage::collect(scrape, &node, topics_max);
             bucket::collect(scrape, node.remote.as_deref(), &node.controller.image());
             shares::collect(scrape, &node.shares);
+            standby::collect(scrape, &node.standby);
             quotas::collect(scrape, &node.quotas);
             share_state::collect(scrape, node.share_state.stats());
             groups::collect(scrape, node.groups.stats());

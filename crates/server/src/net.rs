@@ -9,4 +9,5 @@ pub(crate) mod handshake;
 pub(crate) mod http;
 pub(crate) mod listener;
 pub(crate) mod meter;
+pub(crate) mod standby;
 pub(crate) mod write;

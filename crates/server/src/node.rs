@@ -25,6 +25,7 @@ use crate::dispatch::{Call, ConnectionContext};
 use crate::fetch_session::SessionCache;
 use crate::live::Live;
 use crate::net::listener::ConnectionCounter;
+use crate::net::standby::Gate;
 use crate::quotas::Quotas;
 use crate::server::registration::Registration;
 use crate::tls::TlsListeners;
@@ -66,6 +67,8 @@ pub(crate) struct Node {
     pub(crate) live: Live,
     /// Open connections and their caps.
     pub(crate) connections: Arc<ConnectionCounter>,
+    /// The standby listeners.
+    pub(crate) standby: Vec<Arc<Gate>>,
     /// Client quotas and their usage.
     pub(crate) quotas: Arc<Quotas>,
     /// Keys and certificates of the listeners.
@@ -112,6 +115,13 @@ impl Node {
             _ = wait => {}
             () = self.stop.cancelled() => {}
         }
+    }
+
+    /// `None` unless it is a standby listener.
+    pub(crate) fn standby_gate(&self, listener: &str) -> Option<&Arc<Gate>> {
+        self.standby
+            .iter()
+            .find(|gate| gate.listener.name == *listener)
     }
 
     /// Whether mirror APIs are served.

@@ -226,6 +226,9 @@ async fn follow_images(node: &Arc<Node>, stop: CancellationToken, followed: watc
         // The first delta does not report that the last quota was deleted during startup.
         let changed = delta.quotas || before.is_none();
         node.quotas.follow(&image, changed, enforces_copies);
+        for gate in &node.standby {
+            gate.follow(node.id(), &image);
+        }
         if !delta.configs.is_empty() {
             node.config.warn_of_unapplied(before.as_deref(), &image);
         }

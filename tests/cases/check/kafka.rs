@@ -154,7 +154,7 @@ fn healthy(world: &World) {
     let report = tool.expect("");
     assert_eq!(
         (report.items().count(), &report.item("rpo")["valueMs"]),
-        (19, &json!(0))
+        (20, &json!(0))
     );
     assert!(report.has("node-ids", "Shared ids: 1"), "{}", report.0);
     let text = tool.ok("check m --strict");

@@ -10,6 +10,8 @@ mod faults;
 mod generator;
 mod plan;
 mod records;
+mod salvage;
+mod standby;
 mod takeover;
 mod tour;
 mod world;
@@ -18,7 +20,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub use claims::Claim;
-pub use faults::{Faults, Interruption, KILLED, Link, TOOL, Unsynced};
+pub use faults::{Arrival, Faults, Interruption, KILLED, Link, TOOL, Unsynced};
 pub use plan::{Command, Direction, Nodes, Partial, Plan, Shape, Step, Tour};
 
 use crate::requests::Result;
@@ -36,6 +38,7 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
         world.note(&format!("{step:?}"));
         apply(&mut world, *step)?;
         world.check_nothing_is_truncated()?;
+        world.check_standby(*step)?;
     }
     Ok(())
 }
@@ -64,8 +67,11 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::RestoreLinksInMs(ms) => world.host.restore_links(Duration::from_millis(ms)),
         Step::Heal => world.heal()?,
         Step::Interrupt(how, request) => world.interruption = Some((how, request)),
+        Step::CountOnly(api_key) => world.host.count_only(api_key),
+        Step::ExpectEqualOffsets => world.expect_equal_offsets()?,
         Step::Run(command) => world.run(command)?,
         Step::FailOverBlind => world.fail_over_blind()?,
+        Step::Salvage => world.salvage()?,
         Step::Tour(tour) => world.tour(tour)?,
         Step::ExpectStaleLeader(side) => world.expect_stale_leader(side)?,
     }

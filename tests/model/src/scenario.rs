@@ -79,6 +79,8 @@ pub struct Scenario {
     pub(crate) compacted: bool,
     /// Both clusters have a bucket, and keep as little as possible on their disks.
     pub(crate) tiered: bool,
+    /// The brokers of cluster B have a standby listener.
+    pub(crate) has_standby: bool,
     /// Transactions, group members, transfers and readiness checks are added between the other
     /// steps, and some failovers are consistent ones.
     pub(crate) transactional: bool,
@@ -115,6 +117,7 @@ impl Scenario {
             producers: random.pick([1, PRODUCERS]),
             compacted: false,
             tiered: false,
+            has_standby: false,
             transactional: seed % 4 == 3,
             focus: random.pick([50, 50, 90]),
             consent: random.pick([0, 50, 100]),

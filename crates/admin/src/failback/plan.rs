@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tarn_client::Cluster;
+use tarn_metadata::PARTIAL_FAILURE_FORMAT;
+use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_mirror_model::state::MirrorState;
@@ -16,9 +18,10 @@ use super::checkpoint::{self, Checkpoint};
 use super::fence::Fence;
 use super::follow::PlannedEnds;
 use super::groups::Groups;
+use super::keeping;
 use super::lanes::Lanes;
 use super::partition::{OtherWriter, Partition};
-use super::report::FailbackReport;
+use super::report::{FailbackReport, PaddingPlan};
 use super::state::{self, StatePlanner};
 use super::survey::{self, Known};
 use super::tables;
@@ -80,7 +83,9 @@ impl Admin {
             vec![],
             options.retry_limit,
         );
-        let fence = Fence::plan(self, &tarn, mirror).await?;
+        tarn.retrying(|| self.check_listeners_for_failback(mirror))
+            .await?;
+        let fence = Fence::plan(self, &tarn, mirror, options.keep_offsets).await?;
         let (rows, has_new_topics) = self.select(mirror, topics, &fence, &options).await?;
         let mut report = FailbackReport {
             target: (options.bootstrap.clone()).unwrap_or_else(|| row.source_bootstrap.clone()),
@@ -150,7 +155,7 @@ impl Admin {
     }
 }
 
-async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, Checkpoint>> {
+pub(super) async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, Checkpoint>> {
     let offsets = tarn.committed(&checkpoint::group_of(mirror)).await?;
     Ok(Checkpoint::parse_all(offsets))
 }
@@ -226,8 +231,11 @@ impl Failback<'_> {
         self.check_preconditions(&config).await?;
         self.planner(&kafka).configs(&known).await?;
         let acls = self.planner(&kafka).acls(&config).await?;
-        let (lanes, absent) = self.survey(&kafka, &known).await?;
+        let (lanes, mut absent) = self.survey(&kafka, &known).await?;
         let surveyed_at = Instant::now();
+        self.check_offsets_can_be_kept(&kafka, &known, &lanes)
+            .await?;
+        self.report.padding = self.plan_padding(&kafka, &lanes, &mut absent).await?;
         if !self.options.copy_configs {
             self.check_removal(&lanes, &known).await?;
         }
@@ -297,8 +305,8 @@ impl Failback<'_> {
         let resumes = self.options.resume_mirroring;
         Err(AdminError::Precondition(if !fenced.is_empty() {
             format!(
-                "Kafka denies writes to topics that a promote has fenced. Make sure that their \
-                 old producers are stopped, and run: tarn mirror unfence {mirror} {}",
+                "Kafka denies writes to topics that a failover or a promote has fenced. Make sure \
+                 that their old producers are stopped, and run: tarn mirror unfence {mirror} {}",
                 fenced.join(" ")
             )
         } else if resumes && !report.rebuilt.is_empty() {
@@ -316,6 +324,50 @@ impl Failback<'_> {
         }))
     }
 
+    async fn check_offsets_can_be_kept(
+        &self,
+        kafka: &Brokers,
+        known: &Known,
+        lanes: &Lanes,
+    ) -> Result<()> {
+        let mut topics = Vec::from_iter(known.topics.keys());
+        topics.retain(|topic| self.fence.keeps_offsets(topic));
+        if topics.is_empty() {
+            return Ok(());
+        }
+        if known.format_level < PARTIAL_FAILURE_FORMAT {
+            return Err(AdminError::Precondition(format!(
+                "--keep-offsets needs tarn.format.version {PARTIAL_FAILURE_FORMAT}. Finalize the \
+                 upgrade of Tarn first"
+            )));
+        }
+        let is_finished = topics
+            .iter()
+            .all(|topic| self.fence.candidate(topic).phase == FailbackPhase::Finished);
+        // A run that only resumes mirroring no longer needs the permission.
+        if is_finished && !lanes.is_behind().await {
+            return Ok(());
+        }
+        kafka.check_markers_allowed(topics[0]).await
+    }
+
+    async fn plan_padding(
+        &self,
+        kafka: &Brokers,
+        lanes: &Lanes,
+        absent: &mut [Partition],
+    ) -> Result<Option<PaddingPlan>> {
+        let limit = self.options.max_padding;
+        match keeping::plan(lanes, absent, (&self.tarn, kafka)).await? {
+            Some(plan) if plan.markers > limit => Err(AdminError::Precondition(format!(
+                "{} That exceeds --max-padding {limit}. Raise it, select fewer topics, or use \
+                 --keep-offsets=false",
+                plan.cost()
+            ))),
+            plan => Ok(plan),
+        }
+    }
+
     async fn check_removal(&self, lanes: &Lanes, known: &Arc<Known>) -> Result<()> {
         if self.options.accept_removal {
             return Ok(());
@@ -325,7 +377,13 @@ impl Failback<'_> {
 
     /// Returns the partitions that Kafka has, with their progress, and the others.
     async fn survey(&self, kafka: &Brokers, known: &Arc<Known>) -> Result<(Lanes, Vec<Partition>)> {
-        let all = survey::partitions((&self.tarn, kafka), known, &self.fence).await?;
+        let all = survey::partitions(
+            (&self.tarn, kafka),
+            known,
+            &self.fence,
+            self.options.max_padding,
+        )
+        .await?;
         let exists = |it: &Partition| it.key.1 < known.topics[&it.key.0].kafka_partitions;
         let (present, absent): (Vec<_>, Vec<_>) = all.into_iter().partition(exists);
         let group = checkpoint::group_of(&self.mirror.mirror);
@@ -393,7 +451,8 @@ impl Failback<'_> {
                 let error = format!("Kafka does not show the changes to topic {name}");
                 retry.after(AdminError::Retriable(error)).await?;
             };
-            let (lanes, absent) = self.survey(&copy.kafka, &known).await?;
+            let (lanes, mut absent) = self.survey(&copy.kafka, &known).await?;
+            self.report.padding = self.plan_padding(&copy.kafka, &lanes, &mut absent).await?;
             if let Some(copy) = &mut self.copy {
                 (copy.known, copy.lanes, copy.absent) = (known, lanes, absent);
                 copy.surveyed_at = Instant::now();
@@ -408,7 +467,6 @@ impl Failback<'_> {
 
 impl Transfer {
     pub(super) async fn has_records_to_copy(&self) -> bool {
-        let is_behind = self.lanes.map(|partition| partition.is_behind()).await;
-        !self.absent.is_empty() || is_behind.into_values().any(|is_behind| is_behind)
+        !self.absent.is_empty() || self.lanes.is_behind().await
     }
 }

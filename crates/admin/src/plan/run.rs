@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tarn_mirror_model::consistent::ConsistentAction;
 use tarn_mirror_model::findings::Finding;
+use tarn_mirror_model::promotion::FenceState;
 
 use super::{ChangePlan, ChangeReport, NAMES_PER_REQUEST};
 use crate::action::{Action, TopicChange};
@@ -173,8 +174,30 @@ impl Admin {
         }
         let mut topics = [report.topics.as_slice(), &report.unchanged].concat();
         topics.retain(|topic| !absent.contains(topic));
-        self.settle_topics(change, before, topics, &mut report)
-            .await;
+        let to_fence = if change.fence {
+            topics.clone()
+        } else {
+            Vec::new()
+        };
+        let lacks_source = verdict.is_some_and(|verdict| verdict.situation.lacks_source());
+        let waits = before.wait.is_some() && !lacks_source;
+        let fence = self.request_fences(&change.mirror, &to_fence, waits);
+        let settle = self.settle_topics(change, before, topics, &mut report);
+        let (fences, ()) = tokio::join!(biased; fence, settle);
+        match fences {
+            Ok(fences) => report.fences = fences,
+            Err(error) => report.error = report.error.take().or(Some(error)),
+        }
+        if report
+            .fences
+            .iter()
+            .any(|fence| fence.state != FenceState::Impossible)
+            && let Some(first_step) = report.next_steps.first_mut()
+        {
+            *first_step = "Keep clients away from the old source. It accepts writes until it is \
+                           fenced, and from super users."
+                .into();
+        }
         report
     }
 
@@ -223,7 +246,8 @@ impl Admin {
             self.await_adoption(mirror, limit).await;
         }
         if report.error.is_none() {
-            report.next_steps = steps_after_failover(mirror, &self.client_address());
+            let clients = self.client_access(mirror, has_waited).await;
+            report.next_steps = steps_after_failover(mirror, &clients);
         }
     }
 }

@@ -6,10 +6,11 @@ use serde_json::json;
 use tarn_admin::administration::{ClusterAdmin, Goal};
 use tarn_admin::{AdminError, ErrorKind};
 use tarn_client::HostPort;
+use tarn_mirror_model::standby::{StandbyMode, StandbyPhase};
 use tarn_mirror_model::words::count;
 use tarn_types::topics::is_internal;
 
-use super::session::{Change, Session};
+use super::session::{Change, Session, usage};
 use super::table::table;
 use crate::console::Console;
 use crate::error::CliError;
@@ -34,6 +35,15 @@ pub(crate) enum Command {
     /// Remove a drained and stopped broker from the cluster.
     Unregister {
         broker: i32,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Show a standby listener, or open or close it regardless of its mirror.
+    Listener {
+        name: String,
+        /// open, closed, or auto to follow the mirror again.
+        #[arg(value_parser = standby_mode)]
+        mode: Option<StandbyMode>,
         #[command(flatten)]
         confirm: Confirm,
     },
@@ -72,6 +82,10 @@ fn listener(text: &str) -> Result<(String, HostPort), &'static str> {
     parsed.ok_or("expected NAME://HOST:PORT")
 }
 
+fn standby_mode(text: &str) -> Result<StandbyMode, &'static str> {
+    StandbyMode::parse(text).ok_or("expected open, closed or auto")
+}
+
 pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), CliError> {
     let (admin, console) = (session.connect().await?, &session.console);
     match command {
@@ -83,6 +97,11 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
         Command::Unregister { broker, confirm } => {
             unregister(&admin, console, *broker, confirm).await
         }
+        Command::Listener {
+            name,
+            mode,
+            confirm,
+        } => standby_listener(&admin, console, name, *mode, confirm).await,
         Command::AddController {
             node,
             listener,
@@ -116,6 +135,45 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
             session.run(confirm, change, work).await
         }
     }
+}
+
+async fn standby_listener(
+    admin: &ClusterAdmin,
+    console: &Console,
+    name: &str,
+    mode: Option<StandbyMode>,
+    confirm: &Confirm,
+) -> Result<(), CliError> {
+    let mut listener = admin.standby_listener(name).await?;
+    let name = &listener.name.to_string();
+    if let Some(mode) = mode {
+        if listener.is_in_use && mode != StandbyMode::Open {
+            return Err(usage(format!(
+                "This command is connected through listener {name}. Pass the address of another \
+                 listener with --bootstrap-server"
+            )));
+        }
+        let effect = match mode {
+            StandbyMode::Open => "Topics that have not failed over reject the writes of clients",
+            StandbyMode::Closed => "Its clients are disconnected",
+            StandbyMode::Auto => "Its clients are disconnected unless the mirror has failed over",
+        };
+        let plan = format!("Will set listener {name} to {}. {effect}.\n", mode.name());
+        console.record(json!({"dryRun": confirm.dry_run}));
+        let fields = json!({"listener": name, "mode": mode.name()});
+        if !console.ask("Continue?", confirm, fields, &plan)? {
+            return Ok(());
+        }
+        admin.set_standby_mode(name, mode).await?;
+        listener = admin.standby_listener(name).await?;
+    }
+    let fields = json!({
+        "listener": name,
+        "mode": listener.mode.as_str(),
+        "open": listener.phase == StandbyPhase::Open as i8,
+    });
+    console.report(fields, &format!("Listener {name} is {}\n", listener.text));
+    Ok(())
 }
 
 async fn unregister(

@@ -152,11 +152,13 @@ impl Session<'_> {
         let change = TopicChange {
             consistent: it.consistent,
             offset_gap: it.offset_gap,
+            fence: it.fence,
             ..change(&it.target, Action::Failover)?
         };
         let mut plan = self.plan(change, it.confirm.dry_run).await?;
         // With --yes the preview would only add the wait for a dead source to the RTO.
-        if !it.confirm.dry_run && (it.confirm.yes || plan.expected.topics.is_empty()) {
+        let changes_nothing = plan.expected.topics.is_empty() && !it.fence;
+        if !it.confirm.dry_run && (it.confirm.yes || changes_nothing) {
             for warning in &plan.expected.warnings {
                 self.admin.events().warn(warning);
             }
@@ -221,12 +223,9 @@ impl Session<'_> {
         self.admin
             .promote(&plan, &Interrupts::listen()?.cancellation)
             .await?;
-        let (promoted, address) = (
-            console.topics("Promoted", &place, &plan.topics),
-            self.admin.client_address(),
-        );
-        let text = format!("{promoted}Start the applications with bootstrap.servers={address}\n");
-        console.report((), &text);
+        let promoted = console.topics("Promoted", &place, &plan.topics);
+        let step = self.admin.client_access(mirror, true).await.after_promote();
+        console.report(json!({"nextSteps": [step]}), &format!("{promoted}{step}\n"));
         Ok(())
     }
 

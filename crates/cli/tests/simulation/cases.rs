@@ -103,6 +103,25 @@ fn a_failover_survives_any_one_broken_link() {
 }
 
 #[test]
+fn the_standby_listener_follows_two_failovers() {
+    check(&Plan::script([
+        Run(Drill),
+        Run(Restore),
+        Run(Pause),
+        Break(B, DeposedLeader),
+        Run(Failover),
+        Crash(B, Nodes::All, 0),
+        Heal,
+        Run(Failback),
+        Crash(B, Nodes::All, 0),
+        Heal,
+        Run(FailbackAndResume),
+        Run(Promote),
+        Run(Delete),
+    ]));
+}
+
+#[test]
 fn acknowledged_records_survive_a_power_loss_only_if_synced() {
     let plan = Plan::script([Run(Failover), PowerLoss(B, Nodes::All, Unsynced::Lost)]);
     check_needs_safe_config(plan, "log.ack.durability=page-cache");

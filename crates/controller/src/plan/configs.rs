@@ -169,17 +169,20 @@ fn base_key(key: &str) -> &str {
 }
 
 /// Keys of TLS change for one listener of one broker, limits on connections also for a listener,
-/// and no other key does.
+/// `standby.mode` only for a listener, and no other key does.
 fn check_scope(resource: &ConfigResource, key: &str) -> Result<(), ApiError> {
     let base = base_key(key);
     let (is_tls, is_of_listener) = (base.starts_with("ssl."), base != key);
     let is_limit = matches!(base, "max.connections" | "max.connection.creation.rate");
+    let is_standby = base == "standby.mode";
     let message = if is_tls && (!is_of_listener || resource.name.is_empty()) {
         format!(
             "{base} can only be updated per listener and per broker; set listener.name.NAME.{base} \
              on one broker"
         )
-    } else if is_of_listener && !is_tls && !is_limit {
+    } else if is_standby && !is_of_listener {
+        format!("{base} can only be updated per listener; set listener.name.NAME.{base}")
+    } else if is_of_listener && !is_tls && !is_limit && !is_standby {
         format!("config {base} cannot be updated per listener")
     } else if key.contains(char::is_uppercase) {
         format!("the listener name in the prefix of {base} must be in lower case")

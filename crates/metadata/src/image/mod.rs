@@ -57,6 +57,8 @@ impl ResourceType {
     pub const GROUP: Self = Self(32);
     /// A mirror definition.
     pub const MIRROR: Self = Self(64);
+    /// The open standby listeners of a mirror, since format 5. No request reads or alters it.
+    pub const STANDBY: Self = Self(65);
 }
 
 /// What a configuration belongs to.

@@ -10,6 +10,7 @@ use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE, TOPICS_INCLUDE, de
 use tarn_wire::{Str, Uuid};
 
 use super::definition::{config_record, merged};
+use super::standby::Move;
 use super::{Decision, TopicResult, members};
 use crate::error::MirrorError;
 
@@ -62,6 +63,8 @@ pub struct ChangeTopics {
     pub state_validation_offset: Option<i64>,
     /// The offsets that each partition skips in a remove; see [`offset_gap`].
     pub offset_gap: Option<i32>,
+    /// What a remove is part of.
+    pub origin: Move,
 }
 
 impl ChangeTopics {
@@ -79,6 +82,7 @@ impl ChangeTopics {
             failed: BTreeSet::new(),
             state_validation_offset: None,
             offset_gap: None,
+            origin: Move::Failover,
         }
     }
 }
@@ -150,6 +154,11 @@ pub fn change_topics(image: &Image, request: &ChangeTopics) -> Result<Decision, 
             }
             Err(error) => decision.topics.push(TopicResult::refused(topic, error)),
         }
+    }
+    if request.change == Change::Remove && !decision.records.is_empty() {
+        decision
+            .records
+            .extend(request.origin.to_record(image, &request.mirror));
     }
     let refused: Vec<&Str> = decision
         .topics

@@ -12,12 +12,13 @@ use ring::digest::{SHA256, digest};
 use tarn_metadata::{DesiredState, Image, Record};
 use tarn_wire::{Str, Uuid};
 
-use super::definition::{config_record, hidden_keys};
+use super::definition::config_record;
+use super::fence::{self, Fence, fence_record, is_removed};
+use super::standby::Move;
 use super::{Change, ChangeTopics, change_topics, members};
 use crate::error::MirrorError;
 
 const PROMOTION: &str = ".promotion";
-const FENCE_PREFIX: &str = ".fence.";
 
 /// The promotion that may commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,47 +56,6 @@ impl Promotion {
     }
 }
 
-/// What is to become of a fence that may stand at the source.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fence {
-    /// The promotion holds it.
-    Held,
-    /// Its topic has moved here: it stays until an operator lifts it.
-    Kept,
-    /// The brokers lift it.
-    Released,
-}
-
-impl Fence {
-    fn name(self) -> &'static str {
-        match self {
-            Fence::Held => "held",
-            Fence::Kept => "kept",
-            Fence::Released => "released",
-        }
-    }
-
-    /// The topics whose fence is in this state.
-    pub fn topics(self, image: &Image, mirror: &str) -> BTreeSet<Str> {
-        let all = hidden_keys(image, mirror, FENCE_PREFIX);
-        let such = all.filter(|(_, state)| *state == self.name());
-        such.map(|(topic, _)| topic.into()).collect()
-    }
-}
-
-fn fence_record(mirror: &str, topic: &str, fence: Option<Fence>) -> Record {
-    config_record(
-        mirror,
-        &format!("{FENCE_PREFIX}{topic}"),
-        fence.map(Fence::name),
-    )
-}
-
-fn is_removed(image: &Image, mirror: &str, topic: &str) -> bool {
-    let member = image.membership(topic);
-    member.is_some_and(|it| it.mirror == *mirror && it.desired == DesiredState::Stopped)
-}
-
 /// Lets go of the held fences but those of `except`. A topic that somebody failed over meanwhile
 /// keeps its fence: both sides would take writes without it.
 fn release(image: &Image, mirror: &str, except: &BTreeSet<Str>) -> Vec<Record> {
@@ -107,12 +67,17 @@ fn release(image: &Image, mirror: &str, except: &BTreeSet<Str>) -> Vec<Record> {
     held.difference(except).map(record).collect()
 }
 
-/// Releases the fences that remain from earlier promotions of these topics.
+/// Releases the fences that remain from earlier promotions or failovers of these topics.
 pub(super) fn release_kept(image: &Image, mirror: &str, topics: &[Str]) -> Vec<Record> {
     let kept = Fence::Kept.topics(image, mirror);
     let fenced = topics.iter().filter(|it| kept.contains(*it));
     fenced
         .map(|topic| fence_record(mirror, topic, Some(Fence::Released)))
+        .chain(
+            topics
+                .iter()
+                .filter_map(|topic| fence::cancel(image, mirror, topic)),
+        )
         .collect()
 }
 
@@ -164,6 +129,7 @@ impl PromoteTopics {
     /// The records that remove all the topics, or the reason of the first that cannot be removed.
     fn removal(&self, image: &Image, unchanged_since: i64) -> Result<Vec<Record>, MirrorError> {
         let mut change = ChangeTopics::new(self.mirror.clone(), Change::Remove);
+        change.origin = Move::Switchover;
         change.state_validation_offset = Some(unchanged_since);
         for topic in &self.topics {
             let member = image.membership(topic);
@@ -264,6 +230,9 @@ impl PromoteTopics {
         };
         let meant = held.union(&kept).filter(|topic| is_meant(topic));
         records.extend(meant.map(|topic| fence_record(&self.mirror, topic, Some(Fence::Released))));
+        for (topic, _) in Fence::all(image, &self.mirror).filter(|(topic, _)| is_meant(topic)) {
+            records.extend(fence::cancel(image, &self.mirror, &topic));
+        }
         Ok(records)
     }
 }

@@ -14,6 +14,7 @@ use tracing::warn;
 use super::plan::RefreshPlan;
 use super::problems::Found;
 use super::{Refresher, Running, WantedStatus, ask};
+use crate::commands::standby::Move;
 use crate::commands::{
     AddTopic, Change, ChangeTopics, Decision, Planner, adopt_source_id, change_topics,
     fulfil_wanted, grow_topic,
@@ -73,6 +74,7 @@ impl Refresher {
     pub(super) async fn fail_over(&self, mirror: &Str, topics: &[Str], name: &'static str) {
         let request = ChangeTopics {
             topics: topics.iter().map(|t| (t.clone(), Uuid::ZERO)).collect(),
+            origin: Move::Automatic,
             ..ChangeTopics::new(mirror.clone(), Change::Remove)
         };
         let decide = move |image: &Image, _: &mut dyn Planner| change_topics(image, &request);

@@ -10,6 +10,7 @@ use tarn_security::{ClientSecurity, RemoteRules};
 use tarn_types::{NodeId, defaults};
 use tarn_wire::Str;
 
+use crate::standby::StandbyListener;
 use crate::transition::RetryPolicy;
 
 /// What this broker is, and how it mirrors.
@@ -24,6 +25,8 @@ pub struct BrokerSettings {
     pub inter_broker_listener: Option<Str>,
     /// How connections to that listener are secured.
     pub inter_broker_security: ClientSecurity,
+    /// The listeners with `standby.mirror`.
+    pub standby_listeners: Vec<StandbyListener>,
     /// `request.timeout.ms` of the broker.
     pub request_timeout: Duration,
     /// The files, variables and token endpoints that a mirror may name.
@@ -65,6 +68,7 @@ impl BrokerSettings {
             cluster_id,
             inter_broker_listener: None,
             inter_broker_security: ClientSecurity::default(),
+            standby_listeners: Vec::new(),
             request_timeout: Duration::from_millis(defaults::REQUEST_TIMEOUT_MS),
             remote_rules: Arc::default(),
             allowed_addresses: Vec::new(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::MirrorConfig;
 
 /// The ids of the items of a readiness check, in the order of the report.
-pub const ITEM_IDS: [&str; 19] = [
+pub const ITEM_IDS: [&str; 20] = [
     "source",
     "partitions",
     "rpo",
@@ -25,6 +25,7 @@ pub const ITEM_IDS: [&str; 19] = [
     "verify",
     "fences",
     "node-ids",
+    "clients",
 ];
 
 /// The `mirror.check.*` configs of a mirror.

@@ -396,8 +396,30 @@ causes! {
         visibility: Visibility::Topic,
         failover: None,
         promote: Promote::Proceeds,
-        summary: "Fences that a promote has left at the source:",
+        summary: "Fences that a failover or a promote has left at the source:",
         remedy: "Run tarn mirror unfence when the producers have moved.",
+    }
+    FencePending {
+        name: "fence-pending",
+        kind: "fence-pending",
+        attention: Attention::Fact,
+        check: Some((Item::Fences, CheckStatus::Warn)),
+        visibility: Visibility::Topic,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "Topics that will be fenced when the source responds:",
+        remedy: "Run tarn mirror unfence before any producer is to use the source again.",
+    }
+    FenceImpossible {
+        name: "fence-impossible",
+        kind: "fence-impossible",
+        attention: Attention::Fact,
+        check: Some((Item::Fences, CheckStatus::Warn)),
+        visibility: Visibility::Topic,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "Topics that a failover could not fence at the source:",
+        remedy: "Keep producers away from the source, or run tarn mirror failover --fence again.",
     }
     PreparedTransaction {
         name: "prepared-transaction",
@@ -499,6 +521,61 @@ causes! {
         summary: "The archive is incomplete, or the bucket cannot be used",
         remedy: "Correct what the text names. tarn mirror restore --list shows the points that \
                  remain.",
+    }
+    ListenerClosed {
+        name: "listener-closed",
+        kind: "listener-closed",
+        attention: Attention::Fact,
+        check: Some((Item::Clients, CheckStatus::Pass)),
+        visibility: Visibility::Cluster,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "A standby listener is closed until the mirror has failed over",
+        remedy: "",
+    }
+    ListenerOpen {
+        name: "listener-open",
+        kind: "listener-open",
+        attention: Attention::Fact,
+        check: Some((Item::Clients, CheckStatus::Pass)),
+        visibility: Visibility::Cluster,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "A standby listener is open",
+        remedy: "",
+    }
+    ListenerOpenEarly {
+        name: "listener-open-early",
+        kind: "listener-open-early",
+        attention: Attention::Fact,
+        check: Some((Item::Clients, CheckStatus::Warn)),
+        visibility: Visibility::Cluster,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "Standby listeners that are open while topics are read-only:",
+        remedy: "Fail those topics over, or complete the failback and set the mode to auto.",
+    }
+    ListenerBlocked {
+        name: "listener-blocked",
+        kind: "listener-blocked",
+        attention: Attention::Problem,
+        check: Some((Item::Clients, CheckStatus::Fail)),
+        visibility: Visibility::Cluster,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "Standby listeners that a failover does not open:",
+        remedy: "Correct what the text names, or open them with tarn cluster listener.",
+    }
+    RejectedRequests {
+        name: "rejected-requests",
+        kind: "rejected-requests",
+        attention: Attention::Fact,
+        check: Some((Item::Clients, CheckStatus::Pass)),
+        visibility: Visibility::Cluster,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "A broker rejected requests because of their version in the last hour",
+        remedy: "Upgrade those clients. The broker's log has their addresses.",
     }
     VerifyRound {
         name: "verify-round",

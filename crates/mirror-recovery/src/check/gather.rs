@@ -19,7 +19,7 @@ use tarn_wire::{Str, Uuid};
 
 use super::facts::{Facts, mirrored_topics};
 use super::survey::Survey;
-use super::{Checks, bucket, local, verified};
+use super::{Checks, bucket, clients, local, verified};
 use crate::configs::ReadErrors;
 use crate::offsets::promotion::{self, GroupFinding, Purpose};
 use crate::source_health::SourceHealth;
@@ -186,6 +186,13 @@ impl Checks {
         let of_node = blocking(move || node.map(|it| (it.log_dirs(), it.certificates()))).await;
         let (dirs, listeners) = of_node.unwrap_or_default();
         let mut items = local::disks(id, dirs, settings);
+        if let Some(node) = self.node.get() {
+            items.extend(clients::local(
+                &self.broker.settings,
+                mirror,
+                &node.client_listeners(),
+            ));
+        }
         let (broker, name) = (self.broker.clone(), mirror.clone());
         items.push(blocking(move || local::transactions(&broker, &name)).await);
         let (readiness, name) = (self.readiness.clone(), mirror.clone());

@@ -68,12 +68,24 @@ pub struct Logins {
     pub has_external: bool,
 }
 
+/// A listener of this broker that clients may use.
+pub struct ClientListener {
+    /// Its name.
+    pub name: String,
+    /// The host that it advertises.
+    pub host: String,
+    /// Whether it uses TLS with a certificate that does not cover that host.
+    pub lacks_name: bool,
+}
+
 /// What only the server knows about this broker. Every method may block.
 pub trait LocalNode: Send + Sync + 'static {
     /// Its log directories.
     fn log_dirs(&self) -> Vec<LogDirSpace>;
     /// The name of each TLS listener, and when its certificate expires in epoch seconds.
     fn certificates(&self) -> Vec<(String, u64)>;
+    /// Its client listeners.
+    fn client_listeners(&self) -> Vec<ClientListener>;
     /// The logins of its client listeners.
     fn logins(&self) -> Logins;
     /// The value of a broker config at startup, or its default.

@@ -182,6 +182,6 @@ mod tests {
 
     #[test]
     fn the_last_item_has_the_last_id() {
-        assert_eq!(ITEM_IDS[Item::NodeIds as usize..], ["node-ids"]);
+        assert_eq!(ITEM_IDS[Item::Clients as usize..], ["clients"]);
     }
 }

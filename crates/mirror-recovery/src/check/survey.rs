@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_client::Versions;
+use tarn_client::{HostPort, Versions};
 use tarn_metadata::TRANSACTION_VERSION;
 use tarn_metadata::acl::Acl;
 use tarn_mirror_control::broker::Broker;
@@ -88,6 +88,7 @@ pub(super) type SourceTopics = BTreeMap<Str, usize>;
 #[derive(Clone, Default)]
 pub(super) struct Survey {
     pub broker_ids: Known<BTreeSet<NodeId>>,
+    pub addresses: Known<Vec<HostPort>>,
     pub api_versions: Known<Versions>,
     pub topics: Known<SourceTopics>,
     /// The topics for which each group has offsets.
@@ -119,6 +120,7 @@ impl Survey {
         if let Some(error) = &self.broker_ids.error {
             let errors = [
                 &mut self.api_versions.error,
+                &mut self.addresses.error,
                 &mut self.topics.error,
                 &mut self.groups.error,
                 &mut self.acls.error,
@@ -142,15 +144,17 @@ impl Survey {
                 _ => Ok(false),
             }
         };
-        let ((topics, groups), acls, users, has_ids, api_versions) = tokio::join!(
+        let ((topics, groups), acls, users, has_ids, api_versions, addresses) = tokio::join!(
             topics_and_groups,
             within(wait_ms, source.acls()),
             within(wait_ms, source.scram_users()),
             transactional_ids,
             within(wait_ms, source.api_versions()),
+            within(wait_ms, source.broker_addresses()),
         );
         let now_ms = broker.now_ms();
         self.api_versions.update(api_versions, now_ms);
+        self.addresses.update(addresses, now_ms);
         self.topics.update(topics, now_ms);
         self.groups.update(groups, now_ms);
         let acls = or_default(acls).map(|it| it.valid);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tarn_metadata::DesiredState;
 use tarn_mirror_control::access::{need, need_broker, need_topic};
-use tarn_mirror_control::commands::{TopicResult, offset_gap};
+use tarn_mirror_control::commands::{TopicResult, offset_gap, standby};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::commands::Command;
 use tarn_mirror_control::revision::Caller;
@@ -181,8 +181,30 @@ impl ConsistentPoints {
         })
     }
 
+    /// Has the loop read the ends of the topics that have failed over, and after a switchover the
+    /// source's final state. Returns whether it has.
+    pub(crate) async fn begin_adoption(&self, mirror: &str) -> bool {
+        if self.sync.local.is_none() {
+            return true;
+        }
+        let image = self.sync.broker.image();
+        let stopped = image
+            .members_of(mirror)
+            .filter(|(_, member)| member.stopped);
+        let topics = stopped.map(|(topic, _)| topic.clone()).collect();
+        let preview = self.in_loop(mirror, topics, ConsistentAction::Preview, 0);
+        let is_scanned = preview.await.is_ok_and(|response| !response.is_stopping);
+        match standby::switched_topics(&image, mirror) {
+            Some(topics) if is_scanned => {
+                let adopted = self.in_loop(mirror, topics, ConsistentAction::AdoptFinal, 0);
+                adopted.await.is_ok()
+            }
+            _ => is_scanned,
+        }
+    }
+
     /// Also true until the loop has seen the latest failover.
-    fn is_adopting(&self, mirror: &str) -> bool {
+    pub(crate) fn is_adopting(&self, mirror: &str) -> bool {
         let image = self.sync.broker.image();
         let changed = image.members_of(mirror).map(|it| it.1.change_offset).max();
         let adoption = self.shared(mirror).and_then(|it| it.lock().adoption);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tarn_client::{MetadataTopics, Versions, text_cut};
+use tarn_client::{HostPort, MetadataTopics, Versions, text_cut};
 use tarn_metadata::ResourceType;
 use tarn_mirror_model::config::comparison::{EffectiveConfigs, compared_broker_configs};
 use tarn_mirror_model::task::join_all;
@@ -35,6 +35,17 @@ pub(super) fn accepted(api: &str, code: i16) -> Result<(), SourceError> {
 pub(super) async fn broker_ids(client: &SourceClient) -> Result<BTreeSet<NodeId>, SourceError> {
     let brokers = client.metadata(&MetadataTopics::None).await?.brokers;
     Ok(brokers.iter().map(|it| NodeId(it.node_id)).collect())
+}
+
+pub(super) async fn broker_addresses(client: &SourceClient) -> Result<Vec<HostPort>, SourceError> {
+    let brokers = client.metadata(&MetadataTopics::None).await?.brokers;
+    let addresses = brokers.iter().filter_map(|broker| {
+        Some(HostPort {
+            host: broker.host.detach(),
+            port: broker.port.try_into().ok()?,
+        })
+    });
+    Ok(addresses.collect())
 }
 
 pub(super) async fn api_versions(client: &SourceClient) -> Result<Versions, SourceError> {

@@ -88,12 +88,14 @@ impl MirrorService {
             } => {
                 self.wait_marked_stopped(&mirror).await;
                 let name = mirror.clone();
+                let mut listeners = self.broker.settings.standby_listeners.iter();
+                let has_listener = listeners.any(|listener| listener.mirror == mirror);
                 let decide = move |image: &Image, _: &mut dyn Planner| {
-                    Ok(Decision::without_topics(delete_mirror(
-                        image,
-                        &mirror,
-                        state_validation_offset,
-                    )?))
+                    let mut records = delete_mirror(image, &mirror, state_validation_offset)?;
+                    if has_listener {
+                        records.extend(commands::standby::before_deletion(image, &mirror));
+                    }
+                    Ok(Decision::without_topics(records))
                 };
                 let result = self.broker.decide(durable::DELETE_MIRROR, decide).await;
                 command.of_mirror(&name, "delete", &result);

@@ -11,6 +11,7 @@ use tarn_metadata::acl::{Acl, AclResourceType, Operation, PatternType, Permissio
 use tarn_mirror::partition::{FailureKind, MirrorPartition};
 use tarn_mirror::seam::FetchFailure;
 use tarn_mirror::{DURABLE_WRITES, DurableWrites, Moment};
+use tarn_mirror_control::commands::standby::Stage;
 use tarn_records::ControlType;
 use tarn_wire::{ApiKey, Str, messages as m};
 
@@ -218,6 +219,7 @@ async fn act_once(world: &World, write: &str) {
         "store PAUSED" => drop(world.pause("t").await),
         "mark mirror topics stopped"
         | "store STOPPING"
+        | "open or close standby listeners"
         | "store STOPPED"
         | "skip offsets"
         | "end an open transaction"
@@ -317,6 +319,7 @@ async fn holds(world: &World, write: &str) -> bool {
             state("t").await == "MIRRORING" && world.plane.is_fetching("t", 0)
         }
         _ if switches::WRITES.contains(&write) => switches::holds(world, write).await,
+        "open or close standby listeners" => Stage::of(&image, MIRROR) == Stage::Open,
         // A failover, whoever wanted it.
         _ => image.membership("t").is_some_and(|m| m.stopped) && state("t").await == "STOPPED",
     }

@@ -12,6 +12,7 @@ use tarn_mirror::revision::{Caller, ConnectionRevision};
 use tarn_mirror::seam::FetchEvents;
 use tarn_mirror::service::Body;
 use tarn_mirror::service::{MirrorReply, Seams};
+use tarn_mirror::standby::{StandbyListener, StandbyMode};
 use tarn_records::BatchBuilder;
 use tarn_replica::{AppendOrigin, ReplicaError};
 use tarn_types::TimeMs;
@@ -63,6 +64,11 @@ impl World {
         let mut settings = broker::settings(refresh_interval_ms, 20);
         let after = "mirror.source.topic.deletion.after.ms";
         settings.defaults.insert(after.into(), "300".into());
+        settings.standby_listeners.push(StandbyListener {
+            name: "CLIENTS".into(),
+            mirror: MIRROR.into(),
+            static_mode: StandbyMode::Auto,
+        });
         let node = Node::open(dir).await;
         let broker = node.with_seams(settings, Arc::new(plane.clone()), seams, |_| {});
         World { broker, plane }

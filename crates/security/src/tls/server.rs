@@ -15,7 +15,7 @@ use super::mapping::MappingRules;
 use super::reloading::{Loaded, Reloading};
 use super::stores::{self, KEYSTORE_LOCATION, TRUSTSTORE_LOCATION};
 use super::suites::Offer;
-use super::trust::{ClientVerifier, Trust};
+use super::trust::{ClientVerifier, Trust, is_valid_for};
 use crate::{InvalidKey, Principal, Properties};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -40,6 +40,13 @@ impl ServerTls {
     /// When the first certificate of its own chain expires, epoch seconds. Reads no file.
     pub fn expires_at_secs(&self) -> Option<u64> {
         self.0.expires_at_secs()
+    }
+
+    /// Whether its certificate covers a host name or address. Reads no file.
+    pub fn covers(&self, host: &str) -> bool {
+        let server = self.0.current();
+        let leaf = server.identity.cert.first();
+        leaf.is_some_and(|leaf| is_valid_for(leaf, host))
     }
 
     /// For the next handshake.

@@ -192,6 +192,20 @@ fn without_repeats<'a>(intermediates: &[CertificateDer<'a>]) -> Vec<CertificateD
     kept
 }
 
+/// Whether a Java client that trusts `leaf` accepts it for `host`.
+pub(super) fn is_valid_for(leaf: &CertificateDer<'_>, host: &str) -> bool {
+    let (Ok(name), Ok(own)) = (ServerName::try_from(host), Certificate::parse(leaf)) else {
+        return false;
+    };
+    if ParsedCertificate::try_from(leaf).is_ok_and(|own| verify_server_name(&own, &name).is_ok()) {
+        return true;
+    }
+    let mut names = own.alternative_names().unwrap_or_default().iter();
+    matches!(name, ServerName::DnsName(_))
+        && !names.any(|name| matches!(name, GeneralName::DNSName(_)))
+        && own.common_name().is_some_and(|name| covers(name, host))
+}
+
 /// Whether `name` is `host`, or a wildcard for its first label below at least two others.
 fn covers(name: &str, host: &str) -> bool {
     match (name.strip_prefix("*."), host.split_once('.')) {

@@ -67,14 +67,24 @@ fn broker_listener(config: &Config) -> Result<&Listener, String> {
     if !config.is_broker {
         return Err("needs a node with the broker role".into());
     }
-    let (key, mut all) = (keys::CONSOLE_BROKER_LISTENER_NAME, config.listeners.iter());
+    let key = keys::CONSOLE_BROKER_LISTENER_NAME;
+    // The console is needed while a standby listener is closed.
+    let mut all = config
+        .listeners
+        .iter()
+        .filter(|listener| !config.is_standby(&listener.name));
     let found = match config.text(key).filter(|name| !name.is_empty()) {
         Some(name) => all.find(|it| it.name.eq_ignore_ascii_case(name)),
         None => all
             .filter(|it| !config.is_for_brokers_only(&it.name))
             .min_by_key(|it| !it.protocol.has_sasl()),
     };
-    found.ok_or_else(|| format!("{} must name a broker listener of this node", key.name()))
+    found.ok_or_else(|| {
+        format!(
+            "{} must name a broker listener of this node without standby.mirror",
+            key.name()
+        )
+    })
 }
 
 fn mechanisms(config: &Config, listener: &Listener) -> Result<Vec<Mechanism>, String> {
@@ -132,6 +142,14 @@ mod tests {
         for (lines, expected) in [
             ("", "SASL_SSL 2"),
             ("console.listener=", "off"),
+            (
+                "listener.name.sasl_ssl.standby.mirror=m|console.listener=http://[::1]:5",
+                "PLAINTEXT 0",
+            ),
+            (
+                "listener.name.ssl.standby.mirror=m|console.broker.listener.name=SSL",
+                "without standby.mirror",
+            ),
             ("console.listener=localhost:5", "use http://HOST:PORT"),
             (plain, "must be a loopback address"),
             (

@@ -42,7 +42,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Node and cluster", &[""]),
     ("Listeners, connections and requests", &[
         "advertised.", "connections.", "decompression.", "fetch.", "inter.", "listener", "max.",
-        "produce.", "queued.", "request.", "response.", "socket.", "unstable."]),
+        "produce.", "queued.", "request.", "response.", "socket.", "standby.", "unstable."]),
     ("Logs", &["compression.", "log.", "message.", "num.recovery.", "producer."]),
     ("Replication", &[
         "follower.", "leader.replication.", "min.insync.", "num.replica.", "replica.", "unclean."]),
@@ -149,6 +149,7 @@ fn section(key: &BrokerKey) -> &'static str {
 fn dynamic(key: &BrokerKey) -> &'static str {
     match key.update() {
         Update::Live if key.def.name.starts_with("ssl.") => "per listener",
+        Update::Live if key.def.name.starts_with("standby.") => "per listener",
         Update::Live => "yes",
         Update::AtRestart => "at restart",
         Update::Ignored | Update::Rejected => "no",

@@ -68,6 +68,7 @@ pub(super) fn build(set: Set) -> Result<Config, ConfigError> {
         is_controller: roles.controller,
         listeners,
         controller_listeners,
+        standby_listeners: Vec::new(),
         metrics_listener: None,
         console: None,
         advertised_listeners,

@@ -1,5 +1,5 @@
-//! Logs requests that fail because of their version. Many clients retry these silently, so the log
-//! is the only place that names them.
+//! Reports requests that fail because of their version, in the log and in the status of mirrors.
+//! Many clients retry these silently.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tarn_wire::ApiKey;
 
 use super::connection::ConnectionContext;
+use crate::node::Node;
 
 /// A client id is logged once in this time for each API and version, so that a client that retries
 /// quickly does not hide the others.
@@ -24,6 +25,7 @@ struct Window {
 
 #[cold]
 pub(super) fn log(
+    node: &Node,
     connection: &ConnectionContext,
     key: ApiKey,
     version: i16,
@@ -31,6 +33,14 @@ pub(super) fn log(
     reason: &dyn Display,
 ) {
     let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
+    // Applications use only Kafka's APIs.
+    if let Some(mirror) = &node.mirror
+        && (ApiKey::PRODUCE..=ApiKey::DELETE_SHARE_GROUP_OFFSETS).contains(&key)
+    {
+        mirror
+            .service
+            .record_rejected_request(key, version, client_id);
+    }
     if is_due(key, version, client_id) {
         tracing::warn!(
             api = %key, version, client_id, peer = %connection.peer, %reason,

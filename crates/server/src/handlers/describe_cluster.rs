@@ -3,9 +3,13 @@
 use std::sync::Arc;
 
 use tarn_client::HostPort;
-use tarn_security::acl::Rights;
+use tarn_metadata::Image;
+use tarn_mirror::standby::{ListenerState, StandbyListener};
+use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::NodeId;
-use tarn_wire::messages::describe_cluster_response::DescribeClusterBroker;
+use tarn_wire::messages::describe_cluster_response::{
+    DescribeClusterBroker, DescribedStandbyListener,
+};
 use tarn_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use tarn_wire::{ErrorCode, Str};
 
@@ -17,6 +21,8 @@ use crate::node::Node;
 const BROKERS: i8 = 1;
 /// `endpoint_type` of controllers.
 const CONTROLLERS: i8 = 2;
+/// The number of brokers whose addresses describe a standby listener.
+const ADDRESSES_MAX: usize = 3;
 
 pub(crate) async fn handle(
     node: &Arc<Node>,
@@ -59,6 +65,7 @@ pub(crate) async fn handle(
         cluster_id: node.cluster_id.clone(),
         controller_id: controller_id(node, here).await.0,
         brokers,
+        standby_listeners: standby_listeners(node, call, &image),
         // The gate narrows them for a caller who has fewer.
         cluster_authorized_operations: access::cluster_operations(
             &Rights::ALL,
@@ -66,6 +73,37 @@ pub(crate) async fn handle(
         ),
         ..DescribeClusterResponse::default()
     }
+}
+
+/// The standby listeners, for a caller who may describe their mirror or the cluster.
+fn standby_listeners(node: &Node, call: &Call, image: &Image) -> Vec<DescribedStandbyListener> {
+    let rights = node.rights(call);
+    let is_visible = |listener: &&StandbyListener| {
+        rights.may(Operation::Describe, Resource::mirror(&listener.mirror))
+            || rights.may(Operation::Describe, Resource::CLUSTER)
+    };
+    let describe = |listener: &StandbyListener| {
+        let state = ListenerState::of(listener, node.id(), image);
+        let addresses = image.active_brokers().filter_map(|broker| {
+            let (host, port) = node.endpoint(image, broker, &listener.name)?;
+            let port = port.try_into().ok()?;
+            Some(HostPort { host, port }.to_string())
+        });
+        DescribedStandbyListener {
+            name: listener.name.clone(),
+            mirror_name: state.mirror().cloned().unwrap_or_default(),
+            mode: Str::from_static(state.mode.name()),
+            phase: state.phase() as i8,
+            text: state.to_string().into(),
+            addresses: Vec::from_iter(addresses.take(ADDRESSES_MAX))
+                .join(",")
+                .into(),
+            is_in_use: listener.name == *call.connection.listener.name,
+            ..Default::default()
+        }
+    };
+    let listeners = node.config.standby_listeners.iter();
+    listeners.filter(is_visible).map(describe).collect()
 }
 
 /// The voters.

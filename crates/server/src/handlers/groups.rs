@@ -109,9 +109,9 @@ pub(crate) async fn delete_groups(
     node.groups.delete_groups(request).await
 }
 
-fn log_if_for_zookeeper(call: &Call) {
+fn log_if_for_zookeeper(node: &Node, call: &Call) {
     if call.version == ZOOKEEPER_OFFSETS_VERSION {
-        call.log_rejected_version(&"this version keeps offsets in ZooKeeper");
+        call.log_rejected_version(node, &"this version keeps offsets in ZooKeeper");
     }
 }
 
@@ -121,7 +121,7 @@ pub(crate) async fn offset_commit(
     call: &Call,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    log_if_for_zookeeper(call);
+    log_if_for_zookeeper(node, call);
     node.groups.offset_commit(request, call.version).await
 }
 
@@ -131,7 +131,7 @@ pub(crate) async fn offset_fetch(
     call: &Call,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
-    log_if_for_zookeeper(call);
+    log_if_for_zookeeper(node, call);
     let reserve = |bytes: usize| call.reserve(bytes);
     node.groups
         .offset_fetch(request, call.version, &reserve)

@@ -47,12 +47,30 @@ async fn respond(request: Parts, peer: SocketAddr, monitored: Arc<Monitored>) ->
     match request.uri.path() {
         // A node that cannot go on ends by itself; one that answers needs no restart.
         "/healthz" => line(StatusCode::OK, "ok"),
-        "/readyz" => match monitored.readiness() {
-            Ok(()) => line(StatusCode::OK, "ok"),
-            Err(reason) => line(StatusCode::SERVICE_UNAVAILABLE, reason),
-        },
+        "/readyz" => readiness(request.uri.query().unwrap_or_default(), &monitored),
         "/metrics" => metrics(&request.headers, peer, monitored).await,
         _ => line(StatusCode::NOT_FOUND, "try /metrics, /healthz or /readyz"),
+    }
+}
+
+fn readiness(query: &str, monitored: &Monitored) -> Response<String> {
+    let asked = query
+        .split('&')
+        .find_map(|pair| pair.strip_prefix("listener="));
+    let mut listeners = monitored.config.listeners.iter();
+    let readiness = match asked.map(str::to_ascii_uppercase) {
+        None => monitored.readiness(),
+        Some(name) if listeners.any(|own| own.name == name) => monitored.listener_readiness(&name),
+        Some(_) => {
+            return line(
+                StatusCode::NOT_FOUND,
+                "this node has no such broker listener",
+            );
+        }
+    };
+    match readiness {
+        Ok(()) => line(StatusCode::OK, "ok"),
+        Err(reason) => line(StatusCode::SERVICE_UNAVAILABLE, reason),
     }
 }
 

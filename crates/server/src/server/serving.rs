@@ -16,6 +16,7 @@ use crate::metrics::requests::{RequestCounters, Traffic};
 use crate::net::budget::{ByteBudget, Shares};
 use crate::net::connection::{self, ConnectionSettings};
 use crate::net::listener::{self, ConnectionCounter};
+use crate::net::standby::StandbyPort;
 use crate::node::Node;
 
 /// Bytes of large login frames in memory. Strangers must not use up the budget of requests.
@@ -33,9 +34,15 @@ const CONTROLLER_SHARES: Shares = Shares {
     address_percent: 50,
 };
 
+/// The port of a listener.
+pub(super) enum Port {
+    Open(tarn_transport::Listener),
+    Standby(StandbyPort),
+}
+
 /// A listener that is bound but not served yet.
 pub(super) struct Socket {
-    pub(super) listener: tarn_transport::Listener,
+    pub(super) port: Port,
     pub(super) name: Arc<str>,
     pub(super) controller: bool,
     pub(super) sasl: Option<ListenerSasl>,
@@ -152,11 +159,56 @@ pub(super) fn serve(served: &ServedNode, sockets: Vec<Socket>, serving: &Serving
                 .run_until_cancelled_owned(sasl.keep_keys_fresh());
             serving.connections.spawn(follow);
         }
-        let (served, tasks, stop_all) = (
-            served.clone(),
-            serving.connections.clone(),
-            serving.stop.clone(),
-        );
+        spawn_acceptor(served, socket.port, settings, serving);
+    }
+}
+
+fn spawn_acceptor(
+    served: &ServedNode,
+    port: Port,
+    settings: ConnectionSettings,
+    serving: &Serving,
+) {
+    let gate = served.get().standby_gate(&settings.listener.name).cloned();
+    let acceptor = Acceptor {
+        served: served.clone(),
+        settings,
+        serving: serving.clone(),
+    };
+    let stop = serving.stop.clone();
+    match port {
+        Port::Open(listener) => {
+            serving.connections.spawn(acceptor.run(listener, stop));
+        }
+        Port::Standby(port) => {
+            let gate = gate.expect("the port and the gate come from the same config");
+            let accept = move |listener, stop| acceptor.clone().run(listener, stop);
+            let work = port.serve(gate, stop, accept);
+            let closing = serving.closing.clone();
+            serving
+                .connections
+                .spawn(closing.run_until_cancelled_owned(work));
+        }
+    }
+}
+
+/// Serves the connections of one listener.
+#[derive(Clone)]
+struct Acceptor {
+    served: ServedNode,
+    settings: ConnectionSettings,
+    serving: Serving,
+}
+
+impl Acceptor {
+    /// Accepts until the server closes. `stop` ends the connections.
+    async fn run(self, socket: tarn_transport::Listener, stop: CancellationToken) {
+        let Acceptor {
+            served,
+            settings,
+            serving,
+        } = self;
+        let name = settings.listener.name.clone();
         let serve = move |incoming, peer, permit| {
             let work = connection::serve(
                 incoming,
@@ -164,16 +216,10 @@ pub(super) fn serve(served: &ServedNode, sockets: Vec<Socket>, serving: &Serving
                 permit,
                 served.get(),
                 settings.clone(),
-                stop_all.child_token(),
+                stop.child_token(),
             );
-            tasks.spawn(work);
+            serving.connections.spawn(work);
         };
-        serving.connections.spawn(listener::accept_loop(
-            socket.listener,
-            socket.name,
-            serving.counter.clone(),
-            serving.closing.clone(),
-            serve,
-        ));
+        listener::accept_loop(socket, name, serving.counter, serving.closing, serve).await;
     }
 }

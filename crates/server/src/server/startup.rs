@@ -18,7 +18,7 @@ use tarn_transaction::TransactionCoordinator;
 use tarn_wire::{Str, Uuid};
 
 use super::registration::{self, Registration};
-use super::serving::{self, ServedNode, Serving, Socket};
+use super::serving::{self, Port, ServedNode, Serving, Socket};
 use super::{BoundListener, Followers, Server, directories, incarnations, settings};
 use crate::config::{BetweenNodes, Config, Listener, keys};
 use crate::console::ConsoleListener;
@@ -27,6 +27,7 @@ use crate::fetch_session::SessionCache;
 use crate::live::Live;
 use crate::metrics::Monitoring;
 use crate::net::listener;
+use crate::net::standby::{Gate, StandbyPort};
 use crate::node::{Applied, Node};
 use crate::storage::{self, FirstVoters};
 use crate::tls::TlsListeners;
@@ -307,6 +308,7 @@ impl Assembly {
             stop: stop.clone(),
             live: Live::new(config, &image),
             connections: self.serving.counter.clone(),
+            standby: config.standby_listeners.iter().map(Gate::new).collect(),
             quotas: Arc::new(settings::quotas(config, &image)),
             tls: self.tls.clone(),
             config: config.clone(),
@@ -352,17 +354,20 @@ fn partitions_failed(error: ReplicaError) -> StartError {
     }
 }
 
+fn backlog(config: &Config) -> u32 {
+    config.number(keys::SOCKET_LISTEN_BACKLOG_SIZE).max(1) as u32
+}
+
 async fn bind(
     config: &Config,
     wanted: &Listener,
 ) -> Result<(tarn_transport::Listener, SocketAddr), StartError> {
-    let backlog = config.number(keys::SOCKET_LISTEN_BACKLOG_SIZE).max(1) as u32;
     let failed = |source| StartError::Bind {
         listener: wanted.name.clone(),
         address: format!("{}:{}", wanted.host, wanted.port),
         source,
     };
-    let listener = listener::bind(&wanted.host, wanted.port, backlog)
+    let listener = listener::bind(&wanted.host, wanted.port, backlog(config))
         .await
         .map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
@@ -407,8 +412,12 @@ async fn bind_all(config: &Config) -> Result<(Vec<BoundListener>, Vec<Socket>), 
             name: wanted.name.clone(),
             address,
         });
+        let port = match config.is_standby(&wanted.name) {
+            true => Port::Standby(StandbyPort::new(listener, address, backlog(config))),
+            false => Port::Open(listener),
+        };
         sockets.push(Socket {
-            listener,
+            port,
             name: Arc::from(wanted.name.as_str()),
             controller,
             sasl: config.listener_sasl(wanted)?,

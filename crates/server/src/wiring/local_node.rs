@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use tarn_mirror::service::check::{InternalReplication, LocalNode, LogDirSpace, Logins};
+use tarn_mirror::service::check::{
+    ClientListener, InternalReplication, LocalNode, LogDirSpace, Logins,
+};
 use tarn_replica::ReplicaManager;
 use tarn_security::acl::Authorizer;
 use tarn_security::sasl::{Authenticator, KERBEROS_RULES, Mechanism, jaas_options};
@@ -54,6 +56,20 @@ impl LocalNode for ThisNode {
         listeners
             .filter_map(|(name, own)| Some((name.to_owned(), own.tls.expires_at_secs()?)))
             .collect()
+    }
+
+    fn client_listeners(&self) -> Vec<ClientListener> {
+        let advertised = self.config.advertised_listeners.iter();
+        let for_clients = advertised.filter(|own| !self.config.is_for_brokers_only(&own.name));
+        let described = for_clients.map(|own| {
+            let handshake = self.tls.handshake(&own.name);
+            ClientListener {
+                name: own.name.clone(),
+                host: own.host.clone(),
+                lacks_name: handshake.is_some_and(|handshake| !handshake.tls.covers(&own.host)),
+            }
+        });
+        described.collect()
     }
 
     fn logins(&self) -> Logins {

@@ -127,6 +127,7 @@ fn broker_settings(config: &Config, cluster_id: &str) -> BrokerSettings {
         keys::MIRROR_STATE_TOPIC_NUM_PARTITIONS,
         keys::MIRROR_TOPIC_NUM_PARTITIONS,
     );
+    settings.standby_listeners = config.standby_listeners.clone();
     settings.group_defaults = config.group_defaults.clone();
     settings.inter_broker_listener = Some(Str::from(config.listener_between_brokers()));
     settings.state_topic_partitions =

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::host::{ADDRESSES, Host, Server, scratch};
 use crate::operations::Operation;
-use crate::requests::{Damage, Fault, Outage, TOPIC};
+use crate::requests::{Damage, Fault, MIRROR, Outage, TOPIC};
 use crate::scenario::{Scenario, Topology};
 use crate::state::Side;
 
@@ -21,7 +21,7 @@ pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Short timeouts and small internal topics keep a sequence cheap.
 const COMMON: &str = "\
 controller.listener.names=CONTROLLER
-listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,STANDBY:PLAINTEXT
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS
 auto.create.topics.enable=false
@@ -99,6 +99,11 @@ impl<'a> Layout<'a> {
         self.address(2 * id - 2)
     }
 
+    /// The addresses of up to four nodes come first.
+    pub(super) fn standby(&self, id: i32) -> SocketAddr {
+        self.address(7 + id)
+    }
+
     fn controller(&self, id: i32) -> SocketAddr {
         self.address(2 * id - 1)
     }
@@ -157,14 +162,18 @@ impl<'a> Node<'a> {
     fn config(&self, scenario: &Scenario) -> String {
         let (id, layout, topology) = (self.id, &self.layout, &self.layout.topology);
         let is_controller = topology.controller_ids().contains(&id);
-        let broker = format!("PLAINTEXT://{}", layout.broker(id));
+        let mut broker = format!("PLAINTEXT://{}", layout.broker(id));
+        let mut text = COMMON.to_owned();
+        if scenario.has_standby && layout.side == Side::B {
+            broker += &format!(",STANDBY://{}", layout.standby(id));
+            text += &format!("listener.name.standby.standby.mirror={MIRROR}\n");
+        }
         let controller = format!("CONTROLLER://{}", layout.controller(id));
         let (roles, listeners) = match (topology.broker_ids().contains(&id), is_controller) {
             (true, true) => ("broker,controller", format!("{broker},{controller}")),
             (_, false) => ("broker", broker),
             (false, true) => ("controller", controller),
         };
-        let mut text = COMMON.to_owned();
         let mut set =
             |key: &str, value: &dyn std::fmt::Display| text += &format!("{key}={value}\n");
         set("node.id", &id);

@@ -31,6 +31,10 @@ pub enum Claim {
     Failback,
     /// A group that moves to the other cluster skips no record.
     Positions,
+    /// A standby listener is open from a failover until its failback, and at no other time.
+    Standby,
+    /// A salvage returns exactly the committed records that the destination lacks.
+    Salvage,
 }
 
 impl Claim {

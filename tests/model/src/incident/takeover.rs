@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::claims::Claim;
 use super::commands::rows;
 use super::plan::Command;
@@ -29,6 +31,7 @@ impl World<'_> {
         self.phase = Phase::FailedOver;
         self.takeover_id = self.last_id;
         self.write()?;
+        self.check_standby_opens()?;
         self.repair()
     }
 
@@ -155,9 +158,46 @@ impl World<'_> {
             let row = &reported[partition];
             let is_exact = copied == written && row["copiedRecords"] == copied.len();
             Claim::Failback.require(is_exact, format_args!("{row}: {copied:?} of {written:?}"))?;
+            if command == Command::FailbackKeepingOffsets {
+                self.check_reported_offsets(&row["offsets"], log, &kafka[partition])?;
+            }
         }
         self.phase = Phase::FailedBack;
         Ok(())
+    }
+
+    /// The offsets of the records that were written since the takeover.
+    fn new_offsets(&self, log: &Log) -> Vec<i64> {
+        let new = log
+            .records
+            .iter()
+            .filter(|(_, record)| record.id > self.takeover_id);
+        new.map(|(offset, _)| *offset).collect()
+    }
+
+    /// No offset is lower on Kafka, and the report counts those that are higher.
+    fn check_reported_offsets(&self, reported: &Value, tarn: &Log, kafka: &Log) -> Result {
+        let pairs = Vec::from_iter(
+            self.new_offsets(tarn)
+                .into_iter()
+                .zip(self.new_offsets(kafka)),
+        );
+        let higher = pairs.iter().filter(|(tarn, kafka)| kafka > tarn).count();
+        let is_true = pairs.iter().all(|(tarn, kafka)| kafka >= tarn)
+            && kafka.end >= tarn.end
+            && reported["higherRecords"] == higher
+            && reported["equal"] == (higher == 0);
+        Claim::Failback.require(is_true, format_args!("{reported} for {pairs:?}"))
+    }
+
+    pub(super) fn expect_equal_offsets(&mut self) -> Result {
+        let mut found = Vec::new();
+        for side in Side::BOTH {
+            let logs = self.final_logs(side)?;
+            let offsets = Vec::from_iter(logs.iter().map(|log| (self.new_offsets(log), log.end)));
+            found.push((offsets, self.position(side)?));
+        }
+        Claim::Failback.require(found[0] == found[1], format_args!("{found:?}"))
     }
 
     /// The group has an offset on Kafka, and it is not after the copy of any unread record.

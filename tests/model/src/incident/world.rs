@@ -136,7 +136,8 @@ impl<'a> World<'a> {
     pub(super) fn start(plan: &'a Plan, host: &'a dyn Faults, dir: &'a Path) -> Result<Self> {
         let topologies = plan.shapes.map(Shape::topology);
         let configs = Side::BOTH.map(|side| broker_configs(plan, side));
-        let scenario = Scenario::of_clusters(topologies, configs);
+        let mut scenario = Scenario::of_clusters(topologies, configs);
+        scenario.has_standby = !matches!(plan.steps[..], [Step::Tour(_)]);
         let site = |side: Side| -> Result<Site<'a>> {
             let topology = topologies[side as usize];
             let mut cluster = Cluster::format(side, &scenario, host, dir).map_err(text)?;

@@ -10,7 +10,7 @@ use crate::host::Output;
 use crate::requests::{MIRROR, Outage, Result};
 use crate::state::{Role, Side};
 
-const ITEMS: usize = 19;
+const ITEMS: usize = 20;
 /// From best to worst, each with its exit code.
 const STATUSES: [(&str, i32); 4] = [("pass", 0), ("warn", 0), ("unknown", 5), ("fail", 4)];
 /// The exit code of a check that could not run.

@@ -5,6 +5,7 @@ use tarn_metadata::config::ConfigType::{Boolean, Int, List, Long, Password, Stri
 use tarn_metadata::config::ConfigValue;
 use tarn_metadata::config::Validator::{Any, AtLeast, Between, OneOf, Rule};
 use tarn_mirror::revision::RevisionSetting;
+use tarn_mirror::standby::StandbyMode;
 use tarn_types::defaults::text;
 
 const PROTOTYPE: &str = "Tunes internals of the KIP-1279 prototype.";
@@ -16,6 +17,11 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Whether a resource without ACLs is open to all principals instead of only super users."),
     read_only("super.users", String, Some(""), Any,
         "Principals that bypass ACLs, separated by semicolons: User:alice;User:bob."),
+    read_only("standby.mirror", String, None, Any,
+        "With the prefix listener.name.NAME., makes that listener refuse connections until all \
+         topics of this mirror have failed over, and again after their failback."),
+    dynamic("standby.mode", String, Some("auto"), OneOf(&StandbyMode::NAMES),
+        "Whether a standby listener follows its mirror, or stays open or closed."),
     read_only("log.ack.durability", String, Some("disk"), OneOf(&["disk", "page-cache"]),
         "When a write with acks=all is acknowledged: once the in-sync replicas have synced it to \
          disk, or once they have it in the page cache, as in Kafka."),

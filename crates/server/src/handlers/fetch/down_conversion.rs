@@ -152,7 +152,7 @@ impl Response<'_> {
         let enabled = configs.and_then(|configs| configs.get(DOWN_CONVERSION));
         if enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("false")) {
             let reason = format!("topic {} has {DOWN_CONVERSION}=false", partition.topic());
-            self.call.log_rejected_version(&reason);
+            self.call.log_rejected_version(self.node, &reason);
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         Ok(())
@@ -228,7 +228,7 @@ impl Response<'_> {
             }
         };
         let reason = format!("cannot convert topic {}: {error}", partition.topic());
-        self.call.log_rejected_version(&reason);
+        self.call.log_rejected_version(self.node, &reason);
         code
     }
 }

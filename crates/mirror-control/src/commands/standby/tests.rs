@@ -1,0 +1,188 @@
+//! The stage after each sequence of changes to a mirror with the topics `a` and `b`.
+
+use tarn_metadata::{FORMAT_VERSION, feature_records};
+use tarn_wire::Uuid;
+use tarn_wire::messages::{RemoveTopicRecord, TopicRecord};
+
+use self::Step::*;
+use super::super::{Change, ChangeTopics, change_topics, delete_mirror, members};
+use super::*;
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Format(i16),
+    CreateMirror,
+    DeleteMirror,
+    Add(&'static str),
+    AddToOther(&'static str),
+    Want(&'static str),
+    Pause(&'static str),
+    FailOver(&'static str),
+    Promote(&'static str),
+    Exclude(&'static str),
+    Stop(&'static str),
+    Delete(&'static str),
+    FailBack(&'static str, FailbackPhase),
+    Advance,
+}
+
+fn id(topic: &str) -> Uuid {
+    Uuid([topic.as_bytes()[0]; 16])
+}
+
+fn records(image: &Image, step: Step) -> Vec<Record> {
+    let join = |topic: &str, id, mirror: &str| {
+        members::desire(
+            &topic.into(),
+            id,
+            &mirror.into(),
+            DesiredState::Mirroring,
+            id,
+        )
+    };
+    let change = |topic: &str, change, origin| {
+        let request = ChangeTopics {
+            topics: vec![(topic.into(), Uuid::ZERO)],
+            origin,
+            ..ChangeTopics::new("m".into(), change)
+        };
+        change_topics(image, &request).unwrap().records
+    };
+    match step {
+        Format(level) => feature_records(FORMAT_VERSION, level),
+        CreateMirror => vec![config_record("m", "bootstrap.servers", Some("a:1"))],
+        DeleteMirror => [
+            before_deletion(image, "m"),
+            delete_mirror(image, "m", None).unwrap(),
+        ]
+        .concat(),
+        Add(topic) if image.topic(topic).is_none() => {
+            let created = TopicRecord {
+                name: topic.into(),
+                topic_id: id(topic),
+                ..Default::default()
+            };
+            vec![created.into(), join(topic, id(topic), "m")]
+        }
+        Add(topic) => vec![join(topic, id(topic), "m")],
+        AddToOther(topic) => vec![join(topic, id(topic), "other")],
+        Want(topic) => vec![join(topic, Uuid::ZERO, "m")],
+        Pause(topic) => change(topic, Change::Pause, Move::Failover),
+        FailOver(topic) => change(topic, Change::Remove, Move::Failover),
+        Promote(topic) => change(topic, Change::Remove, Move::Switchover),
+        Exclude(topic) => change(topic, Change::Remove, Move::Automatic),
+        Stop(topic) => vec![members::stopped(image.membership(topic).unwrap())],
+        Delete(topic) => vec![Record::from(RemoveTopicRecord {
+            topic_id: id(topic),
+            ..Default::default()
+        })],
+        FailBack(topic, phase) => {
+            let state = FailbackState {
+                phase,
+                ..Default::default()
+            };
+            vec![state.to_record(image, "m", topic)]
+        }
+        Advance => advance(image, "m"),
+    }
+}
+
+/// Also checks that a snapshot has the same stage.
+fn check(level: i16, steps: &[&[Step]], expected: &Stage) -> Image {
+    let mut image = Image::default();
+    let setup = [Format(level), CreateMirror, Add("a"), Add("b")];
+    for step in setup.into_iter().chain(steps.concat()) {
+        let records = records(&image, step);
+        if !records.is_empty() {
+            let offset = image.offset() + records.len() as i64;
+            image = image.apply(&records, offset, 1).unwrap().0;
+        }
+    }
+    assert_eq!(Stage::of(&image, "m"), *expected, "{steps:?}");
+    let (restored, _) = Image::default()
+        .apply(&image.to_records(), 1_000, 1)
+        .unwrap();
+    assert_eq!(Stage::of(&restored, "m"), *expected, "{steps:?}");
+    restored
+}
+
+const A: &[Step] = &[FailOver("a"), Stop("a"), Advance];
+const B: &[Step] = &[FailOver("b"), Stop("b"), Advance];
+const A_BACK: Step = FailBack("a", FailbackPhase::Finished);
+const B_BACK: Step = FailBack("b", FailbackPhase::Finished);
+
+#[test]
+fn only_an_operators_failover_of_the_last_topic_opens() {
+    let b = || vec![Str::from("b")];
+    let cases: [(&[&[Step]], Stage); 11] = [
+        (&[&[Advance]], Stage::Mirroring),
+        (&[&[Delete("a"), Delete("b"), Advance]], Stage::Mirroring),
+        (&[&[Pause("b")], A], Stage::Partial(b())),
+        (&[A, &[FailOver("b"), Advance]], Stage::Stopping(b())),
+        (&[A, &[FailOver("b"), Stop("b")]], Stage::Due),
+        (&[A, &[FailOver("b"), Stop("b"), DeleteMirror]], Stage::Open),
+        (&[&[Pause("b"), Want("c")], A, B], Stage::Open),
+        (&[A, &[Delete("b"), Advance]], Stage::Open),
+        (&[A, &[Exclude("b"), Stop("b"), Advance]], Stage::Held),
+        (
+            &[A, &[Exclude("b"), Stop("b"), DeleteMirror]],
+            Stage::UnknownMirror,
+        ),
+        (&[&[Exclude("b"), Stop("b")], A], Stage::Open),
+    ];
+    for (steps, expected) in cases {
+        check(STANDBY_FORMAT, steps, &expected);
+    }
+}
+
+#[test]
+fn only_the_return_of_the_last_topic_closes() {
+    let copying = FailBack("b", FailbackPhase::Copying);
+    let cases: [(&[Step], Stage); 13] = [
+        (&[Add("c")], Stage::Open),
+        (&[Add("a")], Stage::Open),
+        (&[DeleteMirror, CreateMirror, Add("c")], Stage::Open),
+        (&[Delete("a"), Delete("b")], Stage::Open),
+        (&[A_BACK, copying], Stage::Open),
+        (&[Add("c"), FailOver("c"), A_BACK, B_BACK], Stage::Open),
+        (&[A_BACK, B_BACK], Stage::Returned),
+        (&[A_BACK, Delete("b")], Stage::Returned),
+        (&[Add("a"), AddToOther("b")], Stage::Returned),
+        (
+            &[DeleteMirror, CreateMirror, Add("a"), Add("b")],
+            Stage::Returned,
+        ),
+        (&[A_BACK, B_BACK, DeleteMirror], Stage::UnknownMirror),
+        (&[A_BACK, B_BACK, Advance, copying, Advance], Stage::Held),
+        (&[Add("a"), Add("b"), Advance], Stage::Mirroring),
+    ];
+    for (steps, expected) in cases {
+        check(STANDBY_FORMAT, &[A, B, steps], &expected);
+    }
+}
+
+#[test]
+fn a_second_failover_is_like_the_first() {
+    let back = &[A_BACK, B_BACK, Advance, Add("a"), Add("b")];
+    check(
+        STANDBY_FORMAT,
+        &[A, B, back, A],
+        &Stage::Partial(vec!["b".into()]),
+    );
+    check(STANDBY_FORMAT, &[A, B, back, A, B], &Stage::Open);
+}
+
+#[test]
+fn only_the_topics_of_the_latest_switchover_have_a_final_state() {
+    let promote: &[Step] = &[Promote("b"), Stop("b"), Advance];
+    let switched =
+        |steps: &[&[Step]]| switched_topics(&check(STANDBY_FORMAT, steps, &Stage::Open), "m");
+    assert_eq!(switched(&[A, promote]), Some(["b".into()].into()));
+    assert_eq!(switched(&[promote, A]), None);
+}
+
+#[test]
+fn nothing_is_stored_before_the_upgrade_is_finalized() {
+    check(4, &[A, B], &Stage::NotFinalized);
+    check(4, &[A, B, &[Format(STANDBY_FORMAT)]], &Stage::Due);
+}
