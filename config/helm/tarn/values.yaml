@@ -69,6 +69,8 @@ external:
   sourceRanges: []
   # A Secret whose entry tls.keystore covers these names. The default is tls.secretName.
   tlsSecretName: ""
+  # Refuses connections until all topics of this mirror have failed over. The pods stay ready.
+  standbyMirror: ""
 
 # The first SCRAM-SHA-512 user, who is also a super user. Each upgrade sets the password again.
 admin:

@@ -98,6 +98,29 @@ fn the_chart_renders_consistent_objects() {
 }
 
 #[test]
+fn probes_hooks_and_the_console_avoid_a_standby_listener() {
+    if !are_installed(&["helm"]) {
+        return;
+    }
+    let mut values = all_features();
+    values["external"]["standbyMirror"] = json!("prod");
+    values["clientProtocol"] = json!("SSL");
+    let objects = render(&values);
+    for line in [
+        "listener.name.external.standby.mirror=prod",
+        "console.listener=http://127.0.0.1:8080",
+    ] {
+        assert!(properties(&objects).contains(&line), "{line}");
+    }
+    let probe = &objects.template()["spec"]["containers"][0]["readinessProbe"];
+    assert_eq!(probe["httpGet"]["path"], "/readyz");
+
+    let objects = render(&json!({"config": {"listener.name.clients.standby.mirror": "prod"}}));
+    let hook = objects.all("Job").next().unwrap().to_string();
+    assert!(hook.contains(":9096") && !hook.contains(":9094"), "{hook}");
+}
+
+#[test]
 fn pods_restart_only_for_values_that_they_read_at_startup() {
     if !are_installed(&["helm"]) {
         return;
@@ -190,6 +213,10 @@ fn the_chart_rejects_values_that_conflict() {
     let variable = json!({"name": "KAFKA_NUM_PARTITIONS", "value": "2"});
     let login = json!({"sasl.jaas.config": "Module required username=\"a\" password=\"hunter2\";"});
     for (values, named) in [
+        (
+            json!({"external": {"standbyMirror": "m"}}),
+            "external.enabled",
+        ),
         (json!({"clientProtocol": "SSL"}), "tls.secretName"),
         (json!({"acls": {"enabled": true}}), "tls.secretName"),
         (
@@ -217,6 +244,7 @@ fn the_chart_rejects_values_that_conflict() {
     for (section, key, value, named) in [
         ("external", "host", json!("dr.example.com"), "{index}"),
         ("external", "type", json!("NodePort"), "external.port"),
+        ("external", "standbyMirror", json!("prd"), "not in mirrors"),
         ("rack", "names", json!(["a"]), "only one"),
         ("config", "listeners", json!("A://:1"), "external.enabled"),
         ("config", "broker.rack", json!("a"), "rack sets"),

@@ -1,6 +1,7 @@
 //! The procedures of docs/kubernetes.md, with the chart's pods and hooks as real processes.
 
 use std::collections::BTreeSet;
+use std::net::TcpStream;
 use std::process::Command;
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -81,6 +82,17 @@ fn check_pre_stop_hook(release: &Release) {
     assert!(run(&hook).stderr.contains("still under-replicated"));
 }
 
+/// Waits until the external listener is open on so many of the first two pods.
+fn await_listening(release: &Release, expected: usize) {
+    wait::until(LIMIT, &format!("{expected} pods listen"), || {
+        let pods = release.pods[..2].iter();
+        let open = pods
+            .filter(|pod| TcpStream::connect((pod.address, 9097)).is_ok())
+            .count();
+        (open == expected).then_some(()).ok_or(open.to_string())
+    });
+}
+
 #[test]
 fn three_pods_keep_serving_and_mirroring_through_a_rolling_restart() {
     let Some(mut release) = namespace() else {
@@ -92,6 +104,10 @@ fn three_pods_keep_serving_and_mirroring_through_a_rolling_restart() {
     let mut values = json!({
         "tls": {"secretName": "nodes"}, "mirrorSecrets": ["prod"], "mirrors": {"prod": mirror},
         "config": {"auto.create.topics.enable": true, "num.partitions": 3},
+        "external": {
+            "enabled": true, "protocol": "SSL", "host": "dr-{index}.example.com",
+            "standbyMirror": "prod",
+        },
     });
     let rendered = render(&values);
     release.apply(&rendered);
@@ -132,7 +148,9 @@ fn three_pods_keep_serving_and_mirroring_through_a_rolling_restart() {
     await_readable(&release, "local", &producer.finish());
     await_mirrored(&release, 90);
     drop(source);
+    await_listening(&release, 0);
     release.pods[0].exec("tarn mirror failover prod --all --yes --timeout 150s");
+    await_listening(&release, 2);
 }
 
 #[test]

@@ -47,6 +47,9 @@ config.providers.remote.allowed.paths: /etc/tarn/mirror-secrets
 external:
   listeners: {{ include "tarn.listeners" $ }}
   listener.security.protocol.map: {{ include "tarn.protocols" $ }}
+  {{- with .standbyMirror }}
+  listener.name.external.standby.mirror: {{ quote . }}
+  {{- end }}
   {{- if .tlsSecretName }}
   listener.name.external.ssl.keystore.location: /etc/tarn/external-tls/{{ $.Values.tls.keystore }}
   {{- end }}

@@ -73,7 +73,9 @@ KAFKA_{{ . | replace "_" "__" | replace "-" "___" | replace "." "_" | upper }}
 
 {{/* Whether the console has a login, without which it listens only on loopback. */}}
 {{- define "tarn.exposesConsole" -}}
-{{- if (.Values.console).enabled }}{{ include "tarn.hasSasl" . }}{{ end -}}
+{{- /* It cannot log users in through a standby listener. */ -}}
+{{- $canLogIn := or (contains "SASL" .Values.clientProtocol) (not (.Values.external).standbyMirror) -}}
+{{- if and (.Values.console).enabled $canLogIn }}{{ include "tarn.hasSasl" . }}{{ end -}}
 {{- end -}}
 
 {{/* The scheme and the port of metrics.listener, as YAML. */}}
@@ -85,5 +87,5 @@ port: {{ regexFind "[0-9]+$" $listener | default 9404 }}
 
 {{/* The port for the chart's own commands. If clients need credentials, they act as a node. */}}
 {{- define "tarn.adminPort" -}}
-{{ ternary 9094 9096 (and (eq .Values.clientProtocol "PLAINTEXT") (empty (include "tarn.hasAuthorizer" .))) }}
+{{ ternary 9094 9096 (and (eq .Values.clientProtocol "PLAINTEXT") (empty (include "tarn.hasAuthorizer" .)) (empty (include "tarn.configured" (list . "listener.name.clients.standby.mirror")))) }}
 {{- end -}}

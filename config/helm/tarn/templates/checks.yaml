@@ -23,6 +23,14 @@
   {{- end -}}
 {{- end -}}
 
+{{- with (.Values.external).standbyMirror -}}
+  {{- if not $external -}}
+    {{- fail "external.standbyMirror needs external.enabled" -}}
+  {{- else if and $.Values.mirrors (not (hasKey $.Values.mirrors .)) -}}
+    {{- fail (printf "external.standbyMirror is %s, which is not in mirrors" .) -}}
+  {{- end -}}
+{{- end -}}
+
 {{- if and (.Values.rack).names (.Values.rack).podLabel -}}
   {{- fail "set only one of rack.names and rack.podLabel" -}}
 {{- end -}}
