@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tarn_admin::failback::{
-    FailbackOptions, FailbackReport, INCOMPLETE_STANDBY, PartitionFailback, STORED_OFFSETS,
+    FailbackOptions, FailbackReport, INCOMPLETE_STANDBY, PartitionFailback,
 };
 use tarn_admin::{AdminError, Cancellation, Events, Topics};
 use tarn_security::Credentials;
@@ -146,7 +146,7 @@ impl FailbackPlan {
         let (result, outcome) = run.await??;
         let mut steps = Vec::new();
         if outcome.is_ok() && result.verified {
-            steps.push(STORED_OFFSETS.to_owned());
+            steps.push(result.stored_offsets());
             steps.push(match result.resumed {
                 true => "Start the applications on Kafka.".to_owned(),
                 false => result.next_steps(&self.mirror),
@@ -163,6 +163,10 @@ impl FailbackPlan {
 }
 
 fn summary(report: &FailbackReport) -> Value {
+    let mut warnings = report.warnings();
+    if !report.verified {
+        warnings.extend(report.padding_notes());
+    }
     json!({
         "target": report.target,
         "verified": report.verified,
@@ -173,6 +177,6 @@ fn summary(report: &FailbackReport) -> Value {
         "activeOnKafka": first(&report.active_on_kafka),
         "changes": first(&report.changes),
         "leftBehind": first(&report.left_behind),
-        "warnings": report.warnings(),
+        "warnings": warnings,
     })
 }

@@ -11,6 +11,8 @@ use crate::{Image, Record, ResourceType};
 const KEY_PREFIX: &str = ".failback.";
 /// Stands for the failover of a topic that is in no mirror.
 const NO_FAILOVER: i64 = -1;
+/// An optional last field, from format level 5.
+const KEEP_OFFSETS: &str = "keep-offsets";
 
 /// How far the failback of a topic has got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +49,8 @@ pub struct FailbackState {
     pub run: Uuid,
     /// Whether an operator has declared that no failback is pending.
     pub is_released: bool,
+    /// Whether the copy pads Kafka's log, so that records keep their offsets.
+    pub keeps_offsets: bool,
 }
 
 impl FailbackState {
@@ -59,7 +63,7 @@ impl FailbackState {
 
     /// The record that stores this state for the topic's latest failover.
     pub fn to_record(&self, image: &Image, mirror: &str, topic: &str) -> Record {
-        let value = format!(
+        let mut value = format!(
             "{};{};{};{};{}",
             failover_id(image, topic),
             self.phase as i8,
@@ -67,6 +71,9 @@ impl FailbackState {
             self.run,
             self.is_released
         );
+        if self.keeps_offsets {
+            value = format!("{value};{KEEP_OFFSETS}");
+        }
         record(mirror, topic, Some(&value))
     }
 
@@ -99,6 +106,7 @@ fn parse(value: &str, failover_id: &str) -> Option<FailbackState> {
         since_ms: fields.next()?.parse().ok()?,
         run: fields.next()?.parse().ok()?,
         is_released: fields.next()?.parse().ok()?,
+        keeps_offsets: fields.next() == Some(KEEP_OFFSETS),
     })
 }
 
@@ -125,6 +133,7 @@ mod tests {
             since_ms: 1000,
             run: Uuid([2; 16]),
             is_released: false,
+            keeps_offsets: false,
         };
         assert_eq!(parse(STORED, "AQEBAQEBAQEBAQEBAQEBAQ@7"), Some(expected));
         assert_eq!(parse(STORED, "AQEBAQEBAQEBAQEBAQEBAQ@8"), None);

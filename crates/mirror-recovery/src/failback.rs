@@ -60,6 +60,7 @@ impl Failbacks {
             run: request.run_id,
             topics: request.topics.into_iter().collect(),
             planned_at_offset: request.planned_at_offset,
+            keep_offsets: (request.keep_offsets >= 0).then_some(request.keep_offsets > 0),
             now_ms: self.broker.now_ms(),
         };
         check_rights(&caller.rights, &step)?;
@@ -105,10 +106,12 @@ impl Failbacks {
                 }
             };
             if is_listed {
+                let state = FailbackState::of(image, mirror, name);
                 topics.push(FailbackTopic {
                     name: name.clone(),
                     is_member: member.is_some(),
-                    phase: FailbackState::of(image, mirror, name).phase as i8,
+                    phase: state.phase as i8,
+                    keeps_offsets: state.keeps_offsets,
                     tombstone_hold_ms: if member.is_some() { hold_ms } else { 0 },
                     ..Default::default()
                 });

@@ -1,21 +1,120 @@
-//! What the operator is told after a failback.
+//! What the operator is told before and after a failback.
 
 use std::collections::BTreeSet;
 
 use tarn_mirror_model::words::count;
 
-use super::report::{FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, StateKind};
+use super::report::{
+    FailbackReport, GroupOutcome, GroupTranslation, PaddingPlan, PartitionFailback,
+    PartitionOffsets, StateKind,
+};
 use crate::consistent::some_of;
+use crate::format::span;
 
-/// What to do before applications start on Kafka, after any failback.
-pub const STORED_OFFSETS: &str = "\
+const CHANGED_OFFSETS: &str = "\
 Kafka's offsets differ from Tarn's. Before an application that ran on Tarn starts on Kafka,
 delete its Kafka Streams state directory, on every instance, and any offsets that it stores
 outside Kafka. Flink and Spark checkpoints that were taken on Tarn are not valid on Kafka: start
 those jobs without the state of their Kafka sources and sinks, from the offsets of their groups.
 Group configs, quotas and users were not compared.";
 
+const KEPT_OFFSETS: &str = "\
+Start Flink jobs without the state of their Kafka sinks, which names Tarn's producers. Delete the
+Kafka Streams state directories if a changelog is among the tables that were left behind.
+Group configs, quotas and users were not compared.";
+
+impl PaddingPlan {
+    pub(super) fn cost(&self) -> String {
+        format!(
+            "Keeping the offsets takes {} on Kafka ({:.1} MB before replication, which counts \
+             toward retention.bytes), and about {} for the slowest partition.",
+            count(self.markers, "abort marker"),
+            self.bytes as f64 / 1e6,
+            span(self.seconds.max(1).saturating_mul(1_000))
+        )
+    }
+}
+
 impl FailbackReport {
+    /// The lines of a plan that are about keeping offsets.
+    pub fn padding_notes(&self) -> Vec<String> {
+        let Some(plan) = &self.padding else {
+            return Vec::new();
+        };
+        let mut notes = vec![plan.cost()];
+        let mut list = |text: &str, names: &[String]| {
+            if !names.is_empty() {
+                notes.push(format!("{text}: {}", some_of(names)));
+            }
+        };
+        list(
+            "These topics show no transactions, so these may be their first markers",
+            &plan.first_markers,
+        );
+        list(
+            "Offsets cannot be equal where Kafka has used them already, so stored positions can \
+             repeat records in",
+            &self.partitions_where(|offsets| !offsets.equal || offsets.ends_higher),
+        );
+        let too_slow = format!(
+            "The copy handles about {} a second in each partition, so it cannot catch up until \
+             the producers stop in",
+            count(plan.transactions_per_second, "transaction")
+        );
+        list(&too_slow, &plan.cannot_catch_up);
+        notes.push(
+            "Some clients deliver markers as records, such as kafka-python 2.0.2 and the Reader \
+             of kafka-go 0.4.51. Markers cannot be removed."
+                .into(),
+        );
+        notes.extend(plan.suggested_gap.map(|gap| {
+            format!(
+                "For the next failover, an offset gap of {gap} would cover ten minutes of lag at \
+                 the average rate of the busiest partition."
+            )
+        }));
+        notes
+    }
+
+    fn partitions_where(&self, applies: fn(PartitionOffsets) -> bool) -> Vec<String> {
+        let rows = self
+            .partitions
+            .iter()
+            .filter(|row| row.offsets.is_some_and(applies));
+        Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)))
+    }
+
+    /// What to do before applications start on Kafka, after a verified copy.
+    pub fn stored_offsets(&self) -> String {
+        let changed = self.partitions.iter().filter(|row| row.offsets.is_none());
+        let mut changed = Vec::from_iter(changed.map(|row| row.topic.clone()));
+        changed.dedup();
+        if self.padding.is_none() {
+            return CHANGED_OFFSETS.into();
+        }
+        if !changed.is_empty() {
+            let topics = some_of(&changed);
+            return format!("For the topics without --keep-offsets ({topics}):\n{CHANGED_OFFSETS}");
+        }
+        let result = match self.partitions_where(|offsets| !offsets.equal).is_empty() {
+            true => {
+                "Each copied record has the same offset on Kafka, so stored positions stay valid."
+            }
+            false => "No copied record has a lower offset on Kafka, so stored positions skip none.",
+        };
+        format!("{result}\n{KEPT_OFFSETS}")
+    }
+
+    fn higher_offsets_warning(&self) -> Option<String> {
+        let names = self.partitions_where(|offsets| offsets.higher_records > 0);
+        (!names.is_empty()).then(|| {
+            format!(
+                "some offsets are higher on Kafka, so stored positions can repeat records in: {}",
+                some_of(&names)
+            )
+        })
+    }
+
     /// The sum of a figure over all partitions.
     pub fn sum(&self, figure: fn(&PartitionFailback) -> i64) -> i64 {
         self.partitions.iter().map(figure).sum()
@@ -40,6 +139,7 @@ impl FailbackReport {
             (duplicates > 0).then(|| format!("Kafka has {duplicates} of the copied records twice")),
             ahead.filter(|_| is_reconciled),
             self.unresolved_warning(),
+            self.higher_offsets_warning(),
             (expired > 0)
                 .then(|| format!("Tarn deleted {} before the copy", count(expired, "offset"))),
             warning(
@@ -91,7 +191,7 @@ impl FailbackReport {
                 .into();
         }
         format!(
-            "Start the applications on Kafka. A new topic has another ID and other offsets, so \
+            "Start the applications on Kafka. A new topic has another ID{offsets}, so \
              Tarn must mirror it from the start:\n  \
              1. Delete these topics on Tarn with kafka-topics.sh: {topics}\n  \
              2. If Kafka is a new cluster: tarn mirror delete {mirror}, then tarn mirror create \
@@ -99,6 +199,11 @@ impl FailbackReport {
              3. tarn mirror add {mirror} {topics}\n{others}",
             self.target,
             topics = self.rebuilt.join(" "),
+            offsets = if self.padding.is_some() {
+                ""
+            } else {
+                " and other offsets"
+            },
             others = match self.topics.len() > self.rebuilt.len() {
                 true =>
                     "To mirror the other topics again, fail them back with --resume-mirroring.\n",

@@ -102,6 +102,8 @@ pub(crate) struct TopicRules {
     pub(crate) is_compacted: bool,
     /// It is compacted on Tarn, so applications read it as the latest value of each key.
     pub(crate) is_table: bool,
+    /// The records of a batch must have consecutive offsets on Tarn.
+    pub(crate) keeps_offsets: bool,
 }
 
 impl TopicRules {
@@ -222,6 +224,9 @@ pub(crate) fn pack(
         for record in batch.records()? {
             let record = record?;
             if record.offset >= from {
+                if rules.keeps_offsets && !packer.ends_at(record.offset) {
+                    packer.flush()?;
+                }
                 packer.merge(&record, codec, header.leader_epoch)?;
             }
         }
@@ -258,6 +263,10 @@ impl Packer<'_> {
             merged: None,
             packed: VecDeque::new(),
         }
+    }
+
+    fn ends_at(&self, offset: i64) -> bool {
+        matches!(&self.merged, Some((_, _, end)) if end.offset == offset)
     }
 
     fn merge(&mut self, it: &Record, codec: Compression, epoch: i32) -> Result<(), RecordsError> {
@@ -408,6 +417,7 @@ mod tests {
             max_batch_bytes,
             merged_bytes_max: None,
             is_table: false,
+            keeps_offsets: false,
             keeps_timestamps: true,
             keeps_compression: true,
             is_compacted: false,
@@ -445,6 +455,22 @@ mod tests {
                 sequence = header.last_sequence().wrapping_add(1) & i32::MAX;
             }
             assert_eq!(expected.next(), None, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_batch_that_keeps_its_offsets_has_no_holes() {
+        for seed in 0..20 {
+            let (log, aborted, visible) = random_log(&mut Random(seed));
+            let rules = TopicRules {
+                keeps_offsets: true,
+                ..rules(1000 << (seed % 5))
+            };
+            let mut offsets = Vec::new();
+            for batch in pack(&parse(&log, &aborted).unwrap(), 0, (9, 0), &rules).unwrap() {
+                offsets.extend(batch.intent.first_offset()..batch.intent.end.offset);
+            }
+            assert!(visible.iter().map(|record| record.offset).eq(offsets));
         }
     }
 

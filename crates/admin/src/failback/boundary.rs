@@ -6,24 +6,12 @@ use tarn_records::BatchHeader;
 
 use super::connections::Connections;
 use super::copier::Copier;
+use super::records::batch_at;
 use crate::brokers::{Brokers, Key, Result};
 use crate::overlap::overlap;
 
 /// One connection reads less than this before others are open.
 const PARALLEL_BYTES_MIN: usize = 1 << 20;
-
-/// The header of the batch that spans `offset`, unless it was deleted or is not stable.
-/// `bytes` is its expected size.
-pub(super) async fn batch_at(
-    brokers: &Brokers,
-    key: &Key,
-    offset: i64,
-    bytes: i32,
-) -> Result<Option<BatchHeader>> {
-    let batches = brokers.read(key, offset, bytes).await?.batches;
-    let first = batches.first().map(|it| it.header);
-    Ok(first.filter(|it| it.base_offset <= offset))
-}
 
 /// What each cluster has at one offset.
 #[derive(Default)]

@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tarn_mirror_model::failback::CHECKPOINT_GROUP_PREFIX;
+use tarn_mirror_model::failback::{
+    CHECKPOINT_GROUP_PREFIX, COPYING_PRODUCERS, RECONCILING_PRODUCERS,
+};
 use tarn_wire::{Str, Uuid};
 
+use super::alignment::Alignment;
 use super::kafka_offset::KafkaOffset;
+use super::slots::Slots;
+use crate::brokers::{Brokers, Key, Result};
 
-/// The upper half of the producer IDs that reconcile tables: "tarr" in ASCII.
-const RECONCILING: i64 = 0x7461_7272;
 /// With more, a checkpoint would exceed the default of `offset.metadata.max.bytes`.
 pub(super) const TRANSLATIONS_MAX: usize = 256;
 
@@ -17,13 +20,20 @@ pub(super) fn group_of(mirror: &str) -> Str {
     format!("{CHECKPOINT_GROUP_PREFIX}{mirror}").into()
 }
 
+/// The [`Checkpoint::returned_at`] of each partition that has one.
+pub(crate) async fn returned_offsets(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, i64>> {
+    let checkpoints = Checkpoint::parse_all(tarn.committed(&group_of(mirror)).await?);
+    let returned = |(key, state): (Key, Checkpoint)| Some((key, state.returned_at?.get()));
+    Ok(checkpoints.into_iter().filter_map(returned).collect())
+}
+
 /// A new producer ID for the records that reconcile a table.
 pub(super) fn reconciling_producer_id() -> i64 {
-    (RECONCILING << 32) | i64::from(tarn_records::crc32c(&Uuid::random().0))
+    (RECONCILING_PRODUCERS << 32) | i64::from(tarn_records::crc32c(&Uuid::random().0))
 }
 
 pub(super) fn is_reconciling(producer_id: i64) -> bool {
-    producer_id >> 32 == RECONCILING
+    producer_id >> 32 == RECONCILING_PRODUCERS
 }
 
 /// Identifies a group's offset on Tarn in [`Checkpoint::translated`].
@@ -35,7 +45,7 @@ pub(super) fn translation_id(group: &str, offset: i64) -> u32 {
 /// these: the upper half is "tarn" in ASCII.
 pub(super) fn producer_id(target: u32, failed_over_at_ms: i64) -> i64 {
     let identity = format!("{target}:{failed_over_at_ms}");
-    (0x7461_726e << 32) | i64::from(tarn_records::crc32c(identity.as_bytes()))
+    (COPYING_PRODUCERS << 32) | i64::from(tarn_records::crc32c(identity.as_bytes()))
 }
 
 /// An offset on Tarn, with the leader epoch of the batch before it or -1.
@@ -56,6 +66,11 @@ pub(crate) struct Intent {
 }
 
 impl Intent {
+    /// The offset on Tarn of its first record, if it has no holes.
+    pub(super) fn first_offset(&self) -> i64 {
+        self.end.offset - i64::from(self.records)
+    }
+
     /// The sequence number after the batch, if it starts at `sequence`. They wrap around to 0.
     pub(crate) fn next_sequence(&self, sequence: i32) -> i32 {
         sequence.wrapping_add(self.records) & i32::MAX
@@ -78,6 +93,13 @@ impl KafkaOnly {
         self.records += i64::from(header.record_count);
         self.to = KafkaOffset::reported(header.next_offset());
     }
+}
+
+/// The progress of a copy that keeps offsets.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Kept {
+    pub(super) slots: Slots,
+    pub(super) alignment: Alignment,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +146,9 @@ pub(super) struct Checkpoint {
     /// The group offsets that have been translated, and are not committed on Kafka again.
     #[serde(default)]
     pub(super) translated: BTreeSet<u32>,
+    /// Set if the copy has kept offsets from its first record on. Stored from format level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) kept: Option<Kept>,
 }
 
 impl Checkpoint {
@@ -148,6 +173,17 @@ impl Checkpoint {
         self.intent.map_or(self.next, |it| it.end)
     }
 
+    /// Whether Kafka's log must be padded to reach this offset of Tarn.
+    pub(super) fn needs_padding(&self, offset: i64) -> bool {
+        self.kept.is_some() && self.kafka_next.get() < offset
+    }
+
+    /// Whether a position in the copy means the same on both clusters.
+    pub(super) fn is_aligned_at(&self, offset: i64) -> bool {
+        self.kept
+            .is_some_and(|kept| offset >= kept.alignment.equal_from)
+    }
+
     /// Records that Kafka has the batch `copied` at `base_offset`.
     pub(super) fn advance(&mut self, copied: Intent, base_offset: KafkaOffset) {
         self.kafka_next = base_offset + i64::from(copied.records);
@@ -167,7 +203,12 @@ impl Checkpoint {
 
     /// Records that Kafka has appended a batch again. It now expects the sequence after that batch.
     pub(super) fn skip_duplicate(&mut self, header: &tarn_records::BatchHeader) {
-        self.duplicates += i64::from(header.last_offset_delta) + 1;
+        let records = i64::from(header.last_offset_delta) + 1;
+        self.duplicates += records;
+        if let Some(kept) = &mut self.kept {
+            let base = KafkaOffset::reported(header.base_offset);
+            kept.alignment.add_higher(records, base);
+        }
         self.sequence = header.last_sequence().wrapping_add(1) & i32::MAX;
         let end = KafkaOffset::reported(header.next_offset());
         self.copy = self.copy.map(|(first, _)| (first, end));
@@ -233,8 +274,9 @@ mod tests {
     fn the_largest_checkpoint_fits_the_metadata_of_an_offset() {
         let mut state = stored();
         state.translated = (0..TRANSLATIONS_MAX as u32).map(|n| u32::MAX - n).collect();
-        // Each of its 21 numbers may have 19 digits.
-        assert!(state.to_commit().1.len() + 21 * 19 + 100 < 4096);
+        state.kept = Some(Kept::default());
+        // Each of its 27 numbers may have 19 digits.
+        assert!(state.to_commit().1.len() + 27 * 19 + 100 < 4096);
     }
 
     #[test]

@@ -4,6 +4,9 @@
 //! The sequence number of a batch counts the records before it, so Kafka appends a batch only at
 //! its place, whichever run sends it. Kafka may forget the producer of old records at any time, so
 //! a batch is also sent only when everything that Kafka has appended has been read back.
+//!
+//! To keep offsets, it sends a batch only after it has read Kafka's log up to that batch's offset.
+//! Requests cannot be pipelined: if one failed, the next would take its offsets.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,6 +24,10 @@ use crate::overlap::overlap;
 
 /// Partitions in one fetch.
 pub(super) const FETCH_PARTITIONS: usize = 200;
+/// Markers in one request. Kafka appends them one by one, on a request handler thread.
+const MARKERS_MAX: usize = 2_000;
+/// The batches of one partition in a round, so that progress shows if holes make them tiny.
+const ROUND_BATCHES_MAX: usize = 256;
 
 /// The connections that a round uses.
 #[derive(Clone, Copy)]
@@ -111,6 +118,22 @@ impl Copier<'_> {
 
     /// Copies what one fetch returns.
     pub(super) async fn round(self, partitions: &mut [&mut Partition]) -> Result<()> {
+        let mut behind = select(partitions, |_, partition| {
+            partition.state.next.offset < partition.end
+        });
+        if !behind.is_empty() {
+            self.copy_batches(&mut behind).await?;
+        }
+        let ends = BTreeMap::from_iter(
+            partitions
+                .iter()
+                .map(|partition| partition.state.next.offset)
+                .enumerate(),
+        );
+        self.pad(partitions, ends).await
+    }
+
+    async fn copy_batches(self, partitions: &mut [&mut Partition]) -> Result<()> {
         let mut work = self.fetch(partitions).await?;
         loop {
             for done in work.extract_if(.., |it| it.batches.is_empty()) {
@@ -119,6 +142,11 @@ impl Copier<'_> {
             if work.is_empty() {
                 return Ok(());
             }
+            let first_offsets = BTreeMap::from_iter(
+                work.iter()
+                    .map(|next| (next.index, next.batches[0].intent.first_offset())),
+            );
+            self.pad(partitions, first_offsets).await?;
             let (mut batches, mut intents) = (BTreeMap::new(), Offsets::new());
             let mut expected = BTreeMap::new();
             for it in &mut work {
@@ -148,6 +176,69 @@ impl Copier<'_> {
         }
     }
 
+    /// Fills Kafka's logs up to `offsets`, by index, in the partitions that keep their offsets.
+    async fn pad(
+        self,
+        partitions: &mut [&mut Partition],
+        mut offsets: BTreeMap<usize, i64>,
+    ) -> Result<()> {
+        loop {
+            offsets.retain(|index, offset| partitions[*index].state.needs_padding(*offset));
+            if offsets.is_empty() {
+                return Ok(());
+            }
+            self.pad_once(partitions, &offsets).await?;
+        }
+    }
+
+    async fn pad_once(
+        self,
+        partitions: &mut [&mut Partition],
+        offsets: &BTreeMap<usize, i64>,
+    ) -> Result<()> {
+        let share = MARKERS_MAX.div_ceil(offsets.len()) as i64;
+        let mut attempts = Offsets::new();
+        let mut request = BTreeMap::new();
+        let mut expected = Vec::new();
+        for (&index, &offset) in offsets {
+            let Partition {
+                key,
+                state,
+                padding,
+                ..
+            } = &mut *partitions[index];
+            let slots = &mut state.kept.get_or_insert_default().slots;
+            let end = state.kafka_next;
+            padding.reserve(key, end, offset)?;
+            let is_new = padding.choose_attempt(key, slots)?;
+            let markers = slots.markers(state.target, end, share.min(offset - end.get()));
+            expected.push((index, end + markers.len() as i64, slots.attempt));
+            request.insert(key.clone(), markers);
+            if is_new {
+                attempts.insert(key.clone(), state.to_commit());
+            }
+        }
+        if !attempts.is_empty() {
+            self.store(&attempts).await?;
+        }
+        self.fence.confirm(&topics_of(&request)).await?;
+        self.kafka.write_markers(request).await?;
+        self.read_back(select(partitions, |index, _| offsets.contains_key(&index)))
+            .await?;
+        for (index, end, attempt) in expected {
+            let partition = &mut partitions[index];
+            partition.check_only_writer()?;
+            if partition.state.kafka_next < end {
+                return Err(AdminError::Retriable(format!(
+                    "{} on Kafka lacks some of the markers that were sent",
+                    label(&partition.key)
+                )));
+            }
+            partition.padding.settled_attempt = Some(attempt);
+        }
+        Ok(())
+    }
+
     async fn fetch(self, partitions: &mut [&mut Partition]) -> Result<Vec<Work>> {
         let reads = Vec::from_iter(partitions.iter().map(|partition| Read {
             key: partition.key.clone(),
@@ -159,7 +250,7 @@ impl Copier<'_> {
             let from = reads[index].offset;
             let partition = &mut partitions[index];
             partition.hide_mirrored(&mut fetched.batches);
-            let end = match (fetched.deleted_to, fetched.batches.last()) {
+            let mut end = match (fetched.deleted_to, fetched.batches.last()) {
                 (Some(offset), _) => {
                     partition.state.expired += partition.used_offsets(from..offset);
                     partition.state.next.offset = offset;
@@ -171,9 +262,14 @@ impl Copier<'_> {
             };
             let producer = (partition.state.producer_id, partition.state.sequence);
             let batches = pack(&fetched.batches, from, producer, &partition.rules);
+            let mut batches = batches.map_err(|error| partition.unreadable(error))?;
+            if partition.rules.keeps_offsets && batches.len() > ROUND_BATCHES_MAX {
+                batches.truncate(ROUND_BATCHES_MAX);
+                end = batches[ROUND_BATCHES_MAX - 1].intent.end;
+            }
             work.push(Work {
                 index,
-                batches: batches.map_err(|error| partition.unreadable(error))?,
+                batches,
                 end,
             });
         }

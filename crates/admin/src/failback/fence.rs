@@ -26,12 +26,15 @@ pub(super) struct Candidate {
     pub(super) is_member: bool,
     pub(super) phase: FailbackPhase,
     pub(super) tombstone_hold_ms: i64,
+    keeps_offsets: bool,
 }
 
 pub(super) struct Fence {
     admin: Admin,
     mirror: Str,
     run: Uuid,
+    /// The choice that the run stores when it begins.
+    keep_offsets: Option<bool>,
     retry_limit: Duration,
     /// `None` if the broker does not support FailbackMirrorTopics.
     planned_at_offset: Option<i64>,
@@ -41,11 +44,17 @@ pub(super) struct Fence {
 
 impl Fence {
     /// Reads the state of the mirror's failbacks. Must precede everything else that a plan reads.
-    pub(super) async fn plan(admin: &Admin, tarn: &Brokers, mirror: &str) -> Result<Fence> {
+    pub(super) async fn plan(
+        admin: &Admin,
+        tarn: &Brokers,
+        mirror: &str,
+        keep_offsets: Option<bool>,
+    ) -> Result<Fence> {
         let mut fence = Fence {
             admin: admin.through(tarn.with_own_connections().cluster),
             mirror: mirror.into(),
             run: Uuid::random(),
+            keep_offsets,
             retry_limit: tarn.retry_limit,
             planned_at_offset: None,
             candidates: BTreeMap::new(),
@@ -62,6 +71,7 @@ impl Fence {
                 is_member: topic.is_member,
                 phase: FailbackPhase::from_code(topic.phase).ok_or_else(unknown)?,
                 tombstone_hold_ms: topic.tombstone_hold_ms,
+                keeps_offsets: topic.keeps_offsets,
             };
             fence.candidates.insert(topic.name.detach(), candidate);
         }
@@ -81,6 +91,12 @@ impl Fence {
 
     pub(super) fn candidate(&self, topic: &str) -> Candidate {
         self.candidates.get(topic).copied().unwrap_or_default()
+    }
+
+    /// The choice of this run, or else the stored one.
+    pub(super) fn keeps_offsets(&self, topic: &str) -> bool {
+        self.keep_offsets
+            .unwrap_or(self.candidate(topic).keeps_offsets)
     }
 
     /// Fails if the run is fenced. Whatever was read from Tarn before the call belongs to the
@@ -138,6 +154,7 @@ impl Fence {
             run_id: self.run,
             topics: topics.to_vec(),
             planned_at_offset: self.planned_at_offset.unwrap_or(-1),
+            keep_offsets: self.keep_offsets.map_or(-1, i8::from),
             ..Default::default()
         }
     }

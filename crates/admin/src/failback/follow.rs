@@ -140,13 +140,15 @@ impl Follow<'_> {
         *self.waiting_for.lock() = what;
     }
 
-    /// Returns the number of offsets to copy.
+    /// Returns the number of offsets to copy. A partition that lacks only a gap or its padding
+    /// counts as one.
     async fn set_ends(&self, keys: &[Key], ends: &[PartitionEnd]) -> u64 {
         let remaining = self.lanes.map(|it| {
             it.end = keys
                 .binary_search(&it.key)
                 .map_or(it.end, |at| ends[at].last_stable);
-            it.used_offsets(it.state.next.offset..it.end).unsigned_abs()
+            let offsets = it.used_offsets(it.state.next.offset..it.end);
+            offsets.unsigned_abs().max(it.is_behind().into())
         });
         remaining.await.into_values().sum()
     }

@@ -1,5 +1,5 @@
-//! Offsets on Kafka. A failback appends Tarn's records at other offsets than they have on Tarn, so
-//! the two must not be mixed. A bare `i64` in a checkpoint is an offset on Tarn, or a count.
+//! Offsets on Kafka. A failback can append Tarn's records at other offsets than they have on Tarn,
+//! so the two must not be mixed. A bare `i64` in a checkpoint is an offset on Tarn, or a count.
 
 use std::ops::{Add, Sub};
 
@@ -16,7 +16,8 @@ impl KafkaOffset {
         KafkaOffset(offset)
     }
 
-    /// An offset on Tarn that is at or below the end of the part that both logs share.
+    /// An offset on Tarn that is at or below the end of the part that both logs share, or that
+    /// the copy has kept.
     pub(super) fn shared(tarn_offset: i64) -> KafkaOffset {
         KafkaOffset(tarn_offset)
     }

@@ -101,6 +101,11 @@ impl Lanes {
         check.await.map(drop)
     }
 
+    pub(super) async fn is_behind(&self) -> bool {
+        let is_behind = self.map(|partition| partition.is_behind()).await;
+        is_behind.into_values().any(|is_behind| is_behind)
+    }
+
     /// Stores the checkpoints of all partitions.
     pub(super) async fn save(&self) -> Result<()> {
         let save = self.each(|mut lane| async move {
@@ -177,13 +182,14 @@ impl Lane {
                 return Ok(());
             };
             let before = sum_of_offsets(behind);
+            let before_on_kafka = sum_on_kafka(behind);
             let is_single = is_small || connections.is_single();
             let outcome = match is_small {
                 true => copier.round(behind).await,
                 false => connections.round(behind).await,
             };
-            // The time for retries begins once fewer connections cannot help.
-            if outcome.is_ok() || !is_single {
+            // The time for retries begins once nothing advances and fewer connections cannot help.
+            if outcome.is_ok() || !is_single || sum_on_kafka(behind) != before_on_kafka {
                 retry = Retry::new(copier.kafka.retry_limit);
             }
             if let Err(error) = outcome {
@@ -197,6 +203,13 @@ impl Lane {
             meter.progress.set(done + advance);
         }
     }
+}
+
+fn sum_on_kafka(partitions: &[&mut Partition]) -> i64 {
+    let offsets = partitions
+        .iter()
+        .map(|partition| partition.state.kafka_next.get());
+    offsets.fold(0, i64::wrapping_add)
 }
 
 fn sum_of_offsets(partitions: &[&mut Partition]) -> u64 {

@@ -7,8 +7,10 @@ use tarn_records::RecordsError;
 use super::batches::{Batch, Digest, TopicRules};
 use super::checkpoint::{self, Checkpoint, Intent, Position};
 use super::kafka_offset::KafkaOffset;
+use super::markers::marker_of;
 use super::outcomes::Recorded;
-use super::records::Fetched;
+use super::padding::Padding;
+use super::records::{Fetched, batch_at};
 use super::spanning::{Placement, Spanning};
 use crate::brokers::{Brokers, Key, Result, label};
 use crate::error::AdminError;
@@ -40,11 +42,27 @@ pub(super) struct Partition {
     pub(super) tombstones_held_until_ms: i64,
     /// How far the copy was when this run last compared the tables.
     pub(super) compared_to: Option<i64>,
+    pub(super) padding: Padding,
+}
+
+/// The records on Tarn that a batch on Kafka has.
+struct Copied {
+    intent: Intent,
+    /// Exact if the copy keeps offsets.
+    first_offset: i64,
 }
 
 impl Partition {
     pub(super) fn is_behind(&self) -> bool {
-        self.state.next.offset < self.end
+        self.state.next.offset < self.end || self.state.needs_padding(self.state.next.offset)
+    }
+
+    pub(super) fn too_late_to_keep_offsets(&self) -> AdminError {
+        AdminError::Precondition(format!(
+            "The offsets of {} cannot be kept, because an earlier run has copied records without \
+             keeping theirs. Use --keep-offsets=false for this topic",
+            label(&self.key)
+        ))
     }
 
     /// The number of offsets in `range` that the failover did not skip.
@@ -103,12 +121,13 @@ impl Partition {
                     self.state.skip_duplicate(header);
                 } else {
                     let copied = self.verify(batch, tarn).await?;
-                    self.state
-                        .advance(copied, KafkaOffset::reported(header.base_offset));
+                    self.advance(&copied, KafkaOffset::reported(header.base_offset));
                 }
             } else if checkpoint::is_reconciling(header.producer_id) {
                 self.state.reconciled_keys += i64::from(header.record_count);
-            } else if !header.is_control() {
+            } else if header.is_control() {
+                self.read_marker(batch, kafka).await?;
+            } else {
                 let writer = OtherWriter::Appended(header.base_offset);
                 self.other_writer.get_or_insert(writer);
                 if batch.is_visible {
@@ -123,6 +142,36 @@ impl Partition {
             return Ok(false);
         }
         Ok(self.state.kafka_next.get() < end)
+    }
+
+    fn advance(&mut self, copied: &Copied, base_offset: KafkaOffset) {
+        let intent = copied.intent;
+        if let Some(kept) = &mut self.state.kept {
+            let on_tarn = copied.first_offset..intent.end.offset;
+            kept.alignment
+                .add(on_tarn, intent.records.into(), base_offset);
+        }
+        self.state.advance(intent, base_offset);
+    }
+
+    async fn read_marker(&mut self, batch: &Batch, kafka: &Brokers) -> Result<()> {
+        let Some(mut kept) = self.state.kept else {
+            return Ok(());
+        };
+        let skipped = kept.slots.skipped;
+        if let Some(marker) = marker_of(batch).map_err(|error| self.unreadable(error))? {
+            let offset = KafkaOffset::reported(batch.header.base_offset);
+            kept.slots.add(self.state.target, offset, marker);
+        }
+        // A marker is also below its slot if Kafka has lost the records before it.
+        if kept.slots.skipped > skipped && !has_last_batch(&self.state, &self.key, kafka).await? {
+            return Err(AdminError::Differs(format!(
+                "Kafka has lost copied records of {}. Run the command again",
+                label(&self.key)
+            )));
+        }
+        self.state.kept = Some(kept);
+        Ok(())
     }
 
     /// Whether a batch repeats an earlier one. Kafka forgets a producer whose last timestamp is
@@ -149,7 +198,7 @@ impl Partition {
     }
 
     /// Proves that a batch on Kafka has exactly the records that follow the checkpoint on Tarn.
-    async fn verify(&self, batch: &Batch, tarn: &Brokers) -> Result<Intent> {
+    async fn verify(&self, batch: &Batch, tarn: &Brokers) -> Result<Copied> {
         let header = &batch.header;
         let records = header.last_offset_delta.saturating_add(1);
         if header.base_sequence == self.state.sequence {
@@ -158,9 +207,15 @@ impl Partition {
             let matches =
                 |it: &Intent| it.records == records && (it.digest == digest || was_compacted);
             if let Some(intent) = self.state.intent.filter(matches) {
-                return Ok(intent);
+                let first_offset = intent.first_offset();
+                return Ok(Copied {
+                    intent,
+                    first_offset,
+                });
             }
-            if let Some(found) = self.digest_next(records, tarn).await?.filter(matches) {
+            if let Some(found) = self.digest_next(records, tarn).await?
+                && matches(&found.intent)
+            {
                 return Ok(found);
             }
         }
@@ -174,9 +229,10 @@ impl Partition {
     }
 
     /// Reads the next `records` committed records from Tarn, if it has them.
-    async fn digest_next(&self, records: i32, tarn: &Brokers) -> Result<Option<Intent>> {
+    async fn digest_next(&self, records: i32, tarn: &Brokers) -> Result<Option<Copied>> {
         let (mut digest, mut count) = (Digest::new(&self.rules), 0);
         let mut offset = self.state.next.offset;
+        let mut first_offset = i64::MAX;
         loop {
             let mut batches = tarn.read(&self.key, offset, SCAN_BYTES).await?.batches;
             self.hide_mirrored(&mut batches);
@@ -186,13 +242,18 @@ impl Partition {
                     if record.offset >= offset {
                         digest.add(&record);
                         count += 1;
+                        first_offset = first_offset.min(record.offset);
                     }
                     if count == records {
                         let (offset, epoch) = (record.offset + 1, batch.header.leader_epoch);
-                        return Ok(Some(Intent {
+                        let intent = Intent {
                             end: Position { offset, epoch },
                             records,
                             digest: digest.finish(),
+                        };
+                        return Ok(Some(Copied {
+                            intent,
+                            first_offset,
                         }));
                     }
                 }
@@ -291,7 +352,7 @@ impl Partition {
         let first_copied = self.spanning.first_copied().unwrap_or(state.start);
         let inside = offsets
             .iter()
-            .filter(|it| (first_copied + 1..end).contains(it));
+            .filter(|it| (first_copied + 1..end).contains(it) && !state.is_aligned_at(**it));
         // Only a count of the whole copy shows what compaction has removed since.
         let from = match inside.min() {
             Some(_) if self.rules.is_compacted => first_copied,
@@ -319,6 +380,9 @@ impl Partition {
             if let Placement::Shared { offset, is_exact } = placement {
                 return (offset, is_exact);
             }
+            if state.is_aligned_at(read_to) {
+                return (KafkaOffset::shared(read_to), true);
+            }
             // Records that were copied, may be at or above the offset, and are gone from Tarn.
             let removed = match *offset {
                 offset if offset >= end => 0,
@@ -334,4 +398,13 @@ impl Partition {
         };
         Ok(offsets.iter().zip(unread).map(translate).collect())
     }
+}
+
+/// False if Kafka has another batch in place of the last one that was copied.
+pub(super) async fn has_last_batch(state: &Checkpoint, key: &Key, kafka: &Brokers) -> Result<bool> {
+    let Some((_, copy_end)) = state.copy else {
+        return Ok(true);
+    };
+    let last = batch_at(kafka, key, copy_end.get() - 1, 1).await?;
+    Ok(last.is_none_or(|header| header.producer_id == state.producer_id))
 }

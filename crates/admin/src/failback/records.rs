@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tarn_client::{Bound, PerPartition, Read};
 use tarn_mirror_model::task::join_all;
+use tarn_records::BatchHeader;
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 
@@ -115,6 +116,19 @@ impl Brokers {
         }
         Ok(())
     }
+}
+
+/// The header of the batch that spans `offset`, unless it was deleted or is not stable.
+/// `bytes` is its expected size.
+pub(super) async fn batch_at(
+    brokers: &Brokers,
+    key: &Key,
+    offset: i64,
+    bytes: i32,
+) -> Result<Option<BatchHeader>> {
+    let batches = brokers.read(key, offset, bytes).await?.batches;
+    let first = batches.first().map(|it| it.header);
+    Ok(first.filter(|it| it.base_offset <= offset))
 }
 
 fn explain(error: AdminError) -> AdminError {

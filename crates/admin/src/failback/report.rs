@@ -40,6 +40,63 @@ pub struct FailbackReport {
     pub verified: bool,
     /// Whether the topics are mirrored again.
     pub resumed: bool,
+    /// Set if any topic keeps its offsets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub padding: Option<PaddingPlan>,
+}
+
+/// What it costs to keep the offsets of the records that remained when the run was planned.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PaddingPlan {
+    /// The abort markers to write.
+    pub markers: i64,
+    /// Their size, before replication.
+    pub bytes: i64,
+    /// An estimate of the time that they add to the copy of the slowest partition.
+    pub seconds: i64,
+    /// An estimate of the transactions that the copy handles in each partition.
+    pub transactions_per_second: i64,
+    /// The partitions whose transactions have ended faster than that.
+    pub cannot_catch_up: Vec<String>,
+    /// The topics that get markers, and have no transactions among the records to copy.
+    pub first_markers: Vec<String>,
+    /// A smaller offset gap that covers ten minutes of the busiest partition.
+    pub suggested_gap: Option<i64>,
+}
+
+/// How well a partition keeps its offsets. Until it is copied, this is a forecast.
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PartitionOffsets {
+    /// Whether each copied record has the same offset on both clusters.
+    pub equal: bool,
+    /// The records that have a higher offset on Kafka.
+    pub higher_records: i64,
+    /// A position from Tarn at or above this offset repeats none of them.
+    pub equal_from: i64,
+    /// Whether Kafka's log was to end above Tarn's, so that further records get higher offsets.
+    pub ends_higher: bool,
+    /// The markers that all runs have written so far.
+    pub markers: i64,
+}
+
+impl PartitionOffsets {
+    fn of(partition: &Partition) -> Option<PartitionOffsets> {
+        let kept = partition.state.kept?;
+        let forecast = &partition.padding.forecast;
+        let mut alignment = kept.alignment;
+        if partition.is_behind() && forecast.alignment.higher > alignment.higher {
+            alignment = forecast.alignment;
+        }
+        Some(PartitionOffsets {
+            equal: alignment.higher == 0 && alignment.lower == 0,
+            higher_records: alignment.higher,
+            equal_from: alignment.equal_from,
+            ends_higher: forecast.ends_higher,
+            markers: kept.slots.filled,
+        })
+    }
 }
 
 /// A difference between the clusters other than records.
@@ -144,6 +201,9 @@ pub struct PartitionFailback {
     pub spanning_transactions: Vec<SpanningTransaction>,
     /// How many of those may have different outcomes that the failback could not handle.
     pub unresolved_transactions: usize,
+    /// Set if the partition keeps its offsets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub offsets: Option<PartitionOffsets>,
     #[serde(skip)]
     remaining: i64,
 }
@@ -169,6 +229,7 @@ impl PartitionFailback {
             duplicate_records: state.duplicates,
             spanning_transactions: partition.spanning.transactions.clone(),
             unresolved_transactions: partition.spanning.unresolved(),
+            offsets: PartitionOffsets::of(partition),
             remaining: partition.used_offsets(state.next.offset..partition.end),
         }
     }

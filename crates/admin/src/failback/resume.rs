@@ -173,7 +173,7 @@ impl Resume<'_> {
         let saved = self.admin.truncations(Some(self.mirror), &topics, &[]);
         let saved = saved.await?;
         let mut found = BTreeMap::<_, Vec<_>>::new();
-        for it in &saved.truncations {
+        for it in saved.truncations.iter().filter(|file| !file.salvaged) {
             let key = (it.topic.as_str().into(), it.partition);
             if verified
                 .get(&key)

@@ -2,6 +2,8 @@
 //! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 
 use tarn_client::Bound;
 use tarn_metadata::failback::FailbackPhase;
@@ -10,13 +12,15 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_wire::Str;
 use tarn_wire::messages::ApiVersionsRequest;
 
-use super::boundary::{Batches, batch_at};
-use super::checkpoint::{self, Checkpoint, KafkaOnly, Position};
+use super::batches::TopicRules;
+use super::boundary::Batches;
+use super::checkpoint::{self, Checkpoint, KafkaOnly, Kept, Position};
 use super::fence::Fence;
 use super::kafka_offset::KafkaOffset;
 use super::lanes::Lane;
 use super::outcomes::{self, Recorded};
-use super::partition::Partition;
+use super::padding::Padding;
+use super::partition::{Partition, has_last_batch};
 use super::spanning::{Origin, Spanning};
 use super::target::{TargetTopics, Topic};
 use crate::brokers::{Brokers, Key, Result, label};
@@ -95,7 +99,9 @@ pub(super) async fn partitions(
     (tarn, kafka): (&Brokers, &Brokers),
     known: &Known,
     fence: &Fence,
+    max_padding: i64,
 ) -> Result<Vec<Partition>> {
+    let room = Arc::new(AtomicI64::new(max_padding));
     let (topics, failovers) = (&known.topics, &known.failovers);
     let keys = topics.iter();
     let keys = keys.flat_map(|(name, it)| (0..it.partitions).map(|index| (name.clone(), index)));
@@ -113,10 +119,17 @@ pub(super) async fn partitions(
             hold_ms = fence.candidate(&key.0).tombstone_hold_ms;
             recorded = failover.transactions.clone();
         }
+        let keeps_offsets = fence.keeps_offsets(&key.0);
+        let mut state = initial(&clusters.each_ref().map(Str::as_str), &key, topic, failover);
+        state.kept = keeps_offsets.then(Kept::default);
         partitions.push(Partition {
-            state: initial(&clusters.each_ref().map(Str::as_str), &key, topic, failover),
+            state,
             key,
-            rules: topic.rules,
+            rules: TopicRules {
+                keeps_offsets,
+                ..topic.rules
+            },
+            padding: Padding::new(room.clone()),
             end,
             other_writer: None,
             recorded,
@@ -157,6 +170,7 @@ fn initial(clusters: &[&str; 2], key: &Key, topic: &Topic, failover: &Failover) 
         reconciled_keys: 0,
         duplicates: 0,
         translated: BTreeSet::new(),
+        kept: None,
     }
 }
 
@@ -253,6 +267,7 @@ async fn restore_partition(
     {
         partition.state = Checkpoint {
             is_resuming: false,
+            kept: kept_after(&state, partition)?,
             ..state
         };
         let origin = partition.recorded.origin(partition.state.origin);
@@ -293,6 +308,17 @@ async fn restore_partition(
         false => partition.spanning.origin,
     };
     Ok(false)
+}
+
+/// A run can stop keeping offsets at any time, but begin only before the first record.
+fn kept_after(stored: &Checkpoint, partition: &Partition) -> Result<Option<Kept>> {
+    if !partition.rules.keeps_offsets {
+        return Ok(None);
+    }
+    if stored.kept.is_none() && (stored.copy.is_some() || stored.intent.is_some()) {
+        return Err(partition.too_late_to_keep_offsets());
+    }
+    Ok(Some(stored.kept.unwrap_or_default()))
 }
 
 /// The failover offset, or a lower one if Kafka has lost records that were mirrored.
@@ -348,14 +374,7 @@ async fn current_checkpoints(lane: &Lane, known: &Known) -> Result<BTreeMap<Key,
 
 /// Whether Kafka still has what the checkpoint says. It can lose records in a crash.
 async fn is_on_kafka(state: &Checkpoint, key: &Key, end: i64, kafka: &Brokers) -> Result<bool> {
-    match state.copy {
-        _ if end < state.kafka_next.get() => Ok(false),
-        None => Ok(true),
-        Some((_, copy_end)) => {
-            let last = batch_at(kafka, key, copy_end.get() - 1, 1).await?;
-            Ok(last.is_none_or(|it| it.producer_id == state.producer_id))
-        }
-    }
+    Ok(end >= state.kafka_next.get() && has_last_batch(state, key, kafka).await?)
 }
 
 /// Where leader epochs show that Kafka has lost records that were mirrored.

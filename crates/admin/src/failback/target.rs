@@ -267,6 +267,7 @@ pub(crate) fn rules(
         keeps_compression: kafka.get("compression.type") == Some("producer"),
         is_compacted: compacts(tarn) || compacts(kafka),
         is_table: tarn.has_policy("compact"),
+        keeps_offsets: false,
     }
 }
 

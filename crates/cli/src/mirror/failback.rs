@@ -14,7 +14,7 @@ use crate::terminal::Interrupts;
 use crate::values::DURATION;
 use crate::{properties, render};
 
-const COPY_OPTIONS: [&str; 11] = [
+const COPY_OPTIONS: [&str; 13] = [
     "to_bootstrap_server",
     "to_command_config",
     "quiet_period",
@@ -26,6 +26,8 @@ const COPY_OPTIONS: [&str; 11] = [
     "copy_acls",
     "accept_removal",
     "max_batch_bytes",
+    "keep_offsets",
+    "max_padding",
 ];
 
 /// Return failed-over topics to Apache Kafka.
@@ -78,6 +80,14 @@ pub(super) struct Failback {
     /// Merge batches only up to this size [default: 1 MiB, or what Kafka's consumer quotas allow]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..))]
     max_batch_bytes: Option<u32>,
+    /// Pad Kafka's logs with abort markers, so that records keep their offsets. Later runs do so
+    /// too, unless they have --keep-offsets=false.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", hide_possible_values = true)]
+    keep_offsets: Option<bool>,
+    /// The most markers that one run writes, at 78 bytes each [default: 10000000]
+    #[arg(long, value_name = "MARKERS", value_parser = clap::value_parser!(i64).range(0..))]
+    max_padding: Option<i64>,
     /// Do not fail back: stop a running failback, and stop keeping tombstones for one.
     #[arg(long, conflicts_with_all = COPY_OPTIONS)]
     release: bool,
@@ -109,6 +119,8 @@ impl Session<'_> {
             copy_acls: it.copy_acls,
             accept_removal: it.accept_removal,
             max_batch_bytes: it.max_batch_bytes.map(|bytes| bytes as usize),
+            keep_offsets: it.keep_offsets,
+            max_padding: (it.max_padding).unwrap_or(FailbackOptions::default().max_padding),
         };
         let topics = it.target.topics()?;
         let mut failback = self.admin.plan_failback(mirror, &topics, options).await?;

@@ -2,7 +2,7 @@
 
 use tarn_admin::failback::{
     FailbackReport, GroupOutcome, GroupTranslation, INCOMPLETE_STANDBY, PartitionFailback,
-    STORED_OFFSETS, StateItem, StateKind,
+    StateItem, StateKind,
 };
 
 use super::table::{Layout, number};
@@ -31,10 +31,12 @@ pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> St
         "The copy cannot start until these groups have no members on Kafka",
         &report.active_on_kafka,
     );
+    text += &layout.lines("", report.padding_notes());
     text += &kafka_only(report, layout);
     if layout != Layout::Script {
         if report.sum(|it| it.kafka_only_records) > 0 {
             text += "Groups that have read past the failover on Tarn will skip these records.\n";
+            text += "To save them, run tarn mirror salvage before mirroring resumes.\n";
         }
         text += "The copy ends once the applications on Tarn have stopped.\n";
     }
@@ -99,7 +101,7 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
     }
     text += &left_behind(report, layout);
     if report.verified {
-        text += &format!("\n{STORED_OFFSETS}\n");
+        text += &format!("\n{}\n", report.stored_offsets());
     }
     if report.resumed {
         text += &format!("\n{INCOMPLETE_STANDBY}\n");

@@ -10,7 +10,7 @@ use tarn_mirror_model::failback::FailbackAction;
 use tarn_types::topics::is_internal;
 use tarn_wire::{Str, Uuid};
 
-use super::members;
+use super::{fence, members};
 use crate::error::MirrorError;
 
 /// One request of a failback.
@@ -26,6 +26,8 @@ pub struct FailbackStep {
     pub topics: BTreeSet<Str>,
     /// The metadata offset on which the run is planned.
     pub planned_at_offset: i64,
+    /// Of a begin: whether the copy keeps offsets. `None` leaves the stored choice.
+    pub keep_offsets: Option<bool>,
     /// The time of the request.
     pub now_ms: i64,
 }
@@ -39,6 +41,9 @@ impl FailbackStep {
         let mut records = Vec::new();
         for topic in &self.topics {
             self.check_failed_over(image, topic)?;
+            if self.action == FailbackAction::Begin {
+                records.extend(fence::cancel(image, &self.mirror, topic));
+            }
             let stored = FailbackState::of(image, &self.mirror, topic);
             let next = self.next_state(topic, stored)?;
             if next != stored {
@@ -70,6 +75,7 @@ impl FailbackStep {
                 next.phase = stored.phase.max(FailbackPhase::Begun);
                 next.run = self.run;
                 next.is_released = false;
+                next.keeps_offsets = self.keep_offsets.unwrap_or(stored.keeps_offsets);
             }
             FailbackAction::Release => {
                 next.run = Uuid::ZERO;
@@ -140,6 +146,7 @@ mod tests {
                 run: Uuid([run; 16]),
                 topics: ["t".into()].into(),
                 planned_at_offset: self.0.offset(),
+                keep_offsets: None,
                 now_ms: 5,
             }
         }

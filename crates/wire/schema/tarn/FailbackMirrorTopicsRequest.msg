@@ -12,3 +12,5 @@ fields
   Topics []string 0+
 # Of begin: the MetadataOffset of the describe on which the run is planned.
   PlannedAtOffset int64 0+ default=-1
+# Of begin, from format level 5: whether the copy keeps offsets. 0 no, 1 yes, -1 as stored.
+  KeepOffsets int8 0+ tag=0 default=-1

@@ -16,3 +16,4 @@ fields
     Phase int8 0+
 # How much longer than delete.retention.ms its new tombstones are kept during a failback.
     TombstoneHoldMs int64 0+
+    KeepsOffsets bool 0+ tag=0
