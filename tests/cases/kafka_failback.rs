@@ -4,8 +4,10 @@ mod guards;
 mod incomplete;
 mod kills;
 mod logs;
+mod offsets;
 mod round_trip;
 mod runs;
+mod salvage;
 mod state;
 mod tables;
 

@@ -5,14 +5,17 @@ use std::ops::Range;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use tarn_tests::driver::Cluster;
 use tarn_tests::jars::{self, Logging};
 use tarn_tests::kafka::Kafka;
+use tarn_tests::kafka_cluster::KafkaCluster;
 use tarn_tests::process::{self, Scratch};
 
 use super::LIMIT;
 use super::numbers::{self, PARTITIONS};
 use super::standby::{GAP, Standby};
 use super::suites::fetch_jars;
+use crate::fixture::{open_transactional, unique};
 
 const SPARK: &str = "spark-4.3.0";
 const TOPIC: &str = "events";
@@ -79,4 +82,48 @@ fn spark_skips_reused_offsets_and_the_failover_warns_of_it() {
     assert_eq!(read, Vec::from_iter(NEW.skip(LOST.len())));
     let warnings = report["loss"]["warnings"].to_string();
     assert!(warnings.contains("--offset-gap"), "{report}");
+}
+
+/// Each number takes a transaction, whose marker a plain failback would leave out.
+fn write_in_transactions(cluster: &Cluster, numbers: Range<u32>) {
+    let name = unique("spark");
+    open_transactional(cluster, &name);
+    for number in numbers {
+        cluster.call("txn_begin", json!({"name": name}));
+        let record = json!({"value": number.to_string(), "partition": number % 2});
+        cluster.call(
+            "produce",
+            json!({"topic": TOPIC, "name": name, "records": [record]}),
+        );
+        cluster.call("txn_commit", json!({"name": name}));
+    }
+    cluster.call("producer_close", json!({"name": name}));
+}
+
+#[test]
+#[ignore = "a long form"]
+fn a_checkpoint_from_tarn_continues_on_kafka_if_the_failback_keeps_offsets() {
+    fetch_jars(SPARK);
+    let scratch = Scratch::new("spark");
+    let mut kafka = KafkaCluster::start();
+    let source = kafka.bootstrap();
+    let topic = json!({"topic": TOPIC, "partitions": PARTITIONS, "rf": 3, "configs": {}});
+    kafka.cluster().call("create_topic", topic);
+    numbers::write(&source, TOPIC, COPIED);
+    let mut standby = Standby::start(3, &source, &[], &[TOPIC]);
+    standby.await_copy(kafka.node(1), TOPIC);
+    standby.run_ok("pause m --all");
+    numbers::write(&source, TOPIC, LOST);
+    standby.run_ok("failover m --all --yes --offset-gap 1000");
+
+    let tarn = standby.bootstrap();
+    write_in_transactions(&standby.nodes.cluster(), 200..220);
+    assert_eq!(
+        query(&tarn, scratch.path()),
+        Vec::from_iter(COPIED.chain(200..220))
+    );
+    write_in_transactions(&standby.nodes.cluster(), 220..240);
+    standby.run_ok("failback m --all --keep-offsets --quiet-period 0s --yes");
+    numbers::write(&source, TOPIC, 240..260);
+    assert_eq!(query(&source, scratch.path()), Vec::from_iter(220..260));
 }

@@ -3,12 +3,15 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use tarn_tests::cluster::TarnCluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::kafka_cluster::KafkaCluster;
 
+use super::offsets::assert_kept;
 use super::*;
-use crate::fixture::{assert_same_bytes, three_transactions};
+use crate::cluster::kills::number_of;
+use crate::fixture::{assert_same_bytes, open_transactional, three_transactions};
 
 const PARTITIONS: i32 = 3;
 const RECORDS: u32 = 3_000;
@@ -26,6 +29,8 @@ enum Phase {
     Check,
     /// Producing and reading back.
     Copy,
+    /// The same, once Kafka's log has grown by more than so many bytes.
+    Growth(u64),
     Groups,
     Resume,
 }
@@ -42,6 +47,7 @@ fn await_phase(phase: Phase, running: &mut Process, kafka: &Kafka, topic: &str) 
         let has_begun = match phase {
             Phase::Check => began.elapsed() > Duration::from_millis(200),
             Phase::Copy => size() > size_before + 10_000,
+            Phase::Growth(bytes) => size() > size_before + bytes,
             Phase::Groups => running.output().contains("copy:"),
             Phase::Resume => running.output().contains("groups:"),
         };
@@ -57,22 +63,29 @@ fn await_phase(phase: Phase, running: &mut Process, kafka: &Kafka, topic: &str) 
     }
 }
 
-/// One failback that suffers each of `kills`, and is started again whenever it has ended.
-fn survive(kafka: &mut Kafka, tarn: &mut Tarn, kills: &[(Victim, Phase)]) {
+/// One failback that suffers each of `kills`, and is started again whenever it has ended. After
+/// a failover with a `gap`, it keeps the offsets.
+fn survive(kafka: &mut Kafka, tarn: &mut Tarn, gap: i64, kills: &[(Victim, Phase)]) {
     let (topic, target, dr) = (unique("killed"), kafka.cluster(), tarn.cluster());
     // Small batches make the copy take many requests.
     target.create_topic(&topic, PARTITIONS, json!({"max.message.bytes": "2000"}));
     let small = json!({"batch.size": "1000"});
     target.produce_many(&topic, PARTITIONS, 30, 100, small.clone());
-    mirror_and_fail_over(&target, tarn, &topic, PARTITIONS);
+    tarn.add_topics("m", &topic);
+    tarn.await_caught_up(&target, &topic, PARTITIONS, SOON);
+    run(
+        tarn,
+        &format!("failover m {topic} --offset-gap {gap} --yes"),
+    );
     target.produce_many(&topic, PARTITIONS, 6, 10, json!({}));
     three_transactions(&dr, &topic, &topic);
     dr.produce_many(&topic, PARTITIONS, RECORDS, 200, small);
     let written = Vec::from_iter((0..PARTITIONS).map(|it| read(&dr, &topic, it, true)));
-    let offset = |partition: i32| 300 * i64::from(partition + 1);
+    let offset = |partition: i32| gap + 300 * i64::from(partition + 1);
     (0..PARTITIONS).for_each(|it| commit(&dr, &topic, (&topic, it), offset(it)));
 
-    let arguments = format!("{topic} --resume-mirroring --quiet-period 300ms");
+    let keep = if gap > 0 { "--keep-offsets" } else { "" };
+    let arguments = format!("{topic} {keep} --resume-mirroring --quiet-period 300ms");
     for (victim, phase) in kills {
         let mut running = start_failback(tarn, &arguments);
         await_phase(*phase, &mut running, kafka, &topic);
@@ -109,6 +122,7 @@ fn survive(kafka: &mut Kafka, tarn: &mut Tarn, kills: &[(Victim, Phase)]) {
             format!("{kills:?}"),
         );
         assert_same_content(&content(&there, 12), &content(here, 10), &what);
+        assert!(gap == 0 || there[12..] == here[10..], "{what}");
         let unread = content(&there, committed(&target, &topic, (&topic, partition)));
         assert_same_content(&unread, &content(here, offset(partition)), &what);
         assert_same_bytes(kafka, tarn, &topic, partition);
@@ -122,12 +136,19 @@ fn survive_all(version: &str) {
     // A run that is killed after the copy may have resumed already, so that kill is the last.
     for last in [Groups, Resume] {
         let kills = [Check, Copy, Copy, Copy, last].map(|it| (Victim::Command, it));
-        survive(&mut kafka, &mut tarn, &kills);
+        survive(&mut kafka, &mut tarn, 0, &kills);
     }
+    let victims = [Victim::Command, Victim::Command, Victim::Kafka];
+    survive(
+        &mut kafka,
+        &mut tarn,
+        7_000,
+        &victims.map(|victim| (victim, Copy)),
+    );
     let phases = [Copy, Check, Groups, Resume];
     for phase in &phases[..if is_full() { 4 } else { 1 }] {
         for victim in [Victim::Tarn, Victim::Kafka] {
-            survive(&mut kafka, &mut tarn, &[(victim, *phase)]);
+            survive(&mut kafka, &mut tarn, 0, &[(victim, *phase)]);
         }
     }
     super::logs::kafka_loses_records(&mut kafka, &tarn);
@@ -173,5 +194,78 @@ fn the_copy_continues_at_a_new_leader() {
     for partition in 0..PARTITIONS {
         let [here, there] = [&dr, &target].map(|it| read(it, &topic, partition, false));
         assert_same_content(&content(&there, 0), &content(&here, 0), &topic);
+    }
+}
+
+/// Small committed transactions and large aborted ones, by the producer named after the topic.
+fn write_transactions(tarn: &Cluster, topic: &str) {
+    for (end, count) in [("txn_commit", 6), ("txn_commit", 3), ("txn_abort", 900)].repeat(2) {
+        tarn.call("txn_begin", json!({"name": topic}));
+        let records = json!({"topic": topic, "name": topic, "partitions": PARTITIONS,
+            "count": count, "size": 10});
+        tarn.call("produce", records);
+        tarn.call(end, json!({"name": topic}));
+    }
+}
+
+/// Every fifth kill hits a Kafka leader, and the others the command. Each comes while it writes.
+#[test]
+#[ignore = "starts three Kafka brokers; a soak test"]
+fn offsets_are_equal_after_kills_of_the_command_and_of_leaders() {
+    // The markers of the gap need more than one producer ID.
+    const GAP: i64 = 70_000;
+    let kills = number_of("TARN_TEST_KILLS", 5);
+    let mut kafka = KafkaCluster::start();
+    let mut nodes = TarnCluster::start(&[("default.replication.factor", "3")]);
+    let target = kafka.cluster();
+    let dr = nodes.cluster();
+    let tarn = nodes.node(1);
+    let topic = unique("kept");
+    let configs = json!({"min.insync.replicas": "2"});
+    let fields = json!({"topic": topic, "partitions": PARTITIONS, "rf": 3, "configs": configs});
+    target.call("create_topic", fields);
+    let gap = GAP.to_string();
+    tarn.create_mirror(
+        "m",
+        &kafka.bootstrap(),
+        &[("mirror.failover.offset.gap", &gap)],
+    );
+    mirror_and_fail_over(&target, tarn, &topic, PARTITIONS);
+    target.produce_many(&topic, PARTITIONS, 6, 10, json!({}));
+    open_transactional(&dr, &topic);
+    let mut arguments = "--all --keep-offsets";
+    for kill in 1..=kills {
+        write_transactions(&dr, &topic);
+        let leader = kafka.leader(&topic, 0);
+        let mut running = start_failback(tarn, arguments);
+        arguments = "--all";
+        let bytes = [0, 100, 300, 500, 10_000, 23_000, 24_000][kill % 7];
+        await_phase(
+            Phase::Growth(bytes),
+            &mut running,
+            kafka.node(leader),
+            &topic,
+        );
+        if kill % 5 == 0 {
+            kafka.node(leader).kill();
+            kafka.node(leader).restart();
+            assert!(
+                running.wait(SOON * 10).unwrap().success(),
+                "{}",
+                running.output()
+            );
+            kafka.await_in_sync(&topic);
+        } else {
+            running.kill();
+        }
+    }
+    dr.call("producer_close", json!({"name": topic}));
+    let report = failback(tarn, arguments);
+    for partition in 0..PARTITIONS {
+        assert_eq!(
+            report["partitions"][partition as usize]["offsets"]["equal"],
+            true
+        );
+        assert_kept(&dr, &target, (&topic, partition), GAP);
     }
 }

@@ -26,7 +26,7 @@ fn fail_over_with_loss(kafka: &Kafka) -> (Tarn, String) {
     (tarn, topic)
 }
 
-fn write_every_kind(tarn: &Cluster, topic: &str) {
+pub(super) fn write_every_kind(tarn: &Cluster, topic: &str) {
     headers_and_nulls(tarn, topic);
     three_transactions(tarn, topic, &unique("transactions"));
     all_codecs(tarn, topic, &["none", "gzip", "snappy", "lz4", "zstd"]);
@@ -65,7 +65,7 @@ fn commit_groups(tarn: &Cluster, topic: &str) -> Vec<(String, Vec<String>)> {
     offsets.map(group).into()
 }
 
-fn round_trip(kafka: &Kafka) {
+pub(super) fn round_trip(kafka: &Kafka) {
     let ((tarn, topic), target) = (fail_over_with_loss(kafka), kafka.cluster());
     let (dr, first) = (tarn.cluster(), (topic.as_str(), 0));
     write_every_kind(&dr, &topic);
@@ -160,14 +160,6 @@ fn resume_with_applications_on_kafka(kafka: &Kafka, tarn: &Tarn, topic: &str, gr
 #[test]
 fn committed_records_and_groups_return_to_kafka_and_mirroring_resumes() {
     round_trip(Kafka::shared());
-}
-
-#[test]
-fn older_kafka_versions_are_failed_back_to() {
-    let versions = ["2.8.2", "3.9.1"];
-    for version in &versions[..if is_full() { 2 } else { 1 }] {
-        round_trip(&Kafka::start_with(version, &[]));
-    }
 }
 
 #[test]

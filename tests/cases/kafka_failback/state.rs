@@ -4,12 +4,13 @@
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
+use tarn_tests::sasl::PLAIN_MODULE;
 use tarn_tests::segments;
 
 use super::*;
-use crate::fixture::sample_topic;
+use crate::fixture::{sample_topic, three_transactions};
 use crate::quotas;
-use crate::security::acls::{acls_of, call, call_until, grant, guarded, produce};
+use crate::security::acls::{PASSWORD, acls_of, call, call_until, grant, guarded, produce};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -140,9 +141,40 @@ fn batches_fit_the_quotas_of_consumers(kafka: &Kafka, tarn: &Tarn) {
     assert!((60_000..=120_000).contains(&largest_batch(1_000)));
 }
 
+fn padding_needs_a_permission_on_the_cluster(kafka: &Kafka, tarn: &Tarn, listener: &str) {
+    let target = kafka.cluster();
+    let topic = sample_topic(kafka, "padded", 1, 0);
+    mirror_and_fail_over(&target, tarn, &topic, 1);
+    three_transactions(&tarn.cluster(), &topic, &topic);
+    let file = tarn.dir().join("copier.properties");
+    let login = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={PLAIN_MODULE} \
+         required username=\"copier\" password=\"{PASSWORD}\";"
+    );
+    std::fs::write(&file, login).unwrap();
+    let arguments = format!(
+        "{topic} --keep-offsets --to-bootstrap-server {listener} --to-command-config {}",
+        file.display()
+    );
+    let mut admin = RawClient::connect(kafka.port()).unwrap();
+    grant(&mut admin, "copier", &["allow all topic *"]);
+    await_acls(kafka.port(), "copier", 1);
+    rejected(
+        tarn,
+        &arguments,
+        1,
+        "WriteTxnMarkers: CLUSTER_AUTHORIZATION_FAILED",
+    );
+    assert_eq!(target.end_offset(&topic, 0), 0);
+    grant(&mut admin, "copier", &["allow alter cluster"]);
+    await_acls(kafka.port(), "copier", 2);
+    failback(tarn, &arguments);
+    super::offsets::assert_kept(&tarn.cluster(), &target, (&topic, 0), 0);
+}
+
 #[test]
 fn topics_configs_and_acls_return_and_kafkas_quotas_and_expiries_are_respected() {
-    let settings = guarded(&["unused"]).set("producer.id.expiration.check.interval.ms", "200");
+    let settings = guarded(&["copier"]).set("producer.id.expiration.check.interval.ms", "200");
     let (kafka, tarn) = (
         Kafka::start_with(KAFKA_CURRENT, &settings.pairs()),
         Tarn::start(),
@@ -151,6 +183,7 @@ fn topics_configs_and_acls_return_and_kafkas_quotas_and_expiries_are_respected()
     tarn.create_mirror("m", &kafka.bootstrap(), &[]);
     a_duplicate_is_reported_and_passed(&kafka, &tarn);
     batches_fit_the_quotas_of_consumers(&kafka, &tarn);
+    padding_needs_a_permission_on_the_cluster(&kafka, &tarn, &settings.bootstrap("USERS"));
 }
 
 #[test]

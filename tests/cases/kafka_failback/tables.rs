@@ -7,7 +7,7 @@ use tarn_tests::kafka::Kafka;
 use super::*;
 
 /// Each word is `KEY=VALUE`, or `KEY` for a tombstone.
-fn put(cluster: &Cluster, topic: &str, words: &str) {
+pub(super) fn put(cluster: &Cluster, topic: &str, words: &str) {
     let record = |word: &str| {
         let mut fields = word.split('=');
         json!({"key": fields.next(), "value": fields.next()})

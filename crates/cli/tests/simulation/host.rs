@@ -299,6 +299,10 @@ impl Faults for Simulator {
         system::skip_time_of_day(time.as_millis() as i64);
     }
 
+    fn count_only(&self, api_key: i16) {
+        network().counted_api = Some(api_key);
+    }
+
     fn interrupt(&self, interruption: Option<(Interruption, usize)>) -> usize {
         let next = Requests {
             interruption,

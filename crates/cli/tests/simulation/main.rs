@@ -11,10 +11,12 @@ mod child;
 mod disk;
 mod distant;
 mod host;
+mod kept_offsets;
 mod network;
 mod process;
 mod round_trips;
 mod s3;
+mod salvage;
 mod system;
 
 use std::fs;

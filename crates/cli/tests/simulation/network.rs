@@ -9,12 +9,16 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 
 use parking_lot::Mutex;
-use tarn_model::incident::{Interruption, Link, TOOL};
+use tarn_model::incident::{Arrival, Interruption, Link, TOOL};
 
 use crate::system::{self, Epoll, now_ms};
 
 const CLIENT: usize = 0;
 const SERVER: usize = 1;
+/// Long enough for an election.
+const ISOLATION_MS: u64 = 6_000;
+/// The time between a delayed request and its retry.
+const RACE_MS: u64 = 15;
 
 /// `None` in a run whose processes connect directly.
 pub(crate) static NETWORK: Mutex<Option<Network>> = Mutex::new(None);
@@ -153,6 +157,13 @@ pub(crate) struct Requests {
     pub(crate) is_killed: bool,
 }
 
+/// A request that the relay holds back after the command has lost its connection.
+struct LateRequest {
+    id: usize,
+    api_key: i16,
+    arrival: Arrival,
+}
+
 #[derive(Default)]
 pub(crate) struct Network {
     epoll: Epoll,
@@ -166,6 +177,9 @@ pub(crate) struct Network {
     buffer: Vec<u8>,
     pub(crate) restore_ms: Option<u64>,
     pub(crate) tool: Requests,
+    /// If set, only the requests of this API are counted and interrupted.
+    pub(crate) counted_api: Option<i16>,
+    late: Option<LateRequest>,
 }
 
 impl Network {
@@ -261,6 +275,9 @@ impl Network {
     }
 
     fn advance(&mut self, id: usize) -> Option<u64> {
+        if self.late.as_ref().is_some_and(|late| late.id == id) {
+            return None;
+        }
         let connection = self.connections[id].as_mut()?;
         if connection.ends[SERVER].socket.is_none() {
             let due_ms = connection.began_ms + connection.round_trip_ms()?;
@@ -302,19 +319,80 @@ impl Network {
                     Packet::End
                 }
             };
-            if matches!(packet, Packet::Data(_)) && connection.ends[end].process == TOOL {
-                let tool = &mut self.tool;
-                match tool.interruption.take_if(|(_, at)| *at == tool.count) {
-                    Some((Interruption::Kill, _)) => tool.is_killed = true,
-                    Some((Interruption::LoseResponse, _)) => connection.loses_response = true,
-                    None => {}
+            let api_key = match packet {
+                Packet::Data(_) if connection.ends[end].process == TOOL => {
+                    Some(i16::from_be_bytes([self.buffer[4], self.buffer[5]]))
                 }
-                tool.count += 1;
-            }
+                _ => None,
+            };
             connection.ends[end].send(packet);
             if !self.busy.contains(&id) {
                 self.busy.push(id);
             }
+            if let Some(api_key) = api_key {
+                self.release_late_request(id, api_key);
+                self.count_request(id, api_key);
+            }
         }
+    }
+
+    fn count_request(&mut self, id: usize, api_key: i16) {
+        if self.counted_api.is_some_and(|counted| counted != api_key) {
+            return;
+        }
+        let tool = &mut self.tool;
+        let due = tool.interruption.take_if(|(_, at)| *at == tool.count);
+        tool.count += 1;
+        let (Some((interruption, _)), Some(connection)) = (due, &mut self.connections[id]) else {
+            return;
+        };
+        match interruption {
+            Interruption::Kill => tool.is_killed = true,
+            Interruption::LoseResponse => connection.loses_response = true,
+            Interruption::Delay(arrival) | Interruption::KillAndDelay(arrival) => {
+                tool.is_killed = matches!(interruption, Interruption::KillAndDelay(_));
+                connection.socket(CLIENT).shutdown(Shutdown::Both).ok();
+                self.late = Some(LateRequest {
+                    id,
+                    api_key,
+                    arrival,
+                });
+            }
+            Interruption::IsolateBroker => {
+                let broker = connection.ends[SERVER].process.clone();
+                for node in BTreeSet::from_iter(self.listeners.values().cloned()) {
+                    if node != broker {
+                        self.set_link(&broker, &node, Link::Blocked);
+                        self.set_link(&node, &broker, Link::Blocked);
+                    }
+                }
+                self.restore_ms = Some(now_ms() + ISOLATION_MS);
+            }
+        }
+    }
+
+    /// Lets the delayed request race with the one that connection `id` has just sent.
+    fn release_late_request(&mut self, id: usize, api_key: i16) {
+        let Some(late) = self
+            .late
+            .take_if(|late| late.api_key == api_key && late.id != id)
+        else {
+            return;
+        };
+        let order = match late.arrival {
+            Arrival::BeforeRetry => [late.id, id],
+            Arrival::AfterRetry => [id, late.id],
+        };
+        for (id, due_ms) in order.into_iter().zip([now_ms(), now_ms() + RACE_MS]) {
+            if let Some(connection) = &mut self.connections[id] {
+                for (sent_ms, packet) in &mut connection.ends[CLIENT].sent {
+                    *sent_ms = match packet {
+                        Packet::Data(_) => due_ms,
+                        Packet::End => due_ms + RACE_MS,
+                    };
+                }
+            }
+        }
+        self.busy.push(late.id);
     }
 }

@@ -23,11 +23,13 @@ const DIFFERENT: i32 = 3;
 /// The lag that the status accepts, and the `--max-rpo` of the check.
 const MAX_LAG: Duration = Duration::from_secs(5);
 const CONFIG: &str = "mirror.throttled.rate";
+/// A failback needs two requests to fill it.
+const OFFSET_GAP: &str = "mirror.failover.offset.gap=2100";
 
 /// The exit code and the JSON of a command.
 pub(super) struct Outcome {
-    code: i32,
-    json: Value,
+    pub(super) code: i32,
+    pub(super) json: Value,
 }
 
 pub(super) fn rows(list: &Value) -> &[Value] {
@@ -44,6 +46,7 @@ impl World<'_> {
             Command::Add => format!("add {target}"),
             Command::Apply => format!("apply {dir}/{MIRROR_YAML}"),
             Command::Config => format!("config {MIRROR} --set {CONFIG}=50000000"),
+            Command::SetOffsetGap => format!("config {MIRROR} --set {OFFSET_GAP}"),
             Command::List => "list".into(),
             Command::Status => format!("status {MIRROR}"),
             Command::Groups => format!("status {MIRROR} --groups"),
@@ -65,11 +68,14 @@ impl World<'_> {
             Command::FailbackAndResume => {
                 self.command_line(Command::Failback) + " --resume-mirroring"
             }
+            Command::FailbackKeepingOffsets => {
+                self.command_line(Command::Failback) + " --keep-offsets"
+            }
             Command::Delete => format!("delete {MIRROR} --yes"),
         }
     }
 
-    fn execute(&self, line: &str, timeout: &str) -> Result<Outcome> {
+    pub(super) fn execute(&self, line: &str, timeout: &str) -> Result<Outcome> {
         let site = &self[Side::B];
         let line = format!(
             "mirror {line} --json --timeout {timeout} -b {}",
@@ -153,7 +159,9 @@ impl World<'_> {
         match command {
             Command::Failover | Command::ConsistentFailover => self.fail_over(command),
             Command::Promote => self.promote(),
-            Command::Failback | Command::FailbackAndResume => self.fail_back(command),
+            Command::Failback | Command::FailbackAndResume | Command::FailbackKeepingOffsets => {
+                self.fail_back(command)
+            }
             Command::Create | Command::Unfence => self.complete(command).map(drop),
             Command::Add => self.add(),
             Command::Pause => self.complete(command).map(|_| self.phase = Phase::Paused),

@@ -41,6 +41,21 @@ pub enum Interruption {
     Kill,
     /// The connection closes instead of delivering the response.
     LoseResponse,
+    /// The connection closes, and the request is held until a command uses its API again.
+    Delay(Arrival),
+    /// The same, and the command is killed.
+    KillAndDelay(Arrival),
+    /// The broker is cut off from all other nodes, until they have had time to replace it.
+    IsolateBroker,
+}
+
+/// When a delayed request reaches its broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Arrival {
+    /// After the next request of its API was sent, and before that one arrives.
+    BeforeRetry,
+    /// Just after that one.
+    AfterRetry,
 }
 
 /// A host that controls networks, disks and clocks. A node is named after its directory.
@@ -59,6 +74,8 @@ pub trait Faults: Host {
     fn set_clock(&self, node: &str, offset_ms: i64);
     /// Advances the time of day of all nodes and clients.
     fn skip(&self, time: Duration);
+    /// Counts and interrupts only the requests of this API from now on.
+    fn count_only(&self, api_key: i16);
     /// Interrupts the next command at the request with this index. Returns how many requests
     /// commands have sent since the last call.
     fn interrupt(&self, interruption: Option<(Interruption, usize)>) -> usize;

@@ -118,6 +118,10 @@ pub enum Step {
     Heal,
     /// Interrupts the next command at the request with this index.
     Interrupt(Interruption, usize),
+    /// Makes that index count only the requests with this API key.
+    CountOnly(i16),
+    /// Fails unless a failback has kept the offsets of all records, log ends and the group.
+    ExpectEqualOffsets,
     /// Runs a command. A change that fails is repeated, if necessary after a [`Step::Heal`]. One
     /// that moves the topic into or out of the mirror always ends with that step.
     Run(Command),
@@ -126,6 +130,8 @@ pub enum Step {
     /// Fails over while the source has records of which the destination cannot know. No report may
     /// be exact until the links are restored, and the final one must count them.
     FailOverBlind,
+    /// Fails over during random writes, salvages under faults, and fails back. It must be last.
+    Salvage,
     /// Runs the commands of a mirror's whole life, and logs their times. It must be the only step.
     Tour(Tour),
 }
@@ -189,6 +195,7 @@ pub enum Command {
     Add,
     Apply,
     Config,
+    SetOffsetGap,
     List,
     Status,
     Groups,
@@ -208,5 +215,6 @@ pub enum Command {
     Unfence,
     Failback,
     FailbackAndResume,
+    FailbackKeepingOffsets,
     Delete,
 }
