@@ -11,6 +11,7 @@ mod cycle;
 mod follower;
 mod requests;
 mod source_logs;
+mod source_transactions;
 pub(crate) mod status;
 mod tracker;
 
@@ -30,6 +31,7 @@ pub use self::adopter::LocalTransactions;
 use self::checkpoint::Checkpoints;
 pub(crate) use self::cycle::CurrentPoint;
 use self::cycle::{Context, Shared};
+pub use self::source_transactions::SourceTransactions;
 use self::status::SyncStatus;
 use crate::offsets::round::Round;
 use crate::offsets::{GroupSync, LocalGroups, MirrorGroups, schedule};
@@ -42,6 +44,8 @@ pub struct ConsistentPoints {
     pub checkpoints: Checkpoints,
     /// Hands the source's transactions over after a failover.
     pub adopter: Adopter,
+    /// Confirms the commits that are repeated after a switchover.
+    pub source_transactions: SourceTransactions,
     mirrors: Mutex<BTreeMap<Str, RunningLoop>>,
 }
 
@@ -88,6 +92,7 @@ impl ConsistentPoints {
         let broker = sync.broker.clone();
         Arc::new(ConsistentPoints {
             adopter: Adopter { broker, local },
+            source_transactions: SourceTransactions::new(sync.clone()),
             sync,
             checkpoints: Checkpoints::new(topics),
             mirrors: Mutex::default(),

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::coordinator::TransactionCoordinator;
 use crate::records;
 use crate::shard::{Prepared, TransactionShard};
-use crate::state::{State, Transaction};
+use crate::state::{FinalCommit, State, Transaction};
 
 /// How long the markers of a transaction that cannot be adopted may take.
 const ABORT_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -52,6 +52,7 @@ fn adopt_owner(next: &mut Transaction, source: &AdoptedTransaction, now_ms: i64)
     if owner.id != next.producer.id || owner.epoch > next.producer.epoch {
         next.producer = owner;
         next.previous = None;
+        next.final_commit = None;
         // A mirror of this cluster must not attribute an earlier commit to the owner.
         next.state = State::Empty;
         next.updated_ms = now_ms;
@@ -59,11 +60,14 @@ fn adopt_owner(next: &mut Transaction, source: &AdoptedTransaction, now_ms: i64)
     if source.timeout_ms > 0 {
         next.timeout_ms = source.timeout_ms;
     }
-    next.repeatable_until_ms = if next.producer == owner {
-        source.repeatable_until_ms
-    } else {
-        -1
-    };
+    if next.producer == owner && source.source_log_offset >= 0 {
+        next.final_commit = Some(Box::new(FinalCommit {
+            mirror: source.mirror_name.detach(),
+            source_cluster_id: source.source_cluster_id.detach(),
+            source_log_offset: source.source_log_offset,
+            repeatable_until_ms: source.repeatable_until_ms,
+        }));
+    }
 }
 
 /// Pure. Nothing that a local producer depends on is replaced.

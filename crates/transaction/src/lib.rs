@@ -13,6 +13,7 @@
 //! * T-3 a partition accepts a transactional batch only for a transaction that will send it a
 //!   marker.
 //! * T-4 a producer that a mirror's source has fenced never fences its successor.
+//! * T-5 a commit that is repeated after a switchover succeeds only for a copied transaction.
 
 mod admin;
 mod adopt;
@@ -31,5 +32,6 @@ pub use config::TransactionConfig;
 pub use coordinator::{DISABLED, TransactionCoordinator, TransactionParts};
 pub use producer_api::{BROKER_VERSIONS_FROM, topic_results};
 pub use shard::TransactionStats;
+pub use state::FinalCommit;
 pub use verify::Verification;
 pub use write_markers::marker_results;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tarn_metadata::{DesiredState, Image};
 use tarn_replica::Producer;
-use tarn_types::{TopicPartition, topics};
+use tarn_types::{BoxFuture, TopicPartition, topics};
 use tarn_wire::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
@@ -23,7 +23,7 @@ use tarn_wire::{ErrorCode, Str};
 use crate::coordinator::TransactionCoordinator;
 use crate::moved;
 use crate::shard::{TransactionShard, is_overtaken_by_mirror};
-use crate::state::{self, Context, Decision, Protocol, Rejection, Step, Transaction};
+use crate::state::{self, Context, Decision, FinalCommit, Protocol, Rejection, Step, Transaction};
 
 /// First version of AddPartitionsToTxn that only brokers send.
 pub const BROKER_VERSIONS_FROM: i16 = 4;
@@ -159,11 +159,13 @@ impl TransactionCoordinator {
     }
 
     /// EndTxn. The answer follows the durable decision, and the markers follow the answer.
-    pub async fn end_txn(
+    /// `confirm` asks a mirror's source whether an adopted commit is still the id's last one.
+    pub async fn end_txn<'a>(
         &self,
         request: &EndTxnRequest,
         version: i16,
         allocate: impl Future<Output = Result<i64, ErrorCode>>,
+        confirm: impl FnOnce(FinalCommit) -> BoxFuture<'a, Result<bool, ErrorCode>>,
     ) -> EndTxnResponse {
         let producer = Producer {
             id: request.producer_id,
@@ -186,20 +188,28 @@ impl TransactionCoordinator {
             }
             stored.end(producer, commit, protocol, context)
         };
-        let may_continue = !commit
-            && protocol == Protocol::V2
+        let may_continue = !moved::needs_failed_abort(version)
+            && !commit
             && self.is_enabled()
             && moved::may_have_moved(&self.image(), producer);
         let timeout_ms_max = self.config.timeout_ms_max;
         let decide = move |stored: Option<&Transaction>, context| match end(stored, context) {
-            Err(Rejection::Error(UNKNOWN_ID)) if may_continue => {
-                moved::abort(stored, producer, timeout_ms_max, context)
-            }
+            Err(Rejection::Error(UNKNOWN_ID)) if may_continue => match protocol {
+                Protocol::V1 => moved::confirm_abort(stored, producer, context),
+                Protocol::V2 => moved::abort(stored, producer, timeout_ms_max, context),
+            },
             decision => decision,
         };
-        let result = self
-            .decide_allocating(&request.transactional_id, allocate, decide)
-            .await;
+        let id = &request.transactional_id;
+        let mut result = self.decide_allocating(id, allocate, decide).await;
+        if commit && result == Err(UNKNOWN_ID) {
+            let bump = i16::from(protocol == Protocol::V2);
+            let repeated = self.repeat_final_commit(id, producer, confirm).await;
+            result = repeated.map(|()| Producer {
+                epoch: producer.epoch.saturating_add(bump),
+                ..producer
+            });
+        }
         let next = result.unwrap_or(NO_PRODUCER);
         EndTxnResponse {
             error_code: code_of(result, version >= FENCED_FROM).0,
@@ -207,6 +217,23 @@ impl TransactionCoordinator {
             producer_epoch: next.epoch,
             ..Default::default()
         }
+    }
+
+    async fn repeat_final_commit<'a>(
+        &self,
+        id: &Str,
+        producer: Producer,
+        confirm: impl FnOnce(FinalCommit) -> BoxFuture<'a, Result<bool, ErrorCode>>,
+    ) -> Result<(), ErrorCode> {
+        let partition = self.partition_of(id)?;
+        let id = id.clone();
+        let find = move |shard: &TransactionShard, now_ms: i64| {
+            let stored = shard.transactions.get(&id)?;
+            stored.final_commit_of(producer, now_ms).cloned()
+        };
+        let found = self.runtime.read(partition, find).await;
+        let commit = found.map_err(|error| error.code())?.ok_or(UNKNOWN_ID)?;
+        confirm(commit).await?.then_some(()).ok_or(UNKNOWN_ID)
     }
 
     /// AddOffsetsToTxn.
@@ -229,8 +256,16 @@ impl TransactionCoordinator {
             self.add(id, producer, partitions, &self.image(), patience)
                 .await
         };
+        let mut result = added.await.map(drop);
+        if result == Err(UNKNOWN_ID)
+            && moved::needs_failed_abort(version)
+            && moved::may_have_moved(&self.image(), producer)
+        {
+            // Nothing was added, so the TxnOffsetCommit that follows is rejected.
+            result = Ok(());
+        }
         AddOffsetsToTxnResponse {
-            error_code: code_of(added.await, version >= FENCED_FROM).0,
+            error_code: code_of(result, version >= FENCED_FROM).0,
             ..Default::default()
         }
     }

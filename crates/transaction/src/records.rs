@@ -8,7 +8,7 @@ use tarn_wire::messages::transaction_log_value::PartitionsSchema;
 use tarn_wire::messages::{TransactionLogKey, TransactionLogValue};
 use tarn_wire::{Message, Reader, RecordMessage, Str, WireError, Writer};
 
-use crate::state::{State, Transaction};
+use crate::state::{FinalCommit, State, Transaction};
 
 /// The first version with tagged fields.
 const VALUE_VERSION: i16 = 1;
@@ -59,7 +59,7 @@ fn to_value(it: &Transaction) -> TransactionLogValue {
         ..Default::default()
     });
     let previous_id = it.previous.map(|previous| previous.id);
-    TransactionLogValue {
+    let mut value = TransactionLogValue {
         producer_id: it.producer.id,
         producer_epoch: it.producer.epoch,
         previous_producer_id: previous_id.filter(|id| *id != it.producer.id).unwrap_or(-1),
@@ -74,13 +74,19 @@ fn to_value(it: &Transaction) -> TransactionLogValue {
         metadata_offset: it.metadata_offset,
         is_adopted: it.is_adopted,
         adopted_at_offset: it.adopted_at,
-        repeatable_until_ms: it.repeatable_until_ms,
         origin_producer_id: it.origin.map_or(-1, |origin| origin.id),
         origin_producer_epoch: it.origin.map_or(-1, |origin| origin.epoch),
         adopted_producer_id: it.adopted_commit.map_or(-1, |adopted| adopted.id),
         adopted_producer_epoch: it.adopted_commit.map_or(-1, |adopted| adopted.epoch),
         ..Default::default()
+    };
+    if let Some(commit) = &it.final_commit {
+        value.mirror_name = commit.mirror.clone();
+        value.source_cluster_id = commit.source_cluster_id.clone();
+        value.source_log_offset = commit.source_log_offset;
+        value.repeatable_until_ms = commit.repeatable_until_ms;
     }
+    value
 }
 
 /// Reads a record. The result does not keep the record's buffer alive.
@@ -116,6 +122,12 @@ fn parse_value(value: Bytes) -> Result<Transaction, ReplayError> {
                 .iter()
                 .map(move |index| TopicPartition::new(&topic, *index))
         });
+    let final_commit = (value.source_log_offset >= 0).then(|| FinalCommit {
+        mirror: value.mirror_name.detach(),
+        source_cluster_id: value.source_cluster_id.detach(),
+        source_log_offset: value.source_log_offset,
+        repeatable_until_ms: value.repeatable_until_ms,
+    });
     let known = |id: i64| (id >= 0).then_some(id);
     Ok(Transaction {
         producer: Producer {
@@ -136,7 +148,7 @@ fn parse_value(value: Bytes) -> Result<Transaction, ReplayError> {
         metadata_offset: value.metadata_offset,
         is_adopted: value.is_adopted,
         adopted_at: value.adopted_at_offset,
-        repeatable_until_ms: value.repeatable_until_ms,
+        final_commit: final_commit.map(Box::new),
         origin: known(value.origin_producer_id).map(|id| Producer {
             id,
             epoch: value.origin_producer_epoch,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use tarn_replica::Producer;
 use tarn_types::TopicPartition;
-use tarn_wire::ErrorCode;
+use tarn_wire::{ErrorCode, Str};
 
 /// Right after a transaction, the Java producer can send the next V2 commit ahead of its records.
 /// For this long such a commit gets a retriable error, and the producer sends the records first.
@@ -70,6 +70,21 @@ pub(crate) enum Protocol {
     V2,
 }
 
+/// The last commit without KIP-890 that a switchover has seen of an id. It is whole here.
+///
+/// EndTxn does not say which transaction of an epoch it means. It repeats this one only if the
+/// source has no later record of the id after the request has arrived. Guards T-5.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FinalCommit {
+    /// The mirror that can read the source.
+    pub mirror: Str,
+    /// The cluster id of that source.
+    pub source_cluster_id: Str,
+    /// How far the id's partition of the source's transaction log had been read.
+    pub source_log_offset: i64,
+    pub(crate) repeatable_until_ms: i64,
+}
+
 /// What is stored for a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Transaction {
@@ -94,9 +109,8 @@ pub(crate) struct Transaction {
     pub(crate) adopted_commit: Option<Producer>,
     /// The metadata offset of the latest failover whose open transaction was adopted, or -1.
     pub(crate) adopted_at: i64,
-    /// Until then, a commit of the adopted `producer` repeats its last one at the source, although
-    /// all its transactions have the same epoch.
-    pub(crate) repeatable_until_ms: i64,
+    /// Of the adopted `producer`.
+    pub(crate) final_commit: Option<Box<FinalCommit>>,
     /// The id and epoch that the running producer had on the cluster from which it came.
     pub(crate) origin: Option<Producer>,
 }
@@ -146,7 +160,7 @@ impl Step {
         })
     }
 
-    fn unchanged(producer: Producer) -> Decision {
+    pub(crate) fn unchanged(producer: Producer) -> Decision {
         Ok(Step {
             next: None,
             answer: Ok(producer),
@@ -232,7 +246,7 @@ impl Transaction {
             is_adopted: false,
             adopted_commit: None,
             adopted_at: -1,
-            repeatable_until_ms: -1,
+            final_commit: None,
             origin: None,
         }
     }
@@ -257,10 +271,15 @@ impl Transaction {
             .is_some_and(|origin| caller.id == origin.id && caller.epoch > origin.epoch)
     }
 
-    /// Whether the last transaction of a producer of a mirror's source is committed here.
+    /// The commit that `producer` may repeat if the source confirms it.
+    pub(crate) fn final_commit_of(&self, producer: Producer, now_ms: i64) -> Option<&FinalCommit> {
+        let commit = self.final_commit.as_deref()?;
+        (self.producer == producer && now_ms < commit.repeatable_until_ms).then_some(commit)
+    }
+
+    /// Whether the last known transaction of a producer of a mirror's source is committed here.
     pub(crate) fn has_adopted_commit(&self, producer: Producer, now_ms: i64) -> bool {
-        self.adopted_commit == Some(producer)
-            || self.producer == producer && now_ms < self.repeatable_until_ms
+        self.adopted_commit == Some(producer) || self.final_commit_of(producer, now_ms).is_some()
     }
 
     /// Whether `producer` may write now.
@@ -349,7 +368,7 @@ impl Transaction {
         now_ms: i64,
     ) -> Decision {
         let is_open = self.is_adopted && self.state == State::Ongoing && self.producer == producer;
-        let is_repeated = commit && self.has_adopted_commit(producer, now_ms);
+        let is_repeated = commit && self.adopted_commit == Some(producer);
         if !is_open && !is_repeated {
             return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING.into());
         }
@@ -428,6 +447,7 @@ impl Transaction {
             },
             partitions: BTreeSet::new(),
             updated_ms: now_ms,
+            final_commit: None,
             ..*self
         }
     }

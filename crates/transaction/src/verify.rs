@@ -27,9 +27,8 @@ pub struct Verification {
     not_added: ErrorCode,
     /// An error after which the producer sends the same write to the same broker.
     retry: ErrorCode,
-    /// A producer of a mirror's source recovers only from INVALID_PRODUCER_EPOCH. In a Produce
-    /// without KIP-890, that error would be fatal for librdkafka.
-    recovers_from_old_epoch: bool,
+    /// The error for a producer of a mirror's source, from which its client can recover.
+    moved: ErrorCode,
 }
 
 impl Verification {
@@ -38,11 +37,15 @@ impl Verification {
         Verification::new(version >= 12, version >= 11, ErrorCode::NOT_ENOUGH_REPLICAS)
     }
 
-    fn of_offset_commit(version: i16) -> Verification {
+    fn of_offset_commit(version: i16, generation: i32) -> Verification {
         let retry = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+        // A group member aborts as after any rebalance. The other error costs the producer.
+        let moved = match generation >= 0 {
+            true => ErrorCode::ILLEGAL_GENERATION,
+            false => ErrorCode::INVALID_PRODUCER_EPOCH,
+        };
         Verification {
-            // Kafka Streams then creates a new producer, with either protocol.
-            recovers_from_old_epoch: true,
+            moved,
             ..Verification::new(version >= 5, version >= 4, retry)
         }
     }
@@ -52,11 +55,16 @@ impl Verification {
             true => ErrorCode::TRANSACTION_ABORTABLE,
             false => ErrorCode::INVALID_TXN_STATE,
         };
+        // Without KIP-890, an old epoch would be fatal for librdkafka.
+        let moved = match adds {
+            true => ErrorCode::INVALID_PRODUCER_EPOCH,
+            false => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
+        };
         Verification {
             adds,
             not_added,
             retry,
-            recovers_from_old_epoch: adds,
+            moved,
         }
     }
 
@@ -130,10 +138,9 @@ impl TransactionCoordinator {
                 return Ok(());
             }
             if code == ErrorCode::INVALID_PRODUCER_ID_MAPPING
-                && how.recovers_from_old_epoch
                 && may_have_moved(&self.image(), producer)
             {
-                return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
+                return Err(how.moved);
             }
             if code != ErrorCode::CONCURRENT_TRANSACTIONS || !how.adds || next_attempt >= deadline {
                 return Err(how.translate(code));
@@ -180,7 +187,7 @@ impl TransactionCoordinator {
         };
         let verify = |index: i32| async move {
             let partitions = [TopicPartition::new(topics::CONSUMER_OFFSETS, index)];
-            let how = Verification::of_offset_commit(version);
+            let how = Verification::of_offset_commit(version, request.generation_id);
             let id = &request.transactional_id;
             self.verify(id, producer, &partitions, how).await
         };

@@ -16,7 +16,7 @@ use super::protocol::Raw;
 use super::{SETTINGS, await_stable, committed};
 use crate::cluster::kills::number_of;
 use crate::fixture::{SOON, sample_topic, unique};
-use crate::subcommands::{json, text};
+use crate::subcommands::{fails, json, text};
 
 /// INVALID_PRODUCER_ID_MAPPING. Flink skips a transaction that gets PRODUCER_FENCED or
 /// INVALID_TXN_STATE.
@@ -114,7 +114,7 @@ fn a_commit_can_be_repeated_after_every_kind_of_failover_if_it_is_whole() {
             commit(port, &id("3"), &topic, 5);
             tarn.kill();
             tarn.restart();
-            ordinary.await_commit_error(port, STOPS_THE_JOB);
+            assert_eq!(ordinary.commit_at(port, 3), expected, "{line}");
         }
     }
 }
@@ -402,4 +402,31 @@ fn a_plain_failover_reports_the_offsets_of_a_connector_whose_output_it_has_lost(
     let report = json(&tarn, &format!("{PLAIN} --yes"));
     let ahead = &report["consistency"]["offsetsAhead"];
     assert_eq!(*ahead, json!(["connect-offsets"]), "{report}");
+}
+
+#[test]
+fn a_prepared_transaction_is_salvaged_only_once_tarn_has_aborted_it() {
+    let kafka = Kafka::shared();
+    let topic = sample_topic(kafka, "salvaged", 1, 0);
+    let tarn = mirror(&kafka.bootstrap(), &[&topic], &topic);
+    let subtasks = [0, 1].map(|index| format!("{topic}-{index}"));
+    let prepared = subtasks.map(|subtask| prepare(kafka.port(), (&subtask, 1), &topic));
+    await_copy(&tarn, &kafka.cluster(), &topic);
+    await_preview(&tarn, CONSISTENT, |it| it["preparedIds"][1].is_string());
+    text(&tarn, &format!("{CONSISTENT} --yes"));
+    for producer in &prepared {
+        assert_eq!(producer.commit_at(kafka.port(), 3), 0);
+    }
+    await_stable(&kafka.cluster(), &topic, 0);
+    let early = fails(&tarn, "salvage m --all", (2, "notReached"));
+    assert_eq!(early["problems"][0]["kind"], "openTransaction", "{early}");
+    assert_eq!(early["records"], 0);
+
+    let aborted = format!("{topic}-0-1");
+    Raw::init(tarn.port(), &aborted, &topic);
+    prepared[1].await_commit_at(tarn.port()).unwrap();
+    await_stable(&tarn.cluster(), &topic, 0);
+    text(&tarn, "salvage m --all");
+    let only_record: Value = text(&tarn, "truncated export m").parse().unwrap();
+    assert_eq!(only_record["value"], aborted);
 }

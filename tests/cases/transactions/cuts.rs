@@ -1,8 +1,13 @@
 //! Running producers that are cut off from the source at each kind of request, and continue on
 //! Tarn.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use tarn_tests::kafka::Kafka;
+use tarn_tests::link::{Condition, Link};
+use tarn_tests::ports::free_port;
+use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
@@ -19,6 +24,8 @@ const SWITCHOVER: &str = "promote m --all --abort-transactions --quiet-period 0s
 const OLD_EPOCH: i64 = 47;
 const UNKNOWN: i64 = 49;
 const FENCED: i64 = 90;
+const ILLEGAL_GENERATION: i64 = 22;
+const COORDINATOR_LOAD_IN_PROGRESS: i64 = 14;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Protocol {
@@ -48,7 +55,7 @@ const RESPONSES: [(Protocol, Request, [i64; 3]); 12] = [
     (Original, AddOffsets, [UNKNOWN; 3]),
     (Original, CommitOffset, [OLD_EPOCH; 3]),
     (Original, Commit, [UNKNOWN, 0, UNKNOWN]),
-    (Original, Abort, [UNKNOWN; 3]),
+    (Original, Abort, [0; 3]),
     (Kip890, Init, [0, FENCED, FENCED]),
     (Kip890, Produce, [OLD_EPOCH; 3]),
     (Kip890, CommitOffset, [OLD_EPOCH; 3]),
@@ -200,6 +207,16 @@ fn resume(cut: &mut Cut, port: u16, topic: &str) {
     let client = &mut cut.client;
     client.raw.move_to(port);
     client.expect(cut.request, cut.expected);
+    if cut.request == AddOffsets {
+        // With librdkafka's versions, the only way to a new producer id is an abort that fails.
+        assert_eq!(client.raw.add_offsets_in(0), 0);
+        assert_eq!(client.raw.commit_offset_as_member(3), ILLEGAL_GENERATION);
+        assert_eq!(client.raw.end(1, false), UNKNOWN);
+    }
+    if cut.request == CommitOffset {
+        let codes = [3, 5].map(|version| client.raw.commit_offset_as_member(version));
+        assert_eq!(codes, [ILLEGAL_GENERATION; 2]);
+    }
     if cut.expected == FENCED {
         client.raw = Raw::init(port, &client.id, topic);
         client.raw.group = client.id.clone();
@@ -292,7 +309,7 @@ fn a_commit_that_tarn_lacks_never_succeeds() {
         if command == PLAIN {
             text(&tarn, &format!("{command} --yes"));
         }
-        clients[0].raw.await_commit_error(tarn.port(), UNKNOWN);
+        assert_eq!(clients[0].raw.commit_at(tarn.port(), 3), UNKNOWN);
         let again = shell(&tarn, &format!("tarn mirror {SWITCHOVER} --yes"));
         assert_eq!(again.code, 3, "{again:?}");
         for client in &mut clients {
@@ -300,6 +317,49 @@ fn a_commit_that_tarn_lacks_never_succeeds() {
             client.expect(Commit, UNKNOWN);
         }
     }
+}
+
+#[test]
+fn a_repeated_commit_waits_for_the_source_to_confirm_it() {
+    let [port, front] = [free_port(), free_port()];
+    let settings = Settings::default()
+        .with("", SETTINGS)
+        .set("transaction.state.log.num.partitions", 1)
+        .listener_at("MIRROR", "PLAINTEXT", port, front);
+    let source = Tarn::start_with(&settings.pairs());
+    let link = Link::start(front, port);
+    source.cluster().create_topic("t", 1, json!({}));
+    let mut tarn = mirror(&link.bootstrap(), &["t"], "none");
+    let [mut copied, mut open, mut ended, mut bumping] = ["copied", "open", "ended", "bumping"]
+        .map(|name| {
+            let mut client = Client::new(source.port(), "t", name, Original);
+            client.commit();
+            client
+        });
+    bumping.clone().expect(Init, 0);
+    text(&tarn, &format!("{SWITCHOVER} --yes"));
+
+    link.set(Condition::Closed);
+    open.write_until(Commit);
+    ended.commit();
+    for client in [&mut open, &mut ended, &mut copied] {
+        client.raw.move_to(tarn.port());
+        assert_eq!(client.raw.commit_once(), COORDINATOR_LOAD_IN_PROGRESS);
+    }
+    tarn.kill();
+    tarn.restart();
+    link.set(Condition::Up(Duration::ZERO));
+    // The new coordinator of the mirror adopts the ids again.
+    text(&tarn, &format!("{PLAIN} --yes"));
+    open.expect(Commit, UNKNOWN);
+    ended.expect(Commit, UNKNOWN);
+    copied.expect(Commit, 0);
+
+    // Unlike Kafka, a Tarn source records that a producer has raised its own epoch.
+    bumping.raw.move_to(tarn.port());
+    bumping.expect(Init, 0);
+    text(&tarn, "delete m --yes");
+    copied.expect(Commit, UNKNOWN);
 }
 
 #[test]

@@ -87,12 +87,16 @@ impl Raw {
         })
     }
 
-    /// Waits until a repeated commit gets this error.
-    pub(super) fn await_commit_error(&self, port: u16, expected: i64) {
-        wait::until(SOON, "the commit is rejected", || {
-            let code = self.commit_at(port, 3);
-            (code == expected).then_some(()).ok_or(code.to_string())
+    /// Commits without KIP-890, and returns a retriable error too.
+    pub(super) fn commit_once(&self) -> i64 {
+        let request = json!({
+            "TransactionalId": self.id,
+            "ProducerId": self.producer_id,
+            "ProducerEpoch": self.epoch,
+            "Committed": true,
         });
+        let mut client = RawClient::connect(self.port).unwrap();
+        error(&client.call_json("EndTxn", 3, &request).unwrap())
     }
 
     /// Continues at another cluster.
@@ -169,12 +173,22 @@ impl Raw {
     }
 
     pub(super) fn add_offsets(&self) -> i64 {
-        error(&self.call_as_producer("AddOffsetsToTxn", 3, json!({"GroupId": self.group})))
+        self.add_offsets_in(3)
+    }
+
+    pub(super) fn add_offsets_in(&self, version: i16) -> i64 {
+        error(&self.call_as_producer("AddOffsetsToTxn", version, json!({"GroupId": self.group})))
     }
 
     pub(super) fn commit_offset(&self, version: i16, offset: i64) -> i64 {
         let request = json!({"GroupId": self.group,
             "Topics": [{"Name": self.topic, "Partitions": [{"CommittedOffset": offset}]}]});
+        error(&self.call_as_producer("TxnOffsetCommit", version, request))
+    }
+
+    pub(super) fn commit_offset_as_member(&self, version: i16) -> i64 {
+        let request = json!({"GroupId": self.group, "GenerationId": 1, "MemberId": "member",
+            "Topics": [{"Name": self.topic, "Partitions": [{"CommittedOffset": 0}]}]});
         error(&self.call_as_producer("TxnOffsetCommit", version, request))
     }
 

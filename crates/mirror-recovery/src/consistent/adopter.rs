@@ -45,7 +45,12 @@ pub struct Adopter {
     pub(super) local: Option<Arc<dyn LocalTransactions>>,
 }
 
-fn to_wire((id, adoption): (String, Adoption)) -> AdoptedTransaction {
+fn to_wire(
+    id: String,
+    adoption: Adoption,
+    mirror: &Str,
+    source_cluster_id: &Str,
+) -> AdoptedTransaction {
     let mut adopted = AdoptedTransaction {
         transactional_id: id.into(),
         ..Default::default()
@@ -58,7 +63,12 @@ fn to_wire((id, adoption): (String, Adoption)) -> AdoptedTransaction {
         adopted.owner_producer_id = owner.producer.id;
         adopted.owner_producer_epoch = owner.producer.epoch;
         adopted.timeout_ms = owner.timeout_ms;
-        adopted.repeatable_until_ms = owner.repeatable_until_ms.unwrap_or(-1);
+        if let Some(commit) = owner.final_commit {
+            adopted.mirror_name = mirror.clone();
+            adopted.source_cluster_id = source_cluster_id.clone();
+            adopted.source_log_offset = commit.source_log_offset;
+            adopted.repeatable_until_ms = commit.repeatable_until_ms;
+        }
     }
     if let Some(open) = adoption.open {
         adopted.open_producer_id = open.producer.id;
@@ -103,8 +113,15 @@ impl Adopter {
 
     /// Retries until all are stored. Returns the ids whose open transaction was aborted instead.
     /// The topics have failed over at or before `metadata_offset`.
-    pub(super) async fn send(self, metadata_offset: i64, adoptions: Adoptions) -> Vec<Str> {
-        let mut left = Vec::from_iter(adoptions.into_iter().map(to_wire));
+    pub(super) async fn send(
+        self,
+        mirror: Str,
+        source_cluster_id: Str,
+        metadata_offset: i64,
+        adoptions: Adoptions,
+    ) -> Vec<Str> {
+        let encode = |(id, adoption)| to_wire(id, adoption, &mirror, &source_cluster_id);
+        let mut left = Vec::from_iter(adoptions.into_iter().map(encode));
         let (mut aborted, mut backoff) = (Vec::new(), Backoff::new(BACKOFF.0, BACKOFF.1));
         while !left.is_empty() {
             if let Err(error) = self.attempt(metadata_offset, &mut left, &mut aborted).await {

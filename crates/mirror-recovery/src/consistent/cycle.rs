@@ -367,9 +367,7 @@ impl<'a> Cycle<'a> {
     }
 
     fn may_read_source(&self) -> bool {
-        !self.view.active.is_empty()
-            || self.last_active.elapsed() < AFTER_FAILOVER
-            || self.adopting.watches_source
+        !self.view.active.is_empty() || self.last_active.elapsed() < AFTER_FAILOVER
     }
 
     /// `None` unless transactions are tracked.

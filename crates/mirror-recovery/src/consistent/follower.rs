@@ -4,11 +4,12 @@ mod records;
 
 use serde::{Deserialize, Serialize};
 use tarn_client::Bound;
+use tarn_coordinator::partition_for_key;
 use tarn_mirror_source::source::is_denial;
 use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tarn_wire::{ErrorCode, Str};
 
-pub(super) use self::records::PlainCommit;
+pub(super) use self::records::{IdSearch, PlainCommit, search_id};
 use super::source_logs::{Ends, Fetched, Listed, SourceLogs};
 use super::tracker::Tracker;
 
@@ -242,6 +243,15 @@ impl Follower {
                 .offsets_read(fetched.partition, position.offset);
         }
         Ok(())
+    }
+
+    /// The offset below which the tracker has every record of a transactional id.
+    pub(super) fn offset_for(&self, id: &str) -> Option<i64> {
+        let positions = &self.positions[Internal::State as usize];
+        let partition = partition_for_key(id, positions.len().max(1) as i32);
+        positions
+            .get(partition as usize)?
+            .map(|position| position.offset)
     }
 
     /// Whether the last read has reached the end of every partition of a topic.

@@ -177,6 +177,23 @@ impl SourceLogs {
         true
     }
 
+    /// Lists an existing topic after a poll of all brokers, which finds a deposed leader. Returns
+    /// its partition count.
+    pub(super) async fn confirm_leaders(&mut self, name: &Str) -> Option<i32> {
+        let topics = MetadataTopics::Names(vec![name.clone()]);
+        let response = self
+            .client
+            .cluster()
+            .ok()?
+            .confirmed_metadata(&topics)
+            .await
+            .ok()?;
+        self.topics
+            .insert(name.clone(), listed(response.topics.first()?, None)?);
+        let count = self.partition_count(name) as i32;
+        (count > 0 && !self.client.leaders().is_unconfirmed()).then_some(count)
+    }
+
     async fn metadata(&self, topics: MetadataTopics) -> Option<MetadataResponse> {
         let cluster = self.client.cluster().ok()?;
         let leaders = self.client.leaders();

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tarn_security::acl::Rights;
-use tarn_transaction::BROKER_VERSIONS_FROM;
-use tarn_wire::{ErrorForm, Message, messages as m};
+use tarn_transaction::{BROKER_VERSIONS_FROM, FinalCommit};
+use tarn_types::BoxFuture;
+use tarn_wire::{ErrorCode, ErrorForm, Message, messages as m};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::init_producer_id::next_id;
@@ -67,9 +68,32 @@ pub(crate) async fn end(
     call: &Call,
     request: m::EndTxnRequest,
 ) -> m::EndTxnResponse {
+    let confirm = |commit| is_last_at_source(node, &request.transactional_id, commit);
     node.transactions
-        .end_txn(&request, call.version, next_id(node))
+        .end_txn(&request, call.version, next_id(node), confirm)
         .await
+}
+
+/// While the source cannot say, the client retries: it would write a rejected transaction again.
+fn is_last_at_source<'a>(
+    node: &'a Node,
+    id: &'a str,
+    commit: FinalCommit,
+) -> BoxFuture<'a, Result<bool, ErrorCode>> {
+    Box::pin(async move {
+        let Some(mirroring) = &node.mirror else {
+            return Ok(false);
+        };
+        let log = mirroring.service.source_transactions();
+        log.is_unchanged(
+            &commit.mirror,
+            &commit.source_cluster_id,
+            id,
+            commit.source_log_offset,
+        )
+        .await
+        .ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+    })
 }
 
 /// WriteTxnMarkers (27).

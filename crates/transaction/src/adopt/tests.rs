@@ -74,6 +74,7 @@ impl Id {
             owner_producer_id: owner.id,
             owner_producer_epoch: owner.epoch,
             repeatable_until_ms,
+            source_log_offset: if repeatable_until_ms < 0 { -1 } else { 40 },
             timeout_ms: 1_000,
             ..Default::default()
         };
@@ -167,23 +168,27 @@ fn a_failback_does_not_take_a_local_producer_for_one_of_the_source() {
 }
 
 #[test]
-fn a_commit_that_shares_its_epoch_is_repeated_until_it_expires_or_is_revoked() {
-    let mut id = Id::default();
+fn a_commit_that_shares_its_epoch_needs_the_source_until_it_expires() {
     let later_ms = CONTEXT.now_ms + 1;
-    for until_ms in [-1, later_ms, -1, CONTEXT.now_ms, later_ms] {
-        id.adopt_owner(OPEN, until_ms);
-        let expected = if until_ms == later_ms {
-            Ok(OPEN)
-        } else {
-            UNKNOWN
-        };
-        assert_eq!(id.commit(OPEN, Protocol::V1), expected);
+    let offset = |id: &Id, producer, now_ms| {
+        let commit = id.get().final_commit_of(producer, now_ms);
+        commit.map(|commit| commit.source_log_offset)
+    };
+    let mut id = Id::default();
+    // The last adoption is that of a mirror's coordinator that knows nothing of the switchover.
+    for (until_ms, expected) in [(-1, None), (later_ms, Some(40)), (-1, Some(40))] {
+        id.adopt_owner(COMMITTED, until_ms);
+        assert_eq!(offset(&id, COMMITTED, CONTEXT.now_ms), expected);
+        assert_eq!(offset(&id, COMMITTED, later_ms), None);
+        assert_eq!(offset(&id, OPEN, CONTEXT.now_ms), None);
         assert_eq!(id.commit(COMMITTED, Protocol::V1), UNKNOWN);
     }
-    assert_eq!(id.arrive(OPEN), UNKNOWN, "a commit cannot be aborted");
+    assert_eq!(id.arrive(COMMITTED), UNKNOWN, "a commit cannot be aborted");
+    id.adopt_owner(OPEN, -1);
+    assert_eq!(id.get().final_commit, None);
     id.init().unwrap();
     id.adopt_owner(OPEN, later_ms);
-    assert_eq!(id.commit(OPEN, Protocol::V1), UNKNOWN);
+    assert_eq!(id.get().final_commit, None);
 }
 
 #[test]

@@ -23,5 +23,9 @@ fields
 # The id's latest known producer at the source, which has fenced all earlier ones; -1 if unknown.
     OwnerProducerId int64 0+ tag=0 default=-1
     OwnerProducerEpoch int16 0+ tag=1 default=-1
-# Until then, a commit of the owner repeats its last one, which is whole here. -1 revokes that.
+# Until then, a commit of the owner repeats its last one, which is whole here, unless the
+# source's transaction log has a record of the id at or after SourceLogOffset.
     RepeatableUntilMs int64 0+ tag=2 default=-1
+    MirrorName string 0+ tag=3
+    SourceClusterId string 0+ tag=4
+    SourceLogOffset int64 0+ tag=5 default=-1

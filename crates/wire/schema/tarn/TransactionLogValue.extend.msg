@@ -16,3 +16,7 @@ fields
 # The id and epoch that the running producer had on the cluster from which it came.
   OriginProducerId int64 1+ tag=10008 default=-1 ignorable
   OriginProducerEpoch int16 1+ tag=10009 default=-1 ignorable
+# That commit needs the source's transaction log to have no record of the id from this offset on.
+  SourceLogOffset int64 1+ tag=10010 default=-1 ignorable
+  SourceClusterId string 1+ tag=10011 ignorable
+  MirrorName string 1+ tag=10012 ignorable

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::Cycle;
 use crate::consistent::checkpoint;
 use crate::consistent::tracker::Tracker;
-use crate::consistent::tracker::handover::{Adoptions, Effects};
+use crate::consistent::tracker::handover::{Adoptions, Effects, FinalCommit};
 
 /// The consistent failovers that are remembered once their transactions are adopted.
 const HANDOVERS_MAX: usize = 8;
@@ -42,8 +42,6 @@ pub(super) struct Adopting {
     handovers: Option<Vec<Handover>>,
     /// The owners, and the commits of plain failovers, that have been sent.
     sent: Adoptions,
-    /// Some of those commits hold only while their producer begins nothing else at the source.
-    pub watches_source: bool,
     /// The topics whose switchover has read the source's final state.
     pub switched_topics: BTreeSet<Str>,
     /// Until then, their final commits can be repeated.
@@ -57,22 +55,8 @@ impl Adopting {
         self.handovers.is_none()
     }
 
-    /// Remembers `adoptions` as sent, and returns the changes. A final commit that is no longer
-    /// among them is revoked.
-    fn replace_sent(&mut self, mut adoptions: Adoptions) -> Adoptions {
-        for (id, sent) in &self.sent {
-            if let Some(mut owner) = sent.owner
-                && owner.repeatable_until_ms.take().is_some()
-            {
-                adoptions
-                    .entry(id.clone())
-                    .or_default()
-                    .owner
-                    .get_or_insert(owner);
-            }
-        }
-        let mut owners = adoptions.values().filter_map(|adoption| adoption.owner);
-        self.watches_source = owners.any(|owner| owner.repeatable_until_ms.is_some());
+    /// Remembers `adoptions` as sent, and returns the changes.
+    fn replace_sent(&mut self, adoptions: Adoptions) -> Adoptions {
         let changes = adoptions
             .iter()
             .filter(|(id, adoption)| self.sent.get(*id) != Some(adoption));
@@ -179,7 +163,12 @@ impl Cycle<'_> {
             None => (None, self.view.image.offset(), self.unsent_commits()),
         };
         if !adoptions.is_empty() {
-            let send = self.adopter.clone().send(metadata_offset, adoptions);
+            let send = self.adopter.clone().send(
+                self.round.mirror.clone(),
+                self.source_cluster_id(),
+                metadata_offset,
+                adoptions,
+            );
             self.adopting.running_id = id;
             self.adopting.running.spawn(send);
         }
@@ -211,11 +200,24 @@ impl Cycle<'_> {
         let mut owners = tracker.owners(&is_stopped);
         for id in finals {
             if let Some(owner) = owners.get_mut(id.as_str()) {
-                owner.repeatable_until_ms = Some(self.adopting.repeatable_until_ms);
+                owner.final_commit = self.final_commit(id);
             }
         }
         for (id, owner) in owners {
             adoptions.entry(id.to_owned()).or_default().owner = Some(owner);
+        }
+    }
+
+    /// Keeps the offset that this switchover has sent, which the records of other ids would change.
+    fn final_commit(&self, id: &str) -> Option<FinalCommit> {
+        let repeatable_until_ms = self.adopting.repeatable_until_ms;
+        let sent = self.adopting.sent.get(id);
+        match sent.and_then(|sent| sent.owner?.final_commit) {
+            Some(sent) if sent.repeatable_until_ms == repeatable_until_ms => Some(sent),
+            _ => Some(FinalCommit {
+                source_log_offset: self.follower.as_ref()?.offset_for(id)?,
+                repeatable_until_ms,
+            }),
         }
     }
 
@@ -226,7 +228,6 @@ impl Cycle<'_> {
         self.adopting
             .switched_topics
             .retain(|topic| !has_expired && !active.contains_key(topic));
-        self.adopting.watches_source &= !has_expired;
         if !std::mem::take(&mut self.adopting.is_due) {
             return Adoptions::new();
         }

@@ -1,8 +1,7 @@
 //! Reads the source's final state after a switchover.
 //!
-//! Without KIP-890, EndTxn does not say which transaction of an epoch it means. A repeated commit
-//! can succeed only because the source has no later transaction of that id. The loop therefore
-//! keeps reading the source, and revokes the commit if one begins. Its successor revokes all.
+//! Without KIP-890, EndTxn does not say which transaction of an epoch it means. So a commit is
+//! adopted with the position of the read, from which `source_transactions` confirms a repetition.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

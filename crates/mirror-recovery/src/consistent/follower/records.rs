@@ -79,6 +79,46 @@ fn decode_value<M: Message>(record: &Record) -> Result<Option<M>, Malformed> {
     Ok(Some(M::decode(&mut reader, version)?))
 }
 
+fn transactional_id(record: &Record) -> Result<Option<Str>, WireError> {
+    let Some((TransactionLogKey::TYPE, mut key)) = record.key.as_ref().map(prefixed).transpose()?
+    else {
+        return Ok(None);
+    };
+    Ok(Some(
+        TransactionLogKey::decode(&mut key, 0)?.transactional_id,
+    ))
+}
+
+/// Whether a part of the transaction log has a record of an id.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum IdSearch {
+    Found,
+    AbsentBelow(i64),
+}
+
+/// Searches the whole batches of `records` from offset `from` on. `None` if one is malformed.
+pub(crate) fn search_id(records: &[u8], from: i64, id: &str) -> Option<IdSearch> {
+    let mut next_offset = from;
+    for batch in batches(records) {
+        let batch = match batch {
+            Err(RecordsError::Truncated { .. }) => break,
+            batch => batch.ok()?,
+        };
+        batch.check_crc().ok()?;
+        next_offset = next_offset.max(batch.header.next_offset());
+        if batch.header.is_control() {
+            continue;
+        }
+        for record in batch.records(DECOMPRESSED_BYTES_MAX).ok()? {
+            let record = record.ok()?;
+            if record.offset >= from && transactional_id(&record).ok()?.as_deref() == Some(id) {
+                return Some(IdSearch::Found);
+            }
+        }
+    }
+    Some(IdSearch::AbsentBelow(next_offset))
+}
+
 impl Reader<'_> {
     /// Reads the whole batches of `records` from offset `from` on.
     pub(super) fn read(&mut self, records: &[u8], from: i64) -> Result<Read, Broken> {
@@ -232,12 +272,9 @@ impl Reader<'_> {
     }
 
     fn state(&mut self, record: &Record) -> Result<(), Malformed> {
-        let Some((TransactionLogKey::TYPE, mut key)) =
-            record.key.as_ref().map(prefixed).transpose()?
-        else {
+        let Some(id) = transactional_id(record)? else {
             return Ok(());
         };
-        let id = TransactionLogKey::decode(&mut key, 0)?.transactional_id;
         let tombstone = || TransactionLogValue {
             transaction_status: -1,
             producer_id: -1,

@@ -29,8 +29,15 @@ pub(crate) struct AdoptedOwner {
     pub producer: Producer,
     /// 0 if it is unknown.
     pub timeout_ms: i32,
-    /// Until then, it may repeat its last commit although its transactions share an epoch.
-    pub repeatable_until_ms: Option<i64>,
+    pub final_commit: Option<FinalCommit>,
+}
+
+/// A commit without KIP-890 that can be repeated while the source has no later record of its id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FinalCommit {
+    /// How far the id's partition of the source's transaction log has been read.
+    pub source_log_offset: i64,
+    pub repeatable_until_ms: i64,
 }
 
 /// What is adopted of one transactional id.
@@ -250,8 +257,7 @@ impl Tracker {
         (adoptions, effects)
     }
 
-    /// The ids whose latest record completes a commit without KIP-890 that is whole here. It is
-    /// their last transaction only if the source's transaction log has been read to its end.
+    /// The ids whose latest record completes a commit without KIP-890 that is whole here.
     pub(crate) fn final_commits(&self, scope: &Scope<'_>) -> Vec<&String> {
         let judge = Judge::new(self, scope);
         let ids = &self.applications.ids;
@@ -316,7 +322,7 @@ impl Tracker {
                 let owner = AdoptedOwner {
                     producer,
                     timeout_ms,
-                    repeatable_until_ms: None,
+                    final_commit: None,
                 };
                 owners.insert(id.as_str(), owner);
             }

@@ -217,3 +217,19 @@ fn mutated_records_cause_no_panic() {
     tracker.advance(0);
     assert!((1_000..19_000).contains(&accepted), "{accepted}");
 }
+
+#[test]
+fn a_search_vouches_only_for_whole_and_intact_batches() {
+    let mut bytes = batch(BatchBuilder::new().base_offset(7), &state_record(ONGOING));
+    for (length, from, id, expected) in [
+        (bytes.len(), 3, "id", IdSearch::Found),
+        (bytes.len(), 7, "id", IdSearch::Found),
+        (bytes.len(), 8, "id", IdSearch::AbsentBelow(8)),
+        (bytes.len(), 3, "other", IdSearch::AbsentBelow(8)),
+        (bytes.len() - 1, 3, "id", IdSearch::AbsentBelow(3)),
+    ] {
+        assert_eq!(search_id(&bytes[..length], from, id), Some(expected));
+    }
+    *bytes.last_mut().unwrap() ^= 1;
+    assert_eq!(search_id(&bytes, 3, "other"), None);
+}
