@@ -89,7 +89,9 @@ impl Network {
             .collect()
     }
 
-    pub(crate) fn namespace(&self, host: i32) -> String {
+    /// The name of a host's network namespace.
+    #[must_use]
+    pub fn namespace(&self, host: i32) -> String {
         format!("{}-{host}", self.name)
     }
 

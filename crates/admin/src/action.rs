@@ -63,6 +63,8 @@ pub struct TopicChange {
     pub consistent: bool,
     /// The offsets that each partition skips in a failover; `None` for the mirror's default.
     pub offset_gap: Option<i32>,
+    /// Whether a failover has the source fenced as soon as it responds.
+    pub fence: bool,
     /// Only report what would be done.
     pub dry_run: bool,
 }
@@ -79,6 +81,7 @@ impl TopicChange {
             store_patterns: false,
             consistent: false,
             offset_gap: None,
+            fence: false,
             dry_run: false,
         }
     }

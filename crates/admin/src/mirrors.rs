@@ -1,4 +1,4 @@
-//! Creates and deletes mirrors, and lists the fences that a promote has left.
+//! Creates and deletes mirrors, and lists the fences that they have left.
 
 use serde::Serialize;
 use tarn_mirror_model::config::{self, start};
@@ -23,9 +23,9 @@ pub struct DeletePlan {
     pub fenced: Vec<String>,
 }
 
-fn fenced(description: &Description) -> Vec<String> {
+fn fenced(description: &Description, causes: &[Cause]) -> Vec<String> {
     let notices = description.notices.iter().map(|row| &row.notice);
-    let fences = notices.filter(|notice| notice.cause == Cause::Fence);
+    let fences = notices.filter(|notice| causes.contains(&notice.cause));
     fences.map(|notice| notice.item.to_string()).collect()
 }
 
@@ -102,7 +102,7 @@ impl Admin {
         }
         let mut topics = Vec::from_iter(rows.iter().map(|it| it.topic.clone()));
         topics.dedup();
-        let fenced = fenced(&description);
+        let fenced = fenced(&description, &[Cause::Fence]);
         Ok(DeletePlan { topics, fenced })
     }
 
@@ -112,23 +112,33 @@ impl Admin {
         let description = self.describe(Some(mirror)).await;
         self.delete(mirror).await?;
         let cluster_id = self.cluster.view().cluster_id.unwrap_or_default();
-        for topic in description.iter().flat_map(fenced) {
-            let command = manual_lift_command(&cluster_id, mirror, &topic);
-            self.events.warn(format!(
-                "topic {topic} is still fenced at the source. To lift the fence: {command}"
-            ));
+        let Ok(description) = description else {
+            return Ok(());
+        };
+        for (cause, state) in [
+            (Cause::Fence, "is still fenced at the source. To"),
+            (
+                Cause::FencePending,
+                "will not be fenced. If it is already, to",
+            ),
+        ] {
+            for topic in fenced(&description, &[cause]) {
+                let command = manual_lift_command(&cluster_id, mirror, &topic);
+                self.events
+                    .warn(format!("topic {topic} {state} lift the fence: {command}"));
+            }
         }
         Ok(())
     }
 
-    /// Those of `topics` that a promote has left fenced at the source.
+    /// Those of `topics` that are fenced at the source, or will be when it responds.
     pub async fn fenced_topics(
         &self,
         mirror: &str,
         topics: &Topics,
     ) -> Result<Vec<String>, AdminError> {
         let description = self.describe(Some(mirror)).await?;
-        let mut fenced = fenced(&description);
+        let mut fenced = fenced(&description, &[Cause::Fence, Cause::FencePending]);
         let known = description.rows.iter().map(|it| &it.topic).chain(&fenced);
         let chosen = topics.choose(known.map(String::as_str), &self.events)?;
         fenced.retain(|it| chosen.contains(it));

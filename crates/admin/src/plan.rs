@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
+use tarn_mirror_model::promotion::FenceState;
 use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::words::count;
 
 use crate::action::{Action, TopicChange};
 use crate::applications;
@@ -13,6 +15,7 @@ use crate::client::Admin;
 use crate::consistent::Consistency;
 use crate::describe::PartitionRow;
 use crate::error::AdminError;
+use crate::late_fence::TopicFence;
 use crate::loss::Loss;
 use crate::patterns;
 use crate::topic_results::TopicResult;
@@ -61,6 +64,9 @@ pub struct ChangeReport {
     /// What a failover does to transactions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<Consistency>,
+    /// The fences that a failover has requested.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fences: Vec<TopicFence>,
     /// What an add would truncate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub truncation: Option<TruncationPreview>,
@@ -111,6 +117,16 @@ impl ChangeReport {
     pub fn outcome(&self, action: Action) -> Result<(), AdminError> {
         let line = |it: &TopicFailure| format!("Cannot {action} topic {}: {}", it.topic, it.error);
         let mut lines = Vec::from_iter(self.failed.iter().map(line));
+        let unfenced = self
+            .fences
+            .iter()
+            .filter(|fence| fence.state == FenceState::Impossible);
+        if let unfenced @ 1.. = unfenced.count() {
+            lines.push(format!(
+                "Cannot fence {} at the source. That does not affect the failover.",
+                count(unfenced, "topic")
+            ));
+        }
         match &self.error {
             Some(error) if lines.is_empty() => return Err(error.clone()),
             error => lines.extend(error.iter().map(AdminError::to_string)),

@@ -60,6 +60,8 @@ pub struct MirrorStatus {
     pub unused: BTreeMap<Str, String>,
     /// Fences at the source.
     pub fences: fences::SeenFences,
+    /// Why the requested fences are not set yet.
+    pub fence_delay: Option<String>,
 }
 
 /// Why a source cannot be asked.

@@ -26,6 +26,12 @@ pub enum PromoteAction {
     FinalSync = 7,
     /// Abort the source's open transactions on the topics.
     AbortTransactions = 8,
+    /// Fence topics that have failed over, as soon as the source responds.
+    RequestLateFence = 9,
+    /// Report what would prevent that, as far as it is known without the source.
+    PreviewLateFence = 10,
+    /// Report what has become of the request.
+    DescribeLateFence = 11,
 }
 
 impl PromoteAction {
@@ -42,7 +48,30 @@ impl PromoteAction {
             Check,
             FinalSync,
             AbortTransactions,
+            RequestLateFence,
+            PreviewLateFence,
+            DescribeLateFence,
         ];
         all.into_iter().find(|it| *it as i8 == number)
+    }
+}
+
+/// What has become of the fence of a failover, with its number on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(i8)]
+pub enum FenceState {
+    /// The brokers set it when the source responds.
+    Pending = 0,
+    /// The source has confirmed it.
+    Set = 1,
+    /// The brokers do not try to set it.
+    Impossible = 2,
+}
+
+impl FenceState {
+    /// `None` for a state of a later release.
+    pub fn from_wire(number: i8) -> Option<FenceState> {
+        let all = [Self::Pending, Self::Set, Self::Impossible];
+        all.into_iter().find(|state| *state as i8 == number)
     }
 }

@@ -4,6 +4,7 @@
 //! Not here: the decisions (`commands/promotion.rs`), and the phases, which the tool runs.
 
 mod check;
+mod late_fence;
 mod leases;
 mod markers;
 mod transactions;
@@ -15,7 +16,8 @@ use std::sync::Arc;
 use tarn_metadata::{Image, Record};
 use tarn_mirror_control::access::{need, need_topic};
 use tarn_mirror_control::broker::Broker;
-use tarn_mirror_control::commands::promotion::{Fence, PromoteTopics};
+use tarn_mirror_control::commands::fence::Fence;
+use tarn_mirror_control::commands::promotion::PromoteTopics;
 use tarn_mirror_control::durable::{COMMIT_PROMOTION, STORE_PROMOTION};
 use tarn_mirror_control::error::{MirrorError, unknown_action};
 use tarn_mirror_control::history::{Event, EventKind, History};
@@ -204,6 +206,11 @@ impl Promotions {
                 answer = self.check(rights, &run, action).await?
             }
             PromoteAction::AbortTransactions => answer = self.abort_open(caller, &run).await?,
+            PromoteAction::RequestLateFence
+            | PromoteAction::PreviewLateFence
+            | PromoteAction::DescribeLateFence => {
+                answer.fences = self.late_fences(caller, &run, action).await?
+            }
             PromoteAction::Commit => {
                 step(COMMIT_PROMOTION, PromoteTopics::commit).await?;
                 note("committed");

@@ -1,6 +1,7 @@
 //! The planned switch from a real Kafka: producers that stop late, never, or come back; the
 //! deadline; Ctrl-C and kills after each phase. It is never left half done. Not here: drills.
 
+mod late_fence;
 pub(super) mod scene;
 
 use std::time::{Duration, Instant};

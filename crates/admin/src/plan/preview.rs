@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_model::words::subject;
 
 use super::{ChangePlan, ChangeReport, FAILOVER_DESCRIBE_LIMIT};
@@ -26,6 +27,14 @@ impl Admin {
     /// Adds the cost of the change to `plan.expected`, and fails if the change would be rejected.
     /// An unavailable coordinator is retried for `limit`.
     pub async fn preview(&self, plan: &mut ChangePlan, limit: Duration) -> Result<(), AdminError> {
+        if plan.change.fence {
+            let mut topics = [plan.expected.topics.as_slice(), &plan.expected.unchanged].concat();
+            topics.retain(|topic| !plan.absent.contains(topic));
+            let action = PromoteAction::PreviewLateFence;
+            plan.expected.fences = self
+                .late_fences(&plan.change.mirror, &topics, action)
+                .await?;
+        }
         match plan.change.action {
             Action::Add => self.preview_add(plan).await,
             Action::Failover if plan.change.consistent => self.preview_point(plan, limit).await,

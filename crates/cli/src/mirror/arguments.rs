@@ -141,6 +141,9 @@ pub(super) struct Failover {
     #[arg(long, value_name = "OFFSETS")]
     #[arg(value_parser = clap::value_parser!(i32).range(0..=i64::from(OFFSET_GAP_MAX)))]
     pub(super) offset_gap: Option<i32>,
+    /// Deny writes to these topics at the source, as soon as it responds.
+    #[arg(long)]
+    pub(super) fence: bool,
     /// Return without waiting for the partitions to reach their new state.
     #[arg(long)]
     pub(super) no_wait: bool,
@@ -337,6 +340,9 @@ pub(super) struct Saved {
     /// Only the truncations with these IDs.
     #[arg(long, value_delimiter = ',', value_parser = NonEmpty::new())]
     pub(super) id: Vec<String>,
+    /// Only the records that tarn mirror salvage has saved.
+    #[arg(long)]
+    pub(super) salvaged: bool,
 }
 
 #[derive(Debug, Args)]

@@ -10,6 +10,7 @@ use super::arguments::{
 use super::check::Check;
 use super::failback::Failback;
 use super::restore::{Purge, ReplaceBucket, Restore};
+use super::salvage::Salvage;
 use super::undo::Undo;
 use crate::from_mm2::FromMm2Arguments;
 use crate::options::Common;
@@ -112,6 +113,7 @@ pub(super) enum Command {
   tarn mirror failover prod --all --dry-run
   tarn mirror failover prod orders payments
   tarn mirror failover prod --all --consistent
+  tarn mirror failover prod --all --fence
   tarn mirror failover prod --all --yes --json")]
     #[command(override_usage = "tarn mirror failover [OPTIONS] <MIRROR> <TOPIC...|--all>")]
     Failover(Failover),
@@ -125,8 +127,9 @@ pub(super) enum Command {
   tarn mirror promote prod --all --timeout 10m --yes")]
     #[command(override_usage = "tarn mirror promote [OPTIONS] <MIRROR> <TOPIC...|--all>")]
     Promote(Promote),
+    Salvage(Salvage),
     Failback(Failback),
-    /// Remove the fences that promote has left at the source.
+    /// Remove the fences of promote and failover --fence from the source.
     #[command(after_help = "Examples:
   tarn mirror unfence prod payments
   tarn mirror unfence prod --all --dry-run")]
@@ -137,7 +140,7 @@ pub(super) enum Command {
   tarn mirror history prod --since 2h
   tarn mirror history prod orders --kind failover,loss")]
     History(History),
-    /// List, export or delete the records that were saved when a log was truncated.
+    /// List, export or delete the records that a truncation or a salvage has saved.
     #[command(after_help = "Examples:
   tarn mirror truncated list
   tarn mirror truncated export back payments > lost.jsonl")]
@@ -194,6 +197,7 @@ mod tests {
             "restore m --to 1h",
             "restore m t",
             "purge m",
+            "salvage m",
             "undo m",
             "undo m t --to 14:30:00",
             "undo m t --since 1h --to 1h",

@@ -1,6 +1,10 @@
 //! The preview and the result of a failover.
 
-use tarn_admin::{ChangeReport, MirrorVerdict};
+use std::collections::BTreeMap;
+
+use tarn_admin::{ChangeReport, MirrorVerdict, TopicFence};
+use tarn_mirror_model::promotion::FenceState;
+use tarn_mirror_model::words::count;
 
 use super::consistency::{consistent_point, torn_transactions};
 use super::recovery::loss;
@@ -26,8 +30,32 @@ pub(crate) fn cost(report: &ChangeReport, is_consistent: bool, layout: Layout) -
     let lost = report.loss.as_ref().map(|lost| loss(lost, layout));
     match layout {
         Layout::Script if !is_consistent => lost.unwrap_or_default() + &transactions,
-        _ => transactions + &lost.unwrap_or_default(),
+        _ => transactions + &lost.unwrap_or_default() + &fences(&report.fences),
     }
+}
+
+/// One line for the fences with the same state and reason.
+fn fences(fences: &[TopicFence]) -> String {
+    let mut groups = BTreeMap::<_, Vec<&str>>::new();
+    for fence in fences {
+        let key = (fence.state, fence.reason.as_deref().unwrap_or_default());
+        groups.entry(key).or_default().push(&fence.topic);
+    }
+    let lines = groups.into_iter().map(|((state, reason), names)| {
+        let topics = match names[..] {
+            [name] => format!("topic {name}"),
+            _ => count(names.len(), "topic"),
+        };
+        match state {
+            FenceState::Pending => format!(
+                "pending for {topics}. The cluster sets it when the source responds, if its ACLs \
+                 allow that; see tarn mirror status."
+            ),
+            FenceState::Set => format!("set for {topics}. tarn mirror unfence lifts it."),
+            FenceState::Impossible => format!("impossible for {topics}: {reason}"),
+        }
+    });
+    Layout::Full.lines("Fence: ", lines)
 }
 
 /// What remains to be done, if anything.

@@ -1,20 +1,21 @@
-//! The task that aborts promotions whose lease ran out and lifts released fences, for the mirrors
-//! whose name this broker coordinates. It keeps nothing but times: a broker that takes over begins
-//! each wait anew. Not here: the requests of the tool.
+//! The task that aborts promotions whose lease ran out, lifts released fences and starts to set
+//! late ones, for the mirrors whose name this broker coordinates. It keeps nothing but times: a
+//! broker that takes over begins each wait anew. Not here: the requests of the tool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::Image;
-use tarn_mirror_control::commands::promotion::{self, Fence, Promotion};
+use tarn_mirror_control::commands::fence::Fence;
+use tarn_mirror_control::commands::promotion::{self, Promotion};
 use tarn_mirror_control::durable;
 use tarn_mirror_model::task::Task;
 use tarn_wire::Str;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::Promotions;
+use super::{Promotions, late_fence};
 
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
@@ -39,9 +40,15 @@ pub(super) async fn run(promotions: Arc<Promotions>, task: Task) {
     let mut images = promotions.broker.replicas.progress();
     // One task for each mirror, so that a silent source holds up no other.
     let mut watches: BTreeMap<Str, JoinSet<()>> = BTreeMap::new();
+    let mut fencers: BTreeMap<Str, JoinSet<()>> = BTreeMap::new();
     loop {
         watches.retain(|_, task| task.try_join_next().is_none());
+        fencers.retain(|_, task| task.try_join_next().is_none());
         for (mirror, _) in promotions.broker.image().mirrors() {
+            if !fencers.contains_key(mirror) && late_fence::is_due(&promotions, mirror) {
+                let set = late_fence::run(promotions.clone(), mirror.clone());
+                fencers.entry(mirror.clone()).or_default().spawn(set);
+            }
             if !watches.contains_key(mirror) && needs_watch(&promotions, mirror) {
                 watches
                     .entry(mirror.clone())
@@ -50,7 +57,7 @@ pub(super) async fn run(promotions: Arc<Promotions>, task: Task) {
             }
         }
         tokio::time::sleep(ROUND_PAUSE).await;
-        if watches.is_empty() && task.idle(images.changed()).await.is_err() {
+        if watches.is_empty() && fencers.is_empty() && task.idle(images.changed()).await.is_err() {
             return;
         }
     }

@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::seam::{SourceError, SourceMirror};
+use crate::seam::{ReverseMirror, SourceError, SourceMirror, SourceTopic};
 use crate::source::SourceClient;
 
 const LIST: ApiKey = ApiKey(98);
@@ -160,6 +160,27 @@ pub(crate) async fn mirrors_from(
         }
     }
     Ok(found.into_values().collect())
+}
+
+pub(super) async fn reverse_mirror(
+    client: &SourceClient,
+    cluster_id: &Str,
+    topic: &SourceTopic,
+) -> Result<ReverseMirror, SourceError> {
+    let partition = (topic.id.unwrap_or(Uuid::ZERO), topic.name.clone(), 0);
+    Ok(
+        match last_mirror_epoch(client, cluster_id, partition).await {
+            LookupOutcome::Loop(_) => ReverseMirror::Active,
+            LookupOutcome::FailedOver { seen_epoch, .. } => ReverseMirror::FailedOver(seen_epoch),
+            LookupOutcome::Found(Lookup::Epoch(epoch)) => {
+                ReverseMirror::FailedOver(LeaderEpoch(epoch))
+            }
+            LookupOutcome::Found(Lookup::NoRecord) => ReverseMirror::Never,
+            LookupOutcome::Found(Lookup::Unknown(reason)) => {
+                return Err(SourceError::Other(reason));
+            }
+        },
+    )
 }
 
 /// What the look-up of one partition gave.

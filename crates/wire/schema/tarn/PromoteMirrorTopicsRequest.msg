@@ -5,7 +5,8 @@ listeners broker
 fields
   MirrorName string 0+
 # 0 begin, 1 renew the lease, 2 fence, 3 commit, 4 abort, 5 lift fences, 6 check, 7 final sync,
-# 8 abort the open transactions at the source.
+# 8 abort the open transactions at the source. Of the fences of a failover: 9 request, 10 preview,
+# 11 describe.
   Action int8 0+
 # Chosen by the caller, the same in all requests of one run.
   PromotionId uuid 0+

@@ -20,3 +20,9 @@ fields
     Blocking bool 0+
 # Of abort transactions: their ids. Findings names those that stay open.
   AbortedIds []string 0+ tag=2
+# Of the actions for the fences of a failover: one for each topic.
+  Fences []LateFence 0+ tag=3
+    Topic string 0+
+# 0 pending, 1 set, 2 impossible.
+    State int8 0+
+    Reason string 0+ null=0+ default=null
