@@ -42,7 +42,7 @@ pub(crate) fn json(tarn: &Tarn, line: &str) -> Value {
 }
 
 #[track_caller]
-fn fails(tarn: &Tarn, line: &str, (code, kind): (i32, &str)) -> Value {
+pub(crate) fn fails(tarn: &Tarn, line: &str, (code, kind): (i32, &str)) -> Value {
     let output = shell(tarn, &format!("tarn mirror {line} --json"));
     let document: Value = serde_json::from_str(&output.stdout).expect(&output.stderr);
     let actual = (output.code, document["error"]["kind"].as_str());

@@ -7,6 +7,7 @@ mod produce;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use serde::Serialize;
 use tarn_types::NodeId;
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
@@ -57,6 +58,11 @@ pub struct Truncation {
     pub time_ms: i64,
     /// Why it was truncated.
     pub reason: String,
+    /// Whether the records are from the source, saved by [`Admin::salvage`].
+    pub salvaged: bool,
+    /// What the next salvage needs to know of them.
+    #[serde(skip)]
+    pub(crate) salvage: Bytes,
 }
 
 impl From<ListedCut> for Truncation {
@@ -77,6 +83,8 @@ impl From<ListedCut> for Truncation {
             brokers: Vec::new(),
             time_ms: cut.cut_at_ms,
             reason: cut.reason.into(),
+            salvaged: !cut.salvage.is_empty(),
+            salvage: cut.salvage,
         }
     }
 }
@@ -84,7 +92,7 @@ impl From<ListedCut> for Truncation {
 /// A list of truncations.
 #[derive(Debug, Serialize)]
 pub struct Truncations {
-    /// Sorted by topic, partition and time.
+    /// Sorted by topic and partition. The salvaged ones come first, by offset; the others by time.
     pub truncations: Vec<Truncation>,
     /// What could not be listed, exported or deleted.
     #[serde(skip)]
@@ -162,7 +170,7 @@ impl Admin {
     }
 }
 
-/// The truncations of all brokers, by partition and then by time.
+/// The truncations of all brokers, sorted.
 async fn gather(
     admin: &Admin,
     mirror: Option<&str>,
@@ -209,6 +217,12 @@ async fn gather(
         problems.push(missing(*broker, "it is unreachable"));
     }
     let mut all = Vec::from_iter(by_id.into_values());
-    all.sort_by_cached_key(|it| (it.topic.clone(), it.partition, it.time_ms));
+    all.sort_by_cached_key(|it| {
+        let position = match it.salvaged {
+            true => (it.first_offset, it.time_ms.saturating_neg()),
+            false => (i64::MAX, it.time_ms),
+        };
+        (it.topic.clone(), it.partition, position)
+    });
     Ok(all)
 }

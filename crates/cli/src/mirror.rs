@@ -10,6 +10,7 @@ mod failback;
 mod manage;
 mod recovery;
 mod restore;
+mod salvage;
 mod session;
 mod undo;
 
@@ -81,6 +82,7 @@ async fn run(arguments: &MirrorArguments, console: &Console) -> Result<(), CliEr
         Command::Promote(it) => connect().await?.promote(it).await,
         Command::Check(it) => connect().await?.check(it).await,
         Command::Failback(it) => connect().await?.failback(it).await,
+        Command::Salvage(it) => connect().await?.salvage(it).await,
         Command::Unfence(it) => connect().await?.unfence(it).await,
         Command::Verify(it) => connect().await?.verify(it).await,
         Command::Drill(it) => connect().await?.drill(it).await,

@@ -459,6 +459,7 @@ impl Entry {
             producer_id,
             producer_epoch: self.epoch,
             last_sequence: self.batches.back().map_or(NO_SEQUENCE, |b| b.last_sequence),
+            last_offset: self.last_offset,
             last_timestamp: self.last_timestamp,
             coordinator_epoch: self.coordinator_epoch,
             current_txn_start_offset: self.txn_first,

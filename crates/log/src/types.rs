@@ -176,6 +176,8 @@ pub struct ActiveProducer {
     pub producer_epoch: i16,
     /// Last sequence, −1 when none.
     pub last_sequence: i32,
+    /// Offset of the latest batch or marker, −1 when unknown.
+    pub last_offset: i64,
     /// Timestamp of the latest batch.
     pub last_timestamp: i64,
     /// Coordinator epoch, −1 when none.

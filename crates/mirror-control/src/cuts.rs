@@ -9,6 +9,7 @@ mod file;
 mod job;
 mod preview;
 mod requests;
+mod salvage;
 mod tail;
 
 use std::collections::{BTreeMap, HashMap};
@@ -29,6 +30,8 @@ use tokio::sync::Notify;
 use crate::broker::Broker;
 use crate::history::History;
 use crate::store::StateStore;
+pub use salvage::SalvageFile;
+pub use tail::Status;
 use tail::Tail;
 
 /// Most cuts that one broker keeps.
@@ -197,7 +200,9 @@ impl KeptCuts {
     /// The files by id, and why directories cannot be read. Counts them anew, because somebody may
     /// have moved files by hand.
     fn scan(&self) -> (BTreeMap<String, PathBuf>, Vec<String>) {
-        let idle_at = |state: &CutsState| state.cutting.is_empty().then_some(state.begun);
+        let idle_at = |state: &CutsState| {
+            (state.cutting.is_empty() && state.writing_bytes == 0).then_some(state.begun)
+        };
         let before = idle_at(&self.state.lock());
         let (mut files, mut problems) = (BTreeMap::new(), Vec::new());
         let mut usage = CutUsage::default();

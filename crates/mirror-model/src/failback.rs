@@ -3,6 +3,16 @@
 /// The start of the names of the groups that hold the checkpoints of failbacks.
 pub const CHECKPOINT_GROUP_PREFIX: &str = "tarn-failback-";
 
+/// The upper half of the producer IDs that copy records: "tarn" in ASCII.
+pub const COPYING_PRODUCERS: i64 = 0x7461_726e;
+/// The upper half of the producer IDs that reconcile tables: "tarr" in ASCII.
+pub const RECONCILING_PRODUCERS: i64 = 0x7461_7272;
+
+/// Whether a failback writes records with this producer ID.
+pub fn is_failback_producer(producer_id: i64) -> bool {
+    matches!(producer_id >> 32, COPYING_PRODUCERS | RECONCILING_PRODUCERS)
+}
+
 /// Whether a group holds the progress of a failback or an undo, and not that of an application.
 pub fn is_checkpoint_group(group: &str) -> bool {
     group.starts_with(CHECKPOINT_GROUP_PREFIX)

@@ -14,7 +14,7 @@ mod store;
 mod table;
 mod truncated;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use tarn_metadata::{Image, Membership};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::consistent;
 use tarn_mirror_control::describe::{DescribedPartition, Describer};
-use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_control::refresh::Refresher;
 use tarn_mirror_control::store::StateStore;
@@ -36,9 +36,11 @@ use tarn_mirror_source::seam::DataPlane;
 use tarn_mirror_source::seam::FetchProgress;
 use tarn_types::topics::MIRROR_SOURCE_ENDS;
 use tarn_types::{LeaderEpoch, TimeMs};
+use tarn_wire::Str;
 
 use self::known::{Known, merge, observed};
 use self::store::{PARTITIONS_PER_REQUEST_MAX, SourceEnds};
+use crate::failback::has_returned;
 use crate::history::HistoryLog;
 use crate::offsets::GroupSync;
 use crate::source_health::SourceHealth;
@@ -303,6 +305,44 @@ impl Losses {
         if let Some(tracked) = self.partitions.lock().get_mut(partition) {
             tracked.left_out = left_out;
         }
+    }
+}
+
+/// The completed failover of a partition that this broker leads.
+pub(crate) struct RecordedFailover {
+    pub(crate) partition: MirrorPartition,
+    pub(crate) member: Arc<Membership>,
+    pub(crate) recorded: tarn_wire::messages::MirrorSourceEndValue,
+    /// The source is a Tarn cluster whose log has become a copy of this one.
+    pub(crate) is_mirrored_back: bool,
+}
+
+impl Losses {
+    pub(crate) async fn failovers(
+        &self,
+        image: &Image,
+        mirror: &Str,
+        topics: &BTreeSet<Str>,
+    ) -> Result<Vec<RecordedFailover>, MirrorError> {
+        let led = led(self, image, |member| {
+            member.stopped && member.mirror == *mirror && topics.contains(&member.topic)
+        });
+        load(self, &led).await.map_err(unavailable)?;
+        let mut failovers = Vec::new();
+        for led in led {
+            let recorded = self.known(&led.partition);
+            if !led.has_failed_over(&recorded) {
+                return Err(unavailable("the record of the failover cannot be read"));
+            }
+            failovers.push(RecordedFailover {
+                is_mirrored_back: recorded.reported == known::FAILED_BACK
+                    && !has_returned(image, mirror, &led.member.topic),
+                partition: led.partition,
+                member: led.member,
+                recorded,
+            });
+        }
+        Ok(failovers)
     }
 }
 

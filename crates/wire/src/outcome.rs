@@ -51,4 +51,5 @@ outcomes! {
     AdoptTransactionsResponse
     FailbackMirrorTopicsResponse
     MirrorArchiveResponse
+    SalvageMirrorTopicsResponse
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::io::Write;
+use std::ops::Range;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
@@ -35,13 +36,14 @@ enum Status {
     Aborted,
     Open,
     Marker,
+    Resent,
     Unknown,
 }
 
 impl Status {
     fn of(batch: &m::read_mirror_cut_response::CutBatch) -> Status {
         use Status::*;
-        let known = [Plain, Committed, Aborted, Open, Marker];
+        let known = [Plain, Committed, Aborted, Open, Marker, Resent];
         known.get(batch.status as usize).copied().unwrap_or(Unknown)
     }
 }
@@ -67,6 +69,8 @@ pub struct ExportReport {
     pub exported: usize,
     /// Records of aborted or open transactions that were not produced.
     pub left_out: usize,
+    /// Salvaged records that were not produced, because their producers have sent them again.
+    pub resent: usize,
 }
 
 enum Sink<'a> {
@@ -74,12 +78,59 @@ enum Sink<'a> {
     Producer(Box<Producer>),
 }
 
+/// The exported batches of a partition that a later truncation may have too. Two successive leaders
+/// may each have saved a batch, and a salvage repeats what a consistent failover has truncated.
+#[derive(Default)]
+struct Seen {
+    /// The offsets that the current truncation shares with later ones.
+    overlaps: Vec<Range<i64>>,
+    /// A salvaged batch has its final status, so it stands for all: `None`.
+    batches: HashSet<(i64, i32, u32, Option<Status>)>,
+    /// The offset, epoch and timestamp of salvaged records whose batch was rewritten by compaction.
+    compacted: HashSet<(i64, i32, i64)>,
+}
+
+impl Seen {
+    fn begin(&mut self, saved: &Truncation, later: &[Truncation]) {
+        let overlaps = later.iter().map(|other| {
+            saved.first_offset.max(other.first_offset)..saved.end_offset.min(other.end_offset)
+        });
+        self.overlaps = overlaps.filter(|range| !range.is_empty()).collect();
+    }
+
+    /// Removes the `records` of a batch that have been exported.
+    fn retain_new(
+        &mut self,
+        saved: &Truncation,
+        header: &BatchHeader,
+        status: Status,
+        records: &mut Vec<Record>,
+    ) {
+        let batch = |status| (header.base_offset, header.leader_epoch, header.crc, status);
+        if self.batches.contains(&batch(None)) || self.batches.contains(&batch(Some(status))) {
+            return records.clear();
+        }
+        let identity = |record: &Record| (record.offset, header.leader_epoch, record.timestamp);
+        records.retain(|record| !self.compacted.contains(&identity(record)));
+        let last = header.last_offset();
+        if !self.overlaps.iter().any(|range| range.contains(&last)) {
+            return;
+        }
+        let is_whole = records.len() as i64 > i64::from(header.last_offset_delta);
+        if !saved.salvaged {
+            self.batches.insert(batch(Some(status)));
+        } else if is_whole && !header.has_delete_horizon() {
+            self.batches.insert(batch(None));
+        } else {
+            self.compacted.extend(records.iter().map(identity));
+        }
+    }
+}
+
 struct Export<'a, 'b> {
     sink: Sink<'a>,
     problems: &'b mut Vec<String>,
-    /// The exported batches of a partition with several truncations. Two successive leaders may
-    /// each have saved the same batch.
-    seen: Option<HashSet<(i64, i32, u32, Status)>>,
+    seen: Seen,
     report: ExportReport,
 }
 
@@ -100,7 +151,7 @@ impl Admin {
         let mut export = Export {
             sink,
             problems: &mut list.problems,
-            seen: None,
+            seen: Seen::default(),
             report: ExportReport::default(),
         };
         let progress = self.events.progress("bytes");
@@ -111,8 +162,9 @@ impl Admin {
         let same_partition =
             |a: &Truncation, b: &Truncation| (a.topic_id, a.partition) == (b.topic_id, b.partition);
         for of_partition in Vec::from_iter(list.truncations.chunk_by(same_partition)) {
-            export.seen = (of_partition.len() > 1).then(HashSet::new);
-            for saved in of_partition {
+            export.seen = Seen::default();
+            for (index, saved) in of_partition.iter().enumerate() {
+                export.seen.begin(saved, &of_partition[index + 1..]);
                 let show = |position: i64| progress.of(total as u64).set((done + position) as u64);
                 if pages.is_empty() {
                     pages.extend(first_pages(self, unread).await?);
@@ -216,12 +268,9 @@ impl Export<'_, '_> {
         status: Status,
         mut records: Vec<Record>,
     ) -> Result<(), AdminError> {
-        let identity = (header.base_offset, header.leader_epoch, header.crc, status);
-        if self.seen.as_mut().is_some_and(|it| !it.insert(identity)) {
-            return Ok(());
-        }
         // A log can start inside a batch; what lies before its start was deleted.
         records.retain(|record| record.offset >= saved.first_offset);
+        self.seen.retain_new(saved, header, status, &mut records);
         match (&mut self.sink, status) {
             (Sink::Producer(producer), Status::Plain | Status::Committed) => {
                 for record in records {
@@ -229,6 +278,7 @@ impl Export<'_, '_> {
                 }
             }
             (Sink::Producer(_), Status::Marker) => {}
+            (Sink::Producer(_), Status::Resent) => self.report.resent += records.len(),
             (Sink::Producer(_), _) => self.report.left_out += records.len(),
             (Sink::Lines(out), _) => {
                 self.report.exported += records.len();
@@ -300,6 +350,26 @@ fn put(object: &mut Value, name: &str, bytes: Option<&Bytes>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_batch_that_was_compacted_before_its_salvage_is_exported_once() {
+        let [salvaged, truncated] = ["details", ""].map(|salvage| {
+            Truncation::from(m::list_mirror_cuts_response::ListedCut {
+                end_offset: 2,
+                salvage: salvage.into(),
+                ..Default::default()
+            })
+        });
+        let mut builder = tarn_records::BatchBuilder::new().last_offset_delta(1);
+        let mut seen = Seen::default();
+        seen.begin(&salvaged, std::slice::from_ref(&truncated));
+        for (saved, offset) in [(&salvaged, 0), (&truncated, 1)] {
+            let batch = builder.add(1, None, None, &[]).build().unwrap();
+            let (header, mut records) = decode(&batch).unwrap();
+            seen.retain_new(saved, &header, Status::Plain, &mut records);
+            assert_eq!((records.len(), records[0].offset), (1, offset));
+        }
+    }
 
     #[test]
     fn null_empty_and_binary_are_told_apart() {

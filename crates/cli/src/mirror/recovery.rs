@@ -153,11 +153,13 @@ impl Session<'_> {
 
     async fn saved(&self, it: &Saved) -> Result<Truncations, CliError> {
         let topics = it.topics.resolve()?;
-        self.step(
-            self.admin
-                .truncations(it.mirror.as_deref(), &topics, &it.id),
-        )
-        .await
+        let mirror = it.mirror.as_deref();
+        let list = self.admin.truncations(mirror, &topics, &it.id);
+        let mut list = self.step(list).await?;
+        if it.salvaged {
+            list.truncations.retain(|file| file.salvaged);
+        }
+        Ok(list)
     }
 
     fn saved_text(&self, verb: &str, list: &Truncations) -> String {
@@ -215,7 +217,7 @@ impl Session<'_> {
         let report = within(self.timeout, self.admin.export_truncated(&mut list, target)).await?;
         console.record(&list);
         let (records, left_out) = (count(report.exported, "record"), report.left_out);
-        let text = match (&it.to_topic, &it.output) {
+        let mut text = match (&it.to_topic, &it.output) {
             (Some(topic), _) => format!(
                 "Produced {records} to {topic}; skipped {left_out} of aborted or open \
                  transactions\n"
@@ -223,6 +225,10 @@ impl Session<'_> {
             (_, Some(path)) => format!("Wrote {records} to {}\n", path.display()),
             _ => String::new(),
         };
+        if report.resent > 0 {
+            let resent = count(report.resent, "record");
+            text += &format!("Skipped {resent} that producers have resent to this cluster\n");
+        }
         console.report(report, &text);
         Ok(list.outcome()?)
     }

@@ -8,7 +8,7 @@
 //! complement of the status, and the batch as it was in the log.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use tarn_records::{BatchHeader, HEADER_BYTES, crc32c};
@@ -16,7 +16,7 @@ use tarn_replica::ReadError;
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
 use tarn_wire::messages::read_mirror_cut_response::CutBatch;
 use tarn_wire::messages::{ListMirrorCutsResponse, ReadMirrorCutResponse};
-use tarn_wire::{decode_exact, encode_body};
+use tarn_wire::{Str, decode_exact, encode_body};
 
 use super::tail::Tail;
 
@@ -24,7 +24,7 @@ const MAGIC: [u8; 8] = *b"TARNCUT1";
 const SUFFIX: &str = ".cut";
 const UNFINISHED_SUFFIX: &str = ".cut.tmp";
 /// Bytes of an id; its text has two hexadecimal digits for each.
-pub(super) const ID_BYTES: usize = 8;
+const ID_BYTES: usize = 8;
 /// Bytes in front of each batch.
 pub(super) const STATUS_BYTES: usize = 2;
 /// A description holds two names and a reason.
@@ -33,6 +33,11 @@ const DESCRIPTION_BYTES_MAX: u32 = 64 << 10;
 const PAGE_BYTES: i64 = 512 << 10;
 /// The file is synced after so many bytes: one large sync would hold up the syncs of the logs.
 const UNSYNCED_BYTES_MAX: usize = 16 << 20;
+
+pub(super) fn id_from(hash: &[u8]) -> Str {
+    let digits = hash[..ID_BYTES].iter().map(|byte| format!("{byte:02x}"));
+    digits.collect::<String>().into()
+}
 
 pub(super) fn is_id(text: &str) -> bool {
     text.len() == 2 * ID_BYTES && text.bytes().all(|b| b.is_ascii_hexdigit())
@@ -87,7 +92,7 @@ pub(super) fn head(cut: &ListedCut) -> Result<Vec<u8>, String> {
     Ok([&MAGIC[..], &length.to_be_bytes(), &crc.to_be_bytes(), &body].concat())
 }
 
-fn write_failed(error: io::Error) -> String {
+pub(super) fn write_failed(error: io::Error) -> String {
     format!("cannot write the file: {error}")
 }
 
@@ -121,7 +126,7 @@ impl Writer {
         Ok(self.path.clone())
     }
 
-    fn append(&mut self, batch: &[u8], status: u8) -> io::Result<()> {
+    pub(super) fn append(&mut self, batch: &[u8], status: u8) -> io::Result<()> {
         self.out.write_all(&[status, !status])?;
         self.out.write_all(batch)?;
         self.unsynced_bytes += batch.len();
@@ -130,6 +135,14 @@ impl Writer {
             self.out.get_ref().sync_data()?;
         }
         Ok(())
+    }
+
+    /// Finishes the file under another name, and with another header of the same size.
+    pub(super) fn finish_as(&mut self, path: PathBuf, head: &[u8]) -> io::Result<()> {
+        self.out.rewind()?;
+        self.out.write_all(head)?;
+        self.path = path;
+        self.finish()
     }
 
     fn finish(&mut self) -> io::Result<()> {

@@ -13,19 +13,26 @@ use tarn_replica::{ReadError, read_log};
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
 use tokio_util::sync::CancellationToken;
 
-use super::file::{ID_BYTES, STATUS_BYTES};
+use super::file::{STATUS_BYTES, id_from};
 
 /// Bytes read at once.
 const READ_BYTES: u64 = 1 << 20;
 
 /// What a batch is; the numbers are those of ReadMirrorCut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Status {
+pub enum Status {
+    /// It is in no transaction.
     Plain = 0,
+    /// Its transaction has committed.
     Committed = 1,
+    /// Its transaction has aborted.
     Aborted = 2,
+    /// Its transaction had no marker.
     Open = 3,
+    /// It is a control batch.
     Marker = 4,
+    /// It was salvaged, but its producer has sent it again to this cluster.
+    Resent = 5,
 }
 
 /// The end of a log, from the batch that holds an offset on.
@@ -157,9 +164,7 @@ impl Tail {
                 Ok(())
             })?;
             cut.first_offset = cut.first_offset.max(self.log.log_start_offset());
-            let hash = hash.clone().finish();
-            let digits = hash.as_ref()[..ID_BYTES].iter().map(|b| format!("{b:02x}"));
-            cut.cut_id = digits.collect::<String>().into();
+            cut.cut_id = id_from(hash.clone().finish().as_ref());
             Ok(Summary {
                 is_worth_keeping: has_commit || cut.record_count > 0,
                 cut: cut.clone(),

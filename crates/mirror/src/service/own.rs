@@ -56,6 +56,7 @@ routes! {
     ReadMirrorHistoryRequest => recovery.history.read,
     ReadMirrorSourceEndsRequest => recovery.losses.read_source_ends,
     ReadReplicaRequest => recovery.repairs.read_replica,
+    SalvageMirrorTopicsRequest => recovery.salvages.serve,
     SyncMirrorGroupsRequest => recovery.groups.sync,
     TraceMirrorTopicsRequest => refresher.trace,
     VerifyMirrorRequest => recovery.verifier.serve,

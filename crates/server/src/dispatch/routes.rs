@@ -244,6 +244,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(FailbackMirrorTopicsRequest, in_handler, h::mirrors::own),
     route!(AdoptTransactionsRequest, in_handler, h::mirrors::own),
     route!(MirrorArchiveRequest, in_handler, h::mirrors::own),
+    route!(SalvageMirrorTopicsRequest, in_handler, h::mirrors::own),
     route!(ReadReplicaRequest, in_handler, h::mirrors::own),
     route!(RelayMessagesRequest, cluster::action, h::quorum::relay_messages),
 ];

@@ -22,6 +22,8 @@ fields
     SizeBytes int64 0+
     CutAtMs int64 0+
     Reason string 0+
+# A MirrorSalvageValue if the records are from the source; from format level 5.
+    Salvage bytes 0+ tag=0
 # Files and log directories that cannot be read.
   Problems []string 0+
 # All registered brokers, fenced ones too: each may keep cuts.

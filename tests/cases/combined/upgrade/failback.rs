@@ -134,6 +134,9 @@ fn finish_failbacks(release: &str, level: i16) {
     let stored = checkpoints(&node, "across");
     assert_eq!(stored[2]["start"], MIRRORED_RECORDS);
     assert_eq!(stored[2].get("origin"), None);
+    let salvage = "salvage after --all";
+    let planned = tool(&node, &kafka).json(&format!("{salvage} --dry-run"));
+    crate::subcommands::fails(&node, salvage, (1, "rejected"));
 
     succeeds(features(&node, "upgrade"));
     node.kill();
@@ -142,6 +145,10 @@ fn finish_failbacks(release: &str, level: i16) {
     tool(&node, &kafka).await_queries(&recorded["after"]["queries"]);
     tool(&node, &kafka).json(&failback("across"));
     assert_eq!(checkpoints(&node, "across")[2]["origin"], MIRRORED_RECORDS);
+    let plan = tool(&node, &kafka).json(&(failback("after") + " --dry-run"));
+    let lost = &plan["partitions"][0]["kafkaOnlyRecords"];
+    let saved = tool(&node, &kafka).json(salvage);
+    assert_eq!([&planned["records"], &saved["newRecords"]], [lost; 2]);
     for mirror in ["across", "after"] {
         finish_and_resume(&node, &kafka, mirror, &recorded);
     }

@@ -18,7 +18,7 @@ use crate::state::Side;
 const EXTRA_BATCHES: usize = 3;
 
 /// A producer with `acks=all` that is not idempotent. Each attempt sends a new record.
-const ACKS_ALL: Option<Producer> = Some(Producer {
+pub(super) const ACKS_ALL: Option<Producer> = Some(Producer {
     id: -1,
     epoch: -1,
     sequence: -1,
@@ -39,7 +39,7 @@ fn batch(topic: &str, partition: usize, id: u32, producer: Option<Producer>) -> 
     }
 }
 
-fn append(cluster: &Cluster<'_>, batch: &Batch) -> Result<i64> {
+pub(super) fn append(cluster: &Cluster<'_>, batch: &Batch) -> Result<i64> {
     match cluster.produce(batch)? {
         Produced::At(offset) => Ok(offset),
         rejected => Err(format!("{rejected:?}")),
@@ -62,7 +62,7 @@ pub(super) fn check_contains(logs: &[Log], ledgers: &[Ledger]) -> Result {
 }
 
 impl World<'_> {
-    fn next_batch(&mut self, partition: usize, producer: Option<Producer>) -> Batch {
+    pub(super) fn next_batch(&mut self, partition: usize, producer: Option<Producer>) -> Batch {
         self.last_id += 1;
         batch(TOPIC, partition, self.last_id, producer)
     }

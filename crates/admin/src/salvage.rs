@@ -1,0 +1,370 @@
+//! Saves the committed records that a failover has left at the source. Each leader does that for
+//! its partitions; this module repeats what has failed, and checks that every partition has a
+//! result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use serde::{Serialize, Serializer};
+use tarn_metadata::failback::FailbackPhase;
+use tarn_mirror_model::failback::FailbackAction;
+pub use tarn_mirror_model::salvage::ProblemKind;
+use tarn_types::NodeId;
+use tarn_wire::Str;
+use tarn_wire::messages::salvage_mirror_topics_request::{SalvageLimit, SavedSalvage};
+use tarn_wire::messages::salvage_mirror_topics_response::SalvagedPartition;
+use tarn_wire::messages::{FailbackMirrorTopicsRequest, SalvageMirrorTopicsRequest};
+
+use crate::brokers::{Brokers, Result, Retry};
+use crate::client::Admin;
+use crate::error::AdminError;
+use crate::events::Progress;
+use crate::failback::checkpoint::returned_offsets;
+use crate::overlap::overlap;
+use crate::topics::Topics;
+use crate::truncated::{Truncation, Truncations};
+
+/// How often an attempt that has saved something restarts the time limit.
+const EXTENSIONS_MAX: usize = 100;
+
+/// How a salvage runs.
+#[derive(Debug, Clone, Copy)]
+pub struct SalvageOptions {
+    /// Reads and counts the records without saving them.
+    pub dry_run: bool,
+    /// How long attempts that save nothing are repeated.
+    pub retry_limit: Duration,
+}
+
+/// Why a salvage is incomplete.
+#[derive(Debug, Serialize)]
+pub struct SalvageProblem {
+    /// What can be done about it.
+    #[serde(serialize_with = "kind_name")]
+    pub kind: ProblemKind,
+    /// It names the partition, if it concerns one.
+    pub text: String,
+}
+
+fn kind_name<S: Serializer>(kind: &ProblemKind, to: S) -> std::result::Result<S::Ok, S::Error> {
+    to.serialize_str(kind.name())
+}
+
+/// The salvage of one partition.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PartitionSalvage {
+    /// The topic.
+    pub topic: String,
+    /// The partition, which may exist only at the source.
+    pub partition: i32,
+    /// The first of the source's offsets that were examined.
+    pub first_offset: Option<i64>,
+    /// The offset after the last one.
+    pub end_offset: Option<i64>,
+    /// The records, including those of earlier runs.
+    pub records: i64,
+    /// Those of them that their producers have sent again to the destination.
+    pub resent_records: i64,
+    /// Whether the partition has no problem.
+    pub complete: bool,
+}
+
+/// The result of a salvage.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SalvageReport {
+    /// The selected topics that have failed over.
+    pub topics: Vec<String>,
+    /// Sorted by topic and partition.
+    pub partitions: Vec<PartitionSalvage>,
+    /// The sum over the partitions.
+    pub records: i64,
+    /// The sum over the partitions.
+    pub resent_records: i64,
+    /// The records that this run has saved, or would save.
+    pub new_records: i64,
+    /// Their size.
+    pub new_bytes: i64,
+    /// The truncations that this run has saved.
+    pub new_truncations: Vec<String>,
+    /// Empty if the result is complete.
+    pub problems: Vec<SalvageProblem>,
+}
+
+impl SalvageReport {
+    /// Fails unless the result is complete. A loss is final only if nothing else remains to do.
+    pub fn outcome(&self) -> Result<()> {
+        if self.problems.is_empty() {
+            return Ok(());
+        }
+        let has = |kind| self.problems.iter().any(|problem| problem.kind == kind);
+        let lines = self.problems.iter().map(|problem| problem.text.as_str());
+        let lines = Vec::from_iter(lines).join("\n");
+        let again =
+            format!("The salvage is incomplete. Run it again once this is resolved:\n{lines}");
+        Err(if has(ProblemKind::Failed) {
+            AdminError::Incomplete(vec![again])
+        } else if has(ProblemKind::Retriable) || has(ProblemKind::OpenTransaction) {
+            AdminError::NotReached(again)
+        } else {
+            AdminError::Differs(format!("The salvage cannot be complete:\n{lines}"))
+        })
+    }
+
+    fn add(&mut self, found: &SalvagedPartition) {
+        let label = format!("{}-{}", found.topic_name, found.partition_index);
+        for problem in &found.problems {
+            self.problems.push(SalvageProblem {
+                kind: ProblemKind::from_wire(problem.kind),
+                text: format!("{label}: {}", problem.text),
+            });
+        }
+        self.records += found.record_count;
+        self.resent_records += found.resent_count;
+        let known = |offset: i64| (offset >= 0).then_some(offset);
+        self.partitions.push(PartitionSalvage {
+            topic: found.topic_name.to_string(),
+            partition: found.partition_index,
+            first_offset: known(found.first_offset),
+            end_offset: known(found.end_offset),
+            records: found.record_count,
+            resent_records: found.resent_count,
+            complete: found.problems.is_empty(),
+        });
+    }
+}
+
+/// The latest result of each partition of a topic.
+#[derive(Default)]
+struct TopicResults(BTreeMap<i32, SalvagedPartition>);
+
+impl TopicResults {
+    fn has_all(&self) -> bool {
+        let count = self.0.values().map(|found| found.partition_count).max();
+        count.is_some_and(|count| self.0.keys().copied().eq(0..count))
+    }
+
+    fn is_final(&self) -> bool {
+        let mut problems = self.0.values().flat_map(|found| &found.problems);
+        self.has_all() && problems.all(|problem| problem.kind != ProblemKind::Retriable as i8)
+    }
+}
+
+struct Salvage<'a> {
+    admin: &'a Admin,
+    tarn: Brokers,
+    request: SalvageMirrorTopicsRequest,
+    results: BTreeMap<Str, TopicResults>,
+    progress: Progress,
+    read_bytes: AtomicU64,
+}
+
+impl Admin {
+    /// Salvages the selected topics that have failed over. See [`SalvageReport::outcome`].
+    pub async fn salvage(
+        &self,
+        mirror: &str,
+        topics: &Topics,
+        options: SalvageOptions,
+    ) -> Result<SalvageReport> {
+        let mut salvage = Salvage {
+            admin: self,
+            tarn: Brokers::new("Tarn", self.cluster.clone(), vec![], options.retry_limit),
+            request: SalvageMirrorTopicsRequest {
+                mirror_name: mirror.into(),
+                dry_run: options.dry_run,
+                ..Default::default()
+            },
+            results: BTreeMap::new(),
+            progress: self.events.progress("bytes"),
+            read_bytes: AtomicU64::new(0),
+        };
+        salvage.select(topics).await?;
+        salvage.run().await
+    }
+}
+
+impl Salvage<'_> {
+    /// Finds the topics, and where failbacks have ended their lost records.
+    async fn select(&mut self, topics: &Topics) -> Result<()> {
+        let admin = self.admin;
+        let mirror = &self.request.mirror_name;
+        let rows = self.tarn.retrying(|| admin.partitions_of(mirror, topics));
+        let mut mirrored = BTreeSet::from_iter(rows.await?.into_iter().map(|row| row.topic));
+        let describe = FailbackMirrorTopicsRequest {
+            mirror_name: mirror.clone(),
+            action: FailbackAction::Describe as i8,
+            ..Default::default()
+        };
+        let failbacks = self.tarn.retrying(|| admin.call_own(&describe)).await?;
+        let mut phases = BTreeMap::new();
+        for topic in failbacks.topics {
+            if topic.is_member && mirrored.remove(topic.name.as_str()) {
+                if topic.phase >= FailbackPhase::Copying as i8 {
+                    phases.insert(topic.name.clone(), topic.phase);
+                }
+                self.results.insert(topic.name, TopicResults::default());
+            }
+        }
+        let named = mirrored
+            .first()
+            .filter(|_| matches!(topics, Topics::Names(_)));
+        if named.is_some() || self.results.is_empty() {
+            let subject = named.map_or("No selected topic is".into(), |topic| {
+                format!("Topic {topic} is not")
+            });
+            return Err(AdminError::Precondition(format!(
+                "{subject} failed over. A topic that is mirrored gets all of the source's records"
+            )));
+        }
+        if phases.is_empty() {
+            return Ok(());
+        }
+        let mut returned = returned_offsets(&self.tarn, mirror).await?;
+        returned.retain(|(topic, _), _| phases.contains_key(topic));
+        for (topic, phase) in phases {
+            if phase == FailbackPhase::Finished as i8 && !returned.contains_key(&(topic.clone(), 0))
+            {
+                admin.events.warn(format!(
+                    "The failback of {topic} has no checkpoint, so the salvage includes what \
+                     applications have written to Kafka since"
+                ));
+            }
+        }
+        for ((topic_name, partition_index), end_offset) in returned {
+            self.request.limits.push(SalvageLimit {
+                topic_name,
+                partition_index,
+                end_offset,
+                ..Default::default()
+            });
+        }
+        Ok(())
+    }
+
+    async fn saved(&self) -> Result<Truncations> {
+        let mirror = Some(self.request.mirror_name.as_str());
+        let list = || self.admin.truncations(mirror, &Topics::All, &[]);
+        let mut saved = self.tarn.retrying(list).await?;
+        let is_wanted =
+            |file: &Truncation| file.salvaged && self.results.contains_key(file.topic.as_str());
+        saved.truncations.retain(is_wanted);
+        Ok(saved)
+    }
+
+    async fn run(&mut self) -> Result<SalvageReport> {
+        let mut saved = self.saved().await?;
+        if let Err(error) = saved.outcome() {
+            self.admin.events.warn(format!(
+                "{error}. Records that an earlier run saved there are saved again; an export has \
+                 them once"
+            ));
+        }
+        let earlier = BTreeSet::from_iter(saved.truncations.iter().map(|file| file.id.clone()));
+        let mut retry = Retry::new(self.tarn.retry_limit);
+        let mut extensions = 0;
+        let mut report = loop {
+            let errors = self.attempt(&saved.truncations).await?;
+            let count_before = saved.truncations.len();
+            saved = self.saved().await?;
+            if saved.truncations.len() > count_before && extensions < EXTENSIONS_MAX {
+                extensions += 1;
+                retry = Retry::new(self.tarn.retry_limit);
+            }
+            let unfinished = AdminError::Retriable(String::new());
+            let is_final = self.results.values().all(TopicResults::is_final);
+            if is_final || retry.after(unfinished).await.is_err() {
+                break self.report(errors);
+            }
+        };
+        for file in saved.truncations {
+            if !self.request.dry_run && !earlier.contains(&file.id) {
+                report.new_records += file.records;
+                report.new_bytes += file.bytes;
+                report.new_truncations.push(file.id);
+            }
+        }
+        Ok(report)
+    }
+
+    /// Runs the unfinished topics on all brokers, and returns their retriable errors.
+    async fn attempt(&mut self, saved: &[Truncation]) -> Result<BTreeSet<String>> {
+        let unfinished = self.results.iter().filter(|(_, found)| !found.is_final());
+        self.request.topics = unfinished.map(|(topic, _)| topic.clone()).collect();
+        self.request.saved = Vec::from_iter(saved.iter().map(|file| SavedSalvage {
+            topic_id: file.topic_id,
+            partition_index: file.partition,
+            first_offset: file.first_offset,
+            end_offset: file.end_offset,
+            record_count: file.records,
+            salvage: file.salvage.clone(),
+            ..Default::default()
+        }));
+        let own = &*self;
+        let brokers = own.tarn.retrying(|| own.admin.brokers()).await?;
+        let run_at = |broker| async move { Ok(own.run_at(broker).await) };
+        let outcomes = overlap(brokers.into_iter().map(run_at)).await?;
+        let mut errors = BTreeSet::new();
+        for outcome in outcomes {
+            match outcome {
+                Ok(partitions) => {
+                    for found in partitions {
+                        let topic = self.results.entry(found.topic_name.clone()).or_default();
+                        topic.0.insert(found.partition_index, found);
+                    }
+                }
+                Err(error) if error.is_retriable() => _ = errors.insert(error.to_string()),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(errors)
+    }
+
+    async fn run_at(&self, broker: NodeId) -> Result<Vec<SalvagedPartition>> {
+        let mut response = self.admin.call_own_at(broker, &self.request).await?;
+        let mut partitions = Vec::new();
+        loop {
+            partitions.append(&mut response.partitions);
+            let bytes = response.read_bytes.max(0) as u64;
+            let before = self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.progress.set(before.saturating_add(bytes));
+            if response.run_id.is_zero() {
+                return Ok(partitions);
+            }
+            let poll = SalvageMirrorTopicsRequest {
+                mirror_name: self.request.mirror_name.clone(),
+                run_id: response.run_id,
+                ..Default::default()
+            };
+            response = self.admin.call_own_at(broker, &poll).await?;
+        }
+    }
+
+    fn report(&self, errors: BTreeSet<String>) -> SalvageReport {
+        let mut report = SalvageReport::default();
+        let retriable = |text| SalvageProblem {
+            kind: ProblemKind::Retriable,
+            text,
+        };
+        if !self.results.values().all(TopicResults::is_final) {
+            report.problems.extend(errors.into_iter().map(retriable));
+        }
+        for (topic, results) in &self.results {
+            report.topics.push(topic.to_string());
+            for found in results.0.values() {
+                report.add(found);
+                if self.request.dry_run {
+                    report.new_records += found.new_record_count;
+                    report.new_bytes += found.new_bytes;
+                }
+            }
+            if !results.has_all() {
+                let text = format!("{topic}: no leader has salvaged some of its partitions");
+                report.problems.push(retriable(text));
+            }
+        }
+        report
+    }
+}

@@ -1,0 +1,23 @@
+message SalvageMirrorTopicsRequest request 10026
+versions 0
+flexible 0+
+listeners broker
+fields
+  MirrorName string 0+
+# Zero begins a run. Otherwise the request only polls that run.
+  RunId uuid 0+
+  DryRun bool 0+
+  Topics []string 0+
+# The salvaged records that any broker has, from ListMirrorCuts.
+  Saved []SavedSalvage 0+
+    TopicId uuid 0+
+    PartitionIndex int32 0+
+    FirstOffset int64 0+
+    EndOffset int64 0+
+    RecordCount int64 0+
+    Salvage bytes 0+
+# Where a failback has returned the applications to the source.
+  Limits []SalvageLimit 0+
+    TopicName string 0+
+    PartitionIndex int32 0+
+    EndOffset int64 0+
