@@ -62,7 +62,7 @@ fn loss_cells(it: &PartitionLoss) -> [String; 10] {
 pub(crate) fn phase(report: &PhaseReport, layout: Layout) -> String {
     let name = format!("{}:", report.phase);
     let text = report.figures.text(layout.wording());
-    format!("{name:<10}{text} ({})", span(report.elapsed_ms))
+    format!("{name:<9} {text} ({})", span(report.elapsed_ms))
 }
 
 /// The offsets that were written at the source after a promote, if the phase found any.
