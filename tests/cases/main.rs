@@ -33,6 +33,7 @@ mod kafka_failback;
 mod kfake;
 mod legacy;
 mod life;
+mod moving;
 mod offset_gap;
 mod quorum;
 mod quotas;

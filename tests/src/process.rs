@@ -16,7 +16,7 @@ pub struct Process {
     name: String,
     child: Child,
     /// Held open: some children end when it closes.
-    _stdin: Option<ChildStdin>,
+    stdin: Option<ChildStdin>,
     log: PathBuf,
 }
 
@@ -46,9 +46,18 @@ impl Process {
         Ok(Self {
             name: name.into(),
             child,
-            _stdin: stdin,
+            stdin,
             log: log.into(),
         })
+    }
+
+    /// Writes a line to its standard input.
+    ///
+    /// # Panics
+    /// When it does not run any more.
+    pub fn write_line(&self, line: &str) {
+        let mut stdin = self.stdin.as_ref().expect("a piped standard input");
+        writeln!(stdin, "{line}").unwrap_or_else(|error| panic!("{}: {error}", self.name));
     }
 
     /// The process id.

@@ -21,6 +21,10 @@ func client(options ...kgo.Opt) *kgo.Client {
 }
 
 func main() {
+	if os.Args[1] == "moving" {
+		steps.Serve(os.Args[2], runApplication)
+		return
+	}
 	if os.Args[1] == "secured" {
 		secured(os.Args[2], os.Args[3:])
 		return

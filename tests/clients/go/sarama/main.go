@@ -38,6 +38,10 @@ var transactions func(sarama.ClusterAdmin) (string, error)
 var kerberos func([]string)
 
 func main() {
+	if os.Args[1] == "moving" {
+		steps.Serve(os.Args[2], runApplication)
+		return
+	}
 	if os.Args[1] == "kerberos" {
 		kerberos(os.Args[2:])
 		return
