@@ -364,7 +364,8 @@ mod tests {
         let mut seen = Seen::default();
         seen.begin(&salvaged, std::slice::from_ref(&truncated));
         for (saved, offset) in [(&salvaged, 0), (&truncated, 1)] {
-            let batch = builder.add(1, None, None, &[]).build().unwrap();
+            builder.add_at(offset as i32, 1, None, None, &[]);
+            let batch = builder.build().unwrap();
             let (header, mut records) = decode(&batch).unwrap();
             seen.retain_new(saved, &header, Status::Plain, &mut records);
             assert_eq!((records.len(), records[0].offset), (1, offset));
