@@ -85,7 +85,7 @@ pub(super) fn assert_written_once(
     }
 }
 
-/// Waits until every application has processed the last records, and every group has committed them.
+/// Waits until every consumer has read the last records, and every group has committed them.
 pub(super) fn await_committed(
     plan: &Plan,
     programs: &Programs,

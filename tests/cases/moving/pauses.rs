@@ -1,4 +1,4 @@
-//! The time from the cut until each application works again, for the benchmark. No case fails on it.
+//! The time from the cut until each application works again, for the benchmark.
 
 use std::collections::BTreeMap;
 
