@@ -108,8 +108,8 @@ pub fn steps_after_failover(mirror: &str, clients: &ClientAccess) -> Vec<String>
                 clients.address
             )
         }),
+        format!("To save lost records once Kafka is back: tarn mirror salvage {mirror} --all"),
         format!("Keep the mirror. When Kafka is back: tarn mirror failback {mirror} --all"),
-        format!("Before that, to save any lost records: tarn mirror salvage {mirror} --all"),
     ]
 }
 

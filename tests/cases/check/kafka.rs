@@ -359,7 +359,7 @@ fn fences(world: &mut World) {
     tool.ok("promote m slow --quiet-period 500ms --yes");
     tool.expect_details(
         "partitions=warn fences=warn",
-        &[("fences", "slow: a promotion")],
+        &[("fences", "slow: a failover or a promotion")],
     );
     tool.ok("unfence m slow");
     tool.expect_details("partitions=warn", &[("partitions", "slow has failed over")]);
