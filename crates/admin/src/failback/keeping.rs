@@ -1,9 +1,10 @@
 //! Plans a failback that keeps offsets, and checks its result.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tarn_types::now_ms;
+use tarn_wire::messages::MetadataRequest;
 
 use super::batches::Batch;
 use super::checkpoint::Checkpoint;
@@ -27,20 +28,20 @@ const MARKERS_PER_SECOND: i64 = 10_000;
 /// The lag for which an offset gap is suggested.
 const SUGGESTED_LAG_MS: i64 = 600_000;
 
-/// Reads what remains to be copied. Returns `None` if no partition keeps its offsets.
+/// Reads what remains to be copied.
 pub(super) async fn plan(
     lanes: &Lanes,
     absent: &mut [Partition],
     (tarn, kafka): (&Brokers, &Brokers),
-) -> Result<Option<PaddingPlan>> {
+) -> Result<PaddingPlan> {
     let forecasts = lanes.each(|mut lane| async move {
         let lane = &mut *lane;
         forecast_all(&mut lane.partitions, &lane.tarn).await
     });
     forecasts.await?;
     forecast_all(absent, tarn).await?;
-    let round_trip = |side: &Brokers| side.cluster.round_trip_min().unwrap_or_default();
-    let hole_time = (round_trip(tarn) + round_trip(kafka)) * ROUND_TRIPS_PER_HOLE + WORK_PER_HOLE;
+    let round_trips = round_trip(tarn).await? + round_trip(kafka).await?;
+    let hole_time = round_trips * ROUND_TRIPS_PER_HOLE + WORK_PER_HOLE;
     let mut totals = Totals {
         hole_ms: hole_time.as_millis() as i64,
         ..Totals::default()
@@ -48,6 +49,22 @@ pub(super) async fn plan(
     lanes.map(|partition| totals.add(partition)).await;
     absent.iter().for_each(|partition| totals.add(partition));
     Ok(totals.finish())
+}
+
+/// The fastest of a few requests. The time to connect would miss the distance behind a proxy.
+async fn round_trip(brokers: &Brokers) -> Result<Duration> {
+    let request = MetadataRequest {
+        topics: Some(Vec::new()),
+        ..Default::default()
+    };
+    let send = || async { Ok(brokers.cluster.call_any(&request).await?) };
+    let mut fastest = Duration::MAX;
+    for _ in 0..3 {
+        let began = Instant::now();
+        brokers.retrying(send).await?;
+        fastest = fastest.min(began.elapsed());
+    }
+    Ok(fastest)
 }
 
 async fn forecast_all(partitions: &mut [Partition], tarn: &Brokers) -> Result<()> {
@@ -87,7 +104,7 @@ async fn forecast(partition: &mut Partition, tarn: &Brokers) -> Result<()> {
 #[derive(Default)]
 struct Totals {
     hole_ms: i64,
-    plan: Option<PaddingPlan>,
+    plan: PaddingPlan,
     padded: BTreeSet<String>,
     transactional: BTreeSet<String>,
     /// The largest offset gap that has to be filled.
@@ -103,7 +120,7 @@ impl Totals {
             return;
         }
         let forecast = &partition.padding.forecast;
-        let plan = self.plan.get_or_insert_default();
+        let plan = &mut self.plan;
         plan.markers = plan.markers.saturating_add(forecast.markers);
         let seconds = forecast.holes * self.hole_ms / 1_000 + forecast.markers / MARKERS_PER_SECOND;
         plan.seconds = plan.seconds.max(seconds);
@@ -126,8 +143,8 @@ impl Totals {
         self.sufficient_gap = self.sufficient_gap.max(sufficient);
     }
 
-    fn finish(self) -> Option<PaddingPlan> {
-        let mut plan = self.plan?;
+    fn finish(self) -> PaddingPlan {
+        let mut plan = self.plan;
         plan.bytes = plan.markers.saturating_mul(MARKER_BYTES);
         plan.transactions_per_second = 1_000 / self.hole_ms;
         plan.cannot_catch_up.sort();
@@ -139,7 +156,7 @@ impl Totals {
         if self.sufficient_gap > 0 && self.sufficient_gap < self.gap {
             plan.suggested_gap = Some(self.sufficient_gap);
         }
-        Some(plan)
+        plan
     }
 }
 

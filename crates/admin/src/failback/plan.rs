@@ -357,14 +357,18 @@ impl Failback<'_> {
         lanes: &Lanes,
         absent: &mut [Partition],
     ) -> Result<Option<PaddingPlan>> {
+        let mut topics = self.report.topics.iter();
+        if !topics.any(|topic| self.fence.keeps_offsets(topic)) {
+            return Ok(None);
+        }
         let limit = self.options.max_padding;
         match keeping::plan(lanes, absent, (&self.tarn, kafka)).await? {
-            Some(plan) if plan.markers > limit => Err(AdminError::Precondition(format!(
+            plan if plan.markers > limit => Err(AdminError::Precondition(format!(
                 "{} That exceeds --max-padding {limit}. Raise it, select fewer topics, or use \
                  --keep-offsets=false",
                 plan.cost()
             ))),
-            plan => Ok(plan),
+            plan => Ok(Some(plan)),
         }
     }
 
