@@ -138,13 +138,10 @@ fn survive_all(version: &str) {
         let kills = [Check, Copy, Copy, Copy, last].map(|it| (Victim::Command, it));
         survive(&mut kafka, &mut tarn, 0, &kills);
     }
-    let victims = [Victim::Command, Victim::Command, Victim::Kafka];
-    survive(
-        &mut kafka,
-        &mut tarn,
-        7_000,
-        &victims.map(|victim| (victim, Copy)),
-    );
+    // Kafka goes on appending the markers of a killed run, which looks like the next run's copy.
+    // So Kafka is killed in a failback of its own.
+    survive(&mut kafka, &mut tarn, 5_000, &[(Victim::Command, Copy); 2]);
+    survive(&mut kafka, &mut tarn, 2_000, &[(Victim::Kafka, Copy)]);
     let phases = [Copy, Check, Groups, Resume];
     for phase in &phases[..if is_full() { 4 } else { 1 }] {
         for victim in [Victim::Tarn, Victim::Kafka] {
