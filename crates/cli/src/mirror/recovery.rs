@@ -184,6 +184,10 @@ impl Session<'_> {
             return Err(CliError::new(ErrorKind::Usage, message));
         }
         let mut list = self.saved(&it.saved).await?;
+        if it.saved.salvaged && list.truncations.is_empty() {
+            let text = "No salvaged records are stored. tarn mirror salvage looks for lost ones.";
+            self.admin.events().warn(text);
+        }
         console.record(json!({"dryRun": it.dry_run}));
         if it.dry_run {
             console.dry_run(&list, &self.saved_text("Export", &list));
