@@ -587,6 +587,26 @@ fn a_purge_leaves_the_later_points_of_an_idle_mirror_in_the_bucket() {
     check(plan, &[]);
 }
 
+#[test]
+fn the_survivor_of_a_quorum_reports_and_repairs_a_truncated_table() {
+    let steps = [
+        EnableCompaction,
+        Write(20),
+        Write(1),
+        FailOver,
+        Write(20),
+        Write(1),
+        WaitMs(2_000),
+        MirrorAgain(Return::Truncate),
+        RecoverQuorum,
+    ];
+    let mut plan = Plan::script(BucketArchive, steps);
+    plan.nodes = 3;
+    plan.partitions = 3;
+    plan.configs.push("archive.upload.interval.ms=300".into());
+    check(plan, &[]);
+}
+
 /// Runs a generated plan whose timing matters. It must still have this step.
 fn check_seed(seed: u64, step: &str) {
     let plan = Plan::generate(seed);

@@ -394,10 +394,7 @@ async fn read_requests(
             login_due = Some(LoginDue::Again(*session, frame.bytes));
             continue;
         }
-        if !frame
-            .bytes
-            .starts_with(&ApiKey::API_VERSIONS.0.to_be_bytes())
-        {
+        if !is_api_versions(&frame.bytes) {
             // A reset could discard the response.
             close_at_shutdown = Close::Orderly;
         }
@@ -419,6 +416,10 @@ async fn read_requests(
             }
         }
     }
+}
+
+fn is_api_versions(frame: &[u8]) -> bool {
+    frame.starts_with(&ApiKey::API_VERSIONS.0.to_be_bytes())
 }
 
 /// Handles one request, unless it waits and its peer hangs up.
