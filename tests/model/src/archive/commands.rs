@@ -59,7 +59,7 @@ impl World<'_> {
 
     pub(super) fn begin_drill(&mut self) -> Result {
         self.end_drill()?;
-        self.catch_up()?;
+        self.settle()?;
         self.available("create a drill", || {
             self.destination.admin(&Admin::CreateDrill)
         })?;
@@ -82,7 +82,7 @@ impl World<'_> {
 
     pub(super) fn verify(&mut self) -> Result {
         self.repair()?;
-        self.catch_up()?;
+        self.settle()?;
         let output = self.available("verify", || {
             let output = self
                 .destination
@@ -97,7 +97,7 @@ impl World<'_> {
     }
 
     pub(super) fn make_writable(&mut self, command: &str) -> Result {
-        self.catch_up()?;
+        self.settle()?;
         self.complete(&format!("{command} {MIRROR} {TOPIC} --yes"))?;
         self.abandoned = Some(self.state().clone());
         Ok(())
@@ -143,6 +143,7 @@ impl World<'_> {
             }
             state.check(&logs)
         })?;
+        self.was_truncated = how != Return::Recreate;
         self.enter(state)
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::bucket::PRIMARY;
-use super::claims::{Branch, Claim, require};
+use super::claims::Branch;
 use super::history::Stage;
 use super::world::{World, now_ms, scenario};
 use crate::cluster::{copy, text};
@@ -105,13 +105,6 @@ impl World<'_> {
         if !self.is_mirroring() {
             survivor.since_ms = now_ms();
             self.states.push(survivor);
-        } else if survivor.is_compacted {
-            // The node may have stopped before its repair. Its table must be right once the mirror
-            // no longer reports one.
-            self.catch_up()?;
-            self.eventually(Claim::Progress, "repair the table", || {
-                require(!self.destination.has_pending_repair()?, "it is pending")
-            })?;
         }
         self.read()
     }

@@ -87,6 +87,18 @@ impl World<'_> {
         })
     }
 
+    /// Also waits for repairs, because a replica can become the leader before its own. The table
+    /// must be right once the mirror reports none.
+    pub(super) fn settle(&self) -> Result {
+        self.catch_up()?;
+        if !(self.was_truncated && self.state().is_compacted && self.is_mirroring()) {
+            return Ok(());
+        }
+        self.eventually(Claim::Progress, "repair the table", || {
+            require(!self.destination.has_pending_repair()?, "it is pending")
+        })
+    }
+
     pub(super) fn write(&mut self, records: usize) -> Result {
         let mut state = self.next_state();
         let producer = self.producer(self.writable())?;
@@ -203,7 +215,7 @@ impl World<'_> {
     }
 
     pub(super) fn read(&self) -> Result {
-        self.catch_up()?;
+        self.settle()?;
         self.reach_if(self.has_remote_records(), Branch::RemoteRead);
         let logs = self.consume(&self.destination, TOPIC)?;
         self.state()

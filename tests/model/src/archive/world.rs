@@ -58,6 +58,8 @@ pub(super) struct World<'a> {
     pub(super) marks: Vec<Mark>,
     /// The state of the source while the topic is writable on the destination.
     pub(super) abandoned: Option<State>,
+    /// The topic was truncated to mirror it again, so each compacted replica needs a repair.
+    pub(super) was_truncated: bool,
     pub(super) drill: Option<State>,
     pub(super) window_ms: i64,
     pub(super) last_id: u32,
@@ -141,6 +143,7 @@ impl<'a> World<'a> {
             states: vec![empty],
             marks: Vec::new(),
             abandoned: None,
+            was_truncated: false,
             drill: None,
             window_ms: Plan::WINDOW_MS,
             last_id: 0,
