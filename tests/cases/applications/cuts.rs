@@ -211,7 +211,6 @@ fn switch_over(has_kip_890: bool) {
 }
 
 #[test]
-#[ignore = "a long form"]
 fn running_clients_are_exact_after_a_cut_with_kip_890() {
     switch_over(true);
 }
