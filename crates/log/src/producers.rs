@@ -221,6 +221,13 @@ impl Producers {
         })
     }
 
+    pub(crate) fn is_in_sequence(&self, h: &BatchHeader) -> bool {
+        match self.entries.get(&h.producer_id) {
+            Some(entry) => entry.check_sequence(h).is_ok() || self.duplicate(h).is_some(),
+            None => h.base_sequence == 0,
+        }
+    }
+
     /// Forgets the batch's producer if it has written nothing from `offset` on and the batch is
     /// ahead of its last sequence. Returns whether it did.
     pub(crate) fn forget_if_ahead(&mut self, h: &BatchHeader, offset: i64) -> bool {

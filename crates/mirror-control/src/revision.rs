@@ -14,7 +14,7 @@ const OWN_SOFTWARE_NAME: &str = "tarn";
 
 /// How Java clients name themselves in ApiVersions; the prototypes' tools and brokers are some of
 /// them.
-const JAVA_SOFTWARE_NAME: &str = "apache-kafka-java";
+pub const JAVA_SOFTWARE_NAME: &str = "apache-kafka-java";
 
 /// Whether a Java client of this version may mean other requests by the keys from 94 on, or by
 /// CreateTopics 8. Kafka 4.4.0 is the first release that assigns one of them.

@@ -7,6 +7,7 @@
 mod connection;
 pub(crate) mod failures;
 mod metering;
+mod overtaking;
 mod produce_pace;
 mod refused_batches;
 mod rejected_versions;

@@ -129,6 +129,11 @@ impl PartitionLog {
         Ok((bytes, CheckedBatch { header, ..*checked }))
     }
 
+    /// Whether a batch is its producer's first, the next one, or a retry.
+    pub fn is_in_sequence(&self, batch: &BatchHeader) -> bool {
+        self.producers.lock().is_in_sequence(batch)
+    }
+
     /// Lets this batch skip sequence numbers if it is its producer's first since `offset`. Returns
     /// whether the append should be retried.
     pub fn allow_sequence_gap(&self, checked: &CheckedBatch, offset: i64) -> bool {

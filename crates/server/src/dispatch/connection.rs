@@ -11,6 +11,7 @@ use tarn_mirror::revision::{ConnectionRevision, RevisionSetting};
 use tarn_security::{Principal, SecurityProtocol};
 
 use super::RefusedBatches;
+use super::overtaking::Overtaking;
 use super::produce_pace::ProducePace;
 use crate::follower_session::FollowerSession;
 use crate::metrics::requests::RequestCounters;
@@ -51,6 +52,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) meter: AnswerMeter,
     /// What its producers have to send again.
     pub(crate) refused: Mutex<RefusedBatches>,
+    /// Set for a Java client.
+    pub(crate) overtaking: OnceLock<Mutex<Overtaking>>,
     /// How often it produces.
     pub(crate) produce_pace: Mutex<ProducePace>,
     /// Whether its last Fetch was throttled.
@@ -71,6 +74,7 @@ impl ConnectionContext {
             mirror: Mutex::new(ConnectionRevision::new(listener.revision)),
             meter: AnswerMeter::new(listener.answers.share(peer.ip()), listener.answer_bytes_max),
             refused: Mutex::default(),
+            overtaking: OnceLock::new(),
             produce_pace: Mutex::default(),
             fetch_has_waited: AtomicBool::new(false),
             follower: Mutex::default(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tarn_controller::plan::supported_features;
 use tarn_controller::{KRAFT_VERSION_FEATURE, KRAFT_VERSIONS};
 use tarn_metadata::MIRROR_VERSION;
+use tarn_mirror::revision::JAVA_SOFTWARE_NAME;
 use tarn_wire::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
@@ -42,6 +43,9 @@ pub(crate) async fn handle(
             error_code: ErrorCode::INVALID_REQUEST.0,
             ..ApiVersionsResponse::default()
         };
+    }
+    if request.client_software_name.as_str() == JAVA_SOFTWARE_NAME {
+        call.connection.overtaking.get_or_init(Default::default);
     }
     let may_speak_mirror = {
         let mut memory = call.connection.mirror.lock();

@@ -420,6 +420,12 @@ fn append_in_order(
     {
         let text = "the previous batch was rejected; resend both batches";
         Err(PartRefusal::new(code, text))
+    } else if let Some(overtaking) = call.connection.overtaking.get()
+        && let Ok(target) = &part.target
+        && header(frame).is_some_and(|batch| overtaking.lock().must_retry(target, &batch))
+    {
+        let text = "the batch skips sequence numbers after a failover; resend the oldest batch";
+        Err(PartRefusal::new(ErrorCode::LEADER_NOT_AVAILABLE, text))
     } else {
         try_append(node, call, asked, part, frame)
     };

@@ -1,5 +1,6 @@
 //! Idempotent producers that keep running while their bootstrap address moves to the destination.
 
+use kafka_protocol::messages::ApiVersionsRequest;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::Writer;
 
@@ -7,17 +8,27 @@ use super::*;
 use crate::combined::upgrade::{features, fixtures};
 use crate::fixture::{mirrored, new_producer, unique};
 
+const LEADER_NOT_AVAILABLE: i16 = 5;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 
 /// Sends one batch; returns its offset or the error code.
 fn send(port: u16, topic: &str, producer: Writer, sequences: Range<i32>) -> Result<i64, i16> {
+    let mut client = RawClient::connect(port).unwrap();
+    send_on(&mut client, topic, producer, sequences)
+}
+
+fn send_on(
+    client: &mut RawClient,
+    topic: &str,
+    producer: Writer,
+    sequences: Range<i32>,
+) -> Result<i64, i16> {
     let writer = Writer {
         sequence: sequences.start,
         ..producer
     };
     let batch = raw::batch(writer, &vec!["value"; sequences.len()]);
-    let mut client = RawClient::connect(port).unwrap();
-    let response = raw::produce(&mut client, &Topic::Name(topic.into()), 0, batch, -1, 9);
+    let response = raw::produce(client, &Topic::Name(topic.into()), 0, batch, -1, 9);
     let produced = response.unwrap().unwrap();
     if produced.code == 0 {
         Ok(produced.offset)
@@ -85,6 +96,35 @@ fn a_producer_continues_after_batches_that_were_never_mirrored() {
     assert_eq!(send(30..35), Ok(10));
     assert_eq!(send(40..45), Err(OUT_OF_ORDER_SEQUENCE_NUMBER));
     assert_eq!(send(35..40), Ok(15));
+}
+
+/// Java sends later batches to the leader while the oldest is on its way to another broker.
+#[test]
+fn no_batch_of_a_moved_java_producer_overtakes_an_earlier_one() {
+    let mirrored = new_producer(Kafka::shared().port());
+    let unknown = new_producer(Kafka::shared().port());
+    let java = ApiVersionsRequest::default()
+        .with_client_software_name("apache-kafka-java".into())
+        .with_client_software_version("3.9.1".into());
+    for (producer, oldest, has_lost) in [
+        (mirrored, 10, false),
+        (mirrored, 30, true),
+        (unknown, 0, false),
+        (unknown, 30, true),
+    ] {
+        let (tarn, topic) = failed_over(mirrored, 10);
+        let mut client = RawClient::connect(tarn.port()).unwrap();
+        client.call(3, &java).unwrap();
+        let mut send = |index: i32| {
+            let sequence = oldest + index;
+            send_on(&mut client, &topic, producer, sequence..sequence + 1)
+        };
+        assert_eq!([1, 2].map(&mut send), [Err(LEADER_NOT_AVAILABLE); 2]);
+        if has_lost {
+            assert_eq!(send(0), Err(LEADER_NOT_AVAILABLE));
+        }
+        assert_eq!([0, 1, 2, 1].map(send), [10, 11, 12, 11].map(Ok));
+    }
 }
 
 #[test]
