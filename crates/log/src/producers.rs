@@ -466,7 +466,7 @@ impl Entry {
             producer_id,
             producer_epoch: self.epoch,
             last_sequence: self.batches.back().map_or(NO_SEQUENCE, |b| b.last_sequence),
-            last_offset: self.last_offset,
+            last_offset: self.batches.back().map_or(-1, |batch| batch.last_offset),
             last_timestamp: self.last_timestamp,
             coordinator_epoch: self.coordinator_epoch,
             current_txn_start_offset: self.txn_first,

@@ -176,7 +176,7 @@ pub struct ActiveProducer {
     pub producer_epoch: i16,
     /// Last sequence, −1 when none.
     pub last_sequence: i32,
-    /// Offset of the latest batch or marker, −1 when unknown.
+    /// Offset of the last sequence, −1 when none.
     pub last_offset: i64,
     /// Timestamp of the latest batch.
     pub last_timestamp: i64,
