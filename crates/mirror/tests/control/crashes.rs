@@ -363,7 +363,7 @@ async fn ends_at(dir: &Path, write: &'static str, moment: Moment) {
     }
     world.stop().await;
     plane.0.lock().fetching.clear();
-    let world = World::start(dir, plane).await;
+    let world = World::start_watched(dir, plane, Default::default()).await;
     let started = Instant::now();
     while !holds(&world, write).await {
         assert!(

@@ -43,16 +43,21 @@ impl World {
     }
 
     async fn start_with(dir: &Path, plane: Scripted, refresh_interval_ms: i64) -> World {
-        World::start_in(dir, plane, refresh_interval_ms, Seams::default()).await
+        World::start_in(dir, plane, refresh_interval_ms, Seams::default(), None).await
     }
 
-    /// A broker whose durable writes are watched.
+    /// A broker whose durable writes are watched. One of them needs a standby listener.
     pub(crate) async fn start_watched(dir: &Path, plane: Scripted, writes: DurableWrites) -> World {
         let seams = Seams {
             writes,
             ..Seams::default()
         };
-        World::start_in(dir, plane, 200, seams).await
+        let listener = StandbyListener {
+            name: "CLIENTS".into(),
+            mirror: MIRROR.into(),
+            static_mode: StandbyMode::Auto,
+        };
+        World::start_in(dir, plane, 200, seams, Some(listener)).await
     }
 
     async fn start_in(
@@ -60,15 +65,12 @@ impl World {
         plane: Scripted,
         refresh_interval_ms: i64,
         seams: Seams,
+        standby_listener: Option<StandbyListener>,
     ) -> World {
         let mut settings = broker::settings(refresh_interval_ms, 20);
         let after = "mirror.source.topic.deletion.after.ms";
         settings.defaults.insert(after.into(), "300".into());
-        settings.standby_listeners.push(StandbyListener {
-            name: "CLIENTS".into(),
-            mirror: MIRROR.into(),
-            static_mode: StandbyMode::Auto,
-        });
+        settings.standby_listeners.extend(standby_listener);
         let node = Node::open(dir).await;
         let broker = node.with_seams(settings, Arc::new(plane.clone()), seams, |_| {});
         World { broker, plane }

@@ -59,7 +59,8 @@ impl World<'_> {
 
     pub(super) fn begin_drill(&mut self) -> Result {
         self.end_drill()?;
-        self.settle()?;
+        self.await_table()?;
+        self.catch_up()?;
         self.available("create a drill", || {
             self.destination.admin(&Admin::CreateDrill)
         })?;
@@ -82,7 +83,8 @@ impl World<'_> {
 
     pub(super) fn verify(&mut self) -> Result {
         self.repair()?;
-        self.settle()?;
+        self.await_table()?;
+        self.catch_up()?;
         let output = self.available("verify", || {
             let output = self
                 .destination
@@ -97,7 +99,8 @@ impl World<'_> {
     }
 
     pub(super) fn make_writable(&mut self, command: &str) -> Result {
-        self.settle()?;
+        self.await_table()?;
+        self.catch_up()?;
         self.complete(&format!("{command} {MIRROR} {TOPIC} --yes"))?;
         self.abandoned = Some(self.state().clone());
         Ok(())

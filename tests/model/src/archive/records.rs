@@ -87,15 +87,18 @@ impl World<'_> {
         })
     }
 
-    /// Also waits for repairs, because a replica can become the leader before its own. The table
-    /// must be right once the mirror reports none.
-    pub(super) fn settle(&self) -> Result {
-        self.catch_up()?;
+    /// A replica can become the leader before its repair. Its table may be wrong only while the
+    /// mirror reports that.
+    pub(super) fn await_table(&self) -> Result {
         if !(self.was_truncated && self.state().is_compacted && self.is_mirroring()) {
             return Ok(());
         }
+        self.catch_up()?;
         self.eventually(Claim::Progress, "repair the table", || {
-            require(!self.destination.has_pending_repair()?, "it is pending")
+            if !self.destination.has_pending_repair()? {
+                return Ok(());
+            }
+            self.state().check(&self.consume(&self.destination, TOPIC)?)
         })
     }
 
@@ -110,6 +113,8 @@ impl World<'_> {
     }
 
     pub(super) fn transact(&mut self, commits: bool) -> Result {
+        // A repair waits for open transactions.
+        self.await_table()?;
         let transaction = Transaction {
             id: self.states.len(),
             protocol: Protocol::V2,
@@ -125,7 +130,7 @@ impl World<'_> {
             self.append(&batch, &mut state)?;
         }
         if self.plan.mode.has_archive() {
-            self.mark()?;
+            self.mark_current_state()?;
         }
         let end = || {
             self.writable()
@@ -215,7 +220,8 @@ impl World<'_> {
     }
 
     pub(super) fn read(&self) -> Result {
-        self.settle()?;
+        self.await_table()?;
+        self.catch_up()?;
         self.reach_if(self.has_remote_records(), Branch::RemoteRead);
         let logs = self.consume(&self.destination, TOPIC)?;
         self.state()

@@ -37,9 +37,14 @@ fn command_line(time_ms: i64) -> String {
 }
 
 impl<'a> World<'a> {
-    /// Reads the points from the disks, because a command would wait for a silent bucket.
     pub(super) fn mark(&mut self) -> Result {
-        self.settle()?;
+        self.await_table()?;
+        self.mark_current_state()
+    }
+
+    /// Reads the points from the disks, because a command would wait for a silent bucket.
+    pub(super) fn mark_current_state(&mut self) -> Result {
+        self.catch_up()?;
         // The first point may have begun before the last change.
         let mut time_ms = now_ms();
         for _ in 0..2 {

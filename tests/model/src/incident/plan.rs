@@ -195,7 +195,6 @@ pub enum Command {
     Add,
     Apply,
     Config,
-    SetOffsetGap,
     List,
     Status,
     Groups,
@@ -215,6 +214,8 @@ pub enum Command {
     Unfence,
     Failback,
     FailbackAndResume,
-    FailbackKeepingOffsets,
     Delete,
+    // The generator does not use the variants below; scripts do.
+    SetOffsetGap,
+    FailbackKeepingOffsets,
 }
