@@ -74,7 +74,7 @@ impl Watched {
         let authority = Authority::new("ca");
         let identity = authority.issue("nodes");
         let keystore = identity.keystore(Store::Pem);
-        let [ports, full] = [(); 2].map(|()| [(); 3].map(|()| free_port()));
+        let [ports, full, standby] = [(); 3].map(|()| [(); 3].map(|()| free_port()));
         let job = json!({
             "job_name": "tarn",
             "scheme": "https",
@@ -94,6 +94,8 @@ impl Watched {
                 .with("listener.name.metrics.", keystore.clone())
                 .listener_at("FULL", "PLAINTEXT", full[at], full[at])
                 .set("listener.name.full.max.connections", 0)
+                .listener_at("APPS", "PLAINTEXT", standby[at], standby[at])
+                .set("listener.name.apps.standby.mirror", "m")
                 .set("offsets.topic.num.partitions", 3)
                 .set("mirror.state.topic.num.partitions", 3)
                 .with("", extra.iter().copied())
