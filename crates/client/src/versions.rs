@@ -57,6 +57,11 @@ impl Versions {
             && self.range(key).is_some()
     }
 
+    /// Whether the broker knows mirrors as a resource of ACLs, even if it does not mirror.
+    pub fn has_mirror_acls(&self) -> bool {
+        self.reports_contact || self.has_tarn_api(ApiKey::DESCRIBE_MIRROR_GROUPS)
+    }
+
     /// Whether the broker gets its metadata from a ZooKeeper-based controller.
     pub fn uses_zookeeper(&self) -> bool {
         const UPDATE_METADATA: i16 = 6;

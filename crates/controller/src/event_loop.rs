@@ -532,7 +532,7 @@ fn former_voters(
     }
     if former.len() > 1 {
         let reason = "the log does not contain the voter set yet and controller.quorum.voters is \
-            not set; restore that config, and remove it only after kafka-features.sh upgrade \
+            not set; restore that config, and remove it only after tarn features upgrade \
             --feature kraft.version=1";
         return Err(journal.bad(reason.to_owned()));
     }

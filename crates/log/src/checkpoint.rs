@@ -2,7 +2,7 @@
 //! the atomic replacement of a file.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
@@ -27,17 +27,11 @@ const FORMAT_VERSION: &str = "0";
 /// syncs only if `durable`).
 pub(crate) fn replace(path: &Path, content: &[u8], durable: bool) -> io::Result<()> {
     let temp = path.with_added_extension("tmp");
-    let mut f = private::create_file(&temp)?;
-    f.write_all(content)?;
     if durable {
-        f.sync_all()?;
+        return private::replace_file(path, &temp, content);
     }
-    drop(f);
-    fs::rename(&temp, path)?;
-    match path.parent() {
-        Some(dir) if durable => File::open(dir)?.sync_all(),
-        _ => Ok(()),
-    }
+    private::create_file(&temp)?.write_all(content)?;
+    fs::rename(&temp, path)
 }
 
 /// `topic partition offset` lines.

@@ -2,8 +2,8 @@
 //! log the passwords of mirrors, are nobody else's. A directory that is there already keeps the
 //! rights that its operator gave it.
 
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -13,6 +13,24 @@ const DIR_MODE: u32 = 0o700;
 /// Creates a file, or empties the one that is there.
 pub fn create_file(path: &Path) -> io::Result<File> {
     options().write(true).create(true).truncate(true).open(path)
+}
+
+/// Replaces `path` atomically and durably, by way of `temporary` in the same directory.
+pub fn replace_file(path: &Path, temporary: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = create_file(temporary)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    drop(file);
+    fs::rename(temporary, path)?;
+    sync_parent(path)
+}
+
+/// Makes renames and removals in the directory of `path` durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    match path.parent() {
+        Some(directory) => File::open(directory)?.sync_all(),
+        None => Ok(()),
+    }
 }
 
 /// Creates a directory and those above it.

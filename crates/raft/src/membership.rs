@@ -48,7 +48,7 @@ pub enum VoterChangeError {
     /// kraft.version is 0.
     #[error(
         "the quorum is static (controller.quorum.voters); upgrade to a dynamic quorum first: \
-         kafka-features.sh upgrade --feature kraft.version=1"
+         tarn features upgrade --feature kraft.version=1"
     )]
     Static,
     /// kraft.version is 1 already, or the nodes would not be the same.

@@ -70,12 +70,12 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, SyntaxError> {
         if logical.is_empty() || logical.starts_with(['#', '!']) {
             continue;
         }
-        while ends_with_continuation(&logical) {
+        // Only the last line is examined, which keeps the time linear.
+        let mut last = natural;
+        while ends_with_continuation(last) {
             logical.pop();
-            match lines.next() {
-                Some((_, next)) => logical.push_str(next.trim_start_matches(is_blank)),
-                None => break,
-            }
+            last = lines.next().map_or("", |(_, next)| next);
+            logical.push_str(last.trim_start_matches(is_blank));
         }
         let (key, value) = split(&logical);
         let fail = |message| SyntaxError { line, message };
@@ -172,6 +172,13 @@ mod tests {
             .into_iter()
             .map(|e| (e.key, e.value, e.line))
             .collect()
+    }
+
+    /// With quadratic time, this would not end.
+    #[test]
+    fn a_value_may_continue_over_a_million_lines_of_backslashes() {
+        let text = format!("a={}", "\\\\\\\n".repeat(1_000_000));
+        assert!(pairs(&text) == [("a".into(), "\\".repeat(1_000_000), 1)]);
     }
 
     #[test]

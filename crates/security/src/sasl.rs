@@ -23,7 +23,7 @@ mod tests;
 
 pub use authenticator::{Authenticator, Identity, Rejection, ServerExchange, ServerStep};
 pub use aws::{AwsCredentials, AwsKeys, AwsSource};
-pub use jaas::{options as jaas_options, with_password as jaas_with_password};
+pub use jaas::{options as jaas_options, user_name, with_password as jaas_with_password};
 pub use kerberos::keytab_of;
 pub use kerberos::rules::{KEY as KERBEROS_RULES, KerberosRules, Unmapped};
 pub use login::{ClientExchange, ClientMessage, Login, LoginError};

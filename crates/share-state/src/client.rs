@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tarn_types::NodeId;
 use tarn_types::topics::SHARE_GROUP_STATE;
 use tarn_wire::{ErrorCode, Str, Uuid, messages as m};
 use tokio::time::Instant;
 
 use crate::api::{Answer, Item, StateRequest};
-use crate::coordinator::{ShareCoordinator, join_all, key_of, locate};
+use crate::coordinator::{ShareCoordinator, key_of, locate};
 
 /// No new attempt starts after this time.
 const RETRY_FOR: Duration = Duration::from_secs(10);
@@ -128,7 +129,7 @@ impl StateClient {
         }
         let sends = nodes.into_iter();
         let sends = sends.map(|(node, items)| self.clone().send::<R>(node, group.clone(), items));
-        let answers = join_all(sends.collect()).await.into_iter().flatten();
+        let answers = join_all(sends).await.into_iter().flatten();
         let is_final = |(id, index, answer): &(Uuid, i32, Answer)| match answer {
             Err(
                 ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | UNAVAILABLE,

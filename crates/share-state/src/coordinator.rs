@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tarn_coordinator::{
     CoordinatorError, InternalTopic, Outcome, PeerClient, ReplicaStore, Runtime, RuntimeConfig,
@@ -14,7 +15,6 @@ use tarn_replica::ReplicaManager;
 use tarn_types::topics::SHARE_GROUP_STATE;
 use tarn_types::{Clock, NodeId};
 use tarn_wire::{ApiKey, ErrorCode, Str, Uuid};
-use tokio::task::JoinSet;
 
 use crate::api::{Answer, Item, Operation, StateRequest};
 use crate::lane::Lane;
@@ -88,17 +88,6 @@ pub(crate) fn key_of(group: &Str, item: &Item) -> Key {
         group: group.clone(),
         topic_id: item.topic_id,
         partition: item.partition,
-    }
-}
-
-/// Runs the futures concurrently. A single one needs no task.
-pub(crate) async fn join_all<F>(mut futures: Vec<F>) -> Vec<F::Output>
-where
-    F: Future<Output: Send> + Send + 'static,
-{
-    match futures.len() {
-        1 => vec![futures.remove(0).await],
-        _ => JoinSet::from_iter(futures).join_all().await,
     }
 }
 
@@ -232,7 +221,7 @@ impl ShareCoordinator {
             self.clone()
                 .decide(partition, operation, group.clone(), items)
         });
-        answers.extend(join_all(turns.collect()).await.into_iter().flatten());
+        answers.extend(join_all(turns).await.into_iter().flatten());
         answers.sort_by_key(|(id, index, _)| (*id, *index));
         answers
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::join_all;
 use tarn_replica::LATEST_TIMESTAMP;
 use tarn_types::{LeaderEpoch, NodeId, TopicPartition};
 use tarn_wire::ErrorCode;
@@ -9,7 +10,6 @@ use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffset
 use tarn_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 use crate::client::StateClient;
-use crate::coordinator::join_all;
 
 const LIST_OFFSETS_VERSION: i16 = 6;
 
@@ -32,11 +32,7 @@ impl StateClient {
         }
         let asks = nodes.into_iter();
         let asks = asks.map(|(node, partitions)| self.clone().ask_leader(node, partitions));
-        join_all(asks.collect())
-            .await
-            .into_iter()
-            .flatten()
-            .collect()
+        join_all(asks).await.into_iter().flatten().collect()
     }
 
     /// Asks as a replica, which needs no permission on the topics.

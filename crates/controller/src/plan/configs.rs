@@ -218,14 +218,15 @@ fn new_value(
         ConfigChange::Delete => return Ok(None),
         ConfigChange::Set(value) => value.clone(),
         ConfigChange::Append(elements) => edit_list(ctx, def, present, &op.key, |list| {
+            let known = BTreeSet::from_iter(list.iter());
             let fresh: Vec<String> = split_list(elements)
                 .into_iter()
-                .filter(|element| !list.contains(element))
+                .filter(|element| !known.contains(element))
                 .collect();
             list.extend(fresh);
         })?,
         ConfigChange::Subtract(elements) => {
-            let gone = split_list(elements);
+            let gone = BTreeSet::from_iter(split_list(elements));
             edit_list(ctx, def, present, &op.key, |list| {
                 list.retain(|element| !gone.contains(element))
             })?

@@ -1,20 +1,14 @@
 //! The blocking HTTP client for identity providers. It verifies certificates as connections to
 //! brokers do, obeys the proxy variables, and follows no redirect.
 
-use std::io::{ErrorKind, Read, Write};
+use std::error::Error;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
+use std::{env, io, iter, panic, thread};
 
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use ureq::http::{Request, Response, Uri};
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{
-    Buffers, ConnectProxyConnector, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout,
-    TcpConnector, Transport, TransportAdapter,
-};
-use ureq::{Agent, Proxy};
+use http::{Request, Response, Uri};
+use reqwest::{Client, Proxy, redirect};
+use rustls::ClientConfig;
 
 use crate::{InvalidKey, Properties, tls};
 
@@ -27,31 +21,59 @@ pub(super) const BODY_BYTES_MAX: u64 = 1 << 20;
 pub(super) enum HttpError {
     #[error("has invalid TLS settings: check the option {}", .0.key)]
     Options(#[from] InvalidKey),
-    #[error("{}", describe(.0))]
-    Direct(#[from] ureq::Error),
-    #[error("{} (through the proxy), and {} (directly)", describe(.0), describe(.1))]
-    Proxied(Box<ureq::Error>, Box<ureq::Error>),
+    #[error("cannot be requested: its URL or a header is invalid")]
+    InvalidRequest,
+    #[error("does not resolve")]
+    Unresolved,
+    #[error("cannot be reached: {0}")]
+    Unreachable(String),
+    #[error("cannot be reached: {0}")]
+    Tls(rustls::Error),
+    #[error("did not respond in time")]
+    Timeout,
+    #[error("returned more than {BODY_BYTES_MAX} bytes")]
+    TooLarge,
+    #[error("did not return a valid HTTP response")]
+    InvalidResponse,
+    #[error("{0} (through the proxy), and {1} (directly)")]
+    Proxied(Box<HttpError>, Box<HttpError>),
 }
 
 impl HttpError {
     pub(super) fn is_retriable(&self) -> bool {
-        match self {
-            // A rejected certificate is invalid data.
-            Self::Direct(ureq::Error::Io(error)) => error.kind() != ErrorKind::InvalidData,
-            Self::Direct(ureq::Error::BodyExceedsLimit(_)) | Self::Options(_) => false,
-            Self::Direct(_) | Self::Proxied(..) => true,
+        !matches!(
+            self,
+            Self::Options(_) | Self::InvalidRequest | Self::Tls(_) | Self::TooLarge
+        )
+    }
+}
+
+impl From<reqwest::Error> for HttpError {
+    fn from(error: reqwest::Error) -> Self {
+        let error = error.without_url();
+        let causes = iter::successors(error.source(), |cause| next_cause(*cause));
+        let cause = causes.last().unwrap_or(&error);
+        if let Some(rejection) = cause.downcast_ref::<rustls::Error>() {
+            Self::Tls(rejection.clone())
+        } else if error.is_builder() {
+            Self::InvalidRequest
+        } else if error.is_timeout() {
+            Self::Timeout
+        } else if error.is_dns() {
+            Self::Unresolved
+        } else if error.is_connect() || cause.is::<io::Error>() {
+            Self::Unreachable(cause.to_string())
+        } else {
+            Self::InvalidResponse
         }
     }
 }
 
-fn describe(error: &ureq::Error) -> String {
-    match error {
-        ureq::Error::Io(error) => format!("cannot be reached: {error}"),
-        ureq::Error::ConnectProxyFailed(reason) => format!("cannot be reached: {reason}"),
-        ureq::Error::HostNotFound => "does not resolve".to_owned(),
-        ureq::Error::Timeout(_) => "did not respond in time".to_owned(),
-        ureq::Error::BodyExceedsLimit(_) => format!("returned more than {BODY_BYTES_MAX} bytes"),
-        _ => "did not return a valid HTTP response".to_owned(),
+/// The `source` of an I/O error skips the error that it wraps.
+fn next_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
+    match error.downcast_ref::<io::Error>() {
+        Some(wrapper) => Some(wrapper.get_ref()?),
+        None => error.source(),
     }
 }
 
@@ -71,58 +93,89 @@ impl HttpClient {
         request: &Request<Vec<u8>>,
         proxy: Option<Proxy>,
     ) -> Result<Response<Vec<u8>>, HttpError> {
-        let needs_tls = proxy.is_some() || request.uri().scheme_str() == Some("https");
-        let tls = needs_tls
-            .then(|| tls::client_config(&self.tls))
-            .transpose()?;
-        let attempt = |proxy| self.attempt(request.clone(), TlsConnector(tls.clone()), proxy);
-        match proxy {
-            None => Ok(attempt(None)?),
-            Some(_) => attempt(proxy).or_else(|proxied| {
+        let is_https = request.uri().scheme_str() == Some("https");
+        let tls = if is_https || proxy.is_some() {
+            tls::client_config(&self.tls)?
+        } else {
+            tls::client_config(&Properties::default())?
+        };
+        let attempt = |proxy| block_on(self.attempt(request.clone(), &tls, proxy));
+        if proxy.is_none() {
+            return attempt(None);
+        }
+        match attempt(proxy) {
+            Ok(response) if is_https || response.status().is_success() => Ok(response),
+            // Without a tunnel, an error status may be the proxy's own.
+            Ok(response) => Ok(attempt(None).unwrap_or(response)),
+            Err(proxied) => {
                 attempt(None).map_err(|direct| HttpError::Proxied(proxied.into(), direct.into()))
-            }),
+            }
         }
     }
 
-    fn attempt(
+    async fn attempt(
         &self,
         request: Request<Vec<u8>>,
-        tls: TlsConnector,
+        tls: &ClientConfig,
         proxy: Option<Proxy>,
-    ) -> Result<Response<Vec<u8>>, ureq::Error> {
-        let config = Agent::config_builder()
-            .proxy(proxy)
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .timeout_connect(Some(self.connect_timeout))
-            .timeout_global(Some(self.connect_timeout + self.read_timeout));
-        let connector = ().chain(ConnectProxyConnector::default());
-        let connector = connector.chain(TcpConnector::default()).chain(tls);
-        let agent = Agent::with_parts(config.build(), connector, DefaultResolver::default());
-        let response = match request.method() == "GET" {
-            true => agent.run(request.map(drop)),
-            false => agent.run(request),
+    ) -> Result<Response<Vec<u8>>, HttpError> {
+        let builder = Client::builder()
+            .tls_backend_preconfigured(tls.clone())
+            .user_agent(concat!("tarn/", env!("CARGO_PKG_VERSION")))
+            .redirect(redirect::Policy::none())
+            .connect_timeout(self.connect_timeout)
+            .timeout(self.connect_timeout + self.read_timeout);
+        let client = match proxy {
+            Some(proxy) => builder.proxy(proxy).build()?,
+            None => builder.no_proxy().build()?,
         };
-        let (head, body) = response?.into_parts();
-        let body = body
-            .into_with_config()
-            .limit(BODY_BYTES_MAX)
-            .read_to_vec()?;
-        Ok(Response::from_parts(head, body))
+        // Unlike a conversion of the request, the builder sends a user and password in the URL.
+        let (head, content) = request.into_parts();
+        let request = client.request(head.method, head.uri.to_string());
+        let mut received = request.headers(head.headers).body(content).send().await?;
+        let mut body = Vec::new();
+        while let Some(chunk) = received.chunk().await? {
+            body.extend_from_slice(&chunk);
+            if body.len() as u64 > BODY_BYTES_MAX {
+                return Err(HttpError::TooLarge);
+            }
+        }
+        Ok(Response::from(received).map(|_| body))
     }
+}
+
+/// Uses a new thread, because the calling one may already be inside a runtime.
+fn block_on<T: Send>(
+    request: impl Future<Output = Result<T, HttpError>> + Send,
+) -> Result<T, HttpError> {
+    let no_resources = |error: io::Error| HttpError::Unreachable(error.to_string());
+    let run = || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().build().map_err(no_resources)?;
+        let outcome = runtime.block_on(request);
+        // A name lookup cannot be cancelled, and must not extend the timeout.
+        runtime.shutdown_background();
+        outcome
+    };
+    thread::scope(|scope| {
+        let spawned = thread::Builder::new().spawn_scoped(scope, run);
+        let joined = spawned.map_err(no_resources)?.join();
+        joined.unwrap_or_else(|cause| panic::resume_unwind(cause))
+    })
 }
 
 /// The HTTP proxy that the environment names for `uri`.
 pub(super) fn proxy_for(uri: &Uri) -> Option<Proxy> {
-    let host = uri.host()?.trim_matches(['[', ']']);
-    let is_loopback = host.eq_ignore_ascii_case("localhost")
-        || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let host = uri.host()?;
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_loopback =
+        host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|ip| ip.is_loopback());
     // A plaintext request to a sidecar must not leave the host.
     if is_loopback && uri.scheme_str() == Some("http") {
         return None;
     }
-    // ureq evaluates NO_PROXY, but takes the first proxy variable whatever the scheme.
-    if Proxy::try_from_env()?.is_no_proxy(uri) {
+    let exceptions = env::var("NO_PROXY").or_else(|_| env::var("no_proxy"));
+    if exceptions.is_ok_and(|exceptions| is_exception(host, &exceptions)) {
         return None;
     }
     let names = [
@@ -132,81 +185,25 @@ pub(super) fn proxy_for(uri: &Uri) -> Option<Proxy> {
     let names = names
         .into_iter()
         .flat_map(|name| [name.clone(), name.to_uppercase()]);
-    let urls = names.filter_map(|name| std::env::var(name).ok());
+    let urls = names.filter_map(|name| env::var(name).ok());
     urls.filter(|url| !url.starts_with("socks"))
-        .find_map(|url| Proxy::new(&url).ok())
+        .find_map(|url| Proxy::all(url).ok())
 }
 
-/// ureq's own connector takes root certificates, but no verifier.
-#[derive(Debug)]
-struct TlsConnector(Option<Arc<ClientConfig>>);
-
-impl<In: Transport> Connector<In> for TlsConnector {
-    type Out = Either<In, TlsTransport>;
-
-    fn connect(
-        &self,
-        details: &ConnectionDetails<'_>,
-        chained: Option<In>,
-    ) -> Result<Option<Self::Out>, ureq::Error> {
-        if !details.needs_tls() {
-            return Ok(chained.map(Either::A));
+/// Evaluates `NO_PROXY`. reqwest would not accept `*.example.com` or `10.*`.
+fn is_exception(host: &str, exceptions: &str) -> bool {
+    let host = host.to_ascii_lowercase();
+    let exceptions = exceptions.to_ascii_lowercase();
+    exceptions.split(',').map(str::trim).any(|pattern| {
+        if pattern.starts_with(['*', '.']) {
+            host.ends_with(pattern.trim_start_matches('*'))
+        } else if pattern.ends_with(['*', '.']) {
+            host.starts_with(pattern.trim_end_matches('*'))
+        } else {
+            host == pattern
         }
-        let (plain, config) = chained
-            .zip(self.0.clone())
-            .ok_or(ureq::Error::ConnectionFailed)?;
-        let host = details
-            .uri
-            .host()
-            .unwrap_or_default()
-            .trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
-        let session = ClientConnection::new(config, name).map_err(std::io::Error::other)?;
-        let socket = TransportAdapter::new(plain.boxed(), details.current_time.clone());
-        let sizes = details.config;
-        Ok(Some(Either::B(TlsTransport {
-            stream: StreamOwned::new(session, socket),
-            buffers: LazyBuffers::new(sizes.input_buffer_size(), sizes.output_buffer_size()),
-        })))
-    }
+    })
 }
 
-/// The handshake is part of the first write.
-struct TlsTransport {
-    stream: StreamOwned<ClientConnection, TransportAdapter>,
-    buffers: LazyBuffers,
-}
-
-impl std::fmt::Debug for TlsTransport {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TlsTransport")
-    }
-}
-
-impl Transport for TlsTransport {
-    fn buffers(&mut self) -> &mut dyn Buffers {
-        &mut self.buffers
-    }
-
-    fn transmit_output(&mut self, bytes: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
-        self.stream.sock.set_timeout(timeout);
-        self.stream.write_all(&self.buffers.output()[..bytes])?;
-        Ok(self.stream.flush()?)
-    }
-
-    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
-        self.stream.sock.set_timeout(timeout);
-        let bytes = self.stream.read(self.buffers.input_append_buf())?;
-        self.buffers.input_appended(bytes);
-        Ok(bytes > 0)
-    }
-
-    /// No connection is reused.
-    fn is_open(&mut self) -> bool {
-        false
-    }
-
-    fn is_tls(&self) -> bool {
-        true
-    }
-}
+#[cfg(test)]
+mod tests;

@@ -48,6 +48,18 @@ pub fn with_password(mechanism: Mechanism, user: &str, password: &str) -> Option
         .then(|| format!("{module} required username=\"{user}\" password=\"{password}\";"))
 }
 
+/// The user that a client with these configs logs in as, if they name one.
+pub fn user_name(properties: &Properties) -> Option<String> {
+    let mechanism = Mechanism::parse(properties.get("sasl.mechanism")?).ok()?;
+    let options = options(properties, mechanism).ok()?;
+    let user = match mechanism {
+        // What a broker's default rule makes of it.
+        Mechanism::Gssapi => options.get("principal")?.split(['/', '@']).next(),
+        _ => options.get("username"),
+    };
+    user.map(str::to_owned)
+}
+
 /// Whether `sasl.jaas.config` is an entry for Kerberos. A malformed one counts if it names the
 /// module, so that its error is about the syntax.
 pub(crate) fn is_for_kerberos(properties: &Properties) -> bool {

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::{Request, Response};
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, Error, FileRead, HttpSend, Result, StaticEnv};
 use ring::{digest, hmac};
-use ureq::http::{Request, Response};
 
 use crate::sasl::http::{HttpClient, proxy_for};
 use crate::{Properties, tls};

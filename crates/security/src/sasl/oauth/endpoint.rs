@@ -5,10 +5,10 @@
 use std::io::Read;
 use std::time::{Duration, Instant};
 
+use http::request::Builder;
+use http::{Request, Response, Uri};
 use serde_json::Value;
 use tarn_types::defaults;
-use ureq::http::request::Builder;
-use ureq::http::{Request, Response, Uri};
 
 use crate::sasl::http::{BODY_BYTES_MAX, HttpClient, HttpError, proxy_for};
 use crate::sasl::{LoginRules, keys};
@@ -130,7 +130,9 @@ impl Endpoint {
     }
 
     fn send(&self, request: Builder, body: &str) -> Result<Response<Vec<u8>>, HttpError> {
-        let request = request.body(Vec::from(body)).map_err(ureq::Error::from)?;
+        let request = request
+            .body(Vec::from(body))
+            .map_err(|_| HttpError::InvalidRequest)?;
         self.client.send(&request, proxy_for(request.uri()))
     }
 
