@@ -11,8 +11,12 @@ use crate::{Image, Record, ResourceType};
 const KEY_PREFIX: &str = ".failback.";
 /// Stands for the failover of a topic that is in no mirror.
 const NO_FAILOVER: i64 = -1;
-/// An optional last field, from format level 5.
+// Optional fields at the end of the value, in any order, from format level 5.
 const KEEP_OFFSETS: &str = "keep-offsets";
+const CLAIMED_PHASE: &str = "claimed=";
+const OPTIONS: &str = "options=";
+const DIFFERENCES: &str = "differences=";
+const SALVAGED_AT: &str = "salvaged=";
 
 /// How far the failback of a topic has got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,8 +45,10 @@ impl FailbackPhase {
 /// The failback of one topic since its latest failover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FailbackState {
-    /// How far it has got.
+    /// How far it has got, according to callers with ALTER on the mirror.
     pub phase: FailbackPhase,
+    /// How far a caller without that permission says it has got. Only its next run relies on this.
+    pub claimed_phase: Option<FailbackPhase>,
     /// When it entered the phase, in epoch milliseconds.
     pub since_ms: i64,
     /// The only run that may write to Kafka; zero if there is none.
@@ -51,9 +57,20 @@ pub struct FailbackState {
     pub is_released: bool,
     /// Whether the copy pads Kafka's log, so that records keep their offsets.
     pub keeps_offsets: bool,
+    /// The options of the latest run, as bits that only the tools interpret.
+    pub options: i16,
+    /// What differed after the latest finished run, in the same form.
+    pub differences: i16,
+    /// When a salvage last completed, in epoch milliseconds; 0 if none has.
+    pub salvaged_at_ms: i64,
 }
 
 impl FailbackState {
+    /// The phase from which a run continues.
+    pub fn run_phase(&self) -> FailbackPhase {
+        self.claimed_phase.unwrap_or(self.phase)
+    }
+
     /// The stored state, or the default if nothing is stored for the topic's latest failover.
     pub fn of(image: &Image, mirror: &str, topic: &str) -> FailbackState {
         let stored = image.mirror(mirror).and_then(|keys| keys.get(&*key(topic)));
@@ -73,6 +90,18 @@ impl FailbackState {
         );
         if self.keeps_offsets {
             value = format!("{value};{KEEP_OFFSETS}");
+        }
+        if let Some(phase) = self.claimed_phase {
+            value = format!("{value};{CLAIMED_PHASE}{}", phase as i8);
+        }
+        for (name, number) in [
+            (OPTIONS, self.options.into()),
+            (DIFFERENCES, self.differences.into()),
+            (SALVAGED_AT, self.salvaged_at_ms),
+        ] {
+            if number != 0 {
+                value = format!("{value};{name}{number}");
+            }
         }
         record(mirror, topic, Some(&value))
     }
@@ -101,13 +130,27 @@ fn parse(value: &str, failover_id: &str) -> Option<FailbackState> {
     if fields.next()? != failover_id {
         return None;
     }
-    Some(FailbackState {
+    let mut state = FailbackState {
         phase: FailbackPhase::from_code(fields.next()?.parse().ok()?)?,
         since_ms: fields.next()?.parse().ok()?,
         run: fields.next()?.parse().ok()?,
         is_released: fields.next()?.parse().ok()?,
-        keeps_offsets: fields.next() == Some(KEEP_OFFSETS),
-    })
+        ..FailbackState::default()
+    };
+    for field in fields {
+        if field == KEEP_OFFSETS {
+            state.keeps_offsets = true;
+        } else if let Some(code) = field.strip_prefix(CLAIMED_PHASE) {
+            state.claimed_phase = code.parse().ok().and_then(FailbackPhase::from_code);
+        } else if let Some(bits) = field.strip_prefix(OPTIONS) {
+            state.options = bits.parse().ok()?;
+        } else if let Some(bits) = field.strip_prefix(DIFFERENCES) {
+            state.differences = bits.parse().ok()?;
+        } else if let Some(time_ms) = field.strip_prefix(SALVAGED_AT) {
+            state.salvaged_at_ms = time_ms.parse().ok()?;
+        }
+    }
+    Some(state)
 }
 
 fn record(mirror: &str, topic: &str, value: Option<&str>) -> Record {
@@ -132,8 +175,7 @@ mod tests {
             phase: FailbackPhase::Copying,
             since_ms: 1000,
             run: Uuid([2; 16]),
-            is_released: false,
-            keeps_offsets: false,
+            ..FailbackState::default()
         };
         assert_eq!(parse(STORED, "AQEBAQEBAQEBAQEBAQEBAQ@7"), Some(expected));
         assert_eq!(parse(STORED, "AQEBAQEBAQEBAQEBAQEBAQ@8"), None);

@@ -38,6 +38,8 @@ pub const ARCHIVE_FORMAT: i16 = 4;
 pub const PARTIAL_FAILURE_FORMAT: i16 = 5;
 /// The format that stores whether standby listeners are open.
 pub const STANDBY_FORMAT: i16 = 5;
+/// The format that stores the RPO of mirrors over time, and the other data of their reports.
+pub const TIMELINE_FORMAT: i16 = 5;
 /// The feature levels of a new cluster, in the order in which they are set.
 pub const NEW_CLUSTER_FEATURES: [(&str, i16); 5] = [
     (FORMAT_VERSION, FORMAT_LATEST),

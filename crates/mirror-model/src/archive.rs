@@ -85,6 +85,10 @@ pub fn purge_resource(mirror: &str) -> String {
 /// The start of the names of the groups that hold the progress of undos.
 pub const UNDO_GROUP_PREFIX: &str = "tarn-undo-";
 
+/// The values of `min.compaction.lag.ms` with which an undo pauses the compaction of a table.
+pub const PAUSED_COMPACTION_LAGS_MS: std::ops::RangeInclusive<i64> =
+    1_100_000_000_000_000_000..=1_200_000_000_000_000_000;
+
 /// How long before the time in its notice a deletion may have happened at the source.
 const DELETION_LEAD_MS: i64 = 5_000;
 

@@ -1,9 +1,10 @@
 //! The items of the readiness check, and the problems that they report.
 
 use tarn_wire::Str;
-use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
+use tarn_wire::messages::check_mirror_response::{MirrorCheckItem, MirrorRemedy};
 
 use crate::config::check::ITEM_IDS;
+use crate::remedy::Remedy;
 
 /// The items, in the order of [`ITEM_IDS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,15 +70,17 @@ impl CheckStatus {
 
 /// One kind of problem. Its texts contain no names, because every caller sees them.
 #[derive(Clone, Copy, Debug)]
-pub struct Problem {
+pub struct Problem<'a> {
     /// The item that reports it.
     pub item: Item,
     /// The status that it gives that item.
     pub status: CheckStatus,
     /// If it ends with a colon, the number of occurrences is appended.
     pub summary: &'static str,
-    /// What to do about it.
-    pub remedy: &'static str,
+    /// What to do about it, with the alternatives.
+    pub advice: &'static str,
+    /// What resolves it.
+    pub remedy: Remedy<'a>,
 }
 
 impl Item {
@@ -86,29 +89,46 @@ impl Item {
         self,
         status: CheckStatus,
         summary: &'static str,
-        remedy: &'static str,
-    ) -> Problem {
+        advice: &'static str,
+        remedy: Remedy<'static>,
+    ) -> Problem<'static> {
         Problem {
             item: self,
             status,
             summary,
+            advice,
             remedy,
         }
     }
 
     /// A problem that fails this item.
-    pub const fn fail(self, summary: &'static str, remedy: &'static str) -> Problem {
-        self.problem(CheckStatus::Fail, summary, remedy)
+    pub const fn fail(
+        self,
+        summary: &'static str,
+        advice: &'static str,
+        remedy: Remedy<'static>,
+    ) -> Problem<'static> {
+        self.problem(CheckStatus::Fail, summary, advice, remedy)
     }
 
     /// A problem that is a warning of this item.
-    pub const fn warn(self, summary: &'static str, remedy: &'static str) -> Problem {
-        self.problem(CheckStatus::Warn, summary, remedy)
+    pub const fn warn(
+        self,
+        summary: &'static str,
+        advice: &'static str,
+        remedy: Remedy<'static>,
+    ) -> Problem<'static> {
+        self.problem(CheckStatus::Warn, summary, advice, remedy)
     }
 
     /// A problem that prevents the check of this item.
-    pub const fn unknown(self, summary: &'static str, remedy: &'static str) -> Problem {
-        self.problem(CheckStatus::Unknown, summary, remedy)
+    pub const fn unknown(
+        self,
+        summary: &'static str,
+        advice: &'static str,
+        remedy: Remedy<'static>,
+    ) -> Problem<'static> {
+        self.problem(CheckStatus::Unknown, summary, advice, remedy)
     }
 
     /// A number that a broker reports to the mirror's coordinator. It has no details.
@@ -126,12 +146,23 @@ impl Item {
     }
 
     /// A detail that does not affect the status.
-    pub const fn note(self) -> Problem {
-        self.problem(CheckStatus::Pass, "", "")
+    pub const fn note(self) -> Problem<'static> {
+        self.problem(CheckStatus::Pass, "", "", Remedy::Nothing)
     }
 }
 
-impl Problem {
+impl Problem<'_> {
+    /// The same problem with a remedy for one occurrence.
+    pub fn with(self, remedy: Remedy<'_>) -> Problem<'_> {
+        Problem {
+            item: self.item,
+            status: self.status,
+            summary: self.summary,
+            advice: self.advice,
+            remedy,
+        }
+    }
+
     /// One occurrence, as a broker reports it to the mirror's coordinator. The second detail names
     /// the topic that a caller must be allowed to describe; without it, that is the cluster.
     pub fn to_wire(self, topic: Option<&Str>, detail: String) -> MirrorCheckItem {
@@ -140,7 +171,11 @@ impl Problem {
             id: Str::from_static(self.item.id()),
             status: self.status.code(),
             summary: Str::from_static(self.summary),
-            remedy: Some(Str::from_static(self.remedy)),
+            remedy: Some(Str::from_static(self.advice)),
+            remedies: vec![MirrorRemedy {
+                kind: Str::from_static(self.remedy.kind()),
+                ..Default::default()
+            }],
             details: details.collect(),
             ..Default::default()
         }

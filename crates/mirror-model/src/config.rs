@@ -19,6 +19,7 @@ mod keys;
 mod look_around;
 pub mod output_rules;
 pub mod patterns;
+pub mod policy;
 mod security;
 mod source;
 pub mod start;
@@ -74,10 +75,11 @@ pub fn definition(key: &str) -> Option<&'static ConfigDef> {
 }
 
 /// The definition of `key` if its value in `server.properties` is the default for all mirrors. The
-/// source's id, the start position, and the syncs that need their own permission, are set for each
-/// mirror.
+/// source's id, the start position, the configs that the tools read, and the syncs that need their
+/// own permission, are set for each mirror.
 pub fn inheritable(key: &str) -> Option<&'static ConfigDef> {
     let is_own = [SOURCE_CLUSTER_ID, QUOTAS_SYNC, start::START_POSITION].contains(&key)
+        || policy::KEYS.contains(&key)
         || key.starts_with("mirror.acl.");
     let def = KEYS.iter().find(|def| def.name == key)?;
     (key.starts_with("mirror.") && !is_own).then_some(def)
@@ -254,7 +256,8 @@ impl MirrorConfig {
         i32::try_from(self.number(key)).unwrap_or(i32::MAX)
     }
 
-    fn flag(&self, key: &str) -> bool {
+    /// The value of a boolean config.
+    pub fn flag(&self, key: &str) -> bool {
         self.value(key).and_then(|v| v.as_bool()).unwrap_or(false)
     }
 

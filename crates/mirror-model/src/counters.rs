@@ -38,6 +38,8 @@ pub struct FetchCounters {
     pub errors: Counter,
     /// Bytes appended.
     pub bytes: Counter,
+    /// Offsets appended.
+    pub offsets: Counter,
     /// Times that a partition was found behind, got an error, or stopped being fetched.
     pub changes: Counter,
     /// Gone at the source before they were copied.

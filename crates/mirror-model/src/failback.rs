@@ -35,13 +35,15 @@ pub enum FailbackAction {
     Finish = 4,
     /// Fence any run, and stop keeping tombstones.
     Release = 5,
+    /// Record that a salvage has saved all that it can.
+    Salvaged = 6,
 }
 
 impl FailbackAction {
     /// `None` for an action of a later release.
     pub fn from_wire(number: i8) -> Option<FailbackAction> {
-        use FailbackAction::{Begin, Confirm, Copy, Describe, Finish, Release};
-        let mut actions = [Describe, Begin, Confirm, Copy, Finish, Release].into_iter();
+        use FailbackAction::{Begin, Confirm, Copy, Describe, Finish, Release, Salvaged};
+        let mut actions = [Describe, Begin, Confirm, Copy, Finish, Release, Salvaged].into_iter();
         actions.find(|action| *action as i8 == number)
     }
 }

@@ -103,7 +103,7 @@ impl Notice {
             (Cause::RefreshStep | Cause::AclSync, _) => format!("Refresh of {item}"),
             (Cause::InvalidConfig | Cause::UnusedConfig, _) => format!("Config {item}"),
             (Cause::Quota, _) => format!("Quota {item}"),
-            (Cause::Acl, _) => format!("ACL {item}"),
+            (Cause::Acl | Cause::ClusterAcl, _) => format!("ACL {item}"),
             (Cause::ListenerClosed | Cause::ListenerBlocked, _)
             | (Cause::ListenerOpen | Cause::ListenerOpenEarly, _) => format!("Listener {item}"),
             (Cause::RejectedRequests, _) => format!("Clients of {item}"),

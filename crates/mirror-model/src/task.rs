@@ -3,9 +3,9 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
+pub use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tarn_client::Backoff;
 use tarn_wire::Str;
@@ -243,30 +243,6 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         // The runtime shuts down: nobody waits for the answer any more.
         Err(_) => std::future::pending().await,
     }
-}
-
-/// Runs futures concurrently on the calling task. Each wake-up polls all of them, so use it for
-/// tens of futures, not thousands.
-pub async fn join_all<F: Future>(jobs: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    let mut jobs: Vec<_> = jobs.into_iter().map(|job| (Box::pin(job), None)).collect();
-    std::future::poll_fn(|cx| {
-        let mut ready = true;
-        for (job, output) in &mut jobs {
-            if output.is_none() {
-                match job.as_mut().poll(cx) {
-                    Poll::Ready(value) => *output = Some(value),
-                    Poll::Pending => ready = false,
-                }
-            }
-        }
-        if ready {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
-    })
-    .await;
-    jobs.into_iter().filter_map(|(_, output)| output).collect()
 }
 
 #[cfg(test)]

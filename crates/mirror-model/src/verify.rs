@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tarn_wire::messages::verify_mirror_response::{BatchDifference, VerifiedPartition};
 
-pub use self::totals::Totals;
+pub use self::totals::{Totals, VerifiedCounts};
 
 /// A sample of everything, in millionths.
 pub const ALL_PPM: i32 = 1_000_000;

@@ -15,6 +15,8 @@ pub const MIRROR_HISTORY: &str = "__mirror_history";
 pub const MIRROR_SOURCE_ENDS: &str = "__mirror_source_ends";
 /// The consistent point of each mirror.
 pub const MIRROR_CHECKPOINTS: &str = "__mirror_checkpoints";
+/// The RPO and throughput of each mirror over time.
+pub const MIRROR_TIMELINE: &str = "__mirror_timeline";
 /// The metadata log, which is no topic of clients: it has one partition, and no record of it names
 /// it as a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
@@ -23,7 +25,7 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 pub const CLUSTER_METADATA_DIR: &str = "__cluster_metadata-0";
 
 /// All of them.
-const INTERNAL: [&str; 8] = [
+const INTERNAL: [&str; 9] = [
     CONSUMER_OFFSETS,
     TRANSACTION_STATE,
     SHARE_GROUP_STATE,
@@ -31,6 +33,7 @@ const INTERNAL: [&str; 8] = [
     MIRROR_HISTORY,
     MIRROR_SOURCE_ENDS,
     MIRROR_CHECKPOINTS,
+    MIRROR_TIMELINE,
     CLUSTER_METADATA,
 ];
 

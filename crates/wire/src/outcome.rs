@@ -52,4 +52,6 @@ outcomes! {
     FailbackMirrorTopicsResponse
     MirrorArchiveResponse
     SalvageMirrorTopicsResponse
+    ReadMirrorTimelineResponse
+    SampleMirrorsResponse
 }

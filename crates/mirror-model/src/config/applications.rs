@@ -12,12 +12,21 @@ pub const OFFSET_GAP_MAX: i32 = 1_000_000_000;
 /// Apicurio's.
 pub const SCHEMA_TOPICS: [&str; 2] = ["_schemas", "kafkasql-journal"];
 
+/// The default prefix of the groups of Spark's queries.
+pub const SPARK_GROUPS: &str = "spark-kafka-source";
+
 /// Splits a transactional id of Flink's form, `PREFIX-SUBTASK-NUMBER`, before its number.
 pub fn flink_subtask(id: &str) -> Option<(&str, u64)> {
     let (subtask, number) = id.rsplit_once('-')?;
     let (_, index) = subtask.rsplit_once('-')?;
     index.parse::<u16>().ok()?;
     Some((subtask, number.parse().ok()?))
+}
+
+/// The prefix of a Flink job's ids.
+pub fn flink_job(id: &str) -> Option<&str> {
+    let (subtask, _) = flink_subtask(id)?;
+    Some(subtask.rsplit_once('-')?.0)
 }
 
 /// Whether a topic is compacted and matches `mirror.connect.offsets.topics`.

@@ -6,6 +6,11 @@ use super::MirrorConfig;
 use super::keys::EXCLUDED_PROPERTIES;
 use super::patterns::{PatternError, Patterns};
 
+/// The mirror config that includes [`MIN_ISR`], also where the source's brokers decide it.
+pub const MIN_ISR_SYNC: &str = "mirror.min.isr.sync.enable";
+/// The topic config, which is excluded by default.
+pub const MIN_ISR: &str = "min.insync.replicas";
+
 const TIERING: [&str; 4] = [
     "remote.",
     "local.retention.",
@@ -47,9 +52,13 @@ pub struct Exclusions {
 impl Exclusions {
     /// The exclusions of a mirror.
     pub fn of(config: &MirrorConfig) -> Result<Exclusions, PatternError> {
+        let mut include = config.list("mirror.topic.properties.include");
+        if config.flag(MIN_ISR_SYNC) {
+            include.push(MIN_ISR.to_owned());
+        }
         Ok(Exclusions {
             exclude: config.excluded_properties()?,
-            include: config.list("mirror.topic.properties.include"),
+            include,
         })
     }
 

@@ -87,6 +87,16 @@ fn is_exact(pattern: &str) -> bool {
         .all(|part| is_plain(part) && !part.contains('.'))
 }
 
+/// An entry of a list that matches only `name`, which unlike a topic's may have any character.
+pub fn escaped(name: &str) -> String {
+    let escape = |c: char| match c {
+        _ if c.is_ascii_alphanumeric() || "-_".contains(c) => c.to_string(),
+        '.' => DOT.to_owned(),
+        _ => format!("\\x{{{:X}}}", u32::from(c)),
+    };
+    name.chars().map(escape).collect()
+}
+
 impl Patterns {
     /// Compiles a list; empty parts are dropped.
     pub fn new<S: AsRef<str>>(list: &[S]) -> Result<Patterns, PatternError> {

@@ -2,6 +2,7 @@
 
 use super::{Attention, Cause, Promote};
 use crate::check::CheckStatus;
+use crate::remedy::Remedy;
 
 const HEAD: &str = "| Cause (kind) | Meaning | Effect | Remedy |\n|---|---|---|---|\n";
 
@@ -24,7 +25,23 @@ fn row(cause: Cause) -> String {
         false => format!("`{}` (`{}`)", rule.name, rule.kind),
     };
     let meaning = rule.summary.trim_end_matches(':');
-    format!("| {name} | {meaning} | {effects} | {} |\n", rule.remedy)
+    format!("| {name} | {meaning} | {effects} | {} |\n", rule.advice)
+}
+
+#[test]
+fn the_troubleshooting_page_lists_the_remedies() {
+    let page = include_str!("../../../../docs/troubleshooting.md");
+    let remedies = page.split_once("## Remedies").unwrap().1;
+    let remedies = remedies.split("\n## ").next().unwrap();
+    let steps = Remedy::STEPS
+        .iter()
+        .filter(|step| **step != Remedy::Nothing);
+    for kind in steps
+        .map(|step| step.kind())
+        .chain(Remedy::COMMAND_KINDS.iter().copied())
+    {
+        assert!(remedies.contains(&format!("`{kind}`")), "{kind}");
+    }
 }
 
 #[test]

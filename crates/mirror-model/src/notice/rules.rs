@@ -3,6 +3,7 @@
 
 use crate::check::{CheckStatus, Item, Problem};
 use crate::findings::FindingKind;
+use crate::remedy::Remedy;
 
 /// How the status shows a notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,14 +59,16 @@ pub struct Rule {
     /// What it means. If it ends with a colon, a check appends the number of occurrences.
     pub summary: &'static str,
     /// What to do; empty if nothing.
-    pub remedy: &'static str,
+    pub advice: &'static str,
+    /// What resolves it. The readiness check knows more, and can replace a step with a command.
+    pub remedy: Remedy<'static>,
 }
 
 impl Rule {
     /// The problem that the readiness check reports.
-    pub fn problem(&self) -> Option<Problem> {
+    pub fn problem(&self) -> Option<Problem<'static>> {
         let (item, status) = self.check?;
-        Some(item.problem(status, self.summary, self.remedy))
+        Some(item.problem(status, self.summary, self.advice, self.remedy))
     }
 }
 
@@ -103,8 +106,9 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "No broker of the source responds",
-        remedy: "If the source is lost, fail over. If it is up, check the network and \
+        advice: "If the source is lost, fail over. If it is up, check the network and \
                  bootstrap.servers.",
+        remedy: Remedy::RestoreSource,
     }
     SourceRejects {
         name: "source-rejects",
@@ -115,7 +119,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "The source is up, but authentication or the TLS handshake fails",
-        remedy: "Do not fail over. Correct the mirror's credentials with tarn mirror config.",
+        advice: "Do not fail over. Correct the mirror's credentials with tarn mirror config.",
+        remedy: Remedy::CorrectMirror,
     }
     SourceUnusable {
         name: "source-unusable",
@@ -127,7 +132,8 @@ causes! {
         promote: Promote::Proceeds,
         summary: "The mirror cannot load its credentials, or cannot use the metadata of \
                   the source",
-        remedy: "Correct what the text names, with tarn mirror config.",
+        advice: "Correct what the text names, with tarn mirror config.",
+        remedy: Remedy::CorrectMirror,
     }
     SourceUnavailable {
         name: "source-unavailable",
@@ -138,7 +144,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "The source responds, but cannot serve some partitions",
-        remedy: "Restore its brokers. If they are lost, fail over.",
+        advice: "Restore its brokers. If they are lost, fail over.",
+        remedy: Remedy::RestoreSource,
     }
     SourceUnreplicated {
         name: "source-unreplicated",
@@ -149,8 +156,9 @@ causes! {
         failover: Some(FindingKind::Other),
         promote: Promote::Warns,
         summary: "Partitions with records behind a stalled high watermark at the source:",
-        remedy: "Restore the source's replicas, or lower its min.insync.replicas. A promote waits \
+        advice: "Restore the source's replicas, or lower its min.insync.replicas. A promote waits \
                  for these records, and a failover loses them.",
+        remedy: Remedy::RestoreSource,
     }
     SourceHidesEnds {
         name: "source-hides-ends",
@@ -161,7 +169,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "The source rejects requests for its log end offsets",
-        remedy: "Before a promote, make sure that its replicas are in sync.",
+        advice: "Before a promote, make sure that its replicas are in sync.",
+        remedy: Remedy::RestoreSource,
     }
     RefreshStep {
         name: "refresh-step",
@@ -172,8 +181,10 @@ causes! {
         failover: None,
         promote: Promote::Stops,
         summary: "Steps of the metadata refresh that fail:",
-        remedy: "tarn mirror status shows the cause. Until it is resolved, a promote \
-                 needs --force.",
+        advice: "If the source denies the step, grant the mirror's principal DESCRIBE and \
+                 DESCRIBE_CONFIGS on what it reads. If it times out, restore the source's brokers \
+                 or this cluster's quorum. Until then, a promote needs --force.",
+        remedy: Remedy::ResolveError,
     }
     AclSync {
         name: "acl-sync",
@@ -184,7 +195,10 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "The ACL sync is failing",
-        remedy: "tarn mirror status shows the cause.",
+        advice: "Both clusters need an authorizer, and the mirror's principal needs DESCRIBE on \
+                 the source cluster. After a partial failover, fail over or return the other \
+                 topics.",
+        remedy: Remedy::ResolveError,
     }
     InvalidConfig {
         name: "invalid-config",
@@ -195,8 +209,9 @@ causes! {
         failover: None,
         promote: Promote::Stops,
         summary: "Stored configs that are invalid in this release:",
-        remedy: "Set or delete them with tarn mirror config. Until then, a promote needs \
+        advice: "Set or delete them with tarn mirror config. Until then, a promote needs \
                  --force.",
+        remedy: Remedy::CorrectMirror,
     }
     TopicRefresh {
         name: "topic-refresh",
@@ -207,7 +222,9 @@ causes! {
         failover: None,
         promote: Promote::Stops,
         summary: "Topics that cannot be refreshed:",
-        remedy: "tarn mirror status shows the cause.",
+        advice: "Grant the mirror's principal READ on them at the source, and restore their \
+                 leaders. To add their new partitions, this cluster needs enough live brokers.",
+        remedy: Remedy::ResolveError,
     }
     TopicConfigs {
         name: "topic-configs",
@@ -218,7 +235,8 @@ causes! {
         failover: Some(FindingKind::Configs),
         promote: Promote::Warns,
         summary: "Topics with configs that are not synced:",
-        remedy: "To accept a difference, add the config to mirror.topic.properties.exclude.",
+        advice: "To accept a difference, add the config to mirror.topic.properties.exclude.",
+        remedy: Remedy::CorrectMirror,
     }
     Unjoined {
         name: "unjoined",
@@ -229,7 +247,10 @@ causes! {
         failover: Some(FindingKind::Join),
         promote: Promote::Stops,
         summary: "Included topics that cannot be mirrored:",
-        remedy: "tarn mirror status shows the cause.",
+        advice: "If this cluster has another topic of that name, save its records and run tarn \
+                 topic delete. If it lacks brokers, start them. To do without the topic, add it \
+                 to mirror.topics.exclude.",
+        remedy: Remedy::ResolveError,
     }
     Quota {
         name: "quota",
@@ -240,7 +261,9 @@ causes! {
         failover: None,
         promote: Promote::Warns,
         summary: "Client quotas that are not synced:",
-        remedy: "Set them on the destination with kafka-configs.sh.",
+        advice: "Tarn cannot apply these quotas. Correct or remove them at the source, or set \
+                 mirror.quotas.sync.enable=false.",
+        remedy: Remedy::ConfigureSource,
     }
     Acl {
         name: "acl",
@@ -251,7 +274,20 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "ACLs that are not copied:",
-        remedy: "Create them on the destination if applications need them.",
+        advice: "Create them on the destination if applications need them.",
+        remedy: Remedy::Decide,
+    }
+    ClusterAcl {
+        name: "cluster-acl",
+        kind: "acl",
+        attention: Attention::Fact,
+        check: Some((Item::Acls, CheckStatus::Pass)),
+        visibility: Visibility::Cluster,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "ACLs on the source cluster itself, which are copied only on request:",
+        advice: "If applications need them, create them with tarn acl create.",
+        remedy: Remedy::Decide,
     }
     GroupConfigs {
         name: "group-configs",
@@ -262,7 +298,9 @@ causes! {
         failover: Some(FindingKind::Group),
         promote: Promote::Warns,
         summary: "Group configs that are not synced:",
-        remedy: "tarn mirror status shows the cause.",
+        advice: "Grant the mirror's principal DESCRIBE_CONFIGS on the groups. If this cluster \
+                 rejects a value, widen the brokers' group.* limits or change it at the source.",
+        remedy: Remedy::ResolveError,
     }
     DisabledProtocol {
         name: "disabled-protocol",
@@ -273,7 +311,9 @@ causes! {
         failover: Some(FindingKind::Group),
         promote: Promote::Warns,
         summary: "Group protocols in use at the source that are disabled on this cluster:",
-        remedy: "The details name the config to change.",
+        advice: "Enable the protocol with tarn features upgrade, and list it in \
+                 group.coordinator.rebalance.protocols.",
+        remedy: Remedy::ConfigureBrokers,
     }
     HeldGroups {
         name: "held-groups",
@@ -284,8 +324,9 @@ causes! {
         failover: Some(FindingKind::Group),
         promote: Promote::Warns,
         summary: "Topics that hold back the offsets of groups:",
-        remedy: "Let them catch up, or name each group's output topics in \
+        advice: "Let them catch up, or name each group's output topics in \
                  mirror.groups.outputs.",
+        remedy: Remedy::Wait,
     }
     UnknownRetention {
         name: "unknown-retention",
@@ -296,8 +337,9 @@ causes! {
         failover: Some(FindingKind::Retention),
         promote: Promote::Stops,
         summary: "Topics whose retention at the source is unknown:",
-        remedy: "tarn mirror status shows why their configs cannot be read. If that is \
-                 denied, grant the mirror's principal DESCRIBE_CONFIGS on them.",
+        advice: "Grant the mirror's principal DESCRIBE_CONFIGS on them at the source. To use this \
+                 cluster's retention, add retention.ms to mirror.topic.properties.exclude.",
+        remedy: Remedy::ConfigureSource,
     }
     Repair {
         name: "repair",
@@ -308,7 +350,8 @@ causes! {
         failover: Some(FindingKind::Repair),
         promote: Promote::Stops,
         summary: "Partitions that wait for a repair:",
-        remedy: "Keep the source available until the brokers have repaired them.",
+        advice: "Keep the source available until the brokers have repaired them.",
+        remedy: Remedy::Wait,
     }
     Incomplete {
         name: "incomplete",
@@ -319,8 +362,9 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics that have yet to copy again what they truncated:",
-        remedy: "Keep the source available until the mirror has caught up. tarn mirror truncated \
+        advice: "Keep the source available until the mirror has caught up. tarn mirror truncated \
                  list shows the saved records.",
+        remedy: Remedy::Wait,
     }
     Uncompacted {
         name: "uncompacted",
@@ -331,7 +375,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics that are not compacted because their mirror predates format 3:",
-        remedy: "Finalize the upgrade, and set mirror.local.compaction.",
+        advice: "Finalize the upgrade, and set mirror.local.compaction.",
+        remedy: Remedy::CorrectMirror,
     }
     Recall {
         name: "recall",
@@ -342,7 +387,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics that are not compacted until their remote records are back on disk:",
-        remedy: "Keep every replica online, with disk space for the whole log.",
+        advice: "Keep every replica online, with disk space for the whole log.",
+        remedy: Remedy::Wait,
     }
     Difference {
         name: "difference",
@@ -353,7 +399,8 @@ causes! {
         failover: Some(FindingKind::Verify),
         promote: Promote::Stops,
         summary: "Partitions that differ from the source:",
-        remedy: "Run tarn mirror verify to see the differences, and copy those topics again.",
+        advice: "Run tarn mirror verify to see the differences, and copy those topics again.",
+        remedy: Remedy::Verify,
     }
     SplitBrain {
         name: "split-brain",
@@ -364,7 +411,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Failed-over topics that are still written at the source:",
-        remedy: "Stop their producers at the source.",
+        advice: "Stop their producers at the source.",
+        remedy: Remedy::StopProducers,
     }
     Task {
         name: "task",
@@ -375,7 +423,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Background tasks that are failing:",
-        remedy: "See the broker's log.",
+        advice: "See the broker's log.",
+        remedy: Remedy::ResolveError,
     }
     LessDurable {
         name: "less-durable",
@@ -386,7 +435,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics with fewer replicas than at the source:",
-        remedy: "Add replicas with kafka-reassign-partitions.sh.",
+        advice: "Add brokers if there are too few, and then replicas with tarn topic replicas.",
+        remedy: Remedy::AddBrokers,
     }
     Fence {
         name: "fence",
@@ -397,7 +447,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Fences that a failover or a promote has left at the source:",
-        remedy: "Run tarn mirror unfence when the producers have moved.",
+        advice: "Run tarn mirror unfence when the producers have moved.",
+        remedy: Remedy::Unfence,
     }
     FencePending {
         name: "fence-pending",
@@ -408,7 +459,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics that will be fenced when the source responds:",
-        remedy: "Run tarn mirror unfence before any producer is to use the source again.",
+        advice: "Run tarn mirror unfence before any producer is to use the source again.",
+        remedy: Remedy::Decide,
     }
     FenceImpossible {
         name: "fence-impossible",
@@ -419,7 +471,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics that a failover could not fence at the source:",
-        remedy: "Keep producers away from the source, or run tarn mirror failover --fence again.",
+        advice: "Keep producers away from the source, or run tarn mirror failover --fence again.",
+        remedy: Remedy::StopProducers,
     }
     PreparedTransaction {
         name: "prepared-transaction",
@@ -430,7 +483,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Partitions with a transaction that the failover has left open:",
-        remedy: "Restore the job before its transaction.timeout.ms has passed.",
+        advice: "Restore the job before its transaction.timeout.ms has passed.",
+        remedy: Remedy::ChangeClients,
     }
     FailbackUnfinished {
         name: "failback-unfinished",
@@ -441,7 +495,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics whose failback has not finished:",
-        remedy: "If its command is no longer running, run it again.",
+        advice: "If its command is no longer running, run it again.",
+        remedy: Remedy::Decide,
     }
     FailbackVerified {
         name: "failback-verified",
@@ -452,7 +507,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics that are back on Kafka, and not mirrored yet:",
-        remedy: "Run tarn mirror failback with --resume-mirroring.",
+        advice: "Run tarn mirror failback with --resume-mirroring.",
+        remedy: Remedy::Decide,
     }
     Tombstones {
         name: "tombstones",
@@ -463,7 +519,20 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics that keep tombstones for a failback:",
-        remedy: "If there will be no failback, run tarn mirror failback with --release.",
+        advice: "If there will be no failback, run tarn mirror failback with --release.",
+        remedy: Remedy::Decide,
+    }
+    PausedCompaction {
+        name: "paused-compaction",
+        kind: "paused-compaction",
+        attention: Attention::Fact,
+        check: None,
+        visibility: Visibility::Topic,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "Topics whose compaction an undo has paused:",
+        advice: "If the undo was interrupted, run it again.",
+        remedy: Remedy::Decide,
     }
     Skipped {
         name: "skipped",
@@ -474,7 +543,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Partitions with offsets that the source deleted before they were copied:",
-        remedy: "Raise the source's retention, or reduce the lag.",
+        advice: "Raise the source's retention, or reduce the lag.",
+        remedy: Remedy::ConfigureSource,
     }
     Truncated {
         name: "truncated",
@@ -485,7 +555,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Partitions that were truncated because they diverged from the source:",
-        remedy: "tarn mirror truncated list shows the saved records.",
+        advice: "tarn mirror truncated list shows the saved records.",
+        remedy: Remedy::Decide,
     }
     Deletion {
         name: "deletion",
@@ -496,8 +567,9 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics that lost records in the last hour which their retention would have kept:",
-        remedy: "If it was a mistake, use tarn mirror undo. If it is routine, add the topic to \
+        advice: "If it was a mistake, use tarn mirror undo. If it is routine, add the topic to \
                  mirror.archive.expected.deletions.",
+        remedy: Remedy::Decide,
     }
     LostTopic {
         name: "lost-topic",
@@ -508,7 +580,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "The topic was deleted or recreated at the source, so Tarn has the only copy",
-        remedy: "If it was a mistake, use tarn mirror undo.",
+        advice: "If it was a mistake, use tarn mirror undo.",
+        remedy: Remedy::Undo,
     }
     Archive {
         name: "archive",
@@ -519,8 +592,9 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "The archive is incomplete, or the bucket cannot be used",
-        remedy: "Correct what the text names. tarn mirror restore --list shows the points that \
+        advice: "Correct what the text names. tarn mirror restore --list shows the points that \
                  remain.",
+        remedy: Remedy::ResolveError,
     }
     ListenerClosed {
         name: "listener-closed",
@@ -531,7 +605,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "A standby listener is closed until the mirror has failed over",
-        remedy: "",
+        advice: "",
+        remedy: Remedy::Nothing,
     }
     ListenerOpen {
         name: "listener-open",
@@ -542,7 +617,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "A standby listener is open",
-        remedy: "",
+        advice: "",
+        remedy: Remedy::Nothing,
     }
     ListenerOpenEarly {
         name: "listener-open-early",
@@ -553,7 +629,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Standby listeners that are open while topics are read-only:",
-        remedy: "Fail those topics over, or complete the failback and set the mode to auto.",
+        advice: "Fail those topics over, or complete the failback and set the mode to auto.",
+        remedy: Remedy::Decide,
     }
     ListenerBlocked {
         name: "listener-blocked",
@@ -564,7 +641,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Standby listeners that a failover does not open:",
-        remedy: "Correct what the text names, or open them with tarn cluster listener.",
+        advice: "Correct what the text names, or open them with tarn cluster listener.",
+        remedy: Remedy::ConfigureBrokers,
     }
     RejectedRequests {
         name: "rejected-requests",
@@ -575,7 +653,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "A broker rejected requests because of their version in the last hour",
-        remedy: "Upgrade those clients. The broker's log has their addresses.",
+        advice: "Upgrade those clients. The broker's log has their addresses.",
+        remedy: Remedy::ChangeClients,
     }
     VerifyRound {
         name: "verify-round",
@@ -586,7 +665,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "The result of a broker's last round of continuous verification",
-        remedy: "",
+        advice: "",
+        remedy: Remedy::Nothing,
     }
     CarriedConfigs {
         name: "carried-configs",
@@ -597,7 +677,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Topics that have broker configs of the source as topic configs:",
-        remedy: "",
+        advice: "",
+        remedy: Remedy::Nothing,
     }
     UnusedConfig {
         name: "unused-config",
@@ -608,7 +689,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "Configs of the source that by design have no effect on the destination:",
-        remedy: "",
+        advice: "",
+        remedy: Remedy::Nothing,
     }
     Unknown {
         name: "unknown",
@@ -619,7 +701,8 @@ causes! {
         failover: None,
         promote: Promote::Proceeds,
         summary: "A notice of a later release",
-        remedy: "Read its text, or use the tools of that release.",
+        advice: "Read its text, or use the tools of that release.",
+        remedy: Remedy::ResolveError,
     }
 }
 
@@ -651,8 +734,13 @@ mod tests {
                 assert_ne!(rule.promote, Promote::Proceeds, "{cause:?}");
             }
             if rule.attention == Attention::Problem {
-                assert!(!rule.remedy.is_empty(), "{cause:?}");
+                assert!(!rule.advice.is_empty(), "{cause:?}");
             }
+            assert_eq!(
+                rule.advice.is_empty(),
+                rule.remedy == Remedy::Nothing,
+                "{cause:?}"
+            );
         }
     }
 }

@@ -10,6 +10,8 @@ use tarn_metadata::acl::{Acl, AclResourceType, Operation, PatternType, Permissio
 use tarn_metadata::{Image, Record};
 use tarn_wire::Str;
 
+use crate::remedy::{Remedy, Scope};
+
 const EVERYBODY: &str = "User:*";
 const MARK_PREFIX: &str = "User:tarn-promote-";
 
@@ -25,12 +27,22 @@ fn deny_write(principal: &str, topic: &Str) -> Acl {
     }
 }
 
+/// The ACL that denies all writes to the topic.
+pub fn fence_of(topic: &Str) -> Acl {
+    deny_write(EVERYBODY, topic)
+}
+
 /// The command that lifts a fence directly at the source, for use after its mirror is deleted.
 pub fn manual_lift_command(cluster_id: &str, mirror: &str, topic: &str) -> String {
-    format!(
-        "kafka-acls.sh --bootstrap-server SOURCE --remove --topic {topic} --operation Write \
-         --deny-principal '{EVERYBODY}' --deny-principal {MARK_PREFIX}{cluster_id}-{mirror}"
-    )
+    let fences = SourceFences::new(cluster_id, mirror, Vec::new());
+    let acls = fences.acls_of([Str::from(topic)].iter());
+    let scope = Scope {
+        mirror,
+        source: "SOURCE",
+        topic: None,
+    };
+    let advice = Remedy::DeleteFence(&acls).advice(scope);
+    advice.command().unwrap_or(advice.text)
 }
 
 /// Whether an ACL of this cluster denies all writes to the topic.

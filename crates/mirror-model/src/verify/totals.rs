@@ -6,6 +6,19 @@ use std::fmt;
 use super::VerifiedPartition;
 use crate::words::Wording;
 
+/// The partitions of a verification by outcome.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct VerifiedCounts {
+    /// The whole log matches.
+    pub equal: i32,
+    /// A range or a sample matches.
+    pub partly_equal: i32,
+    /// A difference was found.
+    pub different: i32,
+    /// The comparison did not end, or the copy had not caught up.
+    pub uncompared: i32,
+}
+
 /// The results of partitions, added up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Totals {
@@ -61,6 +74,11 @@ impl fmt::Display for Totals {
 }
 
 impl Totals {
+    /// Whether nothing was compared, although the source has records.
+    pub fn lacks_copy(&self) -> bool {
+        self.batches == 0 && self.compacted_batches == 0 && self.uncopied_offsets > 0
+    }
+
     /// The totals as one line.
     pub fn text(&self, wording: Wording) -> String {
         let mut text = String::new();
@@ -74,6 +92,9 @@ impl Totals {
         let is_singular = self.different == 1 && wording == Wording::Plain;
         let differ = if is_singular { "differs" } else { "differ" };
         match (self.different, self.incomplete) {
+            (0, 0) if wording == Wording::Plain && self.lacks_copy() => {
+                write!(f, "nothing to compare yet in {all}")
+            }
             (0, 0) => write!(f, "no difference in {all}"),
             (0, open) => write!(f, "{open} of {all} could not be compared"),
             (some, 0) => write!(f, "{some} of {all} {differ}"),

@@ -18,3 +18,10 @@ fields
     Details []string 0+
 # Details that were left out because of the size limit or the caller's permissions.
     OmittedDetails int32 0+
+# The worst problem's come first. In a response to LocalOnly they have only a kind.
+    Remedies []MirrorRemedy 0+ tag=0
+      Kind string 0+
+      AtSource bool 0+
+      Text string 0+
+# A line for a POSIX shell.
+      Command string 0+ null=0+ default=null

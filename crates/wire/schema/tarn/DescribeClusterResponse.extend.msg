@@ -17,3 +17,8 @@ fields
     Addresses string 0+
 # Whether the request came through this listener.
     IsInUse bool 0+
+# The listeners for applications, if the request came through one for brokers or there are several.
+  ClientListeners []DescribedClientListener 0+ tag=10001
+    Name string 0+
+# The advertised addresses of some brokers, separated by commas.
+    Addresses string 0+

@@ -60,3 +60,15 @@ fields
 # The subject: a topic, a topic and a partition, or a broker id alone. With neither, it is Item.
       Topic string 0+ tag=1
       Index int32 0+ tag=2 default=-1
+# From the mirror's coordinator: the items that failed in its last readiness check.
+    FailingCheckItems []string 0+ tag=101
+# From the coordinator: where the source last responded, if it has not at the current address.
+    FormerBootstrapServers string 0+ tag=102
+# After a failover: whether the format level allows salvages, and stores Recoveries.
+    RecordsSteps bool 0+ tag=103
+# The failed-over topics with a salvage or a failback; see FailbackMirrorTopicsRequest.
+    Recoveries []TopicRecovery 0+ tag=104
+      TopicName string 0+
+      IsSalvaged bool 0+
+      Options int16 0+
+      Differences int16 0+

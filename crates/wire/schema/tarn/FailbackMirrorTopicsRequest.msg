@@ -4,7 +4,7 @@ flexible 0+
 listeners broker
 fields
   MirrorName string 0+
-# 0 describe, 1 begin, 2 confirm, 3 copy, 4 finish, 5 release.
+# 0 describe, 1 begin, 2 confirm, 3 copy, 4 finish, 5 release, 6 salvaged.
   Action int8 0+
 # Chosen by the caller, the same in all requests of one run.
   RunId uuid 0+
@@ -14,3 +14,7 @@ fields
   PlannedAtOffset int64 0+ default=-1
 # Of begin, from format level 5: whether the copy keeps offsets. 0 no, 1 yes, -1 as stored.
   KeepOffsets int8 0+ tag=0 default=-1
+# Stored from format level 5, as bits that only the tools interpret. Of begin: the run's options.
+  Options int16 0+ tag=1
+# Of finish: what still differs between the clusters.
+  Differences int16 0+ tag=2

@@ -17,3 +17,5 @@ fields
 # How much longer than delete.retention.ms its new tombstones are kept during a failback.
     TombstoneHoldMs int64 0+
     KeepsOffsets bool 0+ tag=0
+# Of describe: the caller lacks ALTER on the mirror, so its run does not change the verdict.
+  LacksAlter bool 0+ tag=0

@@ -13,3 +13,8 @@ fields
   Text string 0+
 # Empty, or the table of a failover: a DescribeMirrorLossResponse of version 0.
   Loss bytes 0+
+# The partitions of a verification by outcome, from format level 5.
+  EqualPartitions int32 0+ tag=0
+  PartlyEqualPartitions int32 0+ tag=1
+  DifferentPartitions int32 0+ tag=2
+  UncomparedPartitions int32 0+ tag=3

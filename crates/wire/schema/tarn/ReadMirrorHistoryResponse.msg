@@ -13,3 +13,5 @@ fields
     Offset int64 0+
 # A MirrorEventValue of version 0.
     Value bytes 0+
+# Retention may have deleted events before this time; 0 if it has deleted none.
+  RetainedSinceMs int64 0+ tag=0 default=-1

@@ -21,3 +21,5 @@ fields
     TopicName string 0+
     PartitionIndex int32 0+
     EndOffset int64 0+
+# How long the source has to describe its partitions; -1 for the broker's limits.
+  SourceWaitMs int32 0+ tag=0 default=-1

@@ -1,0 +1,14 @@
+//! The configs that decide how the tools fail over and promote.
+
+/// Whether a failover goes back to the consistent point.
+pub const CONSISTENT: &str = "mirror.failover.consistent";
+/// Whether a failover fences the source.
+pub const FENCE: &str = "mirror.failover.fence";
+/// Whether a failing readiness check stops a promote.
+pub const REQUIRE_CHECK: &str = "mirror.promote.require.check";
+
+/// All of them. Whoever may preview a failover may read them.
+pub const KEYS: [&str; 3] = [CONSISTENT, FENCE, REQUIRE_CHECK];
+
+/// The format that they need. A broker of an earlier release would hide them from the tools.
+pub const POLICY_FORMAT: i16 = 5;
