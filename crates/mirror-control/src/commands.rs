@@ -28,6 +28,7 @@ mod topics;
 pub use self::carried::carried_configs;
 pub use self::change::{Change, ChangeTopics, change_topics, choose, offset_gap};
 pub use self::definition::check_create;
+pub use self::definition::created_ms;
 pub(crate) use self::definition::set_cluster_id;
 pub use self::definition::synced_keys;
 pub use self::definition::{

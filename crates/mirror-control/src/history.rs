@@ -15,6 +15,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tarn_client::text_cut;
 use tarn_mirror_model::partition::MirrorPartition;
+use tarn_mirror_model::verify::VerifiedCounts;
 use tarn_types::{Clock, NodeId, system_clock};
 use tarn_wire::Str;
 use tarn_wire::messages::MirrorEventValue;
@@ -93,6 +94,7 @@ pub struct Event {
     text: String,
     /// The encoded table of a failover, or nothing.
     table: Bytes,
+    verified: VerifiedCounts,
     is_warning: bool,
     /// Epoch ms; `None`: when it is recorded.
     time_ms: Option<i64>,
@@ -117,6 +119,7 @@ impl Event {
             // It may quote another cluster.
             text: text_cut(&text.into()).replace(char::is_control, " "),
             table: Bytes::new(),
+            verified: VerifiedCounts::default(),
             is_warning: matches!(kind, Skip | Cut | Failure | Dropped),
             time_ms: None,
             sequence: 0,
@@ -142,6 +145,11 @@ impl Event {
         Event { table, ..self }
     }
 
+    /// Attaches the result of a verification.
+    pub fn with_counts(self, verified: VerifiedCounts) -> Event {
+        Event { verified, ..self }
+    }
+
     /// The mirror's name, which is the key of the stored record, and the record's value.
     pub fn to_record(&self, broker: NodeId) -> (&Str, MirrorEventValue) {
         let value = MirrorEventValue {
@@ -153,6 +161,10 @@ impl Event {
             partitions: self.partitions.clone(),
             text: self.text.as_str().into(),
             loss: self.table.clone(),
+            equal_partitions: self.verified.equal,
+            partly_equal_partitions: self.verified.partly_equal,
+            different_partitions: self.verified.different,
+            uncompared_partitions: self.verified.uncompared,
             ..Default::default()
         };
         (&self.mirror, value)

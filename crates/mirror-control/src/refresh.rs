@@ -29,7 +29,7 @@ use tarn_mirror_model::config::{MirrorConfig, SourceSettings};
 use tarn_mirror_model::counters::RefreshCounters;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::task::Task;
-use tarn_mirror_source::seam::{DataPlane, Source};
+use tarn_mirror_source::seam::{DataPlane, Reachability, Source};
 use tarn_wire::Str;
 use tokio::runtime::Handle;
 
@@ -62,6 +62,8 @@ pub struct MirrorStatus {
     pub fences: fences::SeenFences,
     /// Why the requested fences are not set yet.
     pub fence_delay: Option<String>,
+    /// Where the source last responded, until it does at the current `bootstrap.servers`.
+    pub former_bootstrap: Option<String>,
 }
 
 /// Why a source cannot be asked.
@@ -98,6 +100,20 @@ struct Running {
     counters: Arc<RefreshCounters>,
     /// Newest change offset among its members: a newer one means "refresh at once".
     newest_change: i64,
+}
+
+impl Running {
+    /// Call it before `next` applies. Only the coordinator is certain to try the new address.
+    fn note_address(&self, next: &SourceSettings, is_coordinator: bool) {
+        let current = self.settings.connection.bootstrap_servers.join(",");
+        let next = next.connection.bootstrap_servers.join(",");
+        let responds = self.source.reachability() == Reachability::Reachable;
+        let former = &mut self.status.lock().former_bootstrap;
+        if responds {
+            former.get_or_insert(current);
+        }
+        former.take_if(|former| *former == next || !is_coordinator);
+    }
 }
 
 /// Runs the refresh tasks.
@@ -164,6 +180,7 @@ impl Refresher {
                         running.triggers.everything();
                     }
                     if running.settings != settings {
+                        running.note_address(&settings, self.store.coordinates(image, name));
                         running.source = self.data.configure(settings.clone());
                         running.settings = settings;
                     }
@@ -223,6 +240,13 @@ impl Refresher {
     /// The source of a mirror; `None` until the image with it was applied.
     pub fn source(&self, mirror: &str) -> Option<Arc<dyn Source>> {
         self.mirrors.lock().get(mirror).map(|r| r.source.clone())
+    }
+
+    /// See [`MirrorStatus::former_bootstrap`]. Only the mirror's coordinator reports it.
+    pub fn former_bootstrap(&self, image: &Image, mirror: &str) -> Option<String> {
+        let status = self.mirrors.lock().get(mirror)?.status.clone();
+        let former = status.lock().former_bootstrap.clone();
+        former.filter(|_| self.store.coordinates(image, mirror))
     }
 
     /// What the refresh of a mirror knows.

@@ -10,10 +10,13 @@ mod cluster;
 mod configs;
 mod copy;
 mod facts;
+mod fences;
 mod gather;
+mod grants;
 mod groups;
 mod internal_topics;
 mod local;
+mod notices;
 mod report;
 mod requests;
 mod security;
@@ -35,7 +38,6 @@ pub use tarn_mirror_model::check::CheckStatus;
 use tarn_mirror_model::config::check::CheckSettings;
 use tarn_mirror_model::config::comparison::{EffectiveConfigs, compared_broker_configs};
 use tarn_mirror_model::findings::Finding;
-use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::{Resource, Rights};
@@ -47,7 +49,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use self::facts::Facts;
 pub use self::local::{ClientListener, InternalReplication, LocalNode, LogDirSpace, Logins};
-use self::report::Report;
+use self::report::{Names, Report};
 use self::survey::Survey;
 use crate::verify::results::Results;
 use crate::{HistoryLog, Readiness};
@@ -222,8 +224,14 @@ impl Checks {
         source_wait: Duration,
     ) -> Result<CheckMirrorResponse, MirrorError> {
         let facts = self.gather(mirror, rights, settings, source_wait).await?;
-        let mut report = Report::new(rights.clone());
+        let rights = rights.clone();
         let (items, facts) = blocking(move || {
+            let names = Names {
+                mirror: facts.mirror.clone(),
+                source: facts.config.bootstrap_servers().join(","),
+                principal: grants::own_principal(&facts),
+            };
+            let mut report = Report::new(rights, names);
             evaluate(&facts, &mut report);
             (report.finish(&facts.settings.ignored_items), facts)
         })
@@ -297,16 +305,6 @@ fn evaluate(facts: &Facts, report: &mut Report) {
     internal_topics::check(facts, report);
     cluster::node_ids(facts, report);
     clients::check(facts, report);
-    notices(facts, report);
+    notices::check(facts, report);
     configs::check(facts, report);
-}
-
-fn notices(facts: &Facts, report: &mut Report) {
-    for notice in &facts.notices {
-        let is_ignored = notice.cause == Cause::Unjoined && facts.ignored.matches(&notice.item);
-        if !is_ignored && let Some(problem) = notice.cause.rule().problem() {
-            let text = format_args!("{}: {}", notice.item, notice.text);
-            report.add(problem, &[notice.resource()], text);
-        }
-    }
 }

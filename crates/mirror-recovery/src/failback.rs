@@ -55,12 +55,15 @@ impl Failbacks {
             return self.describe(&image, &caller.rights, &request.mirror_name);
         }
         let step = FailbackStep {
+            may_alter: may_alter(&caller.rights, &request.mirror_name),
             mirror: request.mirror_name,
             action,
             run: request.run_id,
             topics: request.topics.into_iter().collect(),
             planned_at_offset: request.planned_at_offset,
             keep_offsets: (request.keep_offsets >= 0).then_some(request.keep_offsets > 0),
+            options: request.options,
+            differences: request.differences,
             now_ms: self.broker.now_ms(),
         };
         check_rights(&caller.rights, &step)?;
@@ -110,7 +113,7 @@ impl Failbacks {
                 topics.push(FailbackTopic {
                     name: name.clone(),
                     is_member: member.is_some(),
-                    phase: state.phase as i8,
+                    phase: state.run_phase() as i8,
                     keeps_offsets: state.keeps_offsets,
                     tombstone_hold_ms: if member.is_some() { hold_ms } else { 0 },
                     ..Default::default()
@@ -119,10 +122,15 @@ impl Failbacks {
         }
         Ok(FailbackMirrorTopicsResponse {
             metadata_offset: image.offset(),
+            lacks_alter: !may_alter(rights, mirror),
             topics,
             ..Default::default()
         })
     }
+}
+
+fn may_alter(rights: &Rights, mirror: &str) -> bool {
+    rights.may(Alter, Resource::mirror(mirror))
 }
 
 /// A run needs only what its copy needs anyway.
@@ -132,6 +140,10 @@ fn check_rights(rights: &Rights, step: &FailbackStep) -> Result<(), MirrorError>
         need(rights, Alter, Resource::mirror(&step.mirror))?;
         return topics.try_for_each(|topic| need_topic(rights, topic));
     }
+    if step.action == FailbackAction::Salvaged {
+        need(rights, Alter, Resource::mirror(&step.mirror))?;
+        return topics.try_for_each(|topic| need(rights, Read, Resource::topic(topic)));
+    }
     let checkpoints = format!("{CHECKPOINT_GROUP_PREFIX}{}", step.mirror);
     need(rights, Read, Resource::group(&checkpoints))?;
     topics.try_for_each(|topic| need(rights, Read, Resource::topic(topic)))
@@ -139,11 +151,14 @@ fn check_rights(rights: &Rights, step: &FailbackStep) -> Result<(), MirrorError>
 
 fn event_of(caller: &Caller, step: &FailbackStep) -> Option<Event> {
     let what = match step.action {
-        FailbackAction::Describe | FailbackAction::Confirm => return None,
+        FailbackAction::Describe | FailbackAction::Confirm | FailbackAction::Salvaged => {
+            return None;
+        }
         _ if step.topics.is_empty() => return None,
         FailbackAction::Begin => "begun",
         FailbackAction::Copy => "copy started",
-        FailbackAction::Finish => "copy verified",
+        FailbackAction::Finish if step.may_alter => "copy verified",
+        FailbackAction::Finish => "copy reported as complete, without ALTER on the mirror,",
         FailbackAction::Release => "released",
     };
     let names = step.topics.iter().take(NAMED_TOPICS_MAX).map(Str::as_str);

@@ -30,6 +30,8 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 const FAILURES_TO_WARN: u64 = 10;
 /// The size at which a batch is closed.
 const BATCH_BYTES: usize = 256 << 10;
+/// Not UTF-8, so it is no mirror's name.
+const TIME_MARK_KEY: &[u8] = b"\xfftime";
 
 /// The stored history of all mirrors.
 pub struct HistoryLog {
@@ -104,6 +106,13 @@ impl HistoryLog {
             records.push((Bytes::copy_from_slice(mirror.as_bytes()), encode(&value)?));
         }
         self.write_records(records).await
+    }
+
+    /// Writes an empty record. With one a day, the oldest record shows how far back the history is
+    /// complete, even after weeks without an event.
+    pub(crate) async fn mark_time(&self) -> Result<(), MirrorError> {
+        let mark = (Bytes::from_static(TIME_MARK_KEY), Bytes::new());
+        self.write_records(vec![mark]).await
     }
 
     /// Writes keys and values durably, on whichever broker leads the topic.

@@ -21,6 +21,7 @@ mod repair;
 mod salvage;
 mod source_health;
 mod standby;
+mod timeline;
 mod topics;
 pub mod verify;
 
@@ -55,6 +56,7 @@ pub use self::promotion::Promotions;
 pub use self::readiness::Readiness;
 pub use self::repair::Repairs;
 pub use self::salvage::Salvages;
+pub use self::timeline::Timeline;
 pub use self::topics::RecordTopics;
 use self::verify::Verifier;
 pub use tarn_tiering::Remote;
@@ -65,6 +67,8 @@ pub struct Recovery {
     pub topics: RecordTopics,
     /// The stored events.
     pub history: Arc<HistoryLog>,
+    /// The RPO and throughput over time.
+    pub timeline: Arc<Timeline>,
     /// Consumer group offsets.
     pub groups: Arc<GroupSync>,
     /// Consistent failovers.
@@ -128,12 +132,7 @@ impl Recovery {
         let history = HistoryLog::start(topics.clone(), events.clone(), &data.threads());
         let groups = GroupSync::new(describer, events.clone(), local.groups);
         let points = ConsistentPoints::new(groups.clone(), topics.clone(), local.transactions);
-        let losses = Losses::start(
-            describer.clone(),
-            groups.clone(),
-            history.clone(),
-            topics.clone(),
-        );
+        let losses = Losses::start(describer, groups.clone(), history.clone(), topics.clone());
         let repairs = Repairs::start(broker.clone(), data.clone(), events.clone());
         let verifier = new_verifier(describer, events);
         let archive = Archive::start(groups.clone(), points.clone(), local.remote);
@@ -171,6 +170,7 @@ impl Recovery {
             promotions,
             drills: Drills::start(broker.clone(), events.clone(), groups.clone(), is_in_use),
             salvages: Salvages::new(describer, &losses, events),
+            timeline: Timeline::start(&readiness, &history, &topics),
             failbacks: Failbacks::new(broker.clone(), events.clone()),
             topics,
             history,
@@ -193,6 +193,7 @@ impl Recovery {
     /// Writes what is pending and closes the internal topics. Call it after the tasks have ended.
     pub async fn shutdown(&self) {
         self.losses.shutdown().await;
+        self.timeline.shutdown().await;
         self.points.checkpoints.shutdown().await;
     }
 

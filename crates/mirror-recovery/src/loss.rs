@@ -5,6 +5,7 @@
 //! fresh and reports failovers ([`rounds`]), the rows ([`table`]) and the request ([`preview`]).
 
 mod known;
+mod markers;
 mod missing;
 mod preview;
 mod rounds;
@@ -55,6 +56,7 @@ struct Tracked {
     left_ms: Option<i64>,
     /// What the source had before the start of the copy at the latest failover.
     left_out: Option<Range<i64>>,
+    examined: Option<markers::Examined>,
     split_brain: Option<split_brain::SplitBrain>,
 }
 
@@ -78,7 +80,7 @@ pub struct Losses {
 impl Losses {
     /// Starts the task that stores source ends and reports failovers.
     pub(crate) fn start(
-        describer: Arc<Describer>,
+        describer: &Arc<Describer>,
         groups: Arc<GroupSync>,
         history: Arc<HistoryLog>,
         topics: RecordTopics,
@@ -97,8 +99,8 @@ impl Losses {
             data: describer.data.clone(),
             life: describer.life.clone(),
             refresher: describer.refresher.clone(),
-            source_health: SourceHealth::start(&describer),
-            describer,
+            source_health: SourceHealth::start(describer),
+            describer: describer.clone(),
             groups,
             history,
             topics,
@@ -126,6 +128,16 @@ impl Losses {
             .get(partition)
             .map(|it| it.known.clone())
             .unwrap_or_default()
+    }
+
+    /// The time since the local log was last known to be complete, also before a restart.
+    pub(crate) fn stored_rpo_ms(&self, partition: &MirrorPartition) -> Option<i64> {
+        let replicas = &self.broker.replicas;
+        let local = replicas.partition_by_id(&partition.topic_id, partition.partition);
+        let local_end = local.ok()?.log().log_end_offset();
+        let complete_ms = known::complete_until_ms(&self.known(partition), local_end);
+        let now_ms = self.broker.now_ms();
+        (complete_ms >= 0 && complete_ms <= now_ms).then(|| now_ms - complete_ms)
     }
 
     fn learn(&self, partition: &MirrorPartition, news: &Known) {

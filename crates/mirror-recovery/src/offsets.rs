@@ -20,7 +20,7 @@ mod final_sync;
 mod gate;
 pub(crate) mod plan;
 pub(crate) mod promotion;
-mod protocols;
+pub(crate) mod protocols;
 mod requests;
 mod rewinds;
 pub(crate) mod round;

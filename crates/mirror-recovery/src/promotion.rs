@@ -98,6 +98,15 @@ fn unanswered(error: SourceError) -> MirrorError {
     }
 }
 
+/// The end of the event of a request that names this many topics.
+fn scope(action: PromoteAction, topics: usize) -> String {
+    match topics {
+        0 if action == PromoteAction::Lift => " (all topics)".to_owned(),
+        0 => String::new(),
+        named => format!(" ({} named)", words::count(named, "topic")),
+    }
+}
+
 impl Promotions {
     /// Serves ListSourceEnds.
     pub async fn list_source_ends(
@@ -183,10 +192,7 @@ impl Promotions {
         };
         let note = |what| {
             let text = format!("{what} by {} from {}", caller.principal, caller.address);
-            self.note_promotion(
-                mirror,
-                format!("{text} ({} named)", words::count(run.topics.len(), "topic")),
-            );
+            self.note_promotion(mirror, text + &scope(action, run.topics.len()));
         };
         let step = |name, decision: Step| self.promotion_step(name, &run, decision);
         let mut answer = PromoteMirrorTopicsResponse::default();

@@ -171,7 +171,7 @@ impl Salvages {
         let records = run::run(&self.describer, &self.losses, &request, &running.news).await?;
         if records > 0 && !request.dry_run {
             let text = format!("salvage of {} {by}", count(records, "record"));
-            let event = Event::of_mirror(&request.mirror_name, EventKind::Command, text);
+            let event = Event::of_mirror(&request.mirror_name, EventKind::Failover, text);
             self.history.record(event);
         }
         Ok(())

@@ -1,17 +1,18 @@
-//! Creates `__mirror_history`, `__mirror_source_ends` and `__mirror_checkpoints`, and routes
-//! records to their leaders. They are separate from `__mirror_state`, so that a plain failover
-//! never waits for their writes or their loading.
+//! Creates `__mirror_history`, `__mirror_source_ends`, `__mirror_checkpoints` and
+//! `__mirror_timeline`, and routes records to their leaders. They are separate from
+//! `__mirror_state`, so that a plain failover never waits for their writes or their loading.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_coordinator::{InternalTopic, TopicCreator};
+use tarn_metadata::TIMELINE_FORMAT;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::config::BrokerSettings;
 use tarn_types::NodeId;
-use tarn_types::topics::{MIRROR_CHECKPOINTS, MIRROR_HISTORY, MIRROR_SOURCE_ENDS};
+use tarn_types::topics::{MIRROR_CHECKPOINTS, MIRROR_HISTORY, MIRROR_SOURCE_ENDS, MIRROR_TIMELINE};
 use tarn_wire::messages::WriteMirrorRecordsRequest;
 use tarn_wire::messages::write_mirror_records_request::WrittenMirrorRecord;
 use tarn_wire::{Message, Str, decode_exact, encode_body};
@@ -29,7 +30,7 @@ const HISTORY_CONFIGS: &[(&str, &str)] = &[
     ("segment.ms", "604800000"),
     ("max.message.bytes", "2097152"),
 ];
-const SOURCE_ENDS_CONFIGS: &[(&str, &str)] = &[
+const TABLE_CONFIGS: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("max.message.bytes", "2097152"),
 ];
@@ -49,7 +50,7 @@ pub(crate) fn definition(settings: &BrokerSettings, topic: &str) -> InternalTopi
     let own = match topic {
         MIRROR_HISTORY => HISTORY_CONFIGS,
         MIRROR_CHECKPOINTS => CHECKPOINTS_CONFIGS,
-        _ => SOURCE_ENDS_CONFIGS,
+        _ => TABLE_CONFIGS,
     };
     let configs = own.iter().chain(COMMON_CONFIGS);
     InternalTopic {
@@ -97,7 +98,19 @@ pub struct RecordTopics {
 impl RecordTopics {
     /// Creates the topics that every mirror uses. It works without them, and each write retries.
     pub async fn create(&self) {
-        let _ = tokio::join!(self.ensure(MIRROR_HISTORY), self.ensure(MIRROR_SOURCE_ENDS));
+        let _ = tokio::join!(
+            self.ensure(MIRROR_HISTORY),
+            self.ensure(MIRROR_SOURCE_ENDS),
+            self.ensure_timeline()
+        );
+    }
+
+    /// An earlier release would take this topic for a client's.
+    pub(crate) async fn ensure_timeline(&self) -> Result<(), MirrorError> {
+        if !self.broker.image().allows_format(TIMELINE_FORMAT) {
+            return Ok(());
+        }
+        self.ensure(MIRROR_TIMELINE).await
     }
 
     pub(crate) async fn ensure(&self, topic: &str) -> Result<(), MirrorError> {

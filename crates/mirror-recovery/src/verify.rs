@@ -26,14 +26,17 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tarn_metadata::TIMELINE_FORMAT;
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::MirrorError;
-use tarn_mirror_control::history::History;
+use tarn_mirror_control::history::{Event, EventKind, History};
 use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_control::store::StateStore;
-use tarn_mirror_model::verify::{ALL_PPM, PASS_PARTITIONS_MAX, SIDES, Totals, difference_text};
+use tarn_mirror_model::verify::{
+    ALL_PPM, PASS_PARTITIONS_MAX, SIDES, Totals, VerifiedCounts, difference_text,
+};
 use tarn_mirror_source::seam::DataPlane;
 use tarn_security::acl::{Operation, Resource};
 use tarn_wire::messages::verify_mirror_response::{BatchDifference, VerifiedPartition};
@@ -106,6 +109,26 @@ impl Verifier {
         written.inspect_err(log).is_ok()
     }
 
+    /// Records the event of a pass or a round, which `tarn mirror report` adds up.
+    fn record(&self, mirror: &str, text: &str, counts: VerifiedCounts) {
+        let mut event = Event::of_mirror(mirror, EventKind::Verify, text);
+        if self.broker.image().allows_format(TIMELINE_FORMAT) {
+            event = event.with_counts(counts);
+        }
+        self.history.record(event);
+    }
+
+    fn record_requested(&self, mirror: &str, counts: VerifiedCounts) {
+        let text = format!(
+            "verified partitions on request: {} equal, {} equal in a sample or range, {} \
+             different, {} not compared",
+            counts.equal, counts.partly_equal, counts.different, counts.uncompared
+        );
+        if counts != VerifiedCounts::default() {
+            self.record(mirror, &text, counts);
+        }
+    }
+
     fn begin(self: &Arc<Self>, scope: VerifyMirrorRequest) -> Result<Steps, MirrorError> {
         let partitions: usize = scope.topics.iter().map(|it| it.partitions.len()).sum();
         let is_valid = (1..=ALL_PPM).contains(&scope.sample_ppm) && scope.timeout_ms >= 0;
@@ -130,12 +153,14 @@ impl Verifier {
         let (from_start, is_tail) = (is_from_start(&scope), scope.tail_offsets >= 0);
         let (own, mut pass) = (self.clone(), Pass::new(self, scope));
         let (steps, mut asked): (Steps, _) = mpsc::channel(1);
-        passes.insert((mirror, pass.id()), steps.clone());
+        passes.insert((mirror.clone(), pass.id()), steps.clone());
         let serve = async move {
             let mut outcomes = Outcomes::default();
+            let mut counts = outcomes.counts(partitions);
             while let Ok(Some(caller)) = tokio::time::timeout(IDLE_MAX, asked.recv()).await {
                 let response = pass.step().await;
                 outcomes.add(&own.broker.image(), &response.partitions, from_start);
+                counts = outcomes.counts(partitions);
                 // A check that follows must see the result. A promote, which compares tails, must
                 // not wait for the history.
                 if pass.id().is_zero() && !is_tail {
@@ -146,6 +171,9 @@ impl Verifier {
                 }
             }
             drop((asked, pass));
+            if !is_tail || counts.different > 0 {
+                own.record_requested(&mirror, counts);
+            }
             own.store(&outcomes).await;
         };
 

@@ -294,6 +294,10 @@ pub trait Source: Send + Sync + 'static {
     fn broker_configs(&self) -> BoxFuture<'_, Result<EffectiveConfigs, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("describing brokers".into())) })
     }
+    /// Whether the mirror has ALTER on the cluster; `None` if the source does not report that.
+    fn may_alter(&self) -> BoxFuture<'_, Result<Option<bool>, SourceError>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// Its SCRAM users.
     fn scram_users(&self) -> BoxFuture<'_, Result<ScramMechanisms, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("listing SCRAM users".into())) })

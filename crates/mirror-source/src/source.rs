@@ -487,6 +487,10 @@ impl Source for SourceClient {
         Box::pin(inventory::broker_configs(self))
     }
 
+    fn may_alter(&self) -> BoxFuture<'_, Result<Option<bool>, SourceError>> {
+        Box::pin(inventory::may_alter(self))
+    }
+
     fn scram_users(&self) -> BoxFuture<'_, Result<ScramMechanisms, SourceError>> {
         Box::pin(inventory::scram_users(self))
     }

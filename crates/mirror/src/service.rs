@@ -231,6 +231,7 @@ impl MirrorService {
             self.data.throttle(throttles);
             self.life.apply(&image);
             self.recovery.losses.apply(&image);
+            self.recovery.timeline.apply(&image);
             if delta.mirrors().next().is_some() || before.mirrors().next().is_none() {
                 let compiled = self.prepare_patterns(&image).await;
                 self.wanted.lock().keep(compiled);

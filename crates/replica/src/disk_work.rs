@@ -273,6 +273,7 @@ impl ReplicaManager {
                         self.shared.clone(),
                     );
                     self.set_remote(&image, &partition);
+                    partition.set_archive_baseline(&job.config.log);
                     Hosted::Online(partition)
                 }
                 Err(error) => self.failed_to_open(&job, &error),

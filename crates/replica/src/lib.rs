@@ -73,8 +73,8 @@ pub use offsets::{
     LATEST_TIERED_TIMESTAMP, LATEST_TIMESTAMP, ListedOffset, MAX_TIMESTAMP, must_look_up,
 };
 pub use partition::{
-    Assignment, CommitWait, DeferredWakeup, FollowerStatus, Marker, NotCommitted, Partition,
-    Producer, Replicas, VerificationGuard,
+    ArchiveBaseline, Assignment, CommitWait, DeferredWakeup, FollowerStatus, Marker, NotCommitted,
+    Partition, Producer, Replicas, VerificationGuard,
 };
 pub use remote_read::{ReadError, read_log};
 pub use replication::{FollowerPolicy, ReplicationConfig};

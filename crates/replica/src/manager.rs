@@ -496,6 +496,9 @@ impl ReplicaManager {
         for (_, hosted) in open {
             if let Hosted::Online(partition) = hosted {
                 partition.configure(&config);
+                if partition.log().config().archive.is_none() {
+                    partition.set_archive_baseline(&config.log);
+                }
                 if *partition.log().config() != config.log {
                     partition.log().update_config(config.log.clone());
                 }

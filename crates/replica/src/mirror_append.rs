@@ -74,7 +74,10 @@ impl Partition {
     /// Cuts the log so that no batch with an offset ≥ `offset` stays; gives the new log end. Blocks
     /// on disk.
     pub fn mirror_truncate_to(&self, offset: i64) -> Result<i64, ReplicaError> {
-        let end = self.as_mirror(|| self.log().truncate_to(offset))?;
+        let end = self.as_mirror(|| {
+            self.move_archive_baseline(offset.min(self.log().log_end_offset()));
+            self.log().truncate_to(offset)
+        })?;
         self.log_was_cut();
         Ok(end)
     }
@@ -89,7 +92,10 @@ impl Partition {
 
     /// Discards the whole log; it starts again at `offset`. Blocks on disk.
     pub fn mirror_truncate_fully_and_start_at(&self, offset: i64) -> Result<(), ReplicaError> {
-        self.as_mirror(|| self.log().truncate_fully_and_start_at(offset))?;
+        self.as_mirror(|| {
+            self.move_archive_baseline(offset);
+            self.log().truncate_fully_and_start_at(offset)
+        })?;
         self.log_was_cut();
         Ok(())
     }

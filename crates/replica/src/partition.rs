@@ -29,6 +29,7 @@ use tarn_wire::{Str, Uuid};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+mod archive_baseline;
 mod commit_wait;
 mod committed;
 mod fault;
@@ -38,6 +39,7 @@ mod mirrored;
 mod offset_gap;
 mod transactional;
 
+pub use archive_baseline::ArchiveBaseline;
 pub use commit_wait::{CommitWait, NotCommitted};
 pub(crate) use fault::Fault;
 pub(crate) use follower::ReplicaAppend;
@@ -119,6 +121,7 @@ pub struct Partition {
     verifications: transactional::Verifications,
     pub(crate) mirror_hold: Mutex<Option<MirrorHold>>,
     pub(crate) recent_transactions: Mutex<RecentTransactions>,
+    archive_baseline: Mutex<ArchiveBaseline>,
 }
 
 #[derive(Debug)]
@@ -190,6 +193,7 @@ impl Partition {
             verifications: Default::default(),
             mirror_hold: Mutex::new(mirror_hold),
             recent_transactions: Mutex::default(),
+            archive_baseline: Mutex::default(),
         });
         partition.store_config(config);
         partition.load_offset_gap();

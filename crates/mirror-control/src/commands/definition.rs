@@ -1,11 +1,12 @@
 //! Creating, altering and deleting the definition of a mirror. A definition is a set of config
 //! records; it exists while it has a key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use tarn_metadata::config::{ConfigType, split_list};
 use tarn_metadata::{DesiredState, Image, Record};
+use tarn_mirror_model::config::policy::{self, POLICY_FORMAT};
 use tarn_mirror_model::config::start::{self, LATEST_SET_AT, START_POSITION, StartPosition};
 use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, MirrorConfig, SOURCE_CLUSTER_ID};
 use tarn_wire::messages::{ConfigRecord, FeatureLevelRecord};
@@ -25,6 +26,9 @@ const SYNCED_PREFIX: &str = ".synced.";
 /// Hidden key that remembers which revision's tool created the mirror: after a restart it answers
 /// for callers that have proven nothing.
 const CREATOR: &str = ".creator";
+
+/// Hidden key with the creation time, which distinguishes mirrors that had the same name.
+const CREATED: &str = ".created";
 
 /// A create request. It holds secrets, and so has no `Debug`.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -78,6 +82,9 @@ pub fn check_create(image: &Image, request: &CreateMirror) -> Result<MirrorConfi
         .filter(|(key, _)| !config::unknown::is_client_setting(key));
     config::validate_all(configs.clone())?;
     let definition = MirrorConfig::new(configs);
+    for (key, _) in definition.iter() {
+        check_format(image, key)?;
+    }
     if definition.get(BOOTSTRAP_SERVERS).is_none() {
         return Err(MirrorError::InvalidRequest(format!(
             "Missing required config {BOOTSTRAP_SERVERS} for mirror '{}'",
@@ -130,6 +137,10 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
         let key = tarn_replica::COMPACTS_BY_DEFAULT;
         records.push(config_record(&request.name, key, Some("true")));
     }
+    if image.allows_format(tarn_metadata::TIMELINE_FORMAT) {
+        let time = request.now_ms.to_string();
+        records.push(config_record(&request.name, CREATED, Some(&time)));
+    }
     if let Some(creator) = request.creator {
         records.push(config_record(
             &request.name,
@@ -138,6 +149,11 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
         ));
     }
     Ok(records)
+}
+
+/// When a mirror was created, in epoch ms; `None` if that was below format level 5.
+pub fn created_ms(image: &Image, mirror: &str) -> Option<i64> {
+    image.mirror(mirror)?.get(CREATED)?.parse().ok()
 }
 
 /// The value of [`LATEST_SET_AT`] for a start position that is set now.
@@ -210,6 +226,7 @@ pub fn alter_mirror(
         };
         if let Some(value) = &value {
             config::validate(key, value)?;
+            check_format(image, def.name)?;
         }
         check_immutable(&before, def.name, value.as_deref())?;
         if def.name == START_POSITION {
@@ -221,6 +238,15 @@ pub fn alter_mirror(
         .into_iter()
         .map(|(k, v)| (Str::from(k), v.map(Str::from)))
         .collect())
+}
+
+fn check_format(image: &Image, key: &str) -> Result<(), MirrorError> {
+    if policy::KEYS.contains(&key) && !image.allows_format(POLICY_FORMAT) {
+        return Err(MirrorError::InvalidConfig(format!(
+            "{key} needs tarn.format.version {POLICY_FORMAT}. Finalize the upgrade first"
+        )));
+    }
+    Ok(())
 }
 
 fn check_immutable(
@@ -247,12 +273,12 @@ fn check_immutable(
 
 /// A list value with entries added (once) and taken away.
 pub(super) fn merged(current: &str, add: &[String], remove: &[String]) -> String {
-    let mut list: Vec<String> = split_list(current)
-        .into_iter()
-        .filter(|e| !remove.contains(e))
-        .collect();
+    let remove = BTreeSet::from_iter(remove);
+    let mut list = split_list(current);
+    list.retain(|entry| !remove.contains(entry));
+    let mut known = BTreeSet::from_iter(list.iter().cloned());
     for entry in add {
-        if !list.contains(entry) {
+        if known.insert(entry.clone()) {
             list.push(entry.clone());
         }
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
-use tarn_metadata::{DesiredState, Image, Record};
+use tarn_metadata::{DesiredState, Image, PARTIAL_FAILURE_FORMAT, Record};
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_types::topics::is_internal;
 use tarn_wire::{Str, Uuid};
@@ -28,6 +28,13 @@ pub struct FailbackStep {
     pub planned_at_offset: i64,
     /// Of a begin: whether the copy keeps offsets. `None` leaves the stored choice.
     pub keep_offsets: Option<bool>,
+    /// Of a begin: see [`FailbackState::options`].
+    pub options: i16,
+    /// Of a finish: see [`FailbackState::differences`].
+    pub differences: i16,
+    /// Whether the caller has ALTER on the mirror. Any other can copy, but changes no state on
+    /// which the brokers act.
+    pub may_alter: bool,
     /// The time of the request.
     pub now_ms: i64,
 }
@@ -41,11 +48,21 @@ impl FailbackStep {
         let mut records = Vec::new();
         for topic in &self.topics {
             self.check_failed_over(image, topic)?;
-            if self.action == FailbackAction::Begin {
+            if self.action == FailbackAction::Begin && self.may_alter {
                 records.extend(fence::cancel(image, &self.mirror, topic));
             }
             let stored = FailbackState::of(image, &self.mirror, topic);
-            let next = self.next_state(topic, stored)?;
+            let mut next = self.next_state(topic, stored)?;
+            // An earlier format has no room for a claim, and the next run must know of this one.
+            if !image.allows_format(PARTIAL_FAILURE_FORMAT) && next.claimed_phase.take().is_some() {
+                next.phase = next.phase.max(FailbackPhase::Begun);
+            }
+            if self.may_alter && image.allows_format(PARTIAL_FAILURE_FORMAT) {
+                self.note_for_advice(&mut next);
+            }
+            if next.phase != stored.phase {
+                next.since_ms = self.now_ms;
+            }
             if next != stored {
                 records.push(next.to_record(image, &self.mirror, topic));
             }
@@ -72,15 +89,20 @@ impl FailbackStep {
         let mut next = stored;
         match self.action {
             FailbackAction::Begin => {
-                next.phase = stored.phase.max(FailbackPhase::Begun);
+                if self.may_alter {
+                    next.phase = stored.phase.max(FailbackPhase::Begun);
+                    next.is_released = false;
+                } else if stored.run_phase() == FailbackPhase::NotBegun {
+                    next.claimed_phase = Some(FailbackPhase::Begun);
+                }
                 next.run = self.run;
-                next.is_released = false;
                 next.keeps_offsets = self.keep_offsets.unwrap_or(stored.keeps_offsets);
             }
             FailbackAction::Release => {
                 next.run = Uuid::ZERO;
                 next.is_released = true;
             }
+            FailbackAction::Salvaged => {}
             _ if stored.run != self.run || self.run.is_zero() => {
                 let reason = if stored.is_released {
                     format!("topic {topic} was released")
@@ -91,26 +113,43 @@ impl FailbackStep {
                 };
                 return Err(MirrorError::InvalidStates(reason));
             }
-            FailbackAction::Copy => next.phase = FailbackPhase::Copying,
-            FailbackAction::Finish => next.phase = FailbackPhase::Finished,
+            FailbackAction::Copy => self.enter(FailbackPhase::Copying, &mut next),
+            FailbackAction::Finish => self.enter(FailbackPhase::Finished, &mut next),
             FailbackAction::Describe | FailbackAction::Confirm => {}
         }
-        if next.phase != stored.phase {
-            next.since_ms = self.now_ms;
-        }
         Ok(next)
+    }
+
+    fn note_for_advice(&self, state: &mut FailbackState) {
+        match self.action {
+            FailbackAction::Begin => state.options = self.options,
+            FailbackAction::Finish => state.differences = self.differences,
+            FailbackAction::Salvaged => state.salvaged_at_ms = self.now_ms,
+            _ => {}
+        }
+    }
+
+    fn enter(&self, phase: FailbackPhase, state: &mut FailbackState) {
+        if self.may_alter {
+            state.phase = phase;
+            state.claimed_phase = None;
+        } else {
+            state.claimed_phase = Some(phase);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use FailbackAction::{Begin, Confirm, Copy, Finish, Release};
-    use tarn_wire::messages::TopicRecord;
+    use tarn_wire::messages::{FeatureLevelRecord, TopicRecord};
 
     use super::super::definition::config_record;
     use super::*;
 
     const TOPIC_ID: Uuid = Uuid([9; 16]);
+    /// The run of a caller without ALTER.
+    const READER: u8 = 7;
 
     struct Cluster(Image);
 
@@ -147,6 +186,9 @@ mod tests {
                 topics: ["t".into()].into(),
                 planned_at_offset: self.0.offset(),
                 keep_offsets: None,
+                options: 3,
+                differences: 1,
+                may_alter: run != READER,
                 now_ms: 5,
             }
         }
@@ -177,6 +219,35 @@ mod tests {
             assert!(!cluster.accepts(1, action) && cluster.accepts(2, action));
         }
         assert_eq!(cluster.state().phase, FailbackPhase::Finished);
+    }
+
+    #[test]
+    fn a_reader_can_run_a_failback_but_not_declare_it_finished() {
+        use FailbackPhase::{Begun, Finished, NotBegun};
+        for (level, phase, run_phase) in [(4, Begun, Begun), (5, NotBegun, Finished)] {
+            let mut cluster = Cluster::failed_over();
+            cluster.apply(&[Record::FeatureLevel(FeatureLevelRecord {
+                name: "tarn.format.version".into(),
+                feature_level: level,
+                ..Default::default()
+            })]);
+            assert!(cluster.accepts(0, Release));
+            for action in [Begin, Copy, Confirm, Finish] {
+                assert!(cluster.accepts(READER, action));
+                assert_eq!(cluster.state().phase, phase);
+                assert!(cluster.state().is_released);
+            }
+            assert_eq!(cluster.state().run_phase(), run_phase);
+            let marks = |state: FailbackState| (state.options, state.differences);
+            assert_eq!(marks(cluster.state()), (0, 0));
+            assert!(cluster.accepts(1, Begin));
+            assert_eq!(cluster.state().phase, Begun);
+            assert!(cluster.accepts(1, Finish));
+            let stored = if level == 4 { (0, 0) } else { (3, 1) };
+            assert_eq!(marks(cluster.state()), stored);
+            assert!(cluster.accepts(READER, Begin) && cluster.accepts(READER, Copy));
+            assert_eq!(cluster.state().phase, Finished);
+        }
     }
 
     #[test]

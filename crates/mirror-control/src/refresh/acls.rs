@@ -70,7 +70,7 @@ impl Refresher {
         });
         let plan = plan.await.map_err(SourceError::Other)?;
         for acl in &plan.skipped {
-            found.note(Cause::Acl, &acl.to_string(), NEEDS_OWN_RULE);
+            found.note(Cause::ClusterAcl, &acl.to_string(), NEEDS_OWN_RULE);
         }
         *missing = plan.missing;
         let holds = |image: &Image, mirror: &str| follows_source(image, mirror) == Ok(true);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::config::{ConfigValue, topic as topic_keys};
-use tarn_mirror_model::config::exclusions::Exclusions;
+use tarn_mirror_model::config::exclusions::{Exclusions, MIN_ISR, MIN_ISR_SYNC};
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{CARRIED, MirrorConfig};
 use tarn_mirror_model::task::blocking;
@@ -54,13 +54,25 @@ pub(crate) struct UsableConfigs {
     pub unreadable: bool,
 }
 
-/// The values of the keys in [`CARRIED`] that a topic here has when none is set on it.
+/// The keys that a mirror carries, with the values that a topic here has when none is set on it.
 pub(crate) type InheritedConfigs = BTreeMap<&'static str, ConfigValue>;
 
 /// What a topic inherits from this broker.
-pub(crate) fn inherited_configs(replicas: &ReplicaManager) -> InheritedConfigs {
+pub(crate) fn inherited_configs(
+    replicas: &ReplicaManager,
+    config: &MirrorConfig,
+) -> InheritedConfigs {
     let value = |key: &&'static str| Some((*key, replicas.inherited_topic_config(key)?));
-    CARRIED.iter().filter_map(value).collect()
+    let min_isr = config.flag(MIN_ISR_SYNC).then_some(&MIN_ISR);
+    CARRIED.iter().chain(min_isr).filter_map(value).collect()
+}
+
+/// Whether a default of the source replaces the one here. It never lowers the durability.
+fn replaces_default(key: &str, at_source: &ConfigValue, here: &InheritedConfigs) -> bool {
+    match here.get(key) {
+        Some(local) if key == MIN_ISR => at_source.as_i64() > local.as_i64(),
+        local => local != Some(at_source),
+    }
 }
 
 /// Which of a source topic's configs may, can and must be set here.
@@ -77,7 +89,8 @@ pub(crate) fn usable_configs(
     };
     let own = entries.own.iter().map(|entry| (entry, true));
     let inherited = entries.inherited.iter();
-    let inherited = inherited.filter(|(key, _)| CARRIED.contains(&key.as_str()));
+    let is_carried = |key: &str| CARRIED.contains(&key) || here.contains_key(key);
+    let inherited = inherited.filter(|(key, _)| is_carried(key));
     let inherited = inherited.map(|entry| (entry, false));
     for ((key, value), is_own) in own.chain(inherited) {
         if is_excluded(key) || *key == topic_keys::MIRROR_NAME {
@@ -90,7 +103,7 @@ pub(crate) fn usable_configs(
         };
         match def.parse(value) {
             Ok(_) if is_own => usable.own.push((key.detach(), value.detach())),
-            Ok(parsed) if here.get(&**key) != Some(&parsed) => {
+            Ok(parsed) if replaces_default(key, &parsed, here) => {
                 usable.carried.push((key.detach(), value.detach()));
             }
             Ok(_) => {}
@@ -109,7 +122,7 @@ pub async fn joining(
     topics: &[SourceTopic],
 ) -> Result<(BTreeMap<Str, TopicAtSource>, BTreeMap<Str, String>), SourceError> {
     let excluded = Exclusions::of(config).map_err(|e| SourceError::Other(e.to_string()))?;
-    let here = inherited_configs(&broker.replicas);
+    let here = inherited_configs(&broker.replicas, config);
     let found = at_source(source, topics, &excluded, &here).await?;
     let cluster_id = broker.settings.cluster_id.clone();
     let names: Vec<Str> = found.keys().cloned().collect();
@@ -229,5 +242,18 @@ mod tests {
         assert!(usable.skipped[0].starts_with("retention.bytes:"));
         let usable = usable_configs(Some(&entries), |key| key.starts_with("retention"), &here);
         assert_eq!(usable.carried, pairs(&[carried[1]]));
+    }
+
+    #[test]
+    fn an_inherited_min_isr_is_carried_only_on_request_and_only_upward() {
+        let entries = SourceEntries {
+            own: Vec::new(),
+            inherited: pairs(&[(MIN_ISR, "2")]),
+        };
+        for (local, carried) in [(None, 0), (Some(1), 1), (Some(2), 0), (Some(3), 0)] {
+            let here = local.map(|count| (MIN_ISR, ConfigValue::Integer(count)));
+            let usable = usable_configs(Some(&entries), |_| false, &here.into_iter().collect());
+            assert_eq!(usable.carried.len(), carried, "{local:?}");
+        }
     }
 }

@@ -30,7 +30,7 @@ impl Refresher {
         found: &mut Found,
     ) -> Result<(), SourceError> {
         let excluded = Exclusions::of(config).map_err(|e| SourceError::Other(e.to_string()))?;
-        let here = ask::inherited_configs(&self.broker.replicas);
+        let here = ask::inherited_configs(&self.broker.replicas, config);
         for names in topics.chunks(NAMES_PER_REQUEST_MAX) {
             let described = match source.topic_configs(names.to_vec()).await {
                 Err(error @ (SourceError::Unsupported(_) | SourceError::Denied(_))) => {

@@ -75,12 +75,12 @@ impl Refresher {
         }
         let status = self.status(mirror);
         Fence::all(&image, mirror)
-            .filter_map(|(topic, state)| notice(&status, &topic, state))
+            .filter_map(|(topic, state)| notice(&status, mirror, &topic, state))
             .collect()
     }
 }
 
-fn notice(status: &MirrorStatus, topic: &Str, state: Fence) -> Option<Notice> {
+fn notice(status: &MirrorStatus, mirror: &str, topic: &Str, state: Fence) -> Option<Notice> {
     const FENCED: &str = "a failover or a promotion has fenced writes at the source";
     let exists = match status.fences.get(topic) {
         Some((seen, exists)) if *seen == state => *exists,
@@ -88,10 +88,7 @@ fn notice(status: &MirrorStatus, topic: &Str, state: Fence) -> Option<Notice> {
     };
     let (cause, text) = match state {
         Fence::Kept if exists => {
-            let text = format!(
-                "{FENCED}; to lift the fence, run tarn mirror unfence, or --promote --lift-fence \
-                 --topic {topic}"
-            );
+            let text = format!("{FENCED}; to lift the fence: tarn mirror unfence {mirror} {topic}");
             (Cause::Fence, text)
         }
         Fence::Released if exists => {

@@ -160,7 +160,7 @@ fn event(mirror: &str, key: &ProblemKey, text: &str) -> Event {
         return Event::of_topic(mirror, &topic, EventKind::Refresh, text);
     }
     let kind = match cause {
-        Cause::Acl => EventKind::Acl,
+        Cause::Acl | Cause::ClusterAcl => EventKind::Acl,
         _ => EventKind::Refresh,
     };
     Event::of_mirror(mirror, kind, format!("{item}: {text}"))

@@ -272,6 +272,7 @@ impl Refresher {
         let synced = ask::within(STEP_MS_MAX, synced).await;
         if step(found, ACLS_STEP, synced) {
             found.complete(Cause::Acl);
+            found.complete(Cause::ClusterAcl);
         }
         let synced = self.sync_quotas(mirror, source, config, found);
         let synced = ask::within(STEP_MS_MAX, synced).await;
@@ -449,6 +450,9 @@ impl Refresher {
         let reachability = self.source(mirror).map(|source| source.reachability());
         let mut status = running.status.lock();
         let Some(error) = error else {
+            if reachability == Some(Reachability::Reachable) {
+                status.former_bootstrap = None;
+            }
             if status.error.take().is_some() {
                 self.record(mirror, "", "the refresh from the source succeeded again");
             }
@@ -490,6 +494,7 @@ fn leave_to_coordinator(found: &mut Found) {
     found.complete(Cause::Quota);
     found.complete(Cause::GroupConfigs);
     found.complete(Cause::Acl);
+    found.complete(Cause::ClusterAcl);
     found.complete(Cause::Unjoined);
     found.complete(Cause::TopicConfigs);
 }

@@ -13,7 +13,7 @@ use tarn_mirror_model::archive::undo_since_ms;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
-use tarn_replica::Partition;
+use tarn_replica::{ArchiveBaseline, Partition};
 use tarn_tiering::manifest_id;
 use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::Uuid;
@@ -77,11 +77,25 @@ impl Highest {
     }
 }
 
+/// The last sample of a partition.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     start_offset: i64,
+    is_leader: bool,
     retention_ms: Highest,
     retention_bytes: Highest,
+}
+
+impl Seen {
+    fn of_baseline(baseline: ArchiveBaseline, now: TimeMs) -> Seen {
+        let mut seen = Seen {
+            start_offset: baseline.start_offset,
+            ..Seen::default()
+        };
+        seen.retention_ms.update(baseline.retention_ms, now);
+        seen.retention_bytes.update(baseline.retention_bytes, now);
+        seen
+    }
 }
 
 /// What is known of the archived partitions on this broker.
@@ -90,25 +104,30 @@ pub(super) struct Watch(BTreeMap<TopicIdPartition, Seen>);
 
 impl Watch {
     pub(super) async fn check(&mut self, archive: &Archive) {
-        let (before, now_ms) = (std::mem::take(&mut self.0), archive.broker.now_ms());
-        if archive.enabled.borrow().is_empty() {
-            return;
-        }
+        let samples = std::mem::take(&mut self.0);
+        let now = TimeMs(archive.broker.now_ms());
         for partition in archive.broker.replicas.partitions() {
-            let (log, config) = (partition.log(), partition.log().config());
+            let config = partition.log().config();
             if config.archive.is_none() {
                 continue;
             }
             let key = TopicIdPartition::new(partition.topic_id(), partition.index());
-            let (known, start) = (before.get(&key), log.log_start_offset());
-            let mut seen = known.copied().unwrap_or_default();
-            let deleted = std::mem::replace(&mut seen.start_offset, start)..start;
-            seen.retention_ms
-                .update(config.retention_ms, TimeMs(now_ms));
-            seen.retention_bytes
-                .update(config.retention_bytes, TimeMs(now_ms));
+            // In this order, because the baseline moves first.
+            let start_offset = partition.log().log_start_offset();
+            let baseline = partition.archive_baseline();
+            let previous = samples.get(&key).copied();
+            let previous = previous.unwrap_or_else(|| Seen::of_baseline(baseline, now));
+            let mut seen = Seen {
+                start_offset,
+                is_leader: partition.is_leader(),
+                ..previous
+            };
+            seen.retention_ms.update(config.retention_ms, now);
+            seen.retention_bytes.update(config.retention_bytes, now);
             self.0.insert(key, seen);
-            if known.is_some() && !deleted.is_empty() && partition.is_leader() {
+            let deleted = previous.start_offset.max(baseline.start_offset)..start_offset;
+            // The next leader may have taken its sample while it was still a follower.
+            if !deleted.is_empty() && (seen.is_leader || previous.is_leader) {
                 archive.judge(&partition, deleted, seen).await;
             }
         }

@@ -25,6 +25,20 @@ use super::{Archive, time_text};
 use crate::drill;
 
 const BROKER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Bounds on the topic configs of a restore, which are copied for each of its topics.
+const CONFIGS_MAX: usize = 128;
+const CONFIG_BYTES_MAX: usize = 16 << 10;
+
+fn check_configs(request: &Request) -> Result<(), MirrorError> {
+    let configs = request.configs.iter();
+    let sizes = configs.map(|config| config.name.len() + config.value.len());
+    if request.configs.len() > CONFIGS_MAX || sizes.sum::<usize>() > CONFIG_BYTES_MAX {
+        return Err(rejected(format!(
+            "a restore takes at most {CONFIGS_MAX} topic configs with {CONFIG_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(())
+}
 
 fn check_rights(
     caller: &Caller,
@@ -62,6 +76,7 @@ impl Archive {
         let action = ArchiveAction::from_wire(request.action)
             .ok_or_else(|| unknown_action(request.action))?;
         check_rights(caller, action, &request)?;
+        check_configs(&request)?;
         match action {
             ArchiveAction::ReplaceBucket => return self.replace_bucket(caller).await,
             ArchiveAction::Move => return self.hand_over(request.drained_brokers).await,

@@ -2,8 +2,8 @@
 //! it remembers of each mirror, in `archive/MIRROR/summary`. Both outlive the mirror.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -38,16 +38,8 @@ pub(super) struct PointStore {
 }
 
 fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let (folder, unfinished) = (
-        path.parent().unwrap_or(path),
-        path.with_file_name("new.tmp"),
-    );
-    private::create_dir_all(folder)?;
-    let mut file = private::create_file(&unfinished)?;
-    file.write_all(bytes)?;
-    file.sync_data()?;
-    fs::rename(&unfinished, path)?;
-    File::open(folder)?.sync_all()
+    private::create_dir_all(path.parent().unwrap_or(path))?;
+    private::replace_file(path, &path.with_file_name("new.tmp"), bytes)
 }
 
 fn load_mirror(folder: &Path, stored: &mut Stored) -> io::Result<()> {

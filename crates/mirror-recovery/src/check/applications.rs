@@ -1,29 +1,29 @@
 //! The item `applications`: software that keeps its position outside a consumer group.
 
-use tarn_mirror_model::config::applications::{SCHEMA_TOPICS, is_connect_offsets};
-use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::config::applications::{SCHEMA_TOPICS, SPARK_GROUPS, is_connect_offsets};
+use tarn_mirror_model::config::patterns::{Patterns, escaped};
 use tarn_security::acl::Resource;
 
 use super::facts::Facts;
 use super::report::Item::Applications;
-use super::report::{Problem, Report};
+use super::report::{Problem, Remedy, Report};
 
-/// The default prefix of the groups of Spark's queries.
-const SPARK_GROUPS: &str = "spark-kafka-source";
-
-const UNSELECTED: Problem = Applications.warn(
+const UNSELECTED: Problem<'_> = Applications.warn(
     "Flink jobs that may have no checkpoint to restore after a failover:",
     "Add their transactional ids to mirror.transactions.two.phase.ids, retain several \
      checkpoints, and fail over with --consistent.",
+    Remedy::CorrectMirror,
 );
-const NO_GAP: Problem = Applications.warn(
+const NO_GAP: Problem<'_> = Applications.warn(
     "Applications that can skip new records after a failover:",
     "Set mirror.failover.offset.gap to more offsets than a partition can lose.",
+    Remedy::SetOffsetGap,
 );
-const NOT_REWOUND: Problem = Applications.warn(
+const NOT_REWOUND: Problem<'_> = Applications.warn(
     "Offsets topics whose source connectors can skip input after a failover:",
     "Resolve the item consistent-point, and fail over with --consistent. Otherwise rewind the \
      connectors after the failover.",
+    Remedy::Decide,
 );
 
 pub(super) fn check(facts: &Facts, report: &mut Report) {
@@ -31,14 +31,26 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     let has_gap = facts.config.offset_gap(&facts.image) > Some(0);
     let two_phase = Patterns::shared(&facts.config.two_phase_ids()).unwrap_or_default();
     let jobs = facts.sync_status.iter().flat_map(|it| it.flink_jobs.iter());
-    for (job, id) in jobs.filter(|(job, _)| !facts.ignored.matches(job)) {
+    let jobs = jobs.filter(|(job, _)| !facts.ignored.matches(job));
+    let missing = jobs.clone().filter(|(_, id)| !two_phase.matches(id));
+    let mut list = facts.config.two_phase_ids();
+    list.extend(
+        missing
+            .clone()
+            .map(|(job, _)| format!("{}-[0-9]+-[0-9]+", escaped(job))),
+    );
+    let mut unselected = UNSELECTED;
+    if report.may_list(missing.map(|(_, id)| Resource::transactional_id(id))) {
+        unselected.remedy = Remedy::SelectTwoPhase(&list);
+    }
+    for (job, id) in jobs {
         let named = &[Resource::transactional_id(id)];
         if two_phase.matches(id) {
             let text = format_args!("Flink job {job} needs a failover with --consistent");
             report.add(Applications.note(), named, text);
         } else {
             let text = format_args!("Transactional ids {job}-SUBTASK-NUMBER have Flink's form");
-            report.add(UNSELECTED, named, text);
+            report.add(unselected, named, text);
         }
         if !has_gap {
             let text = format_args!("Flink job {job} stores its offsets in checkpoints");

@@ -7,7 +7,7 @@ use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
 use super::facts::mirrored_topics;
 use super::report::Item::Disk;
-use super::report::Problem;
+use super::report::{Problem, Remedy};
 use crate::archive::Archive;
 
 /// Shorter than the coordinator's wait for this broker.
@@ -15,12 +15,21 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 
 const REPAIR: &str = "Restore access to the bucket of archive.url. Until then, consumers can read \
                       only the records that are on disk.";
-const UNREADABLE: Problem = Disk.fail("Brokers that cannot read remote records:", REPAIR);
-const SILENT: Problem = Disk.unknown("Brokers whose bucket did not respond:", REPAIR);
-const FAILING: Problem = Disk.warn(
+const UNREADABLE: Problem<'_> = Disk.fail(
+    "Brokers that cannot read remote records:",
+    REPAIR,
+    Remedy::RestoreBucket,
+);
+const SILENT: Problem<'_> = Disk.unknown(
+    "Brokers whose bucket did not respond:",
+    REPAIR,
+    Remedy::RestoreBucket,
+);
+const FAILING: Problem<'_> = Disk.warn(
     "Problems with the bucket:",
     "Correct what the error names. Until then, records stay on disk, and the bucket may lack \
      restore points.",
+    Remedy::RestoreBucket,
 );
 
 /// Reads the archive's marker, and adds what the background work has found.
@@ -51,7 +60,8 @@ pub(super) async fn probe(
     let failures = archive.bucket_failures(mirror, Duration::ZERO);
     found.extend(failures.into_iter().map(|text| (FAILING, text)));
     let id = broker.id();
-    let item =
-        |(problem, text): (Problem, String)| problem.to_wire(None, format!("Broker {id}: {text}"));
+    let item = |(problem, text): (Problem<'_>, String)| {
+        problem.to_wire(None, format!("Broker {id}: {text}"))
+    };
     found.into_iter().map(item).collect()
 }

@@ -14,25 +14,29 @@ use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 use super::facts::Facts;
 use super::local::ClientListener;
 use super::report::Item::Clients;
-use super::report::{Problem, Report};
+use super::report::{Problem, Remedy, Report};
 
-const UNCOVERED: Problem = Clients.fail(
+const UNCOVERED: Problem<'_> = Clients.fail(
     "Advertised names that the certificate does not cover:",
     "Add them to the certificate's subject alternative names.",
+    Remedy::RenewCertificate,
 );
 const OWN_LISTENER: &str = "Give the source a listener whose names do not move, and set the \
     mirror's bootstrap.servers to it.";
-const SHARED_ADDRESS: Problem = Clients.fail(
+const SHARED_ADDRESS: Problem<'_> = Clients.fail(
     "Addresses of a standby listener that the mirror uses:",
     OWN_LISTENER,
+    Remedy::ConfigureSource,
 );
-const SHARED_HOST: Problem = Clients.warn(
+const SHARED_HOST: Problem<'_> = Clients.warn(
     "Host names of a standby listener that the mirror uses:",
     OWN_LISTENER,
+    Remedy::ConfigureSource,
 );
-const MISSING: Problem = Clients.fail(
+const MISSING: Problem<'_> = Clients.fail(
     "Brokers that lack a standby listener of this mirror:",
     "Set the same listener.name.NAME.standby.mirror on every broker.",
+    Remedy::ConfigureBrokers,
 );
 
 fn is_standby(settings: &BrokerSettings, mirror: &str, listener: &str) -> bool {
@@ -131,7 +135,7 @@ fn shared_names(facts: &Facts, report: &mut Report) {
 }
 
 /// What it means if the mirror connects to `used`, and `advertised` moves to this cluster.
-fn overlap(used: &HostPort, advertised: &HostPort, is_standby: bool) -> Option<Problem> {
+fn overlap(used: &HostPort, advertised: &HostPort, is_standby: bool) -> Option<Problem<'static>> {
     if !used.host.eq_ignore_ascii_case(&advertised.host) {
         return None;
     }

@@ -8,25 +8,40 @@ use tarn_types::topics::{MIRROR_HISTORY, is_internal};
 
 use super::facts::Facts;
 use super::report::Item::{Brokers, Certificates, Disk, NodeIds, Replication, Verify};
-use super::report::{Problem, Report, span};
+use super::report::{Problem, Remedy, Report, span};
 use super::verified::UNREAD;
 
-const MIN_ISR: &str = "min.insync.replicas";
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
 const START: &str = "Start the nodes that are down.";
-const NO_QUORUM: Problem = Brokers.fail("The controller quorum does not respond", START);
-const NO_COORDINATOR: Problem = Brokers.fail("The mirror's coordinator is not available", START);
-const DOWN: Problem = Brokers.warn(
+const NO_QUORUM: Problem<'_> = Brokers.fail(
+    "The controller quorum does not respond",
+    START,
+    Remedy::StartNodes,
+);
+const NO_COORDINATOR: Problem<'_> = Brokers.fail(
+    "The mirror's coordinator is not available",
+    START,
+    Remedy::StartNodes,
+);
+const DOWN: Problem<'_> = Brokers.warn(
     "Brokers that are down:",
     "Start them, or unregister those that are retired.",
+    Remedy::StartNodes,
 );
 const SILENT: &str = "Brokers that did not report:";
 const CHECK_BROKER: &str = "Check again when every broker responds and runs this release.";
-const OFFLINE: Problem = Replication.fail("Partitions without a leader:", START);
-const BELOW_MIN_ISR: Problem = Replication.fail("Partitions below min.insync.replicas:", START);
-const UNDER_REPLICATED: Problem = Replication.warn(
+const OFFLINE: Problem<'_> =
+    Replication.fail("Partitions without a leader:", START, Remedy::StartNodes);
+const BELOW_MIN_ISR: Problem<'_> = Replication.fail(
+    "Partitions below min.insync.replicas:",
+    START,
+    Remedy::StartNodes,
+);
+const UNDER_REPLICATED: Problem<'_> = Replication.warn(
     "Under-replicated partitions:",
     "Start the nodes that are down, and let their replicas catch up.",
+    Remedy::StartNodes,
 );
 
 pub(super) fn brokers(facts: &Facts, report: &mut Report) {
@@ -53,7 +68,11 @@ pub(super) fn brokers(facts: &Facts, report: &mut Report) {
             Err(error) => {
                 for item in [Brokers, Disk, Certificates] {
                     let text = format!("Broker {id}: {error}");
-                    report.add(item.unknown(SILENT, CHECK_BROKER), &[], text);
+                    report.add(
+                        item.unknown(SILENT, CHECK_BROKER, Remedy::StartNodes),
+                        &[],
+                        text,
+                    );
                 }
             }
         }

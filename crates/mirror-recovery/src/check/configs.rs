@@ -9,35 +9,55 @@ use tarn_mirror_source::seam::SourceError;
 use tarn_security::acl::Resource;
 use tarn_wire::Str;
 
+use super::cluster::MIN_ISR;
 use super::facts::Facts;
 use super::local;
 use super::report::Item::Configs;
-use super::report::{Problem, Report};
+use super::report::{Problem, Remedy, Report};
 use crate::configs::ConfigDifference;
 
 const ALIGN: &str = "Set the source's value on this cluster, or copy a topic config with \
                      mirror.topic.properties.include. To accept a difference, add the config's \
                      name to mirror.check.ignore.names.";
-const LOSES_RECORDS: Problem = Configs.fail(
+const LOSES_RECORDS: Problem<'_> = Configs.fail(
     "Configs that would remove copied records after a failover:",
     ALIGN,
+    Remedy::ConfigureBrokers,
 );
-const REJECTS: Problem = Configs.fail("Limits that are stricter than at the source:", ALIGN);
-const RENAMES: Problem = Configs.fail("Kerberos rules that differ from the source's:", ALIGN);
-const KEEPS_LESS: Problem = Configs.warn("Configs that keep less than at the source:", ALIGN);
-const WEAKER: Problem = Configs.warn("Configs that offer less than at the source:", ALIGN);
-const CARRIED: Problem = Configs.warn(
+const REJECTS: Problem<'_> = Configs.fail(
+    "Limits that are stricter than at the source:",
+    ALIGN,
+    Remedy::ConfigureBrokers,
+);
+const RENAMES: Problem<'_> = Configs.fail(
+    "Kerberos rules that differ from the source's:",
+    ALIGN,
+    Remedy::ConfigureBrokers,
+);
+const KEEPS_LESS: Problem<'_> = Configs.warn(
+    "Configs that keep less than at the source:",
+    ALIGN,
+    Remedy::ConfigureBrokers,
+);
+const WEAKER: Problem<'_> = Configs.warn(
+    "Configs that offer less than at the source:",
+    ALIGN,
+    Remedy::ConfigureBrokers,
+);
+const CARRIED: Problem<'_> = Configs.warn(
     "Defaults of the source that only topic configs preserve:",
     "Set the broker configs in the details on this cluster, or add their names to \
      mirror.check.ignore.names. Tools that manage topics declaratively remove topic configs that \
      they did not set.",
+    Remedy::ConfigureBrokers,
 );
-const UNREAD: Problem = Configs.unknown(
+const UNREAD: Problem<'_> = Configs.unknown(
     "The source did not report its current state",
     "Check again when the source responds.",
+    Remedy::RestoreSource,
 );
 
-fn problem(found: &ConfigDifference, expiring: &BTreeSet<Str>) -> Problem {
+fn problem(found: &ConfigDifference, expiring: &BTreeSet<Str>) -> Problem<'static> {
     if found.loses_records(expiring) {
         return LOSES_RECORDS;
     }
@@ -64,6 +84,37 @@ fn problem(found: &ConfigDifference, expiring: &BTreeSet<Str>) -> Problem {
         Effect::LessDurable | Effect::LacksFeature => WEAKER,
         Effect::KeepsLonger | Effect::Other => Configs.note(),
     }
+}
+
+/// A feature that this cluster lacks needs more than a topic config.
+fn topic_remedy(found: &ConfigDifference) -> Option<Remedy<'_>> {
+    let difference = &found.difference;
+    let is_settable = found.topic.is_some()
+        && topic::find(difference.name).is_some()
+        && difference.effect != Effect::LacksFeature;
+    let value = difference.from.as_deref().filter(|_| is_settable)?;
+    Some(Remedy::SetTopicConfig(difference.name, value))
+}
+
+/// Whether the topic has too few replicas for the source's `min.insync.replicas`. No config
+/// resolves that, and the `replication` item reports the missing replicas.
+fn lacks_replicas(facts: &Facts, found: &ConfigDifference) -> bool {
+    let difference = &found.difference;
+    let value = difference
+        .from
+        .as_ref()
+        .filter(|_| difference.name == MIN_ISR);
+    let wanted = value.and_then(|value| value.parse::<usize>().ok());
+    let topic = found
+        .topic
+        .as_ref()
+        .and_then(|name| facts.image.topic(name));
+    topic.zip(wanted).is_some_and(|(topic, wanted)| {
+        topic
+            .partitions
+            .iter()
+            .any(|partition| partition.replicas.len() < wanted)
+    })
 }
 
 pub(super) fn check(facts: &Facts, report: &mut Report) {
@@ -93,7 +144,12 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             Some(topic) => Resource::topic(topic),
             None => Resource::CLUSTER,
         };
-        report.add(problem(found, &expiring), &[named], found.text());
+        let problem = match lacks_replicas(facts, found) {
+            true => Configs.note(),
+            false => problem(found, &expiring),
+        };
+        let remedy = topic_remedy(found).unwrap_or(problem.remedy);
+        report.add(problem.with(remedy), &[named], found.text());
     }
 }
 
@@ -107,7 +163,7 @@ fn carried_defaults(facts: &Facts, report: &mut Report) {
             || difference.effect == Effect::DropsTombstonesEarlier;
         let mut accepted = facts.settings.ignored_names.iter();
         let problem = if removes_data && !accepted.any(|name| name == synonym.name) {
-            CARRIED
+            CARRIED.with(Remedy::SetBrokerConfig(synonym.name, value))
         } else {
             Configs.note()
         };

@@ -1,8 +1,11 @@
 //! The items about the copy itself: `source`, `partitions` and `rpo`.
 
+use std::collections::BTreeSet;
+
 use tarn_client::ConnectFault;
 use tarn_metadata::DesiredState;
 use tarn_mirror_control::describe::DescribedPartition;
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words;
 use tarn_mirror_source::seam::Reachability;
@@ -10,43 +13,71 @@ use tarn_security::acl::Resource;
 
 use super::facts::Facts;
 use super::report::Item::{Partitions, Rpo, Source};
-use super::report::{Problem, Report, span};
+use super::report::{Problem, Remedy, Report, span};
 
-const UNREACHABLE: Problem = Source.warn(
+const UNREACHABLE: Problem<'_> = Source.warn(
     "The source cannot be reached",
     "A failover does not need the source. If it is up, check the network and the mirror's \
      bootstrap.servers and credentials.",
+    Remedy::RestoreSource,
 );
-const NOT_AUTHENTICATED: Problem = Source.warn(
+const NOT_AUTHENTICATED: Problem<'_> = Source.warn(
     "The mirror cannot authenticate with the source",
     "Correct the mirror's credentials with tarn mirror config. This is no reason to fail over.",
+    Remedy::CorrectMirror,
 );
-const SEE_STATUS: &str = "tarn mirror status shows the cause.";
-const EMPTY: Problem = Partitions.fail(
+const EMPTY: Problem<'_> = Partitions.fail(
     "The mirror has no topic to fail over",
     "Add topics with tarn mirror add.",
+    Remedy::Decide,
 );
 const RETURN: &str = "Return the topics with tarn mirror failback, or add them to \
                       mirror.check.ignore.names.";
-const ALL_FAILED_OVER: Problem = Partitions.fail("No topic is mirrored", RETURN);
-const FAILED: Problem = Partitions.fail(
+const ALL_FAILED_OVER: Problem<'_> =
+    Partitions.fail("No topic is mirrored", RETURN, Remedy::Decide);
+const FAILED: Problem<'_> = Partitions.fail(
     "Failed partitions:",
     "Resolve the error, and then run tarn mirror resume.",
+    Remedy::ResolveError,
 );
-const PAUSED: Problem = Partitions.warn("Paused topics:", "Run tarn mirror resume.");
-const FAILED_OVER: Problem = Partitions.warn("Topics that have already failed over:", RETURN);
-const NOT_FETCHING: Problem = Partitions.warn("Partitions that are not mirroring:", SEE_STATUS);
-const NO_STATE: Problem = Partitions.unknown("Partitions in an unknown state:", SEE_STATUS);
-const BEHIND: Problem = Rpo.fail(
+const LOST: Problem<'_> = Partitions.fail(
+    "Failed partitions of topics that the source has lost:",
+    "This cluster has the only copy. If the deletion was a mistake, run tarn mirror undo.",
+    Remedy::Undo,
+);
+const PAUSED: Problem<'_> =
+    Partitions.warn("Paused topics:", "Run tarn mirror resume.", Remedy::Resume);
+const FAILED_OVER: Problem<'_> = Partitions.warn(
+    "Topics that have already failed over:",
+    RETURN,
+    Remedy::Decide,
+);
+const NOT_FETCHING: Problem<'_> = Partitions.warn(
+    "Partitions that are not mirroring:",
+    "Wait until they have started. They need a leader on both clusters.",
+    Remedy::Wait,
+);
+const NO_STATE: Problem<'_> = Partitions.unknown(
+    "Partitions in an unknown state:",
+    "Start the brokers that lead them.",
+    Remedy::StartNodes,
+);
+const BEHIND: Problem<'_> = Rpo.fail(
     "Partitions that lag by more than the RPO limit:",
     "Let the mirror catch up. tarn mirror status shows errors and throttles.",
+    Remedy::Wait,
 );
-const SILENT: Problem = Rpo.fail(
+const SILENT: Problem<'_> = Rpo.fail(
     "Partitions without a fetch within the RPO limit:",
     "Restore mirroring. If the source is lost, tarn mirror failover --dry-run shows the known \
      loss.",
+    Remedy::RestoreSource,
 );
-const NO_LAG: Problem = Rpo.unknown("Partitions whose lag is unknown:", SEE_STATUS);
+const NO_LAG: Problem<'_> = Rpo.unknown(
+    "Partitions whose lag is unknown:",
+    "Wait for their first fetch. It needs a leader on both clusters.",
+    Remedy::Wait,
+);
 
 pub(super) fn source(facts: &Facts, report: &mut Report) {
     report.passing(Source, "The source responds");
@@ -75,6 +106,11 @@ pub(super) fn partitions(facts: &Facts, report: &mut Report) {
         };
         report.add(problem, &[], text);
     }
+    let lost = facts
+        .notices
+        .iter()
+        .filter(|notice| notice.cause == Cause::LostTopic);
+    let lost = BTreeSet::from_iter(lost.filter_map(|notice| notice.subject.topic()));
     for topic in &facts.described {
         let (name, named) = (&topic.name, &[Resource::topic(&topic.name)]);
         match facts.image.membership(name).map(|it| it.desired) {
@@ -92,6 +128,7 @@ pub(super) fn partitions(facts: &Facts, report: &mut Report) {
         count += topic.partitions.len();
         for it in &topic.partitions {
             let problem = match it.state {
+                MirrorState::Failed if lost.contains(name) => LOST,
                 MirrorState::Failed => FAILED,
                 MirrorState::Unknown => NO_STATE,
                 state if state.is_fetching() => continue,
@@ -125,6 +162,10 @@ pub(super) fn rpo(facts: &Facts, report: &mut Report) {
     let topics = facts.described.iter();
     for topic in topics.filter(|it| facts.mirrored.contains(&it.name)) {
         let (name, named) = (&topic.name, &[Resource::topic(&topic.name)]);
+        let silent = match facts.image.membership(name).map(|member| member.desired) {
+            Some(DesiredState::Paused) => SILENT.with(Remedy::Resume),
+            _ => SILENT,
+        };
         for it in &topic.partitions {
             let (index, rpo_ms) = (it.partition, rpo_ms(it, facts.now_ms));
             worst_ms = worst_ms.zip(rpo_ms).map(|(a, b)| a.max(b));
@@ -132,7 +173,7 @@ pub(super) fn rpo(facts: &Facts, report: &mut Report) {
                 None => (NO_LAG, "has an unknown lag".to_owned()),
                 Some(ms) if ms <= limit_ms => continue,
                 Some(ms) if it.lag_detail.unknown_since_ms.is_some() => {
-                    (SILENT, format!("may be up to {} behind", span(ms)))
+                    (silent, format!("may be up to {} behind", span(ms)))
                 }
                 Some(ms) => (BEHIND, format!("is {} behind", span(ms))),
             };

@@ -8,6 +8,7 @@ use tarn_mirror_control::describe::{DescribedTopic, stored_until};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::config::check::CheckSettings;
 use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::config::policy::FENCE;
 use tarn_mirror_model::notice::Notice;
 use tarn_mirror_model::task::{blocking, join_all};
 use tarn_security::acl::Rights;
@@ -51,8 +52,7 @@ impl Checks {
         let source = self.readiness.refresher.source(mirror);
         let source = source.ok_or_else(|| unavailable("this broker has not loaded the mirror"))?;
         let mirrored = mirrored_topics(&broker.image(), mirror);
-        let known = self.mirrors.lock().get(mirror).map(|it| it.survey.clone());
-        let mut survey: Survey = known.unwrap_or_default();
+        let mut survey = self.last_survey(mirror).unwrap_or_default();
         let configs = &self.readiness.configs;
         let health = &self.readiness.losses.source_health;
         let at_source = async {
@@ -70,7 +70,8 @@ impl Checks {
                 error.map_or(Ok(()), Err)?;
                 within(source_wait, self.group_findings(mirror, rights, &mirrored)).await
             };
-            let updated = survey.update(broker, &*source, source_wait);
+            let fences = broker.config(mirror).flag(FENCE);
+            let updated = survey.update(broker, &*source, fences, source_wait);
             let probed = health.probe(mirror, source_wait * u32::from(is_reachable));
             let ((), (), findings, config_errors) =
                 tokio::join!(updated, probed, findings, read_configs);
@@ -109,6 +110,10 @@ impl Checks {
             quorum_error: quorum.err(),
             is_coordinator: self.is_coordinator(mirror),
         })
+    }
+
+    fn last_survey(&self, mirror: &str) -> Option<Survey> {
+        Some(self.mirrors.lock().get(mirror)?.survey.clone())
     }
 
     /// The check of a promote, which writes nothing.

@@ -1,65 +1,101 @@
 //! The items about consumers and transactions: `groups`, `consistent-point` and `features`.
 
 use tarn_metadata::{APPLICATION_FORMAT, FORMAT_LATEST, FORMAT_VERSION, TRANSACTION_VERSION};
-use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::config::patterns::{Patterns, escaped};
+use tarn_mirror_model::config::policy::CONSISTENT;
 use tarn_mirror_model::words::subject;
-use tarn_security::acl::Resource;
+use tarn_security::acl::{Operation, Resource};
+use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 use super::facts::Facts;
+use super::grants;
 use super::report::Item::{ConsistentPoint, Features, Groups};
-use super::report::{Problem, Report, span};
+use super::report::{Problem, Remedy, Report, span};
 use crate::consistent::status::NoPoint;
 use crate::offsets::promotion::Risk;
 
 /// How much longer than three intervals the last complete sync may be ago.
 const SYNC_SLACK_MS: i64 = 30_000;
+/// Maximum number of groups that one command includes.
+const LISTED_MAX: usize = 100;
 
-const SEE_STATUS: &str = "tarn mirror status --groups shows the offsets of each group.";
-const NOT_SYNCED: Problem = Groups.fail("Groups that cannot be synced:", SEE_STATUS);
-const DIFFERENT: Problem = Groups.warn("Groups whose offsets may differ:", SEE_STATUS);
-const NOT_COMPARED: Problem = Groups.unknown(
+const LET_SYNC: &str = "Stop the groups' consumers on this cluster, and keep the coordinators of \
+    both clusters available. tarn mirror status --groups shows the offsets.";
+const NOT_SYNCED: Problem<'_> = Groups.fail(
+    "Groups that cannot be synced:",
+    LET_SYNC,
+    Remedy::ResolveError,
+);
+const DIFFERENT: Problem<'_> = Groups.warn(
+    "Groups whose offsets may differ:",
+    LET_SYNC,
+    Remedy::ResolveError,
+);
+const NOT_COMPARED: Problem<'_> = Groups.unknown(
     "The offsets of the two clusters cannot be compared",
     "Check again when the source and all brokers respond.",
+    Remedy::Wait,
 );
-const STALE: Problem = Groups.warn("The last complete sync is overdue", SEE_STATUS);
-const NOT_INCLUDED: Problem = Groups.warn(
+const STALE: Problem<'_> = Groups.warn(
+    "The last complete sync is overdue",
+    LET_SYNC,
+    Remedy::ResolveError,
+);
+const NOT_INCLUDED: Problem<'_> = Groups.warn(
     "Groups that read mirrored topics but are not included:",
     "Add them to mirror.groups.include, or to mirror.groups.exclude if they need no offsets.",
+    Remedy::CorrectMirror,
 );
 const RELEASE: &str = "Let the topics that they wait for catch up, or name each group's output \
                        topics in mirror.groups.outputs.";
-const HELD: Problem = Groups.warn("Groups whose offsets are held back:", RELEASE);
-const HELD_LONG: Problem = Groups.fail("Groups held back for longer than the RPO limit:", RELEASE);
-const NOT_TRACKED_YET: Problem = ConsistentPoint.unknown(
+const HELD: Problem<'_> = Groups.warn("Groups whose offsets are held back:", RELEASE, Remedy::Wait);
+const HELD_LONG: Problem<'_> = Groups.fail(
+    "Groups held back for longer than the RPO limit:",
+    RELEASE,
+    Remedy::Wait,
+);
+const NOT_TRACKED_YET: Problem<'_> = ConsistentPoint.unknown(
     "The state of transaction tracking is not known yet",
     "Check again after the next sync of group offsets.",
+    Remedy::Wait,
 );
-const NO_POINT: Problem = ConsistentPoint.fail(
+const NO_POINT: Problem<'_> = ConsistentPoint.fail(
     "The topics have transactions, but a consistent failover is not possible",
     "Resolve the cause. To accept that a failover can tear transactions, set \
      mirror.transactions.tracking.enable=false.",
+    Remedy::ResolveError,
 );
-const NOT_TRACKED: Problem = ConsistentPoint.warn(
+const NO_CONFIGURED_POINT: Problem<'_> = ConsistentPoint.fail(
+    "The mirror is configured for a consistent failover, which is not possible",
+    "Resolve the cause. Until then, a failover needs --consistent=false.",
+    Remedy::ResolveError,
+);
+const NOT_TRACKED: Problem<'_> = ConsistentPoint.warn(
     "The topics have transactions, and a failover can tear them",
     "Set mirror.transactions.tracking.enable=true.",
+    Remedy::TrackTransactions,
 );
-const OLD_POINT: Problem = ConsistentPoint.warn(
+const OLD_POINT: Problem<'_> = ConsistentPoint.warn(
     "The consistent point is older than the RPO limit",
     "Let lagging or paused topics catch up, and end long transactions at the source.",
+    Remedy::Wait,
 );
-const HANGING: Problem = ConsistentPoint.warn(
+const HANGING: Problem<'_> = ConsistentPoint.warn(
     "Transactions that are open for longer than mirror.transactions.max.wait.ms or than the \
      source allows:",
-    "A failover aborts them. To end them at the source, use kafka-transactions.sh find-hanging \
-     and abort.",
+    "A failover aborts them. To end them at the source, restart their producers. If a producer is \
+     gone, an administrator of the source must abort its transaction.",
+    Remedy::StopProducers,
 );
-const NOT_FINALIZED: Problem = Features.warn(
+const NOT_FINALIZED: Problem<'_> = Features.warn(
     "The upgrade of this cluster is not finalized",
     "Run tarn features upgrade.",
+    Remedy::Finalize,
 );
-const NO_TRANSACTIONS: Problem = Features.fail(
+const NO_TRANSACTIONS: Problem<'_> = Features.fail(
     "The source uses transactions, which are disabled on this cluster",
     "Run tarn features upgrade --feature transaction.version=2.",
+    Remedy::EnableFeature(TRANSACTION_VERSION, 2),
 );
 
 pub(super) fn groups(facts: &Facts, report: &mut Report) {
@@ -104,14 +140,25 @@ pub(super) fn groups(facts: &Facts, report: &mut Report) {
 
 /// An excluded group is the operator's choice; one that is not included may be an oversight.
 fn unselected(facts: &Facts, report: &mut Report) {
-    let (include, exclude) = facts.config.group_lists();
-    let [include, exclude] = [include, exclude].map(|it| Patterns::shared(&it).unwrap_or_default());
+    let (mut list, exclude) = facts.config.group_lists();
+    let include = Patterns::shared(&list).unwrap_or_default();
+    let exclude = Patterns::shared(&exclude).unwrap_or_default();
+    let mut missing = Vec::new();
     for (id, topics) in facts.survey.groups.last().into_iter().flatten() {
         let is_known = include.matches(id) || exclude.matches(id) || facts.ignored.matches(id);
         if !is_known && topics.iter().any(|it| facts.mirrored.contains(it)) {
-            let text = format_args!("Group {id} does not match mirror.groups.include");
-            report.add(NOT_INCLUDED, &[Resource::group(id)], text);
+            missing.push(id);
         }
+    }
+    let listed = missing.iter().take(LISTED_MAX);
+    list.extend(listed.clone().map(|id| escaped(id)));
+    let mut problem = NOT_INCLUDED;
+    if report.may_list(listed.map(|id| Resource::group(id))) {
+        problem.remedy = Remedy::IncludeGroups(&list);
+    }
+    for id in missing {
+        let text = format_args!("Group {id} does not match mirror.groups.include");
+        report.add(problem, &[Resource::group(id)], text);
     }
 }
 
@@ -139,19 +186,46 @@ pub(super) fn consistent_point(facts: &Facts, report: &mut Report) {
             report.set_value(ConsistentPoint, age_ms);
             report.passing(ConsistentPoint, text);
         }
-        Err(reason) => {
-            report.passing(ConsistentPoint, "The topics have no transactions");
-            let problem = match reason {
-                _ if !facts.has_transactions() => ConsistentPoint.note(),
-                NoPoint::Disabled => NOT_TRACKED,
-                _ => NO_POINT,
-            };
-            // These reasons can name any topic.
-            let is_free_text = matches!(reason, NoPoint::NotEstablished(_) | NoPoint::Unproven(_));
-            let named = Vec::from_iter(is_free_text.then_some(Resource::topic("*")));
-            report.add(problem, &named, format!("No consistent point: {reason}"));
+        Err(reason) => no_point(facts, reason, report),
+    }
+}
+
+fn no_point(facts: &Facts, reason: &NoPoint, report: &mut Report) {
+    report.passing(ConsistentPoint, "The topics have no transactions");
+    let problem = match reason {
+        _ if facts.config.flag(CONSISTENT) && !facts.mirrored.is_empty() => NO_CONFIGURED_POINT,
+        _ if !facts.has_transactions() => ConsistentPoint.note(),
+        NoPoint::Disabled => NOT_TRACKED,
+        _ => NO_POINT,
+    };
+    let remedy = match reason {
+        NoPoint::Disabled => Remedy::TrackTransactions,
+        NoPoint::NotFinalized => Remedy::Finalize,
+        NoPoint::Unreadable => Remedy::ConfigureSource,
+        NoPoint::NotEstablished(_) => Remedy::Wait,
+        NoPoint::Unproven(_) => Remedy::ResolveError,
+    };
+    // These reasons can name any topic.
+    let is_free_text = matches!(reason, NoPoint::NotEstablished(_) | NoPoint::Unproven(_));
+    let named = Vec::from_iter(is_free_text.then_some(Resource::topic("*")));
+    if *reason == NoPoint::Unreadable {
+        for topic in [TRANSACTION_STATE, CONSUMER_OFFSETS] {
+            if let Some(acl) = grants::missing(
+                facts,
+                report.principal(),
+                Operation::Read,
+                Resource::topic(topic),
+            ) {
+                let text = format_args!("{} needs READ on {topic}", acl.principal);
+                report.add(problem.with(Remedy::GrantAtSource(&acl)), &[], text);
+            }
         }
     }
+    report.add(
+        problem.with(remedy),
+        &named,
+        format!("No consistent point: {reason}"),
+    );
 }
 
 /// Disabled group protocols are among the notices.

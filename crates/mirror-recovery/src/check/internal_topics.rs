@@ -6,13 +6,18 @@ use tarn_types::topics::{SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 use super::facts::Facts;
 use super::report::Item::Replication;
-use super::report::{Problem, Report};
+use super::report::{Problem, Remedy, Report};
 
 const REMEDY: &str = "Lower or remove the config on every broker, or add brokers.";
-const NEEDED: Problem = Replication.fail("Internal topics that cannot be created:", REMEDY);
-const UNUSED: Problem = Replication.warn(
+const NEEDED: Problem<'_> = Replication.fail(
+    "Internal topics that cannot be created:",
+    REMEDY,
+    Remedy::ConfigureBrokers,
+);
+const UNUSED: Problem<'_> = Replication.warn(
     "Internal topics that cannot be created if an application needs them:",
     REMEDY,
+    Remedy::ConfigureBrokers,
 );
 
 pub(super) fn check(facts: &Facts, report: &mut Report) {

@@ -15,37 +15,47 @@ use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
 use super::facts::mirrored_topics;
 use super::report::Item::{Certificates, Configs, ConsistentPoint, Disk};
-use super::report::{Problem, span};
+use super::report::{Problem, Remedy, span};
 use crate::outlook;
 
 /// With less free space than this, a log directory cannot take the writes of a failover.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 
 const ADD_SPACE: &str = "Add disk space, or lower the retention of topics.";
-const OFFLINE: Problem = Disk.fail(
+const OFFLINE: Problem<'_> = Disk.fail(
     "Offline log directories:",
     "Repair or replace the disk, and restart the broker.",
+    Remedy::RepairDisk,
 );
-const FULL: Problem = Disk.fail("Full log directories:", ADD_SPACE);
-const LOW: Problem = Disk.warn(
+const FULL: Problem<'_> = Disk.fail("Full log directories:", ADD_SPACE, Remedy::FreeDiskSpace);
+const LOW: Problem<'_> = Disk.warn(
     "Log directories below mirror.check.min.disk.free.percent:",
     ADD_SPACE,
+    Remedy::FreeDiskSpace,
 );
-const UNMEASURED: Problem = Disk.unknown(
+const UNMEASURED: Problem<'_> = Disk.unknown(
     "Log directories of unknown size:",
     "Check that the directory is mounted.",
+    Remedy::RepairDisk,
 );
-const NO_ROOM: Problem = ConsistentPoint.fail(
+const NO_ROOM: Problem<'_> = ConsistentPoint.fail(
     "Brokers that cannot save the records that a consistent failover truncates:",
     "Raise mirror.cut.max.bytes, free disk space, or run tarn mirror truncated delete.",
+    Remedy::FreeDiskSpace,
 );
-const PAUSED_TOO_LONG: Problem = Configs.warn(
+const PAUSED_TOO_LONG: Problem<'_> = Configs.warn(
     "Paused topics with records that retention would delete after a failover:",
     "Resume the topics, or raise their retention on this cluster.",
+    Remedy::Resume,
 );
 const RENEW: &str = "Renew the certificate; no restart is needed.";
-const EXPIRED: Problem = Certificates.fail("Expired certificates:", RENEW);
-const EXPIRING: Problem = Certificates.warn("Certificates that expire soon:", RENEW);
+const EXPIRED: Problem<'_> =
+    Certificates.fail("Expired certificates:", RENEW, Remedy::RenewCertificate);
+const EXPIRING: Problem<'_> = Certificates.warn(
+    "Certificates that expire soon:",
+    RENEW,
+    Remedy::RenewCertificate,
+);
 
 /// A log directory of this broker.
 pub struct LogDirSpace {

@@ -6,20 +6,26 @@ use std::fmt::Display;
 use tarn_client::text_cut;
 pub(super) use tarn_mirror_model::check::{CheckStatus, Item, Problem};
 use tarn_mirror_model::config::check::ITEM_IDS;
-use tarn_security::acl::Operation::Describe;
-use tarn_security::acl::{Resource, Rights};
+pub(super) use tarn_mirror_model::remedy::Remedy;
+use tarn_mirror_model::remedy::{AdviceList, Scope};
+use tarn_security::acl::Operation::{Describe, DescribeConfigs};
+use tarn_security::acl::{AclResourceType, Resource, Rights};
 use tarn_wire::Str;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
 /// Maximum number of details of one problem.
 const DETAILS_MAX: usize = 50;
+/// Maximum number of occurrences of one problem that contribute to its remedies.
+const REMEDIED_MAX: usize = 1_000;
 
 /// The occurrences of one problem.
 struct Found {
     status: CheckStatus,
     summary: String,
-    remedy: String,
+    advice: String,
+    remedies: AdviceList,
     count: usize,
+    visible: usize,
     details: Vec<Str>,
 }
 
@@ -30,18 +36,50 @@ struct Entry {
     value: Option<i64>,
 }
 
-/// The report for one caller. Only its details depend on the caller's permissions.
+/// The names that remedies need.
+#[derive(Default)]
+pub(super) struct Names {
+    pub mirror: Str,
+    /// The mirror's `bootstrap.servers`.
+    pub source: String,
+    /// The mirror's principal at the source.
+    pub principal: Option<String>,
+}
+
+/// What a broker of any release says about a problem.
+struct Description<'a> {
+    summary: &'a str,
+    advice: &'a str,
+    remedy: Remedy<'a>,
+}
+
+/// The report for one caller. Only its details and commands depend on the caller's permissions.
 pub(super) struct Report {
     rights: Rights,
+    names: Names,
     entries: [Entry; ITEM_IDS.len()],
 }
 
 impl Report {
-    pub(super) fn new(rights: Rights) -> Report {
+    pub(super) fn new(rights: Rights, names: Names) -> Report {
         Report {
             rights,
+            names,
             entries: Default::default(),
         }
+    }
+
+    /// The mirror's principal at the source, if the caller may see principals.
+    pub(super) fn principal(&self) -> Option<&str> {
+        let principal = self.names.principal.as_deref();
+        principal.filter(|_| self.rights.may(Describe, Resource::CLUSTER))
+    }
+
+    /// Whether a command may repeat a config of the mirror, and name all of these.
+    pub(super) fn may_list<'a>(&self, mut named: impl Iterator<Item = Resource<'a>>) -> bool {
+        self.rights
+            .may(DescribeConfigs, Resource::mirror(&self.names.mirror))
+            && named.all(|resource| self.rights.may(Describe, resource))
     }
 
     /// Sets the summary that the item has if no problem is found.
@@ -54,8 +92,18 @@ impl Report {
     }
 
     /// Adds an occurrence. Its `detail` is shown to callers that may describe everything `named`.
-    pub(super) fn add(&mut self, problem: Problem, named: &[Resource<'_>], detail: impl Display) {
-        let texts = (problem.summary, problem.remedy);
+    /// So is its remedy, which applies to the first topic among them.
+    pub(super) fn add(
+        &mut self,
+        problem: Problem<'_>,
+        named: &[Resource<'_>],
+        detail: impl Display,
+    ) {
+        let texts = Description {
+            summary: problem.summary,
+            advice: problem.advice,
+            remedy: problem.remedy,
+        };
         self.push(problem.item as usize, problem.status, texts, named, &detail);
     }
 
@@ -67,7 +115,15 @@ impl Report {
         };
         let topic = item.details.get(1);
         let named = topic.map_or(Resource::CLUSTER, |it| Resource::topic(it));
-        let texts = (&*item.summary, item.remedy.as_deref().unwrap_or_default());
+        let remedy = item
+            .remedies
+            .first()
+            .and_then(|sent| Remedy::named(&sent.kind));
+        let texts = Description {
+            summary: &item.summary,
+            advice: item.remedy.as_deref().unwrap_or_default(),
+            remedy: remedy.unwrap_or(Remedy::ResolveError),
+        };
         let status = CheckStatus::of(item);
         let found = self.push(index, status, texts, &[named], detail);
         found.count += usize::try_from(item.omitted_details).unwrap_or(0);
@@ -77,7 +133,11 @@ impl Report {
         &mut self,
         index: usize,
         status: CheckStatus,
-        (summary, remedy): (&str, &str),
+        Description {
+            summary,
+            advice,
+            remedy,
+        }: Description<'_>,
         named: &[Resource<'_>],
         detail: &dyn Display,
     ) -> &mut Found {
@@ -87,8 +147,10 @@ impl Report {
             all.push(Found {
                 status,
                 summary: summary.into(),
-                remedy: remedy.into(),
+                advice: advice.into(),
+                remedies: AdviceList::default(),
                 count: 0,
+                visible: 0,
                 details: Vec::new(),
             });
             all.len() - 1
@@ -96,7 +158,22 @@ impl Report {
         let found = &mut all[at];
         found.count += 1;
         let is_visible = || named.iter().all(|it| self.rights.may(Describe, *it));
-        if found.details.len() < DETAILS_MAX && is_visible() {
+        if found.visible == REMEDIED_MAX || !is_visible() {
+            return found;
+        }
+        found.visible += 1;
+        if status > CheckStatus::Pass {
+            let topic = named
+                .iter()
+                .find(|resource| resource.kind == AclResourceType::Topic);
+            let scope = Scope {
+                mirror: &self.names.mirror,
+                source: &self.names.source,
+                topic: topic.map(|topic| topic.name),
+            };
+            found.remedies.add(remedy, scope, advice);
+        }
+        if found.details.len() < DETAILS_MAX {
             let text = text_cut(&detail.to_string()).replace(char::is_control, " ");
             found.details.push(text.into());
         }
@@ -111,6 +188,7 @@ impl Report {
             if item.status != CheckStatus::Pass.code() && ignored.iter().any(|it| it == id) {
                 item.status = CheckStatus::Pass.code();
                 item.summary = format!("Ignored: {}", item.summary).into();
+                item.remedies.clear();
             }
             item
         });
@@ -128,8 +206,8 @@ impl Entry {
                 true => format!("{} {}", it.summary, it.count),
                 false => it.summary.clone(),
             });
-            if !remedies.contains(&it.remedy.as_str()) {
-                remedies.push(&it.remedy);
+            if !remedies.contains(&it.advice.as_str()) {
+                remedies.push(&it.advice);
             }
         }
         let remedy = (!remedies.is_empty()).then(|| remedies.join(" ").into());
@@ -137,12 +215,18 @@ impl Entry {
             summaries.push(self.passing);
         }
         let count: usize = self.found.iter().map(|it| it.count).sum();
-        let details = Vec::from_iter(self.found.into_iter().flat_map(|it| it.details));
+        let mut details = Vec::new();
+        let mut typed = AdviceList::default();
+        for found in self.found {
+            details.extend(found.details);
+            typed.append(found.remedies);
+        }
         MirrorCheckItem {
             id: Str::from_static(id),
             status: status.code(),
             summary: summaries.join(". ").into(),
             remedy,
+            remedies: typed.finish().into_iter().map(Into::into).collect(),
             value: self.value.unwrap_or(-1),
             omitted_details: i32::try_from(count - details.len()).unwrap_or(i32::MAX),
             details,
@@ -163,12 +247,12 @@ pub(super) fn span(ms: i64) -> String {
 mod tests {
     use super::*;
 
-    const FULL: Problem = Item::Disk.warn("Full:", "Free it.");
-    const BROKEN: Problem = Item::Disk.fail("Broken", "Replace it.");
+    const FULL: Problem<'_> = Item::Disk.warn("Full:", "Free it.", Remedy::FreeDiskSpace);
+    const BROKEN: Problem<'_> = Item::Disk.fail("Broken", "Replace it.", Remedy::RepairDisk);
 
     #[test]
     fn the_worst_problem_comes_first_and_details_are_bounded() {
-        let mut report = Report::new(Rights::ALL);
+        let mut report = Report::new(Rights::ALL, Names::default());
         (0..1_000).for_each(|_| report.add(FULL, &[], "a\n".repeat(5_000)));
         report.merge(&BROKEN.to_wire(None, "b".into()));
         let item = report.finish(&[]).swap_remove(Item::Disk as usize);
@@ -176,6 +260,8 @@ mod tests {
         assert_eq!(item.summary, "Broken. Full: 1000");
         assert_eq!(item.remedy.unwrap(), "Replace it. Free it.");
         assert_eq!((item.details.len(), item.omitted_details), (51, 950));
+        let kinds = Vec::from_iter(item.remedies.iter().map(|remedy| remedy.kind.as_str()));
+        assert_eq!(kinds, ["repair-disk", "free-disk-space"]);
         let is_line = |it: &Str| it.len() <= 1_024 && !it.contains('\n');
         assert!(item.details[0] == "b" && item.details.iter().all(is_line));
     }

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use tarn_metadata::DesiredState;
 use tarn_metadata::acl::WILDCARD;
-use tarn_mirror_model::promotion::fence::{SourceFences, denies_all_writes, drop_fences};
+use tarn_mirror_model::promotion::fence::drop_fences;
 use tarn_security::Principal;
 use tarn_security::acl::{
     Acl, AclResourceType, Authorizer, Operation, PatternType, Permission, Requester, Resource,
@@ -13,9 +14,10 @@ use tarn_security::acl::{
 use tarn_wire::Str;
 
 use super::facts::Facts;
+use super::fences;
 use super::local::Logins;
 use super::report::Item::{Acls, Credentials, Fences};
-use super::report::{Problem, Report};
+use super::report::{Problem, Remedy, Report};
 use super::survey::own_user;
 
 const USER_PREFIX: &str = "User:";
@@ -25,33 +27,41 @@ const CLUSTER: &[Resource<'static>] = &[Resource::CLUSTER];
 const CREATE_USER: &str = "Credentials are not mirrored: create the users on this cluster, and \
     enable their mechanism on a listener. List those that are not needed in \
     mirror.check.ignore.names.";
-const NO_CREDENTIALS: Problem = Credentials.fail(
+const NO_CREDENTIALS: Problem<'_> = Credentials.fail(
     "Users of mirrored topics without credentials on this cluster:",
     CREATE_USER,
+    Remedy::ConfigureBrokers,
 );
-const OTHER_NO_CREDENTIALS: Problem = Credentials.warn(
+const OTHER_NO_CREDENTIALS: Problem<'_> = Credentials.warn(
     "SCRAM users of the source without credentials on this cluster:",
     CREATE_USER,
+    Remedy::ConfigureBrokers,
 );
 const COPY_ACLS: &str = "Set mirror.acl.sync.enable=true, or create the ACLs on this cluster.";
-const NOT_ALLOWED: Problem = Acls.fail("Permissions that only the source grants:", COPY_ACLS);
-const NOT_DENIED: Problem = Acls.warn("Operations that only the source denies:", COPY_ACLS);
-const ONLY_DENIED_HERE: Problem = Acls.warn(
+const NOT_ALLOWED: Problem<'_> = Acls.fail(
+    "Permissions that only the source grants:",
+    COPY_ACLS,
+    Remedy::SyncAcls,
+);
+const NOT_DENIED: Problem<'_> = Acls.warn(
+    "Operations that only the source denies:",
+    COPY_ACLS,
+    Remedy::SyncAcls,
+);
+const ONLY_DENIED_HERE: Problem<'_> = Acls.warn(
     "Operations that only this cluster denies:",
     "Delete those ACLs, unless they are intended.",
+    Remedy::Decide,
 );
-const UNCOVERED: Problem = Acls.warn("Topics that only super users can use:", COPY_ACLS);
-const NO_AUTHORIZER: Problem = Acls.warn(
+const UNCOVERED: Problem<'_> = Acls.warn(
+    "Topics that only super users can use:",
+    COPY_ACLS,
+    Remedy::Decide,
+);
+const NO_AUTHORIZER: Problem<'_> = Acls.warn(
     "The source restricts access, but this cluster has no authorizer",
     "Set authorizer.class.name on every node.",
-);
-const FENCED_HERE: Problem = Fences.fail(
-    "Topics that nobody could write to after a failover:",
-    "Delete the ACL that denies WRITE to User:* on this cluster.",
-);
-const FENCED_AT_SOURCE: Problem = Fences.warn(
-    "Mirrored topics that are fenced at the source:",
-    "Unless a promote is running, delete the ACL that denies WRITE to User:* at the source.",
+    Remedy::ConfigureBrokers,
 );
 
 /// The mirrored topics that a topic ACL covers.
@@ -87,7 +97,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     let known = |item| facts.survey.acls.for_item(report, item, facts.now_ms);
     let [acls, ..] = [Credentials, Acls, Fences].map(known);
     let mut acls = acls.cloned().unwrap_or_default();
-    fences(facts, acls.clone(), report);
+    fences::check(facts, acls.clone(), report);
     drop_fences(&mut acls);
     let mut users = users(&acls, &facts.mirrored);
     let ignored = users.iter_mut().filter(|it| is_ignored(it.0));
@@ -126,7 +136,12 @@ fn credentials(
             None => OTHER_NO_CREDENTIALS,
         };
         let text = format_args!("User:{user} cannot use its SCRAM mechanism on this cluster");
-        report.add(problem, CLUSTER, text);
+        let remedy = if scram_mechanisms.is_disjoint(mechanisms) {
+            Remedy::ConfigureBrokers
+        } else {
+            Remedy::CreateUser(user)
+        };
+        report.add(problem.with(remedy), CLUSTER, text);
     }
     for (&user, _) in users.iter().filter(|it| *it.1) {
         let is_settled = [WILDCARD, "ANONYMOUS"].contains(&user)
@@ -178,6 +193,14 @@ fn has_effect(acl: &Acl, rights: &Rights, topics: &BTreeSet<Str>) -> bool {
     })
 }
 
+/// Whether the operator has yet to decide about the ACL sync, and no failover has suspended it.
+fn can_enable_sync(facts: &Facts) -> bool {
+    let mut members = facts.image.members_of(&facts.mirror);
+    facts.config.get("mirror.acl.sync.enable").is_none()
+        && facts.config.acl_rules().is_none()
+        && members.all(|(_, member)| member.desired != DesiredState::Stopped)
+}
+
 fn permissions(facts: &Facts, acls: &[Acl], users: &BTreeMap<&str, bool>, report: &mut Report) {
     let topics = &facts.mirrored;
     let is_needed = |acl: &Acl| {
@@ -199,6 +222,7 @@ fn permissions(facts: &Facts, acls: &[Acl], users: &BTreeMap<&str, bool>, report
     };
     report.passing(Acls, "Clients have the same permissions on this cluster");
     let here = facts.image.acls();
+    let can_sync = can_enable_sync(facts);
     for acl in needed {
         let user = acl.principal.strip_prefix(USER_PREFIX).unwrap_or_default();
         let is_allowed = acl.permission == Permission::Allow;
@@ -206,17 +230,19 @@ fn permissions(facts: &Facts, acls: &[Acl], users: &BTreeMap<&str, bool>, report
         if is_copied || has_effect(acl, &rights_of(facts, authorizer, user, &acl.host), topics) {
             continue;
         }
-        report.add(
-            if is_allowed { NOT_ALLOWED } else { NOT_DENIED },
-            CLUSTER,
-            acl,
-        );
+        let problem = if is_allowed { NOT_ALLOWED } else { NOT_DENIED };
+        let remedy = if can_sync {
+            Remedy::SyncAcls
+        } else {
+            Remedy::CreateAcl(acl)
+        };
+        report.add(problem.with(remedy), CLUSTER, acl);
     }
     if facts.survey.acls.last().is_some() {
         let at_source = HashSet::<&Acl>::from_iter(acls);
         let denials = here.iter().filter(|it| it.1.permission == Permission::Deny);
         for (_, acl) in denials.filter(|it| is_needed(it.1) && !at_source.contains(it.1)) {
-            report.add(ONLY_DENIED_HERE, CLUSTER, acl);
+            report.add(ONLY_DENIED_HERE.with(Remedy::DeleteAcl(acl)), CLUSTER, acl);
         }
     }
     let everybody = rights_of(facts, authorizer, WILDCARD, WILDCARD);
@@ -226,24 +252,6 @@ fn permissions(facts: &Facts, acls: &[Acl], users: &BTreeMap<&str, bool>, report
         if !is_covered && !everybody.may(Operation::Read, resource) {
             let text = format_args!("No ACL covers {topic} on this cluster");
             report.add(UNCOVERED, &[Resource::CLUSTER, resource], text);
-        }
-    }
-}
-
-/// The fences that this mirror's promotions have left are among the notices.
-fn fences(facts: &Facts, source_acls: Vec<Acl>, report: &mut Report) {
-    report.passing(Fences, "No topic is fenced");
-    let settings = &facts.broker.settings;
-    let at_source = SourceFences::new(&settings.cluster_id, &facts.mirror, source_acls);
-    for topic in &facts.mirrored {
-        let named = &[Resource::CLUSTER, Resource::topic(topic)];
-        if settings.has_authorizer && denies_all_writes(&facts.image, topic) {
-            let text = format_args!("This cluster denies all writes to {topic}");
-            report.add(FENCED_HERE, named, text);
-        }
-        if at_source.is_fenced(topic) {
-            let text = format_args!("The source denies all writes to {topic}");
-            report.add(FENCED_AT_SOURCE, named, text);
         }
     }
 }

@@ -11,14 +11,16 @@ use tarn_metadata::acl::Acl;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::refresh::ask::within;
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::remedy::allow;
 use tarn_mirror_source::seam::groups::{GroupQuery, SourceGroup};
 use tarn_mirror_source::seam::{ScramMechanisms, Source, SourceError};
-use tarn_security::sasl::{Mechanism, jaas_options};
+use tarn_security::acl::{Operation, Resource};
+use tarn_security::sasl::user_name;
 use tarn_types::NodeId;
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
-use super::report::{Item, Report, span};
+use super::report::{Item, Remedy, Report, span};
 
 /// How long the source has for its first response. Without one, it is asked nothing else.
 const FIRST_RESPONSE_MAX: Duration = Duration::from_secs(3);
@@ -63,16 +65,25 @@ impl<T> Known<T> {
         let Some(error) = &self.error else {
             return self.last();
         };
+        let grant = report
+            .principal()
+            .map(|own| allow(own, Operation::Describe, Resource::CLUSTER));
         let problem = match error {
             SourceError::Denied(_) => item.unknown(
                 "The mirror lacks a permission at the source",
                 "Grant the mirror's principal DESCRIBE on the source cluster, or add this item to \
                  mirror.check.ignore.items.",
+                Remedy::ConfigureSource,
             ),
             _ => item.unknown(
                 "The source did not report its current state",
                 "Check again when the source responds.",
+                Remedy::RestoreSource,
             ),
+        };
+        let problem = match (error, &grant) {
+            (SourceError::Denied(_), Some(acl)) => problem.with(Remedy::GrantAtSource(acl)),
+            _ => problem,
         };
         let age = self.last.as_ref().map(|it| span((now_ms - it.1).max(0)));
         let age = age.map(|age| format!("; using its state of {age} ago"));
@@ -81,8 +92,14 @@ impl<T> Known<T> {
     }
 }
 
-/// The partition count of each topic, except for internal ones and copies from this cluster.
-pub(super) type SourceTopics = BTreeMap<Str, usize>;
+#[derive(Default)]
+pub(super) struct TopicShape {
+    pub partitions: usize,
+    pub replicas: usize,
+}
+
+/// Each topic, except for internal ones and copies from this cluster.
+pub(super) type SourceTopics = BTreeMap<Str, TopicShape>;
 
 /// The state of one mirror's source.
 #[derive(Clone, Default)]
@@ -95,6 +112,9 @@ pub(super) struct Survey {
     pub groups: Known<BTreeMap<Str, BTreeSet<Str>>>,
     /// Empty if the source has no authorizer.
     pub acls: Known<Vec<Acl>>,
+    pub lacks_authorizer: bool,
+    /// Whether the mirror has ALTER on the cluster. Requested only if it is configured to fence.
+    pub may_alter: Known<Option<bool>>,
     pub scram_users: Known<ScramMechanisms>,
     /// Requested only while transactions are disabled on this cluster.
     pub has_transactional_ids: Known<bool>,
@@ -116,7 +136,13 @@ impl Survey {
     }
 
     /// The other requests, all within `wait`.
-    pub(super) async fn update(&mut self, broker: &Broker, source: &dyn Source, wait: Duration) {
+    pub(super) async fn update(
+        &mut self,
+        broker: &Broker,
+        source: &dyn Source,
+        fences: bool,
+        wait: Duration,
+    ) {
         if let Some(error) = &self.broker_ids.error {
             let errors = [
                 &mut self.api_versions.error,
@@ -124,6 +150,7 @@ impl Survey {
                 &mut self.topics.error,
                 &mut self.groups.error,
                 &mut self.acls.error,
+                &mut self.may_alter.error,
                 &mut self.scram_users.error,
                 &mut self.has_transactional_ids.error,
             ];
@@ -144,19 +171,33 @@ impl Survey {
                 _ => Ok(false),
             }
         };
-        let ((topics, groups), acls, users, has_ids, api_versions, addresses) = tokio::join!(
+        let may_alter = async {
+            if fences {
+                within(wait_ms, source.may_alter()).await
+            } else {
+                Ok(None)
+            }
+        };
+        let ((topics, groups), acls, may_alter, users, has_ids, versions, addresses) = tokio::join!(
             topics_and_groups,
             within(wait_ms, source.acls()),
+            may_alter,
             within(wait_ms, source.scram_users()),
             transactional_ids,
             within(wait_ms, source.api_versions()),
             within(wait_ms, source.broker_addresses()),
         );
         let now_ms = broker.now_ms();
-        self.api_versions.update(api_versions, now_ms);
+        self.api_versions.update(versions, now_ms);
         self.addresses.update(addresses, now_ms);
         self.topics.update(topics, now_ms);
         self.groups.update(groups, now_ms);
+        self.may_alter.update(or_default(may_alter), now_ms);
+        match &acls {
+            Ok(_) | Err(SourceError::Denied(_)) => self.lacks_authorizer = false,
+            Err(SourceError::Unsupported(_)) => self.lacks_authorizer = true,
+            Err(_) => {}
+        }
         let acls = or_default(acls).map(|it| it.valid);
         self.acls.update(acls, now_ms);
         self.scram_users.update(or_default(users), now_ms);
@@ -167,7 +208,13 @@ impl Survey {
 async fn topics(broker: &Broker, source: &dyn Source) -> Result<SourceTopics, SourceError> {
     let reverse = source.mirrors_from(broker.settings.cluster_id.clone());
     let (all, reverse) = tokio::join!(source.all_topics(), reverse);
-    let all = all?.into_iter().map(|it| (it.name, it.partitions.len()));
+    let all = all?.into_iter().map(|topic| {
+        let shape = TopicShape {
+            partitions: topic.partitions.len(),
+            replicas: topic.replication_factor,
+        };
+        (topic.name, shape)
+    });
     let mut partitions = BTreeMap::from_iter(all);
     for mirror in reverse.unwrap_or_default() {
         for topic in &mirror.active_topics {
@@ -210,12 +257,5 @@ pub(super) fn own_user(broker: &Broker, config: &MirrorConfig) -> Option<String>
     let is_of_login = |it: &(&str, &str)| ["sasl.jaas.config", "sasl.mechanism"].contains(&it.0);
     let written = config.iter().filter(is_of_login).collect();
     let resolved = broker.settings.remote_rules.resolve_login(&written).ok()?;
-    let mechanism = Mechanism::parse(resolved.get("sasl.mechanism")?).ok()?;
-    let options = jaas_options(&resolved, mechanism).ok()?;
-    let user = match mechanism {
-        // What the default rule of the source makes of it.
-        Mechanism::Gssapi => options.get("principal")?.split(['/', '@']).next(),
-        _ => options.get("username"),
-    };
-    user.map(str::to_owned)
+    user_name(&resolved)
 }

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_mirror_model::config::SOURCE_CLUSTER_ID;
+use tarn_mirror_model::config::patterns::{Patterns, exactly};
 use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::words::subject;
 use tarn_security::acl::Resource;
 use tarn_wire::Str;
 
 use super::facts::Facts;
 use super::report::Item::{RelatedTopics, Topics};
-use super::report::{Problem, Report};
+use super::report::{Problem, Remedy, Report};
 use super::survey::SourceTopics;
 
 const STREAMS_SUFFIXES: [&str; 4] = [
@@ -28,26 +30,57 @@ const SCHEMAS_TOPIC: &str = "_schemas";
 
 const ADD: &str = "Add them with tarn mirror add. If they are not needed after a failover, list \
                    them in mirror.check.ignore.names.";
-const NOT_MIRRORED: Problem = Topics.warn("Source topics that are not mirrored:", ADD);
-const WAIT: &str = "Wait for the next metadata refresh; tarn mirror status shows what blocks it.";
-const UNDISCOVERED: Problem = Topics.warn("Included topics that are not discovered yet:", WAIT);
-const GROWN: Problem = Topics.fail("Topics with partitions that only the source has:", WAIT);
-const STREAMS: Problem = RelatedTopics.fail("Kafka Streams topics that are not mirrored:", ADD);
-const PARTNER: Problem = RelatedTopics.fail("Transaction partners that are not mirrored:", ADD);
-const SPLIT: Problem = RelatedTopics.fail(
+const NOT_MIRRORED: Problem<'_> = Topics.warn(
+    "Source topics that are not mirrored:",
+    ADD,
+    Remedy::AddTopic,
+);
+const WAIT: &str = "Wait for the next metadata refresh. A paused topic must be resumed first.";
+const UNDISCOVERED: Problem<'_> = Topics.warn(
+    "Included topics that are not discovered yet:",
+    WAIT,
+    Remedy::Wait,
+);
+const GROWN: Problem<'_> = Topics.fail(
+    "Topics with partitions that only the source has:",
+    WAIT,
+    Remedy::Wait,
+);
+const STREAMS: Problem<'_> = RelatedTopics.fail(
+    "Kafka Streams topics that are not mirrored:",
+    ADD,
+    Remedy::AddTopic,
+);
+const PARTNER: Problem<'_> = RelatedTopics.fail(
+    "Transaction partners that are not mirrored:",
+    ADD,
+    Remedy::AddTopic,
+);
+const SPLIT: Problem<'_> = RelatedTopics.fail(
     "Transaction partners that are in another mirror:",
     "A consistent point covers one mirror, so mirror these topics together. To accept torn \
      transactions, list them in mirror.check.ignore.names.",
+    Remedy::Decide,
 );
-const SCHEMAS: Problem = RelatedTopics.fail("The schema registry's topic is not mirrored", ADD);
-const CONNECT: Problem = RelatedTopics.fail("Kafka Connect topics that are not mirrored:", ADD);
-const MAYBE_CONNECT: Problem = RelatedTopics.warn(
+const SCHEMAS: Problem<'_> = RelatedTopics.fail(
+    "The schema registry's topic is not mirrored",
+    ADD,
+    Remedy::AddTopic,
+);
+const CONNECT: Problem<'_> = RelatedTopics.fail(
+    "Kafka Connect topics that are not mirrored:",
+    ADD,
+    Remedy::AddTopic,
+);
+const MAYBE_CONNECT: Problem<'_> = RelatedTopics.warn(
     "Kafka Connect topics that are not mirrored and may be needed:",
     ADD,
+    Remedy::AddTopic,
 );
-const SAME_GROUP: Problem = RelatedTopics.warn(
+const SAME_GROUP: Problem<'_> = RelatedTopics.warn(
     "Topics that are not mirrored but read together with mirrored ones:",
     ADD,
+    Remedy::AddTopic,
 );
 
 type Groups = BTreeMap<Str, BTreeSet<Str>>;
@@ -207,7 +240,8 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
         .filter(|it| it.cause == Cause::Unjoined);
     let rejected = BTreeSet::from_iter(rejected.filter_map(|it| it.subject.topic()));
     let source_id = |mirror: &str| image.mirror(mirror)?.get(SOURCE_CLUSTER_ID);
-    for (name, count) in source {
+    for (name, shape) in source {
+        let count = &shape.partitions;
         let named = &[Resource::topic(name)];
         // Another mirror of the same source will do, except for a transaction partner.
         let mirror = image.membership(name).map(|member| &member.mirror);
@@ -239,6 +273,34 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             report.add(NOT_MIRRORED, named, format_args!("{name} is not mirrored"));
         }
     }
+    excluded_by_name(facts, source, &include, report);
+}
+
+/// Deleting a mirror topic excludes it by its name. So may the operator, so this is no warning.
+fn excluded_by_name(facts: &Facts, source: &SourceTopics, include: &Patterns, report: &mut Report) {
+    let (_, excluded) = facts.config.topic_lists();
+    let excluded = BTreeSet::from_iter(excluded);
+    let mut found = 0_usize;
+    for name in source
+        .keys()
+        .filter(|name| facts.image.membership(name).is_none())
+    {
+        if excluded.contains(&exactly(name))
+            && include.matches(name)
+            && !facts.ignored.matches(name)
+        {
+            found += 1;
+            let text = format_args!("{name} is in mirror.topics.exclude, and has no copy");
+            report.add(Topics.note(), &[Resource::topic(name)], text);
+        }
+    }
+    if found > 0 {
+        let topics = subject(found, "source topic", ["is", "are"]);
+        report.passing(
+            Topics,
+            format!("{topics} excluded by name; no other is missing"),
+        );
+    }
 }
 
 #[cfg(test)]
@@ -253,7 +315,10 @@ mod tests {
     fn a_tie_needs_more_than_a_similar_name() {
         let mirrored = names("in a.config");
         let all = "connect-offsets a.offsets a.config a.status order-status connection-status";
-        let source = names(all).into_iter().map(|it| (it, 1)).collect();
+        let source = names(all)
+            .into_iter()
+            .map(|it| (it, Default::default()))
+            .collect();
         let groups = [("app", "in side"), ("app-v2", "other")];
         let groups = groups.map(|(id, topics)| (id.into(), names(topics))).into();
         let transactions = [names("in out"), names("other out2")];

@@ -9,23 +9,29 @@ use tarn_types::TopicIdPartition;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
 use super::report::Item::Verify;
-use super::report::{Problem, span};
+use super::report::{Problem, Remedy, span};
 use crate::verify::results::Verified;
 
 /// Maximum number of topics of one problem that are reported to the coordinator.
 const TOPICS_MAX: usize = 200;
 
 const RUN: &str = "Run tarn mirror verify, or set mirror.verify.continuous=true.";
-const DIFFERENT: Problem = Verify.fail(
+const DIFFERENT: Problem<'_> = Verify.fail(
     "Topics that differ from the source:",
     "Run tarn mirror verify to see the differences. Copy those topics again, and verify them in \
      full.",
+    Remedy::Verify,
 );
-const NEVER: Problem = Verify.warn("Topics that were never verified:", RUN);
-const OLD: Problem = Verify.warn("Topics that were not verified recently:", RUN);
-pub(super) const UNREAD: Problem = Verify.unknown(
+const NEVER: Problem<'_> = Verify.warn("Topics that were never verified:", RUN, Remedy::Verify);
+const OLD: Problem<'_> = Verify.warn(
+    "Topics that were not verified recently:",
+    RUN,
+    Remedy::Verify,
+);
+pub(super) const UNREAD: Problem<'_> = Verify.unknown(
     "The verification results cannot be read",
     "Check again when the leader of __mirror_history is available.",
+    Remedy::StartNodes,
 );
 
 /// The problems, and a measurement of the age of the oldest verification.
@@ -45,6 +51,7 @@ pub(super) fn check(
         let of = |index| results.get(&TopicIdPartition::new(topic.id, index));
         let known = Vec::from_iter((0..count).filter_map(of));
         let different = known.iter().filter(|it| it.differs).count();
+        let outdated = known.iter().filter(|result| result.is_outdated).count();
         let missing = count as usize - known.len();
         let age_ms = known.iter().map(|it| now_ms - it.at_ms).fold(0, i64::max);
         oldest_ms = oldest_ms.filter(|_| missing == 0).map(|it| age_ms.max(it));
@@ -60,6 +67,13 @@ pub(super) fn check(
                 1,
                 NEVER,
                 format!("{partitions} never verified after catching up"),
+            )
+        } else if outdated > 0 {
+            let partitions = subject(outdated, "partition", ["was", "were"]);
+            (
+                2,
+                OLD,
+                format!("{partitions} truncated after the last verification"),
             )
         } else if age_ms > settings.verify_age_ms_max {
             (2, OLD, format!("last verified {} ago", span(age_ms)))

@@ -158,7 +158,10 @@ impl HistoryLog {
             )));
         }
         if self.broker.image().topic(MIRROR_HISTORY).is_none() {
-            return Ok(ReadMirrorHistoryResponse::default());
+            return Ok(ReadMirrorHistoryResponse {
+                retained_since_ms: 0,
+                ..Default::default()
+            });
         }
         let leader = self.topics.leader(MIRROR_HISTORY)?;
         if leader != self.broker.id() {
@@ -175,9 +178,16 @@ impl HistoryLog {
             rights,
         };
         let (store, led) = self.local_replica()?;
+        let now_ms = self.broker.now_ms();
         let page = tokio::task::spawn_blocking(move || {
             let (start, end) = store.bounds(led)?;
-            filter.page(start..end, |offsets| read(&*store, led, offsets))
+            let mut page = filter.page(start..end, |offsets| read(&*store, led, offsets))?;
+            page.retained_since_ms = 0;
+            if start > 0 {
+                let oldest = read(&*store, led, start..end.min(start + 1))?.pop();
+                page.retained_since_ms = oldest.map_or(now_ms, |record| record.timestamp_ms);
+            }
+            Ok(page)
         });
         topics::in_time(MIRROR_HISTORY, async { page.await.map_err(unavailable)? }).await
     }

@@ -377,10 +377,10 @@ async fn renew(losses: Arc<Losses>, mut due: Vec<Led>) {
         }
         losses.learn(&partition, &news);
     }
-    split_brain::observe(&losses, &later);
     if let Err(error) = report(&losses, &answered, SETTLED).await {
         debug!(%error, "cannot record the loss of a failover; retrying in the next round");
     }
+    split_brain::observe(&losses, &later).await;
 }
 
 /// Asks the source of one mirror where these partitions end. Asks nothing when `wait` is zero.

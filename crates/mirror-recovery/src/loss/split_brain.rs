@@ -1,15 +1,19 @@
 //! Detects a source that keeps accepting writes to a topic after its failover. The baseline is the
 //! source's first response after the failover, which is stored; the rest is in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use tarn_client::PartitionKey;
+use tarn_metadata::failback::FailbackState;
+use tarn_mirror_control::commands::fence::Fence;
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_wire::Str;
 
-use super::Losses;
 use super::known::{Known, SETTLED};
+use super::markers::{Examined, with_only_markers};
+use super::{Losses, Tracked};
 use crate::failback::has_returned;
 
 /// How long a partition counts as being written to after its log at the source has grown.
@@ -38,22 +42,68 @@ fn growth(baseline: &Known, now: &Known) -> i64 {
         .fold(0, |sum, grown| sum.saturating_add(grown.max(0)))
 }
 
-fn text(offsets: i64) -> String {
+fn text(offsets: i64, is_fenced: bool) -> String {
+    let remedy = match is_fenced {
+        true => "it is now fenced, except for super users",
+        false => "stop its producers or point them at this cluster",
+    };
     format!(
         "split brain: the source has accepted at least {offsets} more offsets since the failover, \
-         and they are not mirrored; stop its producers or point them at this cluster"
+         and they are not mirrored; {remedy}"
     )
 }
 
+fn examined(tracked: &Tracked) -> Examined {
+    let change_offset = tracked.known.change_offset;
+    let current = tracked
+        .examined
+        .filter(|last| last.change_offset == change_offset);
+    current.unwrap_or(Examined {
+        change_offset,
+        end: tracked.known.source_end,
+        markers: 0,
+    })
+}
+
+/// The partitions of one mirror that have grown only by markers since the last round.
+async fn grown_by_markers(
+    losses: &Losses,
+    ends: &[(MirrorPartition, Known)],
+) -> BTreeSet<PartitionKey> {
+    let mut ranges = BTreeMap::new();
+    for (partition, now) in ends {
+        let last = losses.partitions.lock().get(partition).map(examined);
+        if let Some(last) = last.filter(|last| last.end < now.source_end) {
+            ranges.insert(
+                (partition.topic.clone(), partition.partition),
+                last.end..now.source_end,
+            );
+        }
+    }
+    let first = ends.first().filter(|_| !ranges.is_empty());
+    match first.and_then(|(partition, _)| losses.refresher.source(&partition.mirror)) {
+        Some(source) => BTreeSet::from_iter(with_only_markers(&*source, ranges).await),
+        None => BTreeSet::new(),
+    }
+}
+
 /// Takes the current ends at the source. Records an event when writes begin or resume.
-pub(super) fn observe(losses: &Losses, ends: &[(MirrorPartition, Known)]) {
+pub(super) async fn observe(losses: &Losses, ends: &[(MirrorPartition, Known)]) {
     let (now_ms, mut begun) = (losses.broker.now_ms(), BTreeMap::<_, i64>::new());
+    let only_markers = grown_by_markers(losses, ends).await;
     for (partition, now) in ends {
         let mut partitions = losses.partitions.lock();
         let Some(tracked) = partitions.get_mut(partition) else {
             continue;
         };
-        let (offsets, change_offset) = (growth(&tracked.known, now), tracked.known.change_offset);
+        let mut examined = examined(tracked);
+        if only_markers.contains(&(partition.topic.clone(), partition.partition)) {
+            examined.markers += now.source_end - examined.end;
+        }
+        examined.end = examined.end.max(now.source_end);
+        tracked.examined = Some(examined);
+        let offsets = growth(&tracked.known, now) - examined.markers;
+        let change_offset = tracked.known.change_offset;
         let last = tracked
             .split_brain
             .filter(|it| it.change_offset == change_offset);
@@ -74,7 +124,7 @@ pub(super) fn observe(losses: &Losses, ends: &[(MirrorPartition, Known)]) {
         });
     }
     for ((mirror, topic), offsets) in begun {
-        let event = Event::of_topic(mirror, topic, EventKind::SplitBrain, text(offsets));
+        let event = Event::of_topic(mirror, topic, EventKind::SplitBrain, text(offsets, false));
         losses.history.record(event.warning());
     }
 }
@@ -93,17 +143,21 @@ fn current(losses: &Losses, mirror: &Str) -> Vec<(Str, SplitBrain)> {
 }
 
 impl Losses {
+    /// A salvage ends the notice, until the source accepts more.
     pub(crate) fn split_brain_notices(&self, mirror: &Str) -> Vec<Notice> {
+        let image = self.broker.image();
         let notice = |all: &[(Str, SplitBrain)]| {
             let offsets = all.iter().map(|(_, split)| split.offsets);
             let since_ms = all.iter().map(|(_, split)| split.since_ms).min();
-            let text = text(offsets.fold(0, i64::saturating_add));
+            let is_fenced = Fence::of(&image, mirror, &all[0].0) == Some(Fence::Kept);
+            let text = text(offsets.fold(0, i64::saturating_add), is_fenced);
             Notice::of_topic(Cause::SplitBrain, &all[0].0, text).since(since_ms.unwrap_or(-1))
         };
-        current(self, mirror)
-            .chunk_by(|a, b| a.0 == b.0)
-            .map(notice)
-            .collect()
+        let mut splits = current(self, mirror);
+        splits.retain(|(topic, split)| {
+            split.grown_ms >= FailbackState::of(&image, mirror, topic).salvaged_at_ms
+        });
+        splits.chunk_by(|a, b| a.0 == b.0).map(notice).collect()
     }
 }
 

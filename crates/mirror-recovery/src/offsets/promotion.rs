@@ -1,5 +1,6 @@
 //! The group sync of a promote: every group gets exactly the source's offsets, or is reported.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use tarn_mirror_control::commands::promotion::PromoteTopics;
@@ -18,6 +19,18 @@ use super::{GroupSync, plan};
 
 const NO_GROUPS: &str = "No group with offsets on these topics is visible at the \
     source. If there are any, check mirror.groups.include and the mirror's DESCRIBE permission";
+const RAISED: &str = "\
+    higher offsets were committed on the destination, so it would skip records after a \
+    failover. Lower them with tarn group reset, or add the group to mirror.groups.exclude";
+const LOWERED: &str = "\
+    lower offsets were committed on the destination, so it would read records again \
+    after a failover. The next sync restores them";
+const SKIPS_RECORDS: &str = "\
+    it has not read records that only the source has, because of mirror.start.position \
+    or local retention. Let it catch up, or add the group to mirror.groups.exclude";
+const PENDING: &str = "\
+    an open transaction has pending offsets for it on the destination. End it, or add \
+    the group to mirror.groups.exclude";
 
 /// Why the groups are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +139,20 @@ fn findings(
     findings
 }
 
+/// How the offsets that a client has committed on the destination compare with the source's.
+fn local_commits(sides: &BothSides, bounds: &Bounds, id: &str) -> BTreeSet<Ordering> {
+    // The start offset of a share group does not record its origin.
+    if sides.is_share(id) {
+        return BTreeSet::new();
+    }
+    let compared = sides.pairs(id).into_iter().filter_map(|(key, pair)| {
+        let start = bounds.get(&key).map_or(0, |log| log.log_start_offset);
+        let local = pair.here.filter(|stored| !stored.mirrored)?;
+        Some(local.offset.max(start).cmp(&pair.source?.offset.max(start)))
+    });
+    compared.collect()
+}
+
 fn finding(
     sides: &BothSides,
     bounds: &Bounds,
@@ -145,6 +172,10 @@ fn finding(
     let skips_records = pairs.iter().any(|(key, pair)| {
         (pair.source.zip(bounds.get(key))).is_some_and(|(it, log)| precedes_copy(log, it.offset))
     });
+    let local_commits = match purpose {
+        Purpose::Readiness => local_commits(sides, bounds, id),
+        Purpose::Preview | Purpose::FinalSync => BTreeSet::new(),
+    };
     let (risk, reason) = match sides.source.groups.get(id) {
         Some(SourceGroup::Denied) => (
             Risk::NotSynced,
@@ -168,16 +199,12 @@ fn finding(
             "it has members on the destination. Stop them, or add the group to \
              mirror.groups.exclude",
         ),
-        _ if differs && group.is_some_and(|it| it.has_pending_offsets) => (
-            Risk::NotSynced,
-            "an open transaction has pending offsets for it on the destination. End it, or add \
-             the group to mirror.groups.exclude",
-        ),
-        _ if skips_records => (
-            Risk::NotSynced,
-            "it has not read records that only the source has, because of mirror.start.position \
-             or local retention. Let it catch up, or add the group to mirror.groups.exclude",
-        ),
+        _ if differs && group.is_some_and(|it| it.has_pending_offsets) => {
+            (Risk::NotSynced, PENDING)
+        }
+        _ if skips_records => (Risk::NotSynced, SKIPS_RECORDS),
+        _ if local_commits.contains(&Ordering::Greater) => (Risk::NotSynced, RAISED),
+        _ if local_commits.contains(&Ordering::Less) => (Risk::NotSynced, LOWERED),
         _ if purpose == Purpose::Readiness && pairs.values().any(|it| it.here.is_none()) => (
             Risk::MayDiffer,
             "some of its partitions have no offset on the destination yet",

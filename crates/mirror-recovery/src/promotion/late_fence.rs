@@ -86,7 +86,8 @@ impl Promotions {
                 caller.principal,
                 caller.address
             );
-            self.note_promotion(&run.mirror, text);
+            self.history
+                .record(Event::of_mirror(&run.mirror, EventKind::Failover, text));
         } else if !is_preview {
             self.broker.latest_image().await?;
         }
@@ -291,7 +292,7 @@ impl Fencer<'_> {
     }
 
     fn report(&self, state: Fence, topics: &str) {
-        let event = |text: String| Event::of_mirror(self.mirror, EventKind::Promote, text);
+        let event = |text: String| Event::of_mirror(self.mirror, EventKind::Failover, text);
         let event = match state {
             Fence::Kept => {
                 self.promotions.refresher.forget_seen_fences(self.mirror);

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use parking_lot::Mutex;
-use tarn_client::PartitionEnd;
+use tarn_client::{PartitionEnd, text_cut};
 use tarn_mirror_model::words::count;
 use tarn_records::BatchHeader;
 use tarn_wire::messages::salvage_mirror_topics_request::SavedSalvage;
@@ -92,8 +92,17 @@ impl Salvage<'_> {
         self.check_replicated(self.limit)?;
         if end < self.source_end.high_watermark.min(self.limit) {
             let first = self.reader.batch_from(end.max(self.source_start)).await?;
+            let owner = match self.reader.transaction_of(first.producer_id).await {
+                Some(listed) => format!(
+                    "transactional id {:?} is in state {}",
+                    text_cut(&listed.transactional_id),
+                    text_cut(&listed.transaction_state)
+                ),
+                None => "no coordinator shows its transactional id to the mirror".into(),
+            };
             self.report(Problem::open(format!(
-                "a transaction of producer {} is open at the source, and hides offsets {end} to {}",
+                "a transaction of producer {} is open at the source, and hides offsets {end} to \
+                 {}; {owner}",
                 first.producer_id,
                 self.source_end.high_watermark - 1
             )));

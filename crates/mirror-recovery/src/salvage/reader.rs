@@ -4,16 +4,21 @@
 use std::time::Duration;
 
 use tarn_client::{Bound, Cluster, Connection, FetchOptions, Fetched, Handle, PartitionKey, Read};
+use tarn_mirror_model::task::join_all;
 use tarn_mirror_source::source::{REMOTE_READ_WAIT_MS, throttled};
 use tarn_records::{BatchHeader, BatchView};
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
+use tarn_wire::messages::ListTransactionsRequest;
+use tarn_wire::messages::list_transactions_response::TransactionState;
+use tokio::time::timeout;
 
 use super::problem::{Problem, Result};
 
 /// The first fetch shares its connection with other partitions.
 const FIRST_FETCH_BYTES: i32 = 64 << 10;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
+const COORDINATOR_WAIT: Duration = Duration::from_secs(2);
 const THROTTLE_MS_MAX: i32 = 30_000;
 /// Responses in a row that may lack a batch, because of a quota or remote storage.
 const EMPTY_RESPONSES_MAX: usize = 8;
@@ -43,6 +48,23 @@ impl Reader {
             fetches: 0,
             fetch_bytes: FIRST_FETCH_BYTES,
         })
+    }
+
+    /// What a coordinator says about the producer, if one does so soon.
+    pub(super) async fn transaction_of(&mut self, producer_id: i64) -> Option<TransactionState> {
+        let request = ListTransactionsRequest {
+            producer_id_filters: vec![producer_id],
+            ..Default::default()
+        };
+        let mut calls = Vec::new();
+        for node in self.cluster.view().brokers.into_keys() {
+            calls.push(timeout(
+                COORDINATOR_WAIT,
+                self.cluster.call_broker(node, &request),
+            ));
+        }
+        let mut responses = join_all(calls).await.into_iter().flatten().flatten();
+        responses.find_map(|mut response| response.transaction_states.pop())
     }
 
     pub(super) async fn log_start(&mut self) -> Result<i64> {

@@ -13,6 +13,7 @@ use tarn_controller::plan::low_producer_ids_end;
 use tarn_metadata::{Image, Membership};
 use tarn_mirror_control::describe::Describer;
 use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_control::refresh::ask::within;
 use tarn_mirror_control::store::table::StateKey;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
@@ -78,7 +79,10 @@ pub(super) async fn run(
     let config = broker.config(mirror);
     let settings = config.source_settings(mirror, &broker.settings);
     let source = SourceClient::new(&settings, describer.data.leaders(mirror));
-    let survey = survey(&source, &failovers, &broker.settings.cluster_id).await;
+    let wait_ms = u32::try_from(request.source_wait_ms)
+        .unwrap_or(u32::MAX)
+        .into();
+    let survey = survey(&source, &failovers, &broker.settings.cluster_id, wait_ms).await;
     let mut run = Run {
         describer,
         request,
@@ -115,6 +119,7 @@ async fn survey(
     source: &SourceClient,
     failovers: &[RecordedFailover],
     own_cluster_id: &Str,
+    wait_ms: u64,
 ) -> Result<Survey, SourceError> {
     let mut ids = BTreeMap::new();
     let mut mirrored_back = BTreeSet::new();
@@ -127,13 +132,16 @@ async fn survey(
         }
     }
     let names = Vec::from_iter(ids.keys().cloned());
-    let answers = source.topics(names.clone()).await?;
+    let answers = within(wait_ms, source.topics(names.clone())).await?;
     if source.is_minority() {
         let text = "most of its brokers do not respond, and they may have more records";
         return Err(SourceError::Other(text.into()));
     }
     let ends = source
-        .partition_ends(Vec::from_iter(ids), ENDS_WAIT)
+        .partition_ends(
+            Vec::from_iter(ids),
+            ENDS_WAIT.min(Duration::from_millis(wait_ms)),
+        )
         .await?;
     let reverse = match source.mirrors_from(own_cluster_id.clone()).await {
         Err(SourceError::Denied(_) | SourceError::Unsupported(_)) => Vec::new(),

@@ -2,7 +2,7 @@
 //! partitions led here, and keeps the last result in memory for describe, metrics and the history.
 //! Not here: a round itself, which is a `pass`.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,17 +12,20 @@ use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
+use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::Task;
-use tarn_mirror_model::verify::Schedule;
+use tarn_mirror_model::verify::{Schedule, VerifiedCounts};
+use tarn_types::TopicIdPartition;
 use tarn_wire::messages::VerifyMirrorRequest;
 use tarn_wire::messages::verify_mirror_request::VerifyTopic;
 use tarn_wire::{ErrorCode, Str};
+use tokio::time::{Instant, sleep};
 
 use super::pass::Pass;
-use super::results::Outcomes;
+use super::results::{Outcomes, is_nearly_complete};
 use super::{SIDES, Totals, VerifiedPartition, Verifier, difference_text};
 
-/// How often a broker that leads nothing of the mirror looks again.
+/// How often a broker looks for partitions that it has not verified yet.
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
 /// The longest pause after a round that could compare no partition.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -48,6 +51,16 @@ pub struct Verification {
     pub last_equal_ms: Option<i64>,
 }
 
+/// Changes whenever a partition is truncated, which outdates its verification.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Truncation {
+    offsets: u64,
+    /// Of its topic's membership. The count may restart with it.
+    change_offset: i64,
+}
+
+type Truncations = HashMap<TopicIdPartition, Truncation>;
+
 #[derive(Default)]
 struct Findings {
     counts: Verification,
@@ -55,10 +68,12 @@ struct Findings {
     differences: BTreeMap<(Str, i32), (i64, Notice)>,
     /// For describe; `None` while this broker leads nothing.
     summary: Option<String>,
-    /// Different and incomplete partitions in the last event of a round, and its time.
-    recorded: Option<((u64, u64), i64)>,
+    /// The counts in the last event of a round, and its time.
+    recorded: Option<(VerifiedCounts, i64)>,
     /// The outcomes that were last stored for the readiness check, and when.
     stored: (Outcomes, i64),
+    /// The truncations that preceded them.
+    stored_after: Truncations,
 }
 
 /// The task of one mirror.
@@ -145,25 +160,120 @@ struct Rounds {
     findings: Arc<Mutex<Findings>>,
 }
 
+/// What one round has found so far.
+#[derive(Default)]
+struct Round {
+    results: BTreeMap<(Str, i32), VerifiedPartition>,
+    /// The partitions whose outcome the readiness check has, and the truncation before it.
+    verified: HashMap<TopicIdPartition, Option<Truncation>>,
+    /// Its event, while that waits for partitions that are catching up.
+    unrecorded: Option<(String, VerifiedCounts)>,
+}
+
+impl Round {
+    fn has_compared_nothing(&self) -> bool {
+        self.results.values().all(|result| result.error_code != 0)
+    }
+}
+
 impl Rounds {
     async fn run(self, task: Task) {
         loop {
-            let pause_max = self.round().await;
-            task.report((pause_max == RETRY_PAUSE_MAX).then_some("no partition could be compared"));
-            task.idle(tokio::time::sleep(self.schedule.interval.min(pause_max)))
-                .await;
+            let topics = self.led_here(|_| true);
+            if topics.is_empty() {
+                self.clear();
+                task.report(None::<&str>);
+                task.idle(sleep(self.schedule.interval.min(IDLE_PAUSE)))
+                    .await;
+            } else {
+                let mut round = Round::default();
+                self.compare(topics, &mut round, &task).await;
+                self.await_next_round(round, &task).await;
+            }
         }
     }
 
-    /// Gives the longest pause before the next round.
-    async fn round(&self) -> Duration {
-        let topics = self.led_here();
-        if topics.is_empty() {
-            let mut findings = self.findings.lock();
-            findings.differences.clear();
-            (findings.summary, findings.counts.different_partitions) = (None, 0);
-            return IDLE_PAUSE;
+    fn clear(&self) {
+        let mut findings = self.findings.lock();
+        findings.differences.clear();
+        findings.summary = None;
+        findings.counts.different_partitions = 0;
+    }
+
+    /// Meanwhile verifies each partition that the round has missed, once it has caught up.
+    /// Otherwise a new topic would stay unverified for a whole interval.
+    async fn await_next_round(&self, mut round: Round, task: &Task) {
+        let ended = Instant::now();
+        let mut backoff = IDLE_PAUSE;
+        loop {
+            let interval = match round.has_compared_nothing() {
+                true => self.schedule.interval.min(RETRY_PAUSE_MAX),
+                false => self.schedule.interval,
+            };
+            let remaining = interval.saturating_sub(ended.elapsed());
+            task.idle(sleep(remaining.min(backoff))).await;
+            if remaining <= backoff || ended.elapsed() >= RETRY_PAUSE_MAX {
+                self.record(&mut round);
+            }
+            if remaining <= backoff {
+                return;
+            }
+            for (key, truncation) in self.truncations() {
+                if round.verified.get(&key) != Some(&Some(truncation)) {
+                    round.verified.remove(&key);
+                }
+            }
+            let missed = self.led_here(|partition| {
+                !round.verified.contains_key(&partition.key())
+                    && self.has_caught_up(partition) == Some(true)
+            });
+            if missed.is_empty() {
+                continue;
+            }
+            let verified_before = round.verified.len();
+            self.compare(missed, &mut round, task).await;
+            backoff = match round.verified.len() > verified_before {
+                true => IDLE_PAUSE,
+                false => backoff.saturating_mul(2).min(RETRY_PAUSE_MAX),
+            };
         }
+    }
+
+    /// The partitions led by this broker that it has truncated.
+    fn truncations(&self) -> Truncations {
+        let image = self.verifier.broker.image();
+        let mut truncations = Truncations::new();
+        for (name, member) in image.members_of(&self.mirror) {
+            let Some(topic) = image.topic_by_id(&member.topic_id) else {
+                continue;
+            };
+            for index in led_by(topic, self.verifier.broker.id()) {
+                let partition = MirrorPartition {
+                    mirror: self.mirror.clone(),
+                    topic: name.clone(),
+                    topic_id: topic.id,
+                    partition: index,
+                };
+                let progress = self.verifier.data.progress(&partition);
+                let truncation = Truncation {
+                    offsets: progress.map_or(0, |progress| progress.truncated_offsets),
+                    change_offset: member.change_offset,
+                };
+                if truncation.offsets > 0 {
+                    truncations.insert(partition.key(), truncation);
+                }
+            }
+        }
+        truncations
+    }
+
+    fn has_caught_up(&self, partition: &MirrorPartition) -> Option<bool> {
+        let progress = self.verifier.data.progress(partition)?;
+        let at_source = progress.source_log_start.unwrap_or(0)..progress.source_high_watermark?;
+        Some(progress.error.is_none() && is_nearly_complete(progress.lag_records?, at_source))
+    }
+
+    async fn compare(&self, topics: Vec<VerifyTopic>, round: &mut Round, task: &Task) {
         let first = || "the first round is in progress".into();
         self.findings.lock().summary.get_or_insert_with(first);
         let scope = VerifyMirrorRequest {
@@ -173,6 +283,7 @@ impl Rounds {
             bytes_per_second: self.schedule.bytes_per_second,
             ..Default::default()
         };
+        let truncations = self.truncations();
         let mut pass = Pass::new(&self.verifier, scope);
         let mut results = Vec::new();
         while !pass.id().is_zero() {
@@ -184,16 +295,31 @@ impl Rounds {
                 }
             }
         }
-        self.store(&results).await;
-        self.conclude(&results);
-        match results.iter().all(|it| it.error_code != 0) {
-            true => RETRY_PAUSE_MAX,
-            false => Duration::MAX,
+        for key in self.store(&results, &truncations).await {
+            round.verified.insert(key, truncations.get(&key).copied());
         }
+        for result in results {
+            let key = (result.topic.clone(), result.partition_index);
+            round.results.insert(key, result);
+        }
+        let results = Vec::from_iter(round.results.values().cloned());
+        let (text, counts) = self.conclude(&results);
+        round.unrecorded = Some((text, counts));
+        let has_errors = results.iter().any(|result| result.error_code != 0);
+        if has_errors || counts.different > 0 || counts.uncompared == 0 {
+            self.record(round);
+        }
+        let is_failing = round.has_compared_nothing();
+        task.report(is_failing.then_some("no partition could be compared"));
     }
 
-    /// Unchanged outcomes are stored only as often as the readiness check needs them.
-    async fn store(&self, results: &[VerifiedPartition]) {
+    /// Unchanged outcomes are stored only as often as the readiness check needs them. Returns the
+    /// partitions that have a stored outcome.
+    async fn store(
+        &self,
+        results: &[VerifiedPartition],
+        truncations: &Truncations,
+    ) -> Vec<TopicIdPartition> {
         let (broker, mut outcomes) = (&self.verifier.broker, Outcomes::default());
         outcomes.add(&broker.image(), results, true);
         let settings = broker.config(&self.mirror).check_settings();
@@ -201,18 +327,34 @@ impl Rounds {
         let is_due = |(last, at_ms): &(Outcomes, i64)| {
             *last != outcomes || broker.now_ms() - at_ms >= pause_ms
         };
-        if is_due(&self.findings.lock().stored) && self.verifier.store(&outcomes).await {
-            self.findings.lock().stored = (outcomes, broker.now_ms());
+        let partitions = outcomes.partitions();
+        let was_truncated = self.findings.lock().stored_after != *truncations;
+        if was_truncated || is_due(&self.findings.lock().stored) {
+            if !self.verifier.store(&outcomes).await {
+                return Vec::new();
+            }
+            let mut findings = self.findings.lock();
+            findings.stored = (outcomes, broker.now_ms());
+            findings.stored_after.clone_from(truncations);
         }
+        partitions
     }
 
-    fn led_here(&self) -> Vec<VerifyTopic> {
+    fn led_here(&self, selects: impl Fn(&MirrorPartition) -> bool) -> Vec<VerifyTopic> {
         let image = self.verifier.broker.image();
         let topics = image.members_of(&self.mirror).filter_map(|(name, member)| {
             let topic = image.topic_by_id(&member.topic_id)?;
+            let selected = led_by(topic, self.verifier.broker.id()).filter(|index| {
+                selects(&MirrorPartition {
+                    mirror: self.mirror.clone(),
+                    topic: name.clone(),
+                    topic_id: topic.id,
+                    partition: *index,
+                })
+            });
             (member.desired != DesiredState::Stopped).then(|| VerifyTopic {
                 name: name.clone(),
-                partitions: led_by(topic, self.verifier.broker.id()).collect(),
+                partitions: selected.collect(),
                 ..Default::default()
             })
         });
@@ -249,7 +391,8 @@ impl Rounds {
         findings.counts.different_partitions = findings.differences.len() as u64;
     }
 
-    fn conclude(&self, results: &[VerifiedPartition]) {
+    /// Returns the text and the counts of the round's event.
+    fn conclude(&self, results: &[VerifiedPartition]) -> (String, VerifiedCounts) {
         let (mut findings, now_ms) = (self.findings.lock(), self.verifier.broker.now_ms());
         let led: HashSet<_> = results
             .iter()
@@ -274,14 +417,26 @@ impl Rounds {
             let reason = it.error_message.as_deref().unwrap_or_default();
             text.push_str(&format!("; {}-{}: {reason}", it.topic, it.partition_index));
         }
+        let mut outcomes = Outcomes::default();
+        outcomes.add(&self.verifier.broker.image(), results, true);
+        let mut counts = outcomes.counts(results.len());
+        // A sample may have passed over a known difference.
+        counts.different = counts.different.max(totals.different as i32);
+        findings.summary = Some(text.clone());
+        (text, counts)
+    }
+
+    fn record(&self, round: &mut Round) {
+        let Some((text, counts)) = round.unrecorded.take() else {
+            return;
+        };
+        let now_ms = self.verifier.broker.now_ms();
+        let mut findings = self.findings.lock();
         let is_news =
-            |(last, at_ms)| last != outcome || now_ms >= SAME_EVENT_MS_MIN.saturating_add(at_ms);
+            |(last, at_ms)| last != counts || now_ms >= SAME_EVENT_MS_MIN.saturating_add(at_ms);
         if findings.recorded.is_none_or(is_news) {
-            findings.recorded = Some((outcome, now_ms));
-            self.verifier
-                .history
-                .record(Event::of_mirror(&self.mirror, EventKind::Verify, &text));
+            findings.recorded = Some((counts, now_ms));
+            self.verifier.record(&self.mirror, &text, counts);
         }
-        findings.summary = Some(text);
     }
 }

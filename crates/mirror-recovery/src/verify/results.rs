@@ -4,6 +4,7 @@
 //! key is not UTF-8, so no reader of a mirror's events, of any release, takes them for events.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +14,16 @@ use serde::{Deserialize, Serialize};
 use tarn_coordinator::{LedPartition, Store};
 use tarn_metadata::Image;
 use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_control::history::EventKind;
 use tarn_mirror_model::task::blocking;
+use tarn_mirror_model::verify::VerifiedCounts;
 use tarn_types::TopicIdPartition;
 use tarn_wire::Uuid;
-use tarn_wire::messages::VerifyMirrorRequest;
+use tarn_wire::messages::{MirrorEventValue, VerifyMirrorRequest};
 
 use super::VerifiedPartition;
 use crate::history::HistoryLog;
+use crate::topics::decode;
 
 /// A change of the value's format needs a new key.
 const KEY: &[u8] = b"\xffverified-1";
@@ -57,12 +61,31 @@ pub(super) fn is_from_start(scope: &VerifyMirrorRequest) -> bool {
 }
 
 /// Whether the copy had at least 90 % of the source's offsets. Under load it never has all.
+pub(super) fn is_nearly_complete(uncopied: i64, at_source: Range<i64>) -> bool {
+    uncopied <= (at_source.end - at_source.start).max(0) / 10
+}
+
 fn is_caught_up(result: &VerifiedPartition) -> bool {
-    let uncopied = result.source_end_offset - result.end_offset;
-    uncopied <= (result.source_end_offset - result.source_start_offset).max(0) / 10
+    let end = result.source_end_offset;
+    is_nearly_complete(end - result.end_offset, result.source_start_offset..end)
 }
 
 impl Outcomes {
+    /// The counts of a pass over this many partitions.
+    pub(super) fn counts(&self, partitions: usize) -> VerifiedCounts {
+        let count = |outcome| self.0.values().filter(|found| **found == outcome).count() as i32;
+        VerifiedCounts {
+            equal: count(Outcome::Equal),
+            partly_equal: count(Outcome::PartlyEqual),
+            different: count(Outcome::Different),
+            uncompared: partitions.saturating_sub(self.0.len()) as i32,
+        }
+    }
+
+    pub(super) fn partitions(&self) -> Vec<TopicIdPartition> {
+        self.0.keys().copied().collect()
+    }
+
     /// A partition that could not be compared has no outcome, and neither has a match of a copy
     /// that had not caught up.
     pub(super) fn add(&mut self, image: &Image, results: &[VerifiedPartition], from_start: bool) {
@@ -87,6 +110,8 @@ pub(crate) struct Verified {
     pub at_ms: i64,
     /// Whether a difference was found, and no complete comparison has matched since.
     pub differs: bool,
+    /// Whether the log was truncated since, so that it may have other records now.
+    pub is_outdated: bool,
 }
 
 /// The records up to `next_offset`, as read under one leadership.
@@ -104,6 +129,7 @@ impl Index {
                 let key = TopicIdPartition::new(Uuid(topic_id), partition);
                 let known = self.partitions.entry(key).or_default();
                 known.at_ms = record.at_ms;
+                known.is_outdated = false;
                 known.differs = match outcome {
                     Outcome::PartlyEqual => known.differs,
                     _ => outcome == Outcome::Different,
@@ -112,20 +138,46 @@ impl Index {
         }
     }
 
+    /// Events are queued, so a truncation can follow a later verification in the log.
+    fn apply_truncation(&mut self, event: &MirrorEventValue, image: &Image) {
+        let Some(topic) = image.topic(&event.topic) else {
+            return;
+        };
+        for partition in &event.partitions {
+            let key = TopicIdPartition::new(topic.id, *partition);
+            if let Some(known) = self.partitions.get_mut(&key) {
+                known.is_outdated |= known.at_ms < event.time_ms;
+            }
+        }
+    }
+
     /// Blocks on disk.
-    fn catch_up(&mut self, store: &dyn Store, led: LedPartition) -> Result<(), MirrorError> {
+    fn catch_up(
+        &mut self,
+        store: &dyn Store,
+        led: LedPartition,
+        image: &Image,
+    ) -> Result<(), MirrorError> {
         if self.led != Some(led) {
             *self = Index::default();
             self.led = Some(led);
         }
         let (start, end) = store.bounds(led)?;
         self.next_offset = self.next_offset.max(start);
+        let truncation = EventKind::Cut.name();
         while self.next_offset < end {
             let chunk = store.read(led, self.next_offset, READ_BYTES)?;
-            let records = chunk.records.iter().filter(|it| it.key == KEY);
-            for value in records.filter_map(|it| it.value.as_ref()) {
-                if let Ok(record) = postcard::from_bytes(value) {
+            for stored in &chunk.records {
+                let Some(value) = &stored.value else { continue };
+                if stored.key == KEY
+                    && let Ok(record) = postcard::from_bytes(value)
+                {
                     self.apply(record);
+                } else if str::from_utf8(&stored.key).is_ok()
+                    && let Some(event) = decode::<MirrorEventValue>(value)
+                    && event.kind == truncation
+                {
+                    self.apply_truncation(&event, image);
                 }
             }
             self.next_offset = chunk.next_offset.max(self.next_offset + 1);
@@ -169,7 +221,7 @@ impl Results {
         blocking(move || {
             let index = own.index.try_lock_for(INDEX_WAIT_MAX);
             let mut index = index.ok_or_else(|| unavailable("the history is being loaded"))?;
-            index.catch_up(&*store, led)?;
+            index.catch_up(&*store, led, &image)?;
             let exists = |key: &TopicIdPartition| image.topic_by_id(&key.topic_id).is_some();
             index.partitions.retain(|key, _| exists(key));
             Ok(index.partitions.clone())

@@ -8,8 +8,9 @@
 use std::ops::Range;
 
 use tarn_log::{LogError, MirrorBounds, OpenTransaction};
+use tarn_mirror_model::failback::COPYING_PRODUCERS;
 use tarn_records::{
-    BatchBuilder, EndTxnMarker, NO_TIMESTAMP, end_transaction_marker,
+    BatchBuilder, BatchHeader, EndTxnMarker, NO_TIMESTAMP, end_transaction_marker,
     patch_base_offset_and_leader_epoch,
 };
 use tarn_replica::ReplicaError;
@@ -20,14 +21,42 @@ use super::partition_state::{PartitionFetchState, is_empty, last_epoch};
 /// The offsets that one empty batch covers.
 const OFFSETS_MAX: i64 = 1 << 30;
 
-/// Whether the local records must stay although the source starts at `source_start`. A compacted
-/// log would need a repair, and a source without topic ids needs a common last batch.
-pub(super) fn keeps_records(partition: &PartitionFetchState, source_start: i64) -> bool {
+/// A compacted log would need a repair, and a source without topic ids needs a common last batch.
+fn can_keep_records(partition: &PartitionFetchState) -> bool {
     let local = &partition.local;
     partition.assignment.source_topic_id.is_some()
         && !is_empty(local)
         && !local.log().config().compact
-        && local.holds_records_below(source_start)
+}
+
+/// Whether the local records must stay although the source starts at `source_start`.
+fn keeps_records(partition: &PartitionFetchState, source_start: i64) -> bool {
+    can_keep_records(partition) && partition.local.holds_records_below(source_start)
+}
+
+/// Whether the skip must wait for the source's first batch. That batch may begin below the log
+/// start offset, or show that the archive has no deletion to report.
+pub(super) fn needs_first_batch(partition: &PartitionFetchState, source_start: i64) -> bool {
+    let is_archived = partition.local.log().config().archive.is_some();
+    keeps_records(partition, source_start) || (is_archived && can_keep_records(partition))
+}
+
+/// As [`skip`], given the header of the source's first batch. If a failback has replaced the
+/// source's log, the local records will be copied again, so they neither stay nor count as deleted.
+pub(super) fn skip_to_batch(
+    partition: &PartitionFetchState,
+    gap: Range<i64>,
+    header: &[u8],
+) -> Result<(), ReplicaError> {
+    let is_replaced = BatchHeader::parse(header).is_ok_and(|first| {
+        first.producer_id >> 32 == COPYING_PRODUCERS && first.base_sequence == 0
+    });
+    if !is_replaced {
+        return skip(partition, gap);
+    }
+    drop(partition.take_append());
+    partition.local.expect_deletion_below(gap.end);
+    partition.local.mirror_truncate_fully_and_start_at(gap.end)
 }
 
 /// The batches that cover `gap`; `None` if it is too small for them, or too large for a batch.

@@ -160,13 +160,14 @@ impl Lag {
         }
     }
 
-    /// Learns size and time of records; [`Lag::local_ends_at`] follows.
-    pub(super) fn appended(&mut self, appended: &MirrorAppendInfo) {
+    /// Learns size and time of records, and counts their offsets; [`Lag::local_ends_at`] follows.
+    pub(super) fn appended(&mut self, appended: &MirrorAppendInfo) -> u64 {
         self.timestamp = Some(appended.max_timestamp).filter(|&ms| ms > 0);
         let first = appended.first_offset.unwrap_or(appended.end_offset);
         self.sample(first..appended.end_offset, appended.bytes);
         self.rate
             .record_append(first..appended.end_offset, appended.bytes);
+        appended.end_offset.abs_diff(first)
     }
 
     /// These offsets of the partition take so many bytes.

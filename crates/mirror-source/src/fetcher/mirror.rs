@@ -489,7 +489,7 @@ impl MirrorPlane {
                 local: local_end,
             };
             if let Some(appended) = &progress.appended {
-                tracker.lag.appended(appended);
+                self.counters.offsets.add(tracker.lag.appended(appended));
                 tracker.progress.appended = true;
                 tracker.progress.bytes_total += appended.bytes;
                 self.counters.bytes.add(appended.bytes);

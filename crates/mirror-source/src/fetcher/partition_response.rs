@@ -271,7 +271,7 @@ impl PartitionResponse {
         partition.with(|s| s.gap = None);
         let gap = end..base_offset.clamp(end, asked);
         if !gap.is_empty() && partition.is_live() {
-            gap::skip(partition, gap.clone())?;
+            gap::skip_to_batch(partition, gap.clone(), self.header.bytes())?;
             self.skipped = Some(gap.clone());
         }
         self.from = RequestedFrom::AtEnd(gap.end);

@@ -346,8 +346,7 @@ impl FetchPolicy for MirrorPolicy {
         match out_of_range(local_end, last_epoch(&partition.local), start..end) {
             OutOfRange::StartAt(new) => {
                 partition.tracker.lock().progress.source_log_start = Some(start);
-                // The source's first batch may begin below its log start offset.
-                match start < end && gap::keeps_records(partition, start) {
+                match start < end && gap::needs_first_batch(partition, start) {
                     true => partition.with(|s| s.gap = Some(local_end..start)),
                     false => self.mirror.skip_to(partition, new),
                 }

@@ -247,7 +247,7 @@ fn no_records(probe: &Probe, high_watermark: i64) -> Finding {
     let offset = probe.offset;
     Finding::NotYet(if high_watermark <= offset {
         format!(
-            "the source's high watermark is only {high_watermark}, but the log was mirrored up to \
+            "the source's high watermark is only {high_watermark}, but the mirror has its offset \
              {offset}"
         )
     } else {

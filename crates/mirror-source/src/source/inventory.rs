@@ -5,15 +5,16 @@ use std::collections::BTreeSet;
 
 use tarn_client::{HostPort, MetadataTopics, Versions, text_cut};
 use tarn_metadata::ResourceType;
+use tarn_metadata::acl::Operation;
 use tarn_mirror_model::config::comparison::{EffectiveConfigs, compared_broker_configs};
 use tarn_mirror_model::task::join_all;
 use tarn_types::NodeId;
 use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
 use tarn_wire::messages::{
     DescribeConfigsRequest, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse, ListTransactionsRequest,
+    DescribeUserScramCredentialsResponse, ListTransactionsRequest, MetadataRequest,
 };
-use tarn_wire::{ErrorCode, Message, Str};
+use tarn_wire::{ErrorCode, Message, Str, VersionRange};
 
 use super::{SourceClient, is_denial, source_error};
 use crate::seam::{ScramMechanisms, SourceError};
@@ -83,6 +84,19 @@ pub(super) async fn broker_configs(client: &SourceClient) -> Result<EffectiveCon
         return Err(SourceError::Other("the response has no configs".into()));
     }
     Ok(configs)
+}
+
+/// Metadata has reported this since Kafka 2.3, and DescribeCluster only since 2.8.
+pub(super) async fn may_alter(client: &SourceClient) -> Result<Option<bool>, SourceError> {
+    let request = MetadataRequest {
+        topics: Some(Vec::new()),
+        include_cluster_authorized_operations: true,
+        ..Default::default()
+    };
+    let versions = VersionRange::new(8..=10);
+    let response = client.note(client.cluster()?.ask_any(&request, versions).await)?;
+    let operations = response.cluster_authorized_operations;
+    Ok((operations >= 0).then_some(operations & (1 << Operation::Alter.code()) != 0))
 }
 
 pub(super) async fn scram_users(client: &SourceClient) -> Result<ScramMechanisms, SourceError> {

@@ -100,7 +100,7 @@ pub(super) async fn named(
     names: Vec<Str>,
 ) -> Result<Vec<TopicAnswer>, SourceError> {
     let mut answers: HashMap<Str, TopicAnswer> = HashMap::new();
-    let mut missing = false;
+    let mut missing = HashSet::new();
     for chunk in names.chunks(NAMES_CHUNK) {
         let response = client
             .confirmed_metadata(&MetadataTopics::Names(chunk.to_vec()))
@@ -117,7 +117,11 @@ pub(super) async fn named(
                 continue;
             }
             unlisted.remove(&name);
-            missing |= is_unknown;
+            if is_unknown {
+                missing.insert(name.clone());
+            } else {
+                missing.remove(&name);
+            }
             let answer = match source_topic(topic) {
                 Ok(present) => TopicAnswer::Present(present),
                 Err(why) => TopicAnswer::Unknown(why),
@@ -125,8 +129,8 @@ pub(super) async fn named(
             answers.insert(name, answer);
         }
     }
-    if missing {
-        confirm_absences(client, &mut answers).await?;
+    if !missing.is_empty() {
+        confirm_absences(client, &missing, &mut answers).await?;
     }
     let unanswered = || TopicAnswer::Unknown("the source's response omits this topic".to_string());
     Ok(names
@@ -137,6 +141,7 @@ pub(super) async fn named(
 
 async fn confirm_absences(
     client: &SourceClient,
+    missing: &HashSet<Str>,
     answers: &mut HashMap<Str, TopicAnswer>,
 ) -> Result<(), SourceError> {
     let response = client.metadata(&MetadataTopics::All).await?;
@@ -154,10 +159,8 @@ async fn confirm_absences(
         .iter()
         .filter_map(|t| t.name.as_deref())
         .collect();
-    let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.name();
     for (name, answer) in answers.iter_mut() {
-        let is_missing = matches!(answer, TopicAnswer::Unknown(why) if why.contains(unknown))
-            && !listed.contains(&**name);
+        let is_missing = missing.contains(name) && !listed.contains(&**name);
         if is_missing && may_be_starting {
             *answer = TopicAnswer::Unknown(NO_TOPICS.to_owned());
         } else if is_missing {

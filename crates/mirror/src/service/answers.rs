@@ -3,11 +3,13 @@
 use std::collections::{BTreeSet, HashSet};
 
 use tarn_client::text_cut;
-use tarn_metadata::{DesiredState, Image, Membership};
+use tarn_metadata::failback::FailbackState;
+use tarn_metadata::{DesiredState, Image, Membership, PARTIAL_FAILURE_FORMAT};
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::describe::{self, DescribedPartition, DescribedTopic};
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::store::table::{Entry, StateKey};
+use tarn_mirror_model::check::CheckStatus;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::state::MirrorState;
@@ -146,6 +148,31 @@ impl MirrorService {
         MirrorReply::new(ApiKey::LIST_MIRRORS, response)
     }
 
+    fn add_verdict_facts(&self, image: &Image, mirror: &mut april::DescribedMirror) {
+        let name = &mirror.mirror_name;
+        if let Some(last) = self.recovery.checks.last(name) {
+            let items = last.items.into_iter();
+            let failing = items.filter(|(_, status)| *status == CheckStatus::Fail);
+            mirror.failing_check_items = failing.map(|(id, _)| id).collect();
+        }
+        let former = self.refresher.former_bootstrap(image, name);
+        mirror.former_bootstrap_servers = former.unwrap_or_default().into();
+        let members = image.members_of(name);
+        for (topic, _) in members.filter(|(_, member)| member.desired == DesiredState::Stopped) {
+            mirror.records_steps = image.allows_format(PARTIAL_FAILURE_FORMAT);
+            let state = FailbackState::of(image, name, topic);
+            if state != FailbackState::default() {
+                mirror.recoveries.push(april::TopicRecovery {
+                    topic_name: topic.clone(),
+                    is_salvaged: state.salvaged_at_ms > 0,
+                    options: state.options,
+                    differences: state.differences,
+                    ..Default::default()
+                });
+            }
+        }
+    }
+
     async fn describe(
         &self,
         revision: ProtocolRevision,
@@ -181,7 +208,10 @@ impl MirrorService {
                 false => state.name_for(ProtocolRevision::April2026),
             };
             let mirror = |mirror| april_mirror(mirror, name);
-            let mirrors = mirrors.into_iter().filter_map(mirror).collect();
+            let mut mirrors = Vec::from_iter(mirrors.into_iter().filter_map(mirror));
+            for mirror in mirrors.iter_mut().filter(|_| !led_here_only) {
+                self.add_verdict_facts(&image, mirror);
+            }
             let response = m::DescribeMirrorsResponse {
                 mirrors,
                 error_message: None,
@@ -345,7 +375,9 @@ impl MirrorService {
 fn hide_acls(rights: &Rights, mirrors: &mut [Described]) {
     if !rights.may(Operation::Describe, Resource::CLUSTER) {
         for mirror in mirrors {
-            mirror.notices.retain(|notice| notice.cause != Cause::Acl);
+            mirror
+                .notices
+                .retain(|notice| !matches!(notice.cause, Cause::Acl | Cause::ClusterAcl));
         }
     }
 }

@@ -168,7 +168,8 @@ impl MirrorService {
             .problems
             .insert(Cause::RefreshStep.rule().kind, fails);
         if status.error.is_none() || needs_source {
-            for ((cause, _), _) in status.problems.iter() {
+            let causes = status.problems.iter().map(|((cause, _), _)| cause);
+            for cause in causes.filter(|cause| **cause != Cause::ClusterAcl) {
                 *metrics.problems.entry(cause.rule().kind).or_default() += 1;
             }
         }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use tarn_controller::{ApiError, ConfigUpdate, ConfigUpdateResult, ConfigUpdates};
 use tarn_metadata::ResourceType;
-use tarn_mirror::config::TOPICS_INCLUDE;
+use tarn_mirror::config::{TOPICS_INCLUDE, policy};
 use tarn_security::acl::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs,
 };
@@ -61,24 +61,31 @@ fn authorize_update(
     tarn_mirror::check_alteration(access.rights, &image, name, &update.effective_ops(&image))
 }
 
-/// A failover removes its patterns from the include list, and must read that list first.
-fn reads_patterns_to_alter(
+/// A failover reads the configs that it obeys, and the include list from which it removes patterns.
+fn reads_for_failover(
     access: Access<'_>,
     asked: &m::describe_configs_request::DescribeConfigsResource,
 ) -> bool {
-    let keys = asked.configuration_keys.as_deref();
-    ResourceType(asked.resource_type) == ResourceType::MIRROR
-        && matches!(keys, Some([key]) if key.as_str() == TOPICS_INCLUDE)
-        && (access.rights).may(Alter, Resource::mirror(&asked.resource_name))
+    if ResourceType(asked.resource_type) != ResourceType::MIRROR {
+        return false;
+    }
+    let mirror = Resource::mirror(&asked.resource_name);
+    let may = |operation| access.rights.may(operation, mirror);
+    let is_policy = |key: &Str| policy::KEYS.contains(&key.as_str());
+    match asked.configuration_keys.as_deref() {
+        None | Some([]) => false,
+        Some([key]) if key.as_str() == TOPICS_INCLUDE => may(Alter),
+        Some(keys) => keys.iter().all(is_policy) && (may(Describe) || may(Alter)),
+    }
 }
 
-/// DESCRIBE_CONFIGS, or ALTER for nothing but a mirror's `mirror.topics.include`.
+/// DESCRIBE_CONFIGS, except for the configs of a mirror that a failover reads.
 pub(crate) fn describe(
     access: Access<'_>,
     request: &mut m::DescribeConfigsRequest,
 ) -> Verdict<m::DescribeConfigsResponse> {
     let refusal = |asked: &m::describe_configs_request::DescribeConfigsResource| {
-        if reads_patterns_to_alter(access, asked) {
+        if reads_for_failover(access, asked) {
             return None;
         }
         let (kind, name) = (asked.resource_type, &asked.resource_name);

@@ -1,6 +1,6 @@
 //! Generates the configuration reference, `docs/configuration.md`, from the config tables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_metadata::config::ConfigDef;
 use tarn_metadata::config::topic::{LEGACY_TOPIC_CONFIGS, TOPIC_CONFIGS};
@@ -25,15 +25,18 @@ its default, overrides it. Limits that no config changes are in [limits.md](limi
 ## Broker configs
 
 Set these in `server.properties`, with `tarn server --override` or as
-[environment variables](install.md#environment-variables). An invalid value fails startup,
-and an unknown name logs a warning. *Dynamic* says what `kafka-configs.sh --alter` does:
+[environment variables](deployment.md#environment-variables). An invalid value fails startup,
+and an unknown name logs a warning. `tarn cluster config` overrides the file for configs with one
+of these marks. A change of any other is rejected, or stored without effect.
 
-| Dynamic | A change |
+| Mark | A change applies |
 |---|---|
-| yes | applies at once, and overrides the file |
-| per listener | applies at once, and needs the prefix `listener.name.NAME.` |
-| at restart | is stored, and overrides the file from the next start |
-| no | is rejected, or stored without effect; edit the file and restart |
+| *Dynamic* | At once |
+| *Per listener* | At once, with the prefix `listener.name.NAME.` |
+| *At restart* | From the next start |
+
+The broker configs that [topic configs](#topic-configs) name as their default are dynamic and take
+the same values, unless they are listed here.
 ";
 
 /// Sections of the broker configs with the prefixes of their names. The last match wins.
@@ -46,6 +49,8 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Logs", &["compression.", "log.", "message.", "num.recovery.", "producer."]),
     ("Replication", &[
         "follower.", "leader.replication.", "min.insync.", "num.replica.", "replica.", "unclean."]),
+    ("Archive and bucket", &["archive."]),
+    ("Transactions", &["add.partitions.", "transaction"]),
     ("Consumer groups", &["group.", "offset"]),
     ("Streams groups", &["group.streams."]),
     ("Share groups", &["group.share.", "share."]),
@@ -61,9 +66,8 @@ const SECTIONS: &[(&str, &[&str])] = &[
 const TOPICS: &str = "
 ## Topic configs
 
-All topic configs are dynamic: set them with `kafka-topics.sh --create --config` or
-`kafka-configs.sh --alter`. A topic without its own value uses the first of the listed broker
-configs that is set.
+Set these at any time with `tarn topic config`. A topic without its own value uses the first of the
+listed broker configs that is set.
 ";
 
 const GROUPS: &str = "
@@ -78,11 +82,12 @@ allowed value applies. A session timeout must be greater than the heartbeat inte
 const MIRRORS: &str = "
 ## Mirror configs
 
-Set these when you create or alter a mirror ([mirroring.md](mirroring.md)). A `mirror.*` config in
+Set these at any time with `tarn mirror apply` or `tarn mirror config`. A `mirror.*` config in
 `server.properties` is the default for all mirrors, except `mirror.source.cluster.id`,
-`mirror.start.position`, `mirror.acl.*` and `mirror.quotas.sync.enable`. Those listed under
-[broker configs](#mirroring) can also be changed for a running broker. A mirror inherits nothing
-else, including `ssl.*` and `sasl.*`.
+`mirror.start.position`, `mirror.acl.*`, `mirror.quotas.sync.enable`, `mirror.failover.consistent`,
+`mirror.failover.fence` and `mirror.promote.require.check`. Defaults that are marked
+*Broker default* here, or *Dynamic* [above](#mirroring), can also be changed for a running broker.
+A mirror inherits nothing else, including `ssl.*` and `sasl.*`.
 ";
 
 const IGNORED: &str = "
@@ -103,20 +108,17 @@ Ignoring these would weaken security, so a broker does not start if one differs 
 pub fn configuration_page() -> String {
     let mut page = INTRODUCTION.to_owned();
     for (title, _) in SECTIONS {
-        let rows = keys::all().filter(|key| section(key) == *title);
+        let rows = keys::all().filter(|key| section(key) == *title && !is_listed_elsewhere(key));
         page += &format!("\n### {title}\n");
-        page += &table(rows.map(|key| (&key.def, dynamic(key))));
+        page += &table(rows.map(|key| (&key.def, broker_mark(key))));
     }
     page += TOPICS;
     let topic_configs = || TOPIC_CONFIGS.iter().chain(LEGACY_TOPIC_CONFIGS);
-    page += &table(topic_configs().map(|def| (def, "yes")));
+    page += &table(topic_configs().map(|def| (def, "")));
     page += GROUPS;
-    page += &table(GROUP_CONFIGS.iter().map(|def| (def, "yes")));
+    page += &table(GROUP_CONFIGS.iter().map(|def| (def, "")));
     page += MIRRORS;
-    page += &table(MIRROR_CONFIGS.iter().map(|def| match def.dynamic {
-        true => (def, "yes"),
-        false => (def, "no"),
-    }));
+    page += &table(MIRROR_CONFIGS.iter().map(|def| (def, mirror_mark(def))));
     page += "\n### Aliases\n\n| Alias | Mirror config |\n|---|---|\n";
     page.extend(
         ALIASES
@@ -146,43 +148,85 @@ fn section(key: &BrokerKey) -> &'static str {
     found.map_or("", |(title, _)| title)
 }
 
-fn dynamic(key: &BrokerKey) -> &'static str {
+/// Whether a broker config is a dynamic default of `def` that takes the same values.
+fn is_default_of(key: &BrokerKey, def: &ConfigDef) -> bool {
+    let is_synonym = def
+        .synonyms
+        .iter()
+        .any(|synonym| synonym.name == key.def.name);
+    let is_inherited = def.name.starts_with("mirror.") && def.name == key.def.name;
+    (is_synonym || is_inherited)
+        && key.update() == Update::Live
+        && key.def.default == def.default
+        && values(&key.def) == values(def)
+}
+
+/// Whether the row of a topic or mirror config says everything about a broker config.
+fn is_listed_elsewhere(key: &BrokerKey) -> bool {
+    let mut configs = TOPIC_CONFIGS.iter().chain(MIRROR_CONFIGS);
+    configs.any(|def| !def.ignored && is_default_of(key, def))
+}
+
+fn broker_mark(key: &BrokerKey) -> &'static str {
     match key.update() {
-        Update::Live if key.def.name.starts_with("ssl.") => "per listener",
-        Update::Live if key.def.name.starts_with("standby.") => "per listener",
-        Update::Live => "yes",
-        Update::AtRestart => "at restart",
-        Update::Ignored | Update::Rejected => "no",
+        Update::Live if key.def.name.starts_with("ssl.") => " *Per listener.*",
+        Update::Live if key.def.name.starts_with("standby.") => " *Per listener.*",
+        Update::Live => " *Dynamic.*",
+        Update::AtRestart => " *At restart.*",
+        Update::Ignored | Update::Rejected => "",
     }
 }
 
-/// The configs that have an effect, each with its *Dynamic* cell, sorted by name.
-fn table<'a>(configs: impl Iterator<Item = (&'a ConfigDef, &'a str)>) -> String {
-    let mut configs: Vec<_> = configs.filter(|(def, _)| !def.ignored).collect();
-    configs.sort_by_key(|(def, _)| def.name);
-    let rows: String = configs
-        .iter()
-        .map(|(def, dynamic)| row(def, dynamic))
-        .collect();
-    let head = "| Name | Type | Default | Valid values | Dynamic | Description |";
-    format!("\n{head}\n|---|---|---|---|---|---|\n{rows}")
+fn mirror_mark(def: &ConfigDef) -> &'static str {
+    if !def.dynamic {
+        " *Fixed.*"
+    } else if keys::all().any(|key| is_default_of(key, def)) {
+        " *Broker default.*"
+    } else {
+        ""
+    }
 }
 
-fn row(def: &ConfigDef, dynamic: &str) -> String {
+/// The configs that have an effect, each with its mark, sorted by name. Those that differ only in
+/// their names share a row.
+fn table<'a>(configs: impl Iterator<Item = (&'a ConfigDef, &'a str)>) -> String {
+    let mut names_by_cells: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+    for (def, mark) in configs.filter(|(def, _)| !def.ignored) {
+        names_by_cells
+            .entry(cells(def, mark))
+            .or_default()
+            .insert(def.name);
+    }
+    let mut rows = Vec::from_iter(names_by_cells);
+    rows.sort_by_key(|(_, names)| names.first().copied());
+    let mut table = "\n| Name | Default | Values | Description |\n|---|---|---|---|\n".to_owned();
+    for (cells, names) in rows {
+        table += &format!("| {} | {cells} |\n", code_list(names));
+    }
+    table
+}
+
+fn values(def: &ConfigDef) -> String {
     let kind = format!("{:?}", def.kind).to_lowercase();
+    let range = def.range_text();
+    match range.trim_start_matches("must be ") {
+        "" => kind,
+        valid => format!("{kind}: {valid}"),
+    }
+}
+
+/// The cells after a config's name.
+fn cells(def: &ConfigDef, mark: &str) -> String {
     let default = match def.default {
         None => String::new(),
         Some("") => "empty".to_owned(),
         Some(text) => code_list(text.split(',')),
     };
-    let range = def.range_text();
-    let valid = range.trim_start_matches("must be ");
     let synonyms = match def.synonyms {
         [] => String::new(),
         all => format!(" Broker config: {}.", code_list(all.iter().map(|s| s.name))),
     };
-    let (name, doc) = (def.name, def.doc);
-    format!("| `{name}` | {kind} | {default} | {valid} | {dynamic} | {doc}{synonyms} |\n")
+    format!("{default} | {} | {}{synonyms}{mark}", values(def), def.doc)
 }
 
 /// The ignored configs, one row for each reason.

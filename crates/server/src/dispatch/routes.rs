@@ -245,6 +245,8 @@ pub(crate) static ROUTES: &[Route] = &[
     route!(AdoptTransactionsRequest, in_handler, h::mirrors::own),
     route!(MirrorArchiveRequest, in_handler, h::mirrors::own),
     route!(SalvageMirrorTopicsRequest, in_handler, h::mirrors::own),
+    route!(ReadMirrorTimelineRequest, in_handler, h::mirrors::own),
+    route!(SampleMirrorsRequest, in_handler, h::mirrors::own),
     route!(ReadReplicaRequest, in_handler, h::mirrors::own),
     route!(RelayMessagesRequest, cluster::action, h::quorum::relay_messages),
 ];

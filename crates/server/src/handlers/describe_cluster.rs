@@ -8,7 +8,7 @@ use tarn_mirror::standby::{ListenerState, StandbyListener};
 use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::NodeId;
 use tarn_wire::messages::describe_cluster_response::{
-    DescribeClusterBroker, DescribedStandbyListener,
+    DescribeClusterBroker, DescribedClientListener, DescribedStandbyListener,
 };
 use tarn_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use tarn_wire::{ErrorCode, Str};
@@ -21,7 +21,7 @@ use crate::node::Node;
 const BROKERS: i8 = 1;
 /// `endpoint_type` of controllers.
 const CONTROLLERS: i8 = 2;
-/// The number of brokers whose addresses describe a standby listener.
+/// The number of brokers whose addresses describe a listener.
 const ADDRESSES_MAX: usize = 3;
 
 pub(crate) async fn handle(
@@ -66,6 +66,7 @@ pub(crate) async fn handle(
         controller_id: controller_id(node, here).await.0,
         brokers,
         standby_listeners: standby_listeners(node, call, &image),
+        client_listeners: client_listeners(node, call, &image),
         // The gate narrows them for a caller who has fewer.
         cluster_authorized_operations: access::cluster_operations(
             &Rights::ALL,
@@ -73,6 +74,42 @@ pub(crate) async fn handle(
         ),
         ..DescribeClusterResponse::default()
     }
+}
+
+fn addresses(node: &Node, image: &Image, listener: &str) -> Str {
+    let addresses = image.active_brokers().filter_map(|broker| {
+        let (host, port) = node.endpoint(image, broker, listener)?;
+        let port = port.try_into().ok()?;
+        Some(HostPort { host, port }.to_string())
+    });
+    let addresses = Vec::from_iter(addresses.take(ADDRESSES_MAX));
+    addresses.join(",").into()
+}
+
+/// The listeners to which a failover sends applications, unless the caller uses the only one. The
+/// caller must be allowed to describe a mirror.
+fn client_listeners(node: &Node, call: &Call, image: &Image) -> Vec<DescribedClientListener> {
+    let config = &node.config;
+    let mut listeners = Vec::from_iter(&config.listeners);
+    listeners.retain(|listener| {
+        let mut standbys = config.standby_listeners.iter();
+        !config.is_for_nodes_only(listener) && !standbys.any(|other| other.name == listener.name)
+    });
+    if matches!(listeners[..], [only] if only.name == *call.connection.listener.name) {
+        return Vec::new();
+    }
+    let rights = node.rights(call);
+    let mut mirrors = image.mirrors();
+    if !mirrors.any(|(name, _)| rights.may(Operation::Describe, Resource::mirror(name))) {
+        return Vec::new();
+    }
+    let described = listeners.iter().map(|listener| DescribedClientListener {
+        name: listener.name.as_str().into(),
+        addresses: addresses(node, image, &listener.name),
+        ..Default::default()
+    });
+    let advertised = described.filter(|listener| !listener.addresses.is_empty());
+    advertised.collect()
 }
 
 /// The standby listeners, for a caller who may describe their mirror or the cluster.
@@ -84,20 +121,13 @@ fn standby_listeners(node: &Node, call: &Call, image: &Image) -> Vec<DescribedSt
     };
     let describe = |listener: &StandbyListener| {
         let state = ListenerState::of(listener, node.id(), image);
-        let addresses = image.active_brokers().filter_map(|broker| {
-            let (host, port) = node.endpoint(image, broker, &listener.name)?;
-            let port = port.try_into().ok()?;
-            Some(HostPort { host, port }.to_string())
-        });
         DescribedStandbyListener {
             name: listener.name.clone(),
             mirror_name: state.mirror().cloned().unwrap_or_default(),
             mode: Str::from_static(state.mode.name()),
             phase: state.phase() as i8,
             text: state.to_string().into(),
-            addresses: Vec::from_iter(addresses.take(ADDRESSES_MAX))
-                .join(",")
-                .into(),
+            addresses: addresses(node, image, &listener.name),
             is_in_use: listener.name == *call.connection.listener.name,
             ..Default::default()
         }

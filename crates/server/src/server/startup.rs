@@ -142,7 +142,7 @@ impl Assembly {
             let alone = self.controller_alone().await?;
             let served = ServedNode::new(alone.clone());
             serving::serve(&served, quorum, &self.serving);
-            self.unless_halted(wait_for_metadata(&self.controller))
+            self.unless_halted(wait_for_metadata(&self.controller, &self.config))
                 .await?;
             let node = self.node(identity, dirs).await?;
             served.replace(node.clone());
@@ -317,19 +317,29 @@ impl Assembly {
 }
 
 /// Waits until this node has the metadata that the quorum has committed, and tells why it waits.
-async fn wait_for_metadata(controller: &Controller) {
+async fn wait_for_metadata(controller: &Controller, config: &Config) {
     while tokio::time::timeout(METADATA_TOLD_EVERY, controller.wait_caught_up())
         .await
         .is_err()
     {
         let status = controller.quorum_status().await.ok();
         let leader = status.and_then(|status| status.leader);
+        let hint = single_node_hint(config.voters.len(), controller.kraft_version());
         tracing::warn!(
             leader = ?leader,
             "waiting for the metadata quorum: a majority of its voters must be running and \
-             reachable (controller.quorum.voters or controller.quorum.bootstrap.servers)"
+             reachable (controller.quorum.voters or controller.quorum.bootstrap.servers){hint}"
         );
     }
+}
+
+/// Empty if this node cannot be joining a single node that rejects others.
+fn single_node_hint(configured_voters: usize, kraft_version: i16) -> &'static str {
+    if configured_voters > 1 || kraft_version > 0 {
+        return "";
+    }
+    ". A single-node cluster rejects other nodes until its kraft.version is 1. To join one, run: \
+     tarn features -b THAT_NODE:PORT upgrade --feature kraft.version=1"
 }
 
 async fn start_replicas(
@@ -565,5 +575,22 @@ async fn blocking<T: Send + 'static>(
             component: "the log directories",
             reason: error.to_string(),
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_may_be_joining_a_single_node_names_the_command() {
+        for (voters, level, expected) in [(1, 0, true), (0, 0, true), (3, 0, false), (1, 1, false)]
+        {
+            let hint = single_node_hint(voters, level);
+            assert_eq!(
+                hint.ends_with("upgrade --feature kraft.version=1"),
+                expected
+            );
+        }
     }
 }

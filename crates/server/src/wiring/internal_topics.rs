@@ -17,7 +17,7 @@ use crate::node::Node;
 
 /// Internal topics, each with the keys that set its replication factor: one that is set is obeyed
 /// and nothing grows.
-pub(super) const GROWING: [(&str, &[&str]); 7] = [
+pub(super) const GROWING: [(&str, &[&str]); 8] = [
     (
         topics::CONSUMER_OFFSETS,
         &[keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name()],
@@ -34,6 +34,7 @@ pub(super) const GROWING: [(&str, &[&str]); 7] = [
     (topics::MIRROR_HISTORY, MIRROR_KEYS),
     (topics::MIRROR_SOURCE_ENDS, MIRROR_KEYS),
     (topics::MIRROR_CHECKPOINTS, MIRROR_KEYS),
+    (topics::MIRROR_TIMELINE, MIRROR_KEYS),
 ];
 
 const MIRROR_KEYS: &[&str] = &[

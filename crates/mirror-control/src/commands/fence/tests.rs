@@ -58,6 +58,9 @@ fn begin_failback(image: &Image) -> Vec<Record> {
         topics: ["t".into()].into(),
         planned_at_offset: image.offset(),
         keep_offsets: None,
+        options: 0,
+        differences: 0,
+        may_alter: true,
         now_ms: 1,
     };
     step.decide(image).unwrap()

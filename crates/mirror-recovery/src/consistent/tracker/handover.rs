@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tarn_mirror_model::config::applications::flink_subtask;
+use tarn_mirror_model::config::applications::{flink_job, flink_subtask};
 
 use super::ids::Unfinished;
 use super::log::{Log, Owner};
@@ -179,12 +179,6 @@ fn open_at_cut(log: &Log) -> impl Iterator<Item = i64> {
     let unkept = log.unkept().map(|it| (it.producer.id, it.records.as_ref()));
     let cut = log.cut();
     (open.chain(unkept)).filter_map(move |(id, records)| (records?.start < cut).then_some(id))
-}
-
-/// The prefix of a Flink job's ids.
-fn flink_job(id: &str) -> Option<&str> {
-    let (subtask, _) = flink_subtask(id)?;
-    Some(subtask.rsplit_once('-')?.0)
 }
 
 impl Adoption {
