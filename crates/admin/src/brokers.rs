@@ -3,6 +3,7 @@
 mod ends;
 mod groups;
 mod reads;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tarn_types::NodeId;
 use tarn_wire::{ErrorCode, Request, Str, Uuid};
 
 pub(crate) use self::groups::{Group, Offsets};
+pub(crate) use self::transactions::OPEN_TRANSACTION_REMEDY;
 use crate::error::AdminError;
 use crate::overlap::overlap;
 

@@ -3,11 +3,15 @@
 
 mod acl;
 mod cluster;
+mod configs;
 mod group;
+mod moves;
 mod passwords;
 mod session;
 mod table;
+mod tail;
 mod topic;
+mod transactions;
 mod user;
 
 use std::process::ExitCode;
@@ -26,11 +30,11 @@ pub(crate) enum Command {
     User(Line<user::Command>),
     /// Create, list and delete ACLs.
     Acl(Line<acl::Command>),
-    /// List, describe and delete topics, and print their last records.
+    /// Create, describe, alter and delete topics, and print their last records.
     Topic(Line<topic::Command>),
-    /// List, describe and delete groups.
+    /// List, describe, reset and delete groups.
     Group(Line<group::Command>),
-    /// Show the nodes, move replicas between brokers, and add and remove nodes.
+    /// Show the nodes, alter broker configs, move replicas, and add and remove nodes.
     Cluster(Line<cluster::Command>),
 }
 

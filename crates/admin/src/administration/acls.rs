@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tarn_client::Handle;
-use tarn_metadata::acl::Acl;
+use tarn_metadata::acl::{Acl, AclResourceType};
 use tarn_wire::messages as m;
 
 use super::connection::{ClusterAdmin, check};
@@ -11,12 +11,26 @@ use crate::brokers::Result;
 use crate::error::AdminError;
 
 async fn acls_at(broker: Handle) -> Result<BTreeSet<Acl>> {
-    let (response, what) = (broker.call(&Acl::describe_all()).await?, "list the ACLs");
-    check(response.error_code, &response.error_message, what)?;
+    let mut requests = vec![Acl::describe_all()];
+    // The filter for any type omits mirrors, because Kafka's clients do not know them.
+    if broker.versions().has_mirror_acls() {
+        requests.push(m::DescribeAclsRequest {
+            resource_type_filter: AclResourceType::ClusterMirror.code(),
+            ..Acl::describe_all()
+        });
+    }
     let mut acls = BTreeSet::new();
-    for resource in &response.resources {
-        for entry in &resource.acls {
-            acls.insert(Acl::described(resource, entry).map_err(AdminError::failed)?);
+    for request in requests {
+        let response = broker.call(&request).await?;
+        check(
+            response.error_code,
+            &response.error_message,
+            "list the ACLs",
+        )?;
+        for resource in &response.resources {
+            for entry in &resource.acls {
+                acls.insert(Acl::described(resource, entry).map_err(AdminError::failed)?);
+            }
         }
     }
     Ok(acls)
@@ -27,6 +41,11 @@ impl ClusterAdmin {
     pub async fn acls(&self) -> Result<BTreeSet<Acl>> {
         let list = async || acls_at(self.broker().await?).await;
         self.retry(list).await
+    }
+
+    /// Whether the cluster accepts ACLs on mirrors.
+    pub async fn has_mirror_acls(&self) -> Result<bool> {
+        Ok(self.broker().await?.versions().has_mirror_acls())
     }
 
     /// Creates those of the ACLs that do not exist.

@@ -8,8 +8,33 @@ use tarn_wire::{ErrorCode, VersionRange};
 use super::connection::{ClusterAdmin, check};
 use crate::archive::request;
 use crate::brokers::Result;
+use crate::effects::{Effect, EffectKind};
 
 impl ClusterAdmin {
+    /// The effects of retiring a stopped broker, whose archive cannot be moved.
+    pub async fn archive_effects(&self, stopped: i32) -> Vec<Effect> {
+        let read = self.briefly(async {
+            let mut effects = Vec::new();
+            let Some(admin) = self.mirror_client().await? else {
+                return Ok(effects);
+            };
+            for mirror in admin.list(None).await?.into_iter().map(|row| row.mirror) {
+                let archive = admin.archive(&mirror, None, i64::MAX).await?;
+                effects.extend(archive.warnings.iter().map(|warning| {
+                    EffectKind::LastCopy.with(format!(
+                        "Broker {stopped} may have the last copy of restore points of mirror \
+                         {mirror}. To keep them, start it and drain it. {warning}"
+                    ))
+                }));
+            }
+            Ok(effects)
+        });
+        read.await.unwrap_or_else(|error| {
+            let text = format!("Cannot check for restore points on broker {stopped}: {error}");
+            vec![EffectKind::Unknown.with(text)]
+        })
+    }
+
     /// A stopped broker is left out: a drain is also how a lost one is replaced.
     pub(super) async fn move_archives(&self, drained: &[i32]) -> Result<()> {
         let mut request = request("", ArchiveAction::Move);

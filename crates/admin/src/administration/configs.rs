@@ -15,11 +15,24 @@ use crate::brokers::Result;
 /// The configs of each resource, by its name. In a change, `None` unsets a config.
 pub(super) type Configs = BTreeMap<String, BTreeMap<String, Option<String>>>;
 
+pub(super) type Described = m::describe_configs_response::DescribeConfigsResourceResult;
+
 /// With its number on the wire.
 #[derive(Clone, Copy)]
 pub(super) enum Resource {
     Topic = 2,
     Broker = 4,
+}
+
+impl Resource {
+    /// The source of the configs that are set on the resource `name`. Lower ones take precedence.
+    pub(super) fn own_source(self, name: &str) -> i8 {
+        match self {
+            Resource::Topic => 1,
+            Resource::Broker if name.is_empty() => 3,
+            Resource::Broker => 2,
+        }
+    }
 }
 
 /// The configs that are set on the resources themselves, as they were written. Without `keys`,
@@ -30,11 +43,24 @@ pub(super) async fn configs(
     names: &[&str],
     keys: Option<&[&str]>,
 ) -> Result<Configs> {
-    let own_source = match resource {
-        Resource::Topic => 1,
-        Resource::Broker => 2,
-    };
     let mut configs = Configs::new();
+    for (name, described) in describe(broker, resource, names, keys).await? {
+        let own = described.into_iter().flat_map(|config| config.synonyms);
+        let own = own.filter(|synonym| synonym.source == resource.own_source(&name));
+        let own = own.map(|synonym| (synonym.name.into(), synonym.value.map(String::from)));
+        configs.insert(name.clone(), own.collect());
+    }
+    Ok(configs)
+}
+
+/// As [`configs`], but with the inherited values.
+pub(super) async fn describe(
+    broker: &Handle,
+    resource: Resource,
+    names: &[&str],
+    keys: Option<&[&str]>,
+) -> Result<BTreeMap<String, Vec<Described>>> {
+    let mut configs = BTreeMap::new();
     for names in names.chunks(BATCH_MAX) {
         let resources = names.iter().map(|name| DescribeConfigsResource {
             resource_type: resource as i8,
@@ -53,10 +79,7 @@ pub(super) async fn configs(
             }
             let what = format!("describe the configs of {}", result.resource_name);
             check(result.error_code, &result.error_message, &what)?;
-            let own = result.configs.into_iter().flat_map(|it| it.synonyms);
-            let own = own.filter(|it| it.source == own_source);
-            let own = own.map(|it| (it.name.into(), it.value.map(String::from)));
-            configs.insert(result.resource_name.into(), own.collect());
+            configs.insert(result.resource_name.into(), result.configs);
         }
     }
     Ok(configs)
@@ -66,6 +89,15 @@ pub(super) async fn alter_configs(
     broker: &Handle,
     resource: Resource,
     changes: &Configs,
+) -> Result<()> {
+    send_changes(broker, resource, changes, false).await
+}
+
+pub(super) async fn send_changes(
+    broker: &Handle,
+    resource: Resource,
+    changes: &Configs,
+    validate_only: bool,
 ) -> Result<()> {
     const SET: i8 = 0;
     const DELETE: i8 = 1;
@@ -83,11 +115,16 @@ pub(super) async fn alter_configs(
             ..Default::default()
         });
         let request = m::IncrementalAlterConfigsRequest {
+            validate_only,
             resources: resources.collect(),
             ..Default::default()
         };
         for result in broker.call(&request).await?.responses {
-            let what = format!("alter the configs of {}", result.resource_name);
+            let what = match (resource, result.resource_name.as_str()) {
+                (Resource::Topic, name) => format!("alter the configs of {name}"),
+                (Resource::Broker, "") => "alter the configs of all brokers".to_owned(),
+                (Resource::Broker, id) => format!("alter the configs of broker {id}"),
+            };
             check(result.error_code, &result.error_message, &what)?;
         }
     }

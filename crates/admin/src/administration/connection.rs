@@ -5,16 +5,19 @@ use std::time::{Duration, Instant};
 use tarn_client::{Cluster, ConnectFault, Handle, MetadataTopics, text_cut};
 use tarn_security::ClientSecurity;
 use tarn_types::NodeId;
-use tarn_wire::{ErrorCode, Request, Str};
+use tarn_wire::{ApiKey, ErrorCode, Request, Str};
 
 use crate::brokers::{Brokers, Result};
-use crate::client::{cluster_client, contact_check};
+use crate::client::{Admin, cluster_client, contact_check};
+use crate::effects::Mirrors;
 use crate::error::AdminError;
 use crate::events::Events;
 use crate::retry::POLL;
 
 /// Items in one request.
 pub(super) const BATCH_MAX: usize = 500;
+/// How long a command waits for something that it can do without.
+const BRIEF_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Turns an error code into an error about `what`, such as `list the users`.
 pub(super) fn check(code: i16, text: &Option<Str>, what: &str) -> Result<()> {
@@ -33,8 +36,18 @@ pub(super) fn check(code: i16, text: &Option<Str>, what: &str) -> Result<()> {
 
 /// A client of one Tarn or Kafka cluster.
 pub struct ClusterAdmin {
-    pub(super) brokers: Brokers,
+    pub(crate) brokers: Brokers,
     pub(super) events: Events,
+}
+
+impl Admin {
+    /// A client for the administration of the destination. See [`ClusterAdmin::connect`].
+    pub fn administration(&self, limit: Duration) -> ClusterAdmin {
+        ClusterAdmin {
+            brokers: Brokers::new("the cluster", self.cluster.clone(), Vec::new(), limit),
+            events: self.events.clone(),
+        }
+    }
 }
 
 impl ClusterAdmin {
@@ -64,6 +77,39 @@ impl ClusterAdmin {
                 source: error.into(),
             }),
         }
+    }
+
+    /// The ID that the cluster has reported.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.brokers.cluster.view().cluster_id.map(String::from)
+    }
+
+    /// `None` unless the cluster is Tarn and mirrors.
+    pub(super) async fn mirror_client(&self) -> Result<Option<Admin>> {
+        let cluster = &self.brokers.cluster;
+        let broker = cluster.any().await?;
+        let has_mirrors = broker
+            .versions()
+            .has_tarn_api(ApiKey::DESCRIBE_MIRROR_GROUPS);
+        Ok(has_mirrors.then(|| Admin::of_tarn(cluster.clone(), self.events.clone())))
+    }
+
+    /// The mirrors into this cluster. An error is part of the result, and stops no command.
+    pub async fn mirrors(&self) -> Mirrors {
+        let read = self.briefly(async {
+            match self.mirror_client().await? {
+                Some(admin) => Mirrors::read(&admin).await,
+                None => Ok(Mirrors::default()),
+            }
+        });
+        read.await.unwrap_or_else(|error| Mirrors::unknown(&error))
+    }
+
+    /// Limits the wait for a `step` that the command can do without.
+    pub(super) async fn briefly<T>(&self, step: impl Future<Output = Result<T>>) -> Result<T> {
+        let limit = self.brokers.retry_limit.min(BRIEF_WAIT_MAX);
+        let outcome = tokio::time::timeout(limit, step).await;
+        outcome.map_err(|_| AdminError::Retriable(format!("No response within {limit:?}")))?
     }
 
     /// A client that finds the leaders of `topics`.

@@ -1,11 +1,14 @@
 //! Lists, describes and deletes consumer, share and streams groups.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use tarn_client::Bound;
 use tarn_wire::{Str, messages as m};
 
 use super::connection::{ClusterAdmin, check};
-use crate::brokers::{Key, Result};
+use crate::brokers::{Key, Offsets, Result};
+use crate::effects::{CopyState, Effect, EffectKind, listed};
 use crate::error::AdminError;
 use crate::overlap::overlap;
 
@@ -72,10 +75,7 @@ impl ClusterAdmin {
         let id = Str::from(&group.group);
         let members = async || self.members(&id, &group.kind).await;
         let members = self.retry(members).await?;
-        let committed = match group.kind.as_str() {
-            "share" => self.brokers.share_offsets(&id).await?,
-            _ => self.brokers.committed(&id).await?,
-        };
+        let committed = self.offsets_of(group).await?;
         let keys = Vec::from_iter(committed.keys().cloned());
         let ends = self.offsets(&keys, Bound::HighWatermark).await?;
         let position = |((key, (offset, _)), end): ((Key, (i64, Str)), Option<i64>)| Position {
@@ -87,6 +87,47 @@ impl ClusterAdmin {
         };
         let offsets = committed.into_iter().zip(ends).map(position).collect();
         Ok(GroupDescription { members, offsets })
+    }
+
+    async fn offsets_of(&self, group: &GroupRow) -> Result<Offsets> {
+        let id = Str::from(&group.group);
+        match group.kind.as_str() {
+            "share" => self.brokers.share_offsets(&id).await,
+            _ => self.brokers.committed(&id).await,
+        }
+    }
+
+    /// The effects of deleting groups.
+    pub async fn group_deletion_effects(&self, groups: &[GroupRow]) -> Vec<Effect> {
+        let read = overlap(groups.iter().map(|group| self.offsets_of(group)));
+        let offsets = match self.briefly(read).await {
+            Ok(offsets) => offsets,
+            Err(error) => {
+                return vec![EffectKind::Unknown.with(format!("The offsets are unknown: {error}"))];
+            }
+        };
+        let mirrors = self.mirrors().await;
+        let is_mirrored =
+            |topic: &&str| matches!(mirrors.of_topic(topic), Some((_, CopyState::Mirroring)));
+        let mut effects = Vec::new();
+        let mut local = Vec::new();
+        for (row, offsets) in groups.iter().zip(&offsets) {
+            let topics = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic.as_str()));
+            let by_mirrors = mirrors.altering_offsets(&row.group, &topics);
+            let is_synced = !by_mirrors.is_empty() && topics.iter().all(is_mirrored);
+            if !topics.is_empty() && !is_synced {
+                local.push(&row.group);
+            }
+            effects.extend(by_mirrors);
+        }
+        if !local.is_empty() {
+            effects.push(EffectKind::LastCopy.with(format!(
+                "This may be the last copy of the offsets of {}. Without them, consumers skip or \
+                 repeat records",
+                listed(&local)
+            )));
+        }
+        effects
     }
 
     async fn members(&self, id: &Str, kind: &str) -> Result<Vec<Member>> {

@@ -134,6 +134,55 @@ pub(super) async fn registered_brokers(broker: &Handle) -> Result<Layout> {
     })
 }
 
+/// The partitions that are being reassigned, without their leaders and ISRs. Needs a controller.
+pub(super) async fn reassignments_at(broker: &Handle) -> Result<BTreeMap<PartitionId, Partition>> {
+    let response = broker
+        .call(&m::ListPartitionReassignmentsRequest::default())
+        .await?;
+    check(
+        response.error_code,
+        &response.error_message,
+        "list the reassignments",
+    )?;
+    let mut moving = BTreeMap::new();
+    for topic in response.topics {
+        for listed in topic.partitions {
+            let partition = Partition {
+                replicas: listed.replicas,
+                adding: listed.adding_replicas,
+                removing: listed.removing_replicas,
+                ..Partition::default()
+            };
+            moving.insert((topic.name.to_string(), listed.partition_index), partition);
+        }
+    }
+    Ok(moving)
+}
+
+/// `moving` is read first, or a reassignment that ends in between looks like a longer replica list.
+pub(super) async fn layout_at(
+    broker: &Handle,
+    moving: BTreeMap<PartitionId, Partition>,
+) -> Result<Layout> {
+    let mut layout = registered_brokers(broker).await?;
+    layout.partitions = partitions_at(broker).await?;
+    for (id, moving) in moving {
+        layout.partitions.entry(id).and_modify(|partition| {
+            partition.replicas = moving.replicas;
+            partition.adding = moving.adding;
+            partition.removing = moving.removing;
+        });
+    }
+    for id in layout
+        .partitions
+        .values()
+        .flat_map(|partition| &partition.replicas)
+    {
+        layout.brokers.entry(*id).or_default();
+    }
+    Ok(layout)
+}
+
 impl ClusterAdmin {
     /// The brokers, the partitions and the reassignments in progress.
     pub async fn layout(&self) -> Result<Layout> {
@@ -143,27 +192,7 @@ impl ClusterAdmin {
     pub(super) async fn read_layout(&self) -> Result<Layout> {
         self.brokers.refresh().await;
         let broker = self.broker().await?;
-        // Read first, or a reassignment that ends in between looks like a longer replica list.
-        let request = m::ListPartitionReassignmentsRequest::default();
-        let moving = broker.call(&request).await?;
-        let what = "list the reassignments";
-        check(moving.error_code, &moving.error_message, what)?;
-        let mut layout = registered_brokers(&broker).await?;
-        layout.partitions = partitions_at(&broker).await?;
-        for topic in moving.topics {
-            for it in topic.partitions {
-                let id = (topic.name.to_string(), it.partition_index);
-                layout.partitions.entry(id).and_modify(|partition| {
-                    partition.replicas = it.replicas;
-                    partition.adding = it.adding_replicas;
-                    partition.removing = it.removing_replicas;
-                });
-            }
-        }
-        for id in layout.partitions.values().flat_map(|it| &it.replicas) {
-            layout.brokers.entry(*id).or_default();
-        }
-        Ok(layout)
+        layout_at(&broker, reassignments_at(&broker).await?).await
     }
 
     /// The replicas on the running brokers. Fails if one belongs to a topic that is hidden from

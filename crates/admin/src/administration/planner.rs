@@ -1,4 +1,4 @@
-//! Chooses the replicas to move for a drain or a rebalance. Pure.
+//! Chooses the replicas to move for a drain, a rebalance or a new replica count. Pure.
 //!
 //! A placement is better if a partition spans more racks; then if each topic is spread more evenly
 //! over the brokers; then if all topics together are. Reassignments in progress count as complete,
@@ -74,11 +74,12 @@ impl<'a> Load<'a> {
 
     /// Positive if the swap makes the load more even.
     fn gain(&self, topic: &'a str, swap: Swap) -> i64 {
-        let weight = |broker| {
-            let of_topic = self.of_topic.get(&(topic, broker)).unwrap_or(&0);
-            of_topic * TOPIC_WEIGHT + self.total.get(&broker).unwrap_or(&0)
-        };
-        weight(swap.from) - weight(swap.to) - (TOPIC_WEIGHT + 1)
+        self.weight(topic, swap.from) - self.weight(topic, swap.to) - (TOPIC_WEIGHT + 1)
+    }
+
+    fn weight(&self, topic: &'a str, broker: i32) -> i64 {
+        let of_topic = self.of_topic.get(&(topic, broker)).unwrap_or(&0);
+        of_topic * TOPIC_WEIGHT + self.total.get(&broker).unwrap_or(&0)
     }
 
     /// If both brokers are replicas, they change places.
@@ -187,6 +188,68 @@ pub(super) fn drain(layout: &Layout, drained: &[i32]) -> Result<Vec<Move>> {
     Ok(moves(layout, targets))
 }
 
+/// Gives each partition of `topics` `count` replicas. The leader always stays, and the replicas
+/// that are out of sync go first.
+pub(super) fn resize(
+    layout: &Layout,
+    topics: &BTreeSet<String>,
+    count: usize,
+) -> Result<Vec<Move>> {
+    let running = layout.running();
+    let mut targets = targets(layout);
+    let mut load = Load::of(&targets, usize::MAX);
+    targets.retain(|id, _| topics.contains(&id.0));
+    for (&id, replicas) in &mut targets {
+        let topic = &id.0;
+        let now = &layout.partitions[id];
+        while replicas.len() < count {
+            let best = without(&running, replicas)
+                .into_iter()
+                .max_by_key(|broker| {
+                    let racks = rack_count(layout, replicas.iter().copied().chain([*broker]));
+                    (racks, -load.weight(topic, *broker))
+                });
+            let added = best.ok_or_else(|| {
+                AdminError::Precondition(format!(
+                    "Too few brokers for {count} replicas: only {running:?} are running"
+                ))
+            })?;
+            load.add(topic, added, 1);
+            replicas.push(added);
+        }
+        while replicas.len() > count {
+            let followers = replicas
+                .iter()
+                .copied()
+                .filter(|broker| now.leader != Some(*broker));
+            let worst = followers.max_by_key(|broker| {
+                let racks = rack_count(layout, without(replicas, &[*broker]));
+                (
+                    !now.isr.contains(broker),
+                    racks,
+                    load.weight(topic, *broker),
+                )
+            });
+            let removed = worst.filter(|_| !is_internal(topic)).ok_or_else(|| {
+                AdminError::Precondition(format!("{topic} is internal, and must keep its replicas"))
+            })?;
+            load.add(topic, removed, -1);
+            replicas.retain(|broker| *broker != removed);
+        }
+    }
+    Ok(moves(layout, targets))
+}
+
+/// The moves in progress that take a replica off one of `brokers`, or without any all of them.
+pub(super) fn in_progress(layout: &Layout, brokers: &[i32]) -> Vec<Move> {
+    let mut moves = moves(layout, targets(layout));
+    moves.retain(|moving| {
+        let removed = without(&moving.from, &moving.to);
+        brokers.is_empty() || removed.iter().any(|id| brokers.contains(id))
+    });
+    moves
+}
+
 /// Spreads the replicas, and then the preferred leaders, over the running brokers.
 pub(super) fn rebalance(layout: &Layout) -> Result<Vec<Move>> {
     let running = layout.running();
@@ -262,6 +325,31 @@ mod tests {
         let internal = everywhere("__mirror_state");
         assert_eq!(drained(&internal, &[4, 5]), [[1, 2, 3]]);
         assert!(drain(&internal, &[3, 4, 5]).is_err());
+    }
+
+    #[test]
+    fn a_new_count_keeps_the_leader_then_the_replicas_in_sync_then_the_racks() {
+        for (topic, replicas, isr, count, expected) in [
+            ("t", vec![1], vec![1], 2, Some(vec![1, 2])),
+            ("t", vec![1], vec![1], 4, None),
+            ("t", vec![1, 3, 2], vec![1, 2, 3], 2, Some(vec![1, 2])),
+            ("t", vec![1, 2, 3], vec![1, 3], 2, Some(vec![1, 3])),
+            ("t", vec![1, 2, 3], vec![3, 1, 2], 1, Some(vec![3])),
+            ("__consumer_offsets", vec![1], vec![1], 2, Some(vec![1, 2])),
+            ("__consumer_offsets", vec![1, 2], vec![1, 2], 1, None),
+        ] {
+            let mut layout = cluster("aba", topic, vec![replicas]);
+            for partition in layout.partitions.values_mut() {
+                partition.leader = Some(isr[0]);
+                partition.isr = isr.clone();
+            }
+            let moves = resize(&layout, &[topic.to_owned()].into(), count);
+            assert_eq!(
+                moves.ok().map(|moves| moves[0].to.clone()),
+                expected,
+                "{layout:?}"
+            );
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Describes the metadata quorum, and adds and removes its voters.
 
 use serde::Serialize;
-use tarn_client::HostPort;
+use tarn_client::{Handle, HostPort};
 use tarn_types::topics::CLUSTER_METADATA;
 use tarn_wire::messages::add_raft_voter_request::Listener;
 use tarn_wire::messages::describe_quorum_request::{PartitionData, TopicData};
@@ -52,42 +52,42 @@ impl Quorum {
     }
 }
 
-impl ClusterAdmin {
-    /// False if the cluster uses ZooKeeper.
-    pub async fn has_quorum(&self) -> Result<bool> {
-        Ok(!self.broker().await?.versions().uses_zookeeper())
-    }
+pub(super) async fn quorum_at(broker: &Handle) -> Result<Quorum> {
+    let request = m::DescribeQuorumRequest {
+        topics: vec![TopicData {
+            topic_name: CLUSTER_METADATA.into(),
+            partitions: vec![PartitionData::default()],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = broker.call(&request).await?;
+    let what = "describe the quorum";
+    check(response.error_code, &response.error_message, what)?;
+    let log = response.topics.iter().flat_map(|it| &it.partitions).next();
+    let log = log.ok_or_else(|| AdminError::failed("The cluster described no quorum"))?;
+    check(log.error_code, &log.error_message, what)?;
+    let replica = |it: &ReplicaState| QuorumReplica {
+        node: it.replica_id,
+        directory: it.replica_directory_id,
+        lag: known(it.log_end_offset).map(|end| (log.high_watermark - end).max(0)),
+        last_fetch_ms: known(it.last_fetch_timestamp),
+    };
+    Ok(Quorum {
+        leader: log.leader_id,
+        voters: log.current_voters.iter().map(replica).collect(),
+        observers: log.observers.iter().map(replica).collect(),
+    })
+}
 
+impl ClusterAdmin {
     /// The voters and observers.
     pub async fn quorum(&self) -> Result<Quorum> {
         self.retry(async || self.read_quorum().await).await
     }
 
     async fn read_quorum(&self) -> Result<Quorum> {
-        let request = m::DescribeQuorumRequest {
-            topics: vec![TopicData {
-                topic_name: CLUSTER_METADATA.into(),
-                partitions: vec![PartitionData::default()],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let (response, what) = (self.call(&request).await?, "describe the quorum");
-        check(response.error_code, &response.error_message, what)?;
-        let log = response.topics.iter().flat_map(|it| &it.partitions).next();
-        let log = log.ok_or_else(|| AdminError::failed("The cluster described no quorum"))?;
-        check(log.error_code, &log.error_message, what)?;
-        let replica = |it: &ReplicaState| QuorumReplica {
-            node: it.replica_id,
-            directory: it.replica_directory_id,
-            lag: known(it.log_end_offset).map(|end| (log.high_watermark - end).max(0)),
-            last_fetch_ms: known(it.last_fetch_timestamp),
-        };
-        Ok(Quorum {
-            leader: log.leader_id,
-            voters: log.current_voters.iter().map(replica).collect(),
-            observers: log.observers.iter().map(replica).collect(),
-        })
+        quorum_at(&self.broker().await?).await
     }
 
     /// Waits until a node fetches the metadata log, and returns the ID of its directory.

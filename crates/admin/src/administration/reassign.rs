@@ -1,10 +1,11 @@
-//! Runs a drain or a rebalance, and unregisters a drained broker. All state is in the cluster, so
-//! any later run continues an interrupted one.
+//! Runs or cancels reassignments, and unregisters a drained broker. All state is in the cluster,
+//! so any later run continues an interrupted one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use tarn_mirror_model::words::count;
 use tarn_types::NodeId;
 use tarn_wire::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -12,12 +13,14 @@ use tarn_wire::messages::alter_partition_reassignments_request::{
 use tarn_wire::messages::elect_leaders_request::TopicPartitions;
 use tarn_wire::{ErrorCode, Str, VersionRange, messages as m};
 
+use super::configs::{Resource, describe};
 use super::connection::{BATCH_MAX, ClusterAdmin, check};
 use super::layout::{
     Layout, Partition, PartitionId, Sizes, partitions_at, registered_brokers, without,
 };
 use super::planner::{self, Move};
 use crate::brokers::Result;
+use crate::effects::{Effect, EffectKind};
 use crate::error::AdminError;
 use crate::retry::POLL;
 
@@ -35,6 +38,8 @@ pub enum Goal {
     Drain(Vec<i32>),
     /// Replicas and leaders are spread evenly.
     Rebalance,
+    /// Each partition of these topics has this many replicas.
+    Replicas(BTreeSet<String>, usize),
 }
 
 /// The moves that reach a [`Goal`].
@@ -47,7 +52,9 @@ pub struct Reassignment {
     pub bytes: i64,
     /// The number of partitions that will span fewer racks.
     pub losing_racks: usize,
-
+    /// What the moves remove.
+    #[serde(skip)]
+    pub effects: Vec<Effect>,
     #[serde(skip)]
     layout: Layout,
 }
@@ -61,6 +68,12 @@ fn is_done(planned: &Move, partitions: &BTreeMap<PartitionId, Partition>) -> boo
             && planned.to.iter().all(|id| now.replicas.contains(id))
             && !removed.iter().any(|id| now.replicas.contains(id))
     })
+}
+
+/// Whether a partition has exactly the replicas from before a move, or was deleted.
+fn is_reverted(planned: &Move, partitions: &BTreeMap<PartitionId, Partition>) -> bool {
+    let now = partitions.get(&planned.id());
+    now.is_none_or(|now| BTreeSet::from_iter(&now.replicas) == BTreeSet::from_iter(&planned.from))
 }
 
 /// The bytes that the new replicas have, and those that they need.
@@ -78,6 +91,34 @@ fn copied_bytes(moves: &[Move], sizes: &Sizes) -> (i64, i64) {
     (copied, total)
 }
 
+fn check_known(layout: &Layout, brokers: &[i32]) -> Result<()> {
+    match brokers.iter().find(|id| !layout.brokers.contains_key(id)) {
+        Some(id) => Err(AdminError::NotFound(format!("Broker {id}"))),
+        None => Ok(()),
+    }
+}
+
+fn lost_protections(moves: &[Move], losing_racks: usize) -> Vec<Effect> {
+    let shrinking = moves
+        .iter()
+        .filter(|planned| planned.to.len() < planned.from.len());
+    let (single, fewer): (Vec<&Move>, Vec<&Move>) =
+        shrinking.partition(|planned| planned.to.len() == 1);
+    let losses = [
+        (
+            single.len(),
+            "have only one copy, which a failed disk loses",
+        ),
+        (fewer.len(), "have fewer replicas"),
+        (losing_racks, "span fewer racks"),
+    ];
+    let losses = losses.into_iter().filter(|(partitions, _)| *partitions > 0);
+    let effects = losses.map(|(partitions, result)| {
+        EffectKind::Protection.with(format!("{} will {result}", count(partitions, "partition")))
+    });
+    effects.collect()
+}
+
 impl ClusterAdmin {
     async fn survey(&self) -> Result<(Layout, Sizes)> {
         let read = async || {
@@ -90,15 +131,56 @@ impl ClusterAdmin {
 
     /// Plans a reassignment and changes nothing.
     pub async fn plan(&self, goal: &Goal) -> Result<Reassignment> {
+        let mut plan = self.plan_round(goal).await?;
+        match goal {
+            Goal::Rebalance => {}
+            Goal::Replicas(_, count) => self.check_min_insync(&plan.moves, *count).await?,
+            Goal::Drain(brokers) => {
+                check_known(&plan.layout, brokers)?;
+                for stopped in without(brokers, &plan.layout.running()) {
+                    plan.effects.extend(self.archive_effects(stopped).await);
+                }
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Kafka can reject every write to a partition with fewer replicas than `min.insync.replicas`.
+    async fn check_min_insync(&self, moves: &[Move], count: usize) -> Result<()> {
+        const KEY: &str = "min.insync.replicas";
+        let shrinking = moves.iter().filter(|planned| planned.from.len() > count);
+        let mut topics = Vec::from_iter(shrinking.map(|planned| planned.topic.as_str()));
+        topics.dedup();
+        let read = async || {
+            describe(
+                &self.broker().await?,
+                Resource::Topic,
+                &topics,
+                Some(&[KEY]),
+            )
+            .await
+        };
+        for (topic, configs) in self.retry(read).await? {
+            let value = configs
+                .first()
+                .and_then(|config| config.value.as_ref()?.parse::<usize>().ok());
+            if let Some(minimum) = value.filter(|minimum| *minimum > count) {
+                return Err(AdminError::Precondition(format!(
+                    "{topic} has {KEY}={minimum}. Lower it first: tarn topic config {topic} --set \
+                     {KEY}={count}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Does not check the IDs: Kafka 3 no longer shows a stopped broker once it has no replicas.
+    async fn plan_round(&self, goal: &Goal) -> Result<Reassignment> {
         let (layout, sizes) = self.survey().await?;
         let moves = match goal {
             Goal::Rebalance => planner::rebalance(&layout)?,
-            Goal::Drain(brokers) => {
-                if let Some(id) = brokers.iter().find(|id| !layout.brokers.contains_key(id)) {
-                    return Err(AdminError::NotFound(format!("Broker {id}")));
-                }
-                planner::drain(&layout, brokers)?
-            }
+            Goal::Drain(brokers) => planner::drain(&layout, brokers)?,
+            Goal::Replicas(topics, count) => planner::resize(&layout, topics, *count)?,
         };
         let is_offline = |it: &&Move| layout.partitions[&it.id()].leader.is_none();
         if let Some(it) = moves.iter().find(is_offline) {
@@ -109,9 +191,11 @@ impl ClusterAdmin {
         }
 
         let losing = moves.iter().filter(|it| planner::loses_rack(&layout, it));
+        let losing_racks = losing.count();
         Ok(Reassignment {
             bytes: copied_bytes(&moves, &sizes).1,
-            losing_racks: losing.count(),
+            losing_racks,
+            effects: lost_protections(&moves, losing_racks),
             moves,
             layout,
         })
@@ -120,22 +204,41 @@ impl ClusterAdmin {
     /// Reaches `goal`, at `rate` bytes per second and broker, and returns the completed moves. If
     /// it fails or is dropped, the brokers continue the moves that they have, with the throttle.
     pub async fn reassign(&self, goal: &Goal, rate: Option<i64>) -> Result<Vec<Move>> {
+        let outcome = self.run_rounds(goal, rate).await;
+        if outcome.is_err() {
+            self.remove_idle_throttles().await;
+        }
+        outcome
+    }
+
+    /// Removes the throttle of the moves that have ended or never started, after another error.
+    pub async fn remove_idle_throttles(&self) {
+        let remove = self.briefly(async { self.throttle(&self.layout().await?, &[], None).await });
+        if let Err(error) = remove.await {
+            self.events
+                .warn(format!("a throttle may remain until the next run: {error}"));
+        }
+    }
+
+    async fn run_rounds(&self, goal: &Goal, rate: Option<i64>) -> Result<Vec<Move>> {
         let mut completed = Vec::new();
         for _ in 0..ROUNDS_MAX {
-            let plan = self.plan(goal).await?;
+            let plan = self.plan_round(goal).await?;
             self.throttle(&plan.layout, &plan.moves, rate).await?;
             if plan.moves.is_empty() {
                 match goal {
                     Goal::Rebalance => self.retry(async || self.elect_preferred().await).await?,
                     Goal::Drain(brokers) => self.move_archives(brokers).await?,
+                    // A broker without replicas can be unregistered without a drain.
+                    Goal::Replicas(..) => {
+                        let mut emptied = plan.layout.running();
+                        emptied.retain(|id| plan.layout.hosted_by(*id).next().is_none());
+                        self.move_archives(&emptied).await?;
+                    }
                 }
                 return Ok(completed);
             }
-            if let Err(error) = self.retry(async || self.start(&plan).await).await {
-                // Only the moves that have started keep their throttle.
-                self.throttle(&self.layout().await?, &[], None).await?;
-                return Err(error);
-            }
+            self.retry(async || self.start(&plan).await).await?;
             self.await_moves(&plan.moves).await?;
             completed.extend(plan.moves);
         }
@@ -172,6 +275,75 @@ impl ClusterAdmin {
             }
         }
         Ok(())
+    }
+
+    /// The moves in progress off `brokers`, or without any all of them.
+    pub async fn moves_in_progress(&self, brokers: &[i32]) -> Result<Vec<Move>> {
+        let layout = self.layout().await?;
+        check_known(&layout, brokers)?;
+        Ok(planner::in_progress(&layout, brokers))
+    }
+
+    /// Cancels moves and removes their throttle. Returns those that had not completed by then.
+    pub async fn cancel_moves(&self, mut moves: Vec<Move>) -> Result<Vec<Move>> {
+        let mut ended = BTreeSet::new();
+        for batch in Vec::from_iter(&moves).chunks(BATCH_MAX) {
+            ended.extend(
+                self.retry(async || self.send_cancellation(batch).await)
+                    .await?,
+            );
+        }
+        moves.retain(|planned| !ended.contains(&planned.id()));
+        self.await_applied(async |broker| {
+            let partitions = partitions_at(&broker).await?;
+            Ok(moves
+                .iter()
+                .all(|planned| is_reverted(planned, &partitions)))
+        })
+        .await?;
+        self.throttle(&self.layout().await?, &[], None).await?;
+        Ok(moves)
+    }
+
+    /// Returns the partitions that were no longer moving.
+    async fn send_cancellation(&self, moves: &[&Move]) -> Result<Vec<PartitionId>> {
+        let mut request = m::AlterPartitionReassignmentsRequest {
+            topics: moves
+                .chunk_by(|a, b| a.topic == b.topic)
+                .map(reassignable)
+                .collect(),
+            ..Default::default()
+        };
+        for partition in request
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            partition.replicas = None;
+        }
+        let response = self.call(&request).await?;
+        check(
+            response.error_code,
+            &response.error_message,
+            "cancel the moves",
+        )?;
+        let mut ended = Vec::new();
+        for topic in response.responses {
+            for result in topic.partitions {
+                let what = format!(
+                    "cancel the move of {}-{}",
+                    topic.name, result.partition_index
+                );
+                match ErrorCode(result.error_code) {
+                    ErrorCode::NO_REASSIGNMENT_IN_PROGRESS
+                    | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+                        ended.push((topic.name.to_string(), result.partition_index));
+                    }
+                    code => check(code.0, &result.error_message, &what)?,
+                }
+            }
+        }
+        Ok(ended)
     }
 
     async fn await_moves(&self, moves: &[Move]) -> Result<()> {

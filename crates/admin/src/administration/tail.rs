@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tarn_client::{Bound, FetchOptions, Read};
-use tarn_records::{DECOMPRESSED_BYTES_MAX_DEFAULT, Record};
+use tarn_records::{BatchHeader, DECOMPRESSED_BYTES_MAX_DEFAULT, Record};
 
 use super::connection::ClusterAdmin;
 use crate::brokers::{Brokers, Key, Result, label};
@@ -14,7 +14,7 @@ const FETCH_BYTES: i32 = 1 << 20;
 /// How many offsets of a partition are searched. Markers and compaction leave some without records.
 const OFFSETS_MAX: i64 = 1 << 20;
 
-/// A record whose key and value are truncated.
+/// A record whose key, value and list of headers are truncated.
 #[derive(Debug)]
 #[expect(missing_docs)]
 pub struct TailRecord {
@@ -23,6 +23,8 @@ pub struct TailRecord {
     pub timestamp: i64,
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
+    pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub omitted_headers: usize,
     pub is_truncated: bool,
 }
 
@@ -30,7 +32,17 @@ impl TailRecord {
     fn new(partition: i32, record: &Record, bytes_max: usize) -> TailRecord {
         let start = |bytes: &Bytes| bytes[..bytes.len().min(bytes_max)].to_vec();
         let mut fields = record.key.iter().chain(&record.value);
+        let mut header_bytes = 0;
+        let fitting = record.headers.iter().take_while(|header| {
+            // The separators count, which also bounds the number of empty headers.
+            header_bytes += header.key.len() + header.value.as_ref().map_or(0, Bytes::len) + 2;
+            header_bytes <= bytes_max
+        });
+        let headers = fitting.map(|header| (header.key.to_vec(), header.value.as_ref().map(start)));
+        let headers = Vec::from_iter(headers);
         TailRecord {
+            omitted_headers: record.headers.len() - headers.len(),
+            headers,
             partition,
             offset: record.offset,
             timestamp: record.timestamp,
@@ -60,7 +72,7 @@ impl ClusterAdmin {
             while from > start && last.len() < count.into() {
                 let to = from;
                 from = start.max(to - (end - to).max(count.into()));
-                read(&leaders, key, from..to, |record| {
+                read(&leaders, key, from..to, |_, record| {
                     last.insert(record.offset, TailRecord::new(key.1, &record, bytes_max));
                     if last.len() > count.into() {
                         last.pop_first();
@@ -78,11 +90,11 @@ impl ClusterAdmin {
     }
 }
 
-async fn read(
+pub(super) async fn read(
     leaders: &Brokers,
     key: &Key,
     mut offsets: std::ops::Range<i64>,
-    mut visit: impl FnMut(Record),
+    mut visit: impl FnMut(&BatchHeader, Record),
 ) -> Result<()> {
     let corrupt = |error| AdminError::Failed(format!("Cannot read {}: {error}", label(key)));
     while !offsets.is_empty() {
@@ -105,7 +117,7 @@ async fn read(
                 for record in records.map_err(corrupt)? {
                     let record = record.map_err(corrupt)?;
                     if offsets.contains(&record.offset) {
-                        visit(record);
+                        visit(&batch.header, record);
                     }
                 }
             }

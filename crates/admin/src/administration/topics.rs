@@ -1,19 +1,32 @@
-//! Lists, describes and deletes topics.
+//! Lists, creates, extends and deletes topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_client::Bound;
+use tarn_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use tarn_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use tarn_wire::{ErrorCode, Str, VersionRange, messages as m};
 
-use super::configs::{Resource, configs};
 use super::connection::{BATCH_MAX, ClusterAdmin, check};
-use super::layout::{Partition, partitions_at};
+use super::layout::{Partition, partitions_at, reassignments_at};
 use crate::brokers::{Key, Result};
+use crate::effects::Effect;
 use crate::error::AdminError;
 use crate::topics::Topics;
+use crate::units::without_unit;
 
-/// How long the controller may take to delete topics.
-const DELETE_MS: i32 = 30_000;
+/// How long the controller may take to change topics.
+const CHANGE_MS: i32 = 30_000;
+
+/// Topics to create. `None` selects the broker's default.
+#[derive(Debug)]
+#[expect(missing_docs)]
+pub struct NewTopics {
+    pub names: Vec<String>,
+    pub partitions: Option<i32>,
+    pub replication_factor: Option<i16>,
+    pub configs: Vec<(String, String)>,
+}
 
 impl ClusterAdmin {
     /// The partitions of the selected topics. A name or pattern without a match is an error.
@@ -28,11 +41,118 @@ impl ClusterAdmin {
         Ok(all)
     }
 
-    /// The configs that are set on a topic.
-    pub async fn topic_configs(&self, topic: &str) -> Result<BTreeMap<String, Option<String>>> {
-        let read = async || configs(&self.broker().await?, Resource::Topic, &[topic], None).await;
-        let mut configs = self.retry(read).await?;
-        Ok(configs.remove(topic).unwrap_or_default())
+    /// The replica count that each topic has after the move of its first partition. Empty if the
+    /// client may not list reassignments, or no controller responds.
+    pub async fn replica_counts_after_moves(&self) -> BTreeMap<String, usize> {
+        if self.brokers.cluster.stale_broker().is_some() {
+            return BTreeMap::new();
+        }
+        let read = self.briefly(async { reassignments_at(&self.broker().await?).await });
+        let moving = read.await.unwrap_or_default().into_iter();
+        let first = moving.filter(|((_, index), _)| *index == 0);
+        first
+            .map(|((topic, _), partition)| (topic, partition.target().len()))
+            .collect()
+    }
+
+    /// Creates topics, or only has the cluster validate them.
+    pub async fn create_topics(&self, topics: &NewTopics, validate_only: bool) -> Result<()> {
+        let config = |(key, value): &(String, String)| CreatableTopicConfig {
+            name: key.into(),
+            value: Some(without_unit(key, value).into()),
+            ..Default::default()
+        };
+        let topic = |name: &String| CreatableTopic {
+            name: name.into(),
+            num_partitions: topics.partitions.unwrap_or(-1),
+            replication_factor: topics.replication_factor.unwrap_or(-1),
+            configs: topics.configs.iter().map(config).collect(),
+            ..Default::default()
+        };
+        for names in topics.names.chunks(BATCH_MAX) {
+            let request = m::CreateTopicsRequest {
+                topics: names.iter().map(topic).collect(),
+                timeout_ms: CHANGE_MS,
+                validate_only,
+                ..Default::default()
+            };
+            for result in self.call(&request).await?.topics {
+                let what = format!("create topic {}", result.name);
+                check(result.error_code, &result.error_message, &what)?;
+            }
+        }
+        match validate_only {
+            true => Ok(()),
+            false => {
+                self.await_partitions(&topics.names, topics.partitions.unwrap_or(1))
+                    .await
+            }
+        }
+    }
+
+    /// Raises the partition count of topics, or only has the cluster validate that.
+    pub async fn add_partitions(
+        &self,
+        names: &[String],
+        count: i32,
+        validate_only: bool,
+    ) -> Result<()> {
+        let topic = |name: &String| CreatePartitionsTopic {
+            name: name.into(),
+            count,
+            assignments: None,
+            ..Default::default()
+        };
+        for names in names.chunks(BATCH_MAX) {
+            let request = m::CreatePartitionsRequest {
+                topics: names.iter().map(topic).collect(),
+                timeout_ms: CHANGE_MS,
+                validate_only,
+                ..Default::default()
+            };
+            for result in self.call(&request).await?.results {
+                let what = format!("add partitions to {}", result.name);
+                check(result.error_code, &result.error_message, &what)?;
+            }
+        }
+        match validate_only {
+            true => Ok(()),
+            false => self.await_partitions(names, count).await,
+        }
+    }
+
+    async fn await_partitions(&self, names: &[String], count: i32) -> Result<()> {
+        self.await_applied(async |broker| {
+            let partitions = partitions_at(&broker).await?;
+            let is_complete = |name: &String| partitions.contains_key(&(name.clone(), count - 1));
+            Ok(names.iter().all(is_complete))
+        })
+        .await
+    }
+
+    /// The effects of deleting topics. One whose offsets are unknown counts as having records.
+    pub async fn topic_deletion_effects(
+        &self,
+        topics: &BTreeMap<String, Vec<Partition>>,
+    ) -> Vec<Effect> {
+        let mut keys = Vec::new();
+        for (topic, partitions) in topics {
+            keys.extend((0..partitions.len() as i32).map(|index| (Str::from(topic), index)));
+        }
+        let find_empty = self.briefly(async {
+            let mut empty = BTreeSet::from_iter(topics.keys().cloned());
+            let starts = self.offsets(&keys, Bound::LogStart).await?;
+            let ends = self.offsets(&keys, Bound::HighWatermark).await?;
+            for ((key, start), end) in keys.iter().zip(starts).zip(ends) {
+                if start.is_none() || start != end {
+                    empty.remove(key.0.as_str());
+                }
+            }
+            Ok(empty)
+        });
+        let empty = find_empty.await.unwrap_or_default();
+        let names = Vec::from_iter(topics.keys().cloned());
+        self.mirrors().await.deleting_topics(&names, &empty)
     }
 
     /// An offset of each partition, or `None` if it has no leader.
@@ -51,7 +171,7 @@ impl ClusterAdmin {
         for names in names.chunks(BATCH_MAX) {
             let request = m::DeleteTopicsRequest {
                 topic_names: names.iter().map(Str::from).collect(),
-                timeout_ms: DELETE_MS,
+                timeout_ms: CHANGE_MS,
                 ..Default::default()
             };
             // Not retried, because a client may have created the topic again by then.

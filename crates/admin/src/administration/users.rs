@@ -17,7 +17,8 @@ type Users = BTreeMap<String, Vec<ScramHash>>;
 
 async fn users_at(broker: Handle) -> Result<Users> {
     let request = m::DescribeUserScramCredentialsRequest {
-        users: None,
+        // Null means the same, but Kafka never responds if it denies that request.
+        users: Some(Vec::new()),
         ..Default::default()
     };
     let (response, what) = (broker.call(&request).await?, "list the users");

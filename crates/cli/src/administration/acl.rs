@@ -5,13 +5,19 @@ use std::net::IpAddr;
 
 use serde_json::{Value, json};
 use tarn_admin::AdminError;
+use tarn_admin::effects::EffectKind;
+use tarn_admin::setup::MIRROR_PERMISSIONS;
 use tarn_mirror_model::words::count;
 use tarn_security::acl::{Acl, AclFields, AclResourceType, Operation, PatternType, Permission};
 
 use super::session::{Change, DELETE, Session, unasked, usage};
 use crate::error::CliError;
+use crate::literals::{self, Lookalike};
 use crate::mirror_acls::one_of;
 use crate::options::Confirm;
+
+const LOCKOUT: &str = "If allow.everyone.if.no.acl.found is true, these ACLs lock out every client \
+                       that relies on it. Make the mirror a super user instead";
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -19,9 +25,8 @@ pub(crate) enum Command {
     Create {
         #[command(flatten)]
         acls: Acls,
-        /// Print what would be done and change nothing.
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// List all ACLs, or those that name a principal or cover a resource.
     List {
@@ -46,11 +51,14 @@ pub(crate) struct Acls {
     #[arg(long, required = true)]
     principal: Vec<String>,
     /// Such as read,describe or all.
-    #[arg(long, required = true, value_delimiter = ',')]
+    #[arg(long, required_unless_present = "for_mirror", value_delimiter = ',')]
     #[arg(value_parser = |text: &str| one_of(Operation::VALUES, &text.replace('-', "_")))]
     operation: Vec<Operation>,
     #[command(flatten)]
     resources: Resources,
+    /// What a mirror uses at its source: reading everything, and ALTER on the cluster to fence.
+    #[arg(long, conflicts_with_all = ["operation", "Resources", "prefixed", "deny"])]
+    for_mirror: bool,
     /// The names are prefixes.
     #[arg(long, conflicts_with = "cluster")]
     prefixed: bool,
@@ -98,6 +106,19 @@ impl Resources {
 }
 
 impl Acls {
+    /// The type and name of each resource, with its operations.
+    fn grants(&self) -> Vec<(AclResourceType, &str, &[Operation])> {
+        if self.for_mirror {
+            let grants = MIRROR_PERMISSIONS.map(|needed| {
+                let resource = needed.resource;
+                (resource.kind, resource.name, needed.operations)
+            });
+            return grants.into();
+        }
+        let named = self.resources.named().into_iter();
+        Vec::from_iter(named.map(|(kind, name)| (kind, name, self.operation.as_slice())))
+    }
+
     fn resolve(&self) -> Result<Vec<Acl>, CliError> {
         let pattern = match self.prefixed {
             true => PatternType::Prefixed,
@@ -108,9 +129,9 @@ impl Acls {
             false => Permission::Allow,
         };
         let mut acls = BTreeSet::new();
-        for (kind, resource_name) in self.resources.named() {
+        for (kind, resource_name, operations) in self.grants() {
             for principal in &self.principal {
-                for operation in &self.operation {
+                for operation in operations {
                     let acl = Acl::new(AclFields {
                         resource_type: kind.code(),
                         resource_name,
@@ -144,6 +165,16 @@ fn check_principal(principal: &str) -> Result<(), CliError> {
 /// Brokers accept an ACL that no request can match. As a DENY, it would protect nothing.
 fn check_can_match(acl: &Acl) -> Result<(), CliError> {
     check_principal(&acl.principal)?;
+    if acl
+        .principal
+        .split_once(':')
+        .is_some_and(|(kind, name)| kind.is_empty() || name.is_empty())
+    {
+        let principal = acl.principal.as_str();
+        return Err(usage(format!(
+            "The principal {principal:?} must have the form User:NAME"
+        )));
+    }
     let (name, host) = (acl.resource_name.as_str(), acl.host.as_str());
     let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
     let is_all = name == "*" && acl.pattern_type == PatternType::Literal;
@@ -151,6 +182,18 @@ fn check_can_match(acl: &Acl) -> Result<(), CliError> {
         return Err(usage(format!(
             "No topic can match {name:?}. Repeat --topic for several topics, or use --prefixed"
         )));
+    }
+    for (lookalike, name) in literals::in_acl(acl) {
+        // A certificate's subject can contain a wildcard.
+        if acl.permission == Permission::Deny
+            && lookalike == Lookalike::Wildcard
+            && !name.contains('=')
+        {
+            return Err(usage(format!(
+                "{} with --prefixed",
+                lookalike.explain(name)
+            )));
+        }
     }
     let address = host.split_once('/').map_or(host, |(address, _)| address);
     if host != "*" && address.parse::<IpAddr>().is_err() {
@@ -180,13 +223,23 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
     let admin = session.connect().await?;
     let existing = admin.acls().await?;
     match command {
-        Command::Create { acls, dry_run } => {
+        Command::Create { acls, confirm } => {
+            if !acls.resources.mirror.is_empty() && !admin.has_mirror_acls().await? {
+                return Err(AdminError::Unsupported("ACLs on mirrors").into());
+            }
+            let mut asked = unasked(confirm.dry_run);
+            if acls.for_mirror && admin.may_allow_everyone().await {
+                asked.yes = confirm.yes;
+                let effect = EffectKind::Protection.with(LOCKOUT);
+                session.console.add_effects([effect]);
+            }
             let mut acls = acls.resolve()?;
             acls.iter().try_for_each(check_can_match)?;
+            literals::warn_of_acls(&acls);
             acls.retain(|acl| !existing.contains(acl));
             let work = admin.create_acls(&acls);
             let change = Change::new(["create", "Created"], &subject(&acls), fields(&acls));
-            session.run(&unasked(*dry_run), change, work).await
+            session.run(&admin, &asked, change, work).await
         }
         Command::List {
             principal,
@@ -208,8 +261,16 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
             if let Some(acl) = acls.iter().find(|acl| !existing.contains(acl)) {
                 return Err(AdminError::NotFound(format!("ACL '{acl}'")).into());
             }
+            let denials = acls.iter().filter(|acl| acl.permission == Permission::Deny);
+            let lifted = |acl| EffectKind::Protection.with(format!("This lifts a denial: {acl}"));
+            session.console.add_effects(denials.map(lifted));
+            session
+                .console
+                .add_effects(admin.mirrors().await.deleting_acls(&acls));
             let change = Change::new(DELETE, &subject(&acls), fields(&acls));
-            session.run(confirm, change, admin.delete_acls(&acls)).await
+            session
+                .run(&admin, confirm, change, admin.delete_acls(&acls))
+                .await
         }
     }
 }

@@ -1,37 +1,56 @@
 //! `tarn cluster`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
-use tarn_admin::administration::{ClusterAdmin, Goal};
-use tarn_admin::{AdminError, ErrorKind};
+use tarn_admin::ErrorKind;
+use tarn_admin::administration::{ClusterAdmin, ConfigOwner, Goal};
+use tarn_admin::effects::EffectKind;
 use tarn_client::HostPort;
 use tarn_mirror_model::standby::{StandbyMode, StandbyPhase};
 use tarn_mirror_model::words::count;
-use tarn_types::topics::is_internal;
 
+use super::configs::{self, Edits};
+use super::moves::{self, Moves};
 use super::session::{Change, Session, usage};
 use super::table::table;
-use crate::console::Console;
 use crate::error::CliError;
 use crate::options::Confirm;
 use crate::render::Layout;
-use crate::terminal::Interrupts;
-use crate::values::RATE;
+
+/// How often the status is read again while `--timeout` allows a wait for a controller.
+const QUORUM_POLL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Show the brokers, the controllers and the health of the partitions.
     Status,
+    /// Show or alter the dynamic configs of all brokers. Asks if records may be removed.
+    Config {
+        /// Only those of this broker.
+        #[arg(long, value_name = "ID")]
+        broker: Option<i32>,
+        #[command(flatten)]
+        edits: Edits,
+    },
     /// Move all replicas off brokers. Run it again to continue after an interrupt.
     Drain {
         #[arg(required = true, value_name = "BROKER")]
         brokers: Vec<i32>,
+        /// Cancel the moves off these brokers that are still in progress.
+        #[arg(long, conflicts_with = "throttle")]
+        cancel: bool,
         #[command(flatten)]
         options: Moves,
     },
     /// Spread replicas and leaders evenly. Run it again to continue after an interrupt.
-    Rebalance(Moves),
+    Rebalance {
+        /// Cancel every move that is in progress, whatever has started it.
+        #[arg(long, conflicts_with = "throttle")]
+        cancel: bool,
+        #[command(flatten)]
+        options: Moves,
+    },
     /// Remove a drained and stopped broker from the cluster.
     Unregister {
         broker: i32,
@@ -67,15 +86,6 @@ pub(crate) enum Command {
     },
 }
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct Moves {
-    /// Bytes per second that each broker sends and receives for the moves, or unlimited.
-    #[arg(long, value_name = "BYTES", default_value = "100MB", value_parser = RATE.parser())]
-    throttle: i64,
-    #[command(flatten)]
-    confirm: Confirm,
-}
-
 fn listener(text: &str) -> Result<(String, HostPort), &'static str> {
     let parse = |(name, address): (&str, &str)| Some((name.to_uppercase(), address.parse().ok()?));
     let parsed = text.split_once("://").and_then(parse);
@@ -87,21 +97,33 @@ fn standby_mode(text: &str) -> Result<StandbyMode, &'static str> {
 }
 
 pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), CliError> {
-    let (admin, console) = (session.connect().await?, &session.console);
+    let admin = session.connect().await?;
     match command {
-        Command::Status => status(&admin, console).await,
-        Command::Drain { brokers, options } => {
-            reassign(&admin, session, &Goal::Drain(brokers.clone()), options).await
+        Command::Status => status(&admin, session).await,
+        Command::Config { broker, edits } => {
+            let owner = broker.map_or(ConfigOwner::AllBrokers, ConfigOwner::Broker);
+            configs::run(&admin, session, &owner, edits).await
         }
-        Command::Rebalance(options) => reassign(&admin, session, &Goal::Rebalance, options).await,
+        Command::Drain {
+            brokers,
+            cancel,
+            options,
+        } => match cancel {
+            true => moves::cancel(&admin, session, brokers, options).await,
+            false => moves::reassign(&admin, session, &Goal::Drain(brokers.clone()), options).await,
+        },
+        Command::Rebalance { cancel, options } => match cancel {
+            true => moves::cancel(&admin, session, &[], options).await,
+            false => moves::reassign(&admin, session, &Goal::Rebalance, options).await,
+        },
         Command::Unregister { broker, confirm } => {
-            unregister(&admin, console, *broker, confirm).await
+            unregister(&admin, session, *broker, confirm).await
         }
         Command::Listener {
             name,
             mode,
             confirm,
-        } => standby_listener(&admin, console, name, *mode, confirm).await,
+        } => standby_listener(&admin, session, name, *mode, confirm).await,
         Command::AddController {
             node,
             listener,
@@ -112,38 +134,54 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
             let fields = json!({"node": node, "directory": directory.to_string()});
             let work = admin.add_controller(*node, directory, listener);
             let change = Change::new(["add", "Added"], &subject, fields);
-            session.run(confirm, change, work).await
+            session.run(&admin, confirm, change, work).await
         }
         Command::RemoveController { node, confirm } => {
-            let mut others = Vec::from_iter(admin.quorum().await?.voters.iter().map(|it| it.node));
-            if !others.contains(node) {
-                let fields = json!({"dryRun": confirm.dry_run, "node": node, "changed": false});
-                console.report(
-                    fields,
-                    &format!("Node {node} is not a voter. Nothing changed.\n"),
-                );
-                return Ok(());
-            }
-            others.retain(|id| id != node);
-            let subject = format!("node {node} from the voters, leaving {others:?}.\n");
-            let change = Change::new(
-                ["remove", "Removed"],
-                &subject,
-                json!({"node": node, "changed": !confirm.dry_run}),
-            );
-            let work = admin.remove_controller(*node);
-            session.run(confirm, change, work).await
+            remove_controller(&admin, session, *node, confirm).await
         }
     }
 }
 
+async fn remove_controller(
+    admin: &ClusterAdmin,
+    session: &Session<'_>,
+    node: i32,
+    confirm: &Confirm,
+) -> Result<(), CliError> {
+    let console = &session.console;
+    let mut others = Vec::from_iter(admin.quorum().await?.voters.iter().map(|voter| voter.node));
+    if !others.contains(&node) {
+        let fields = json!({"dryRun": confirm.dry_run, "node": node, "changed": false});
+        console.report(
+            fields,
+            &format!("Node {node} is not a voter. Nothing changed.\n"),
+        );
+        return Ok(());
+    }
+    let tolerated = |voters: &[i32]| voters.len().saturating_sub(1) / 2;
+    let before = tolerated(&others);
+    others.retain(|id| *id != node);
+    if tolerated(&others) < before {
+        let failures = count(tolerated(&others), "failed controller");
+        let text = format!("The quorum will survive {failures} instead of {before}");
+        console.add_effects([EffectKind::Protection.with(text)]);
+    }
+    let subject = format!("node {node} from the voters, leaving {others:?}.\n");
+    let fields = json!({"node": node, "changed": !confirm.dry_run});
+    let change = Change::new(["remove", "Removed"], &subject, fields);
+    session
+        .run(admin, confirm, change, admin.remove_controller(node))
+        .await
+}
+
 async fn standby_listener(
     admin: &ClusterAdmin,
-    console: &Console,
+    session: &Session<'_>,
     name: &str,
     mode: Option<StandbyMode>,
     confirm: &Confirm,
 ) -> Result<(), CliError> {
+    let console = &session.console;
     let mut listener = admin.standby_listener(name).await?;
     let name = &listener.name.to_string();
     if let Some(mode) = mode {
@@ -158,10 +196,13 @@ async fn standby_listener(
             StandbyMode::Closed => "Its clients are disconnected",
             StandbyMode::Auto => "Its clients are disconnected unless the mirror has failed over",
         };
+        if mode != StandbyMode::Auto {
+            let text = "The listener no longer opens and closes with its mirror";
+            console.add_effects([EffectKind::Protection.with(text)]);
+        }
         let plan = format!("Will set listener {name} to {}. {effect}.\n", mode.name());
-        console.record(json!({"dryRun": confirm.dry_run}));
         let fields = json!({"listener": name, "mode": mode.name()});
-        if !console.ask("Continue?", confirm, fields, &plan)? {
+        if !session.ask(admin, confirm, fields, &plan)? {
             return Ok(());
         }
         admin.set_standby_mode(name, mode).await?;
@@ -178,14 +219,15 @@ async fn standby_listener(
 
 async fn unregister(
     admin: &ClusterAdmin,
-    console: &Console,
+    session: &Session<'_>,
     broker: i32,
     confirm: &Confirm,
 ) -> Result<(), CliError> {
     admin.check_retired(broker).await?;
-    console.record(json!({"dryRun": confirm.dry_run}));
+    let console = &session.console;
+    console.add_effects(admin.archive_effects(broker).await);
     let plan = format!("Will unregister broker {broker}.\n");
-    if console.ask("Continue?", confirm, json!({"broker": broker}), &plan)? {
+    if session.ask(admin, confirm, json!({"broker": broker}), &plan)? {
         let changed = admin.unregister(broker).await?;
         let text = match changed {
             true => format!("Unregistered broker {broker}.\n"),
@@ -196,90 +238,40 @@ async fn unregister(
     Ok(())
 }
 
-async fn status(admin: &ClusterAdmin, console: &Console) -> Result<(), CliError> {
-    let layout = admin.layout().await?;
-    let all = || layout.partitions.values();
-    let offline = all().filter(|it| it.leader.is_none()).count();
-    let lagging = all().filter(|it| it.is_under_replicated()).count();
-    let moving = all().filter(|it| it.is_moving()).count();
-    let (id, total) = (&layout.cluster_id, layout.partitions.len());
-    let fields = json!({
-        "clusterId": id,
-        "partitions": total,
-        "offline": offline,
-        "underReplicated": lagging,
-        "reassigning": moving,
-    });
-    let text = format!(
-        "Cluster {id:?}: {total} partitions, {offline} offline, {lagging} under-replicated, \
-         {moving} being reassigned\n\n"
+async fn status(admin: &ClusterAdmin, session: &Session<'_>) -> Result<(), CliError> {
+    let began = Instant::now();
+    let mut status = admin.status().await?;
+    while !status.has_controller && began.elapsed() < session.common.timeout.unwrap_or_default() {
+        tokio::time::sleep(QUORUM_POLL).await;
+        status = admin.status().await?;
+    }
+    let mut text = format!(
+        "Cluster {:?}: {} partitions, {} offline, {} under-replicated, {} being reassigned\n\n",
+        status.cluster_id,
+        status.partitions,
+        status.offline,
+        status.under_replicated,
+        status
+            .reassigning
+            .map_or("an unknown number".into(), |moves| moves.to_string())
     );
-    console.report(fields, &text);
-    let brokers = Vec::from_iter(layout.brokers.iter().map(|(id, it)| {
-        json!({
-            "broker": id,
-            "address": it.address,
-            "rack": it.rack,
-            "running": it.is_running,
-            "replicas": layout.hosted_by(*id).count(),
-            "leaders": all().filter(|it| it.leader == Some(*id)).count(),
-        })
-    }));
     let columns = [
         "broker", "address", "rack", "running", "replicas", "leaders",
     ];
-    let text = table(Layout::Full, columns, &brokers);
-    console.report(json!({"brokers": brokers}), &text);
-    if admin.has_quorum().await? {
-        let quorum = admin.quorum().await?;
+    text += &table(Layout::Full, columns, &status.brokers);
+    if let Some(quorum) = &status.quorum {
         let voters = table(Layout::Full, ["node", "directory", "lag"], &quorum.voters);
-        let text = format!("\nVoters, led by node {}:\n{voters}", quorum.leader);
-        console.report(json!({"quorum": quorum}), &text);
+        text += &format!("\nVoters, led by node {}:\n{voters}", quorum.leader);
     }
-    Ok(())
-}
-
-async fn reassign(
-    admin: &ClusterAdmin,
-    session: &Session<'_>,
-    goal: &Goal,
-    options: &Moves,
-) -> Result<(), CliError> {
-    let console = &session.console;
-    let rate = (options.throttle > 0).then_some(options.throttle);
-    console.record(json!({"dryRun": options.confirm.dry_run, "throttle": rate}));
-    let plan = admin.plan(goal).await?;
-    if plan.losing_racks > 0 {
-        let partitions = count(plan.losing_racks, "partition");
-        eprintln!("Warning: {partitions} will span fewer racks");
+    if let Some(problem) = &status.problem {
+        eprintln!("{problem}");
     }
-    let columns = ["topic", "partition", "from", "to"];
-    // A short table shows the first rows.
-    let mut rows = Vec::from_iter(&plan.moves);
-    rows.sort_by_key(|it| is_internal(&it.topic));
-    let rows = table(console.layout, columns, &rows);
-    let moves = count(plan.moves.len(), "partition");
-    let megabytes = plan.bytes.unsigned_abs().div_ceil(1_000_000);
-    let pace = match rate {
-        Some(rate) => format!("at {rate} bytes per second and broker"),
-        None => "without a throttle".to_owned(),
-    };
-    let text = format!("Will reassign {moves} and copy up to {megabytes} MB, {pace}:\n{rows}");
-    if !console.ask("Continue?", &options.confirm, &plan, &text)? {
-        return Ok(());
+    session.console.report(&status, &text);
+    match status.has_controller {
+        true => Ok(()),
+        false => Err(CliError::new(
+            ErrorKind::Unavailable,
+            "The cluster has no active controller",
+        )),
     }
-    let Interrupts { cancellation, .. } = &Interrupts::listen()?;
-    let work = cancellation.unless_aborted(admin.reassign(goal, rate));
-    let limit = session.common.timeout.unwrap_or(Duration::MAX);
-    let moves = match tokio::time::timeout(limit, work).await {
-        Ok(Err(AdminError::Interrupted)) | Err(_) => {
-            let message = "Stopped waiting. The moves continue, and their throttle stays until you \
-                           run the command again";
-            return Err(CliError::new(ErrorKind::NotReached, message));
-        }
-        Ok(outcome) => outcome?,
-    };
-    let text = format!("Reassigned {}.\n", count(moves.len(), "partition"));
-    console.report(json!({"moves": moves}), &text);
-    Ok(())
 }

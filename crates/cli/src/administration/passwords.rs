@@ -10,6 +10,7 @@ use tarn_security::{Secret, properties_file};
 
 use super::session::usage;
 use crate::error::CliError;
+use crate::literals::warn_of_password;
 
 const INPUT_BYTES_MAX: u64 = 1 << 20;
 
@@ -96,6 +97,7 @@ pub(super) fn read_users(path: &Path) -> Result<BTreeMap<String, Secret>, CliErr
         {
             "an earlier line has the same user"
         } else {
+            warn_of_password(&format!("{file}:{number}"), password);
             continue;
         };
         return Err(usage(format!("{file}:{number}: {problem}")));

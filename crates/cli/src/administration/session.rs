@@ -1,14 +1,16 @@
 //! The connection options and the output of one administration command.
 
+use serde::Serialize;
 use serde_json::{Value, json};
 use tarn_admin::administration::ClusterAdmin;
+use tarn_admin::effects::ClusterName;
 use tarn_admin::{AdminError, ErrorKind};
 use tarn_security::ClientSecurity;
 
-use crate::console::Console;
+use crate::console::{ClusterRole, Console};
 use crate::error::CliError;
 use crate::options::{Common, Confirm, TIMEOUT_DEFAULT};
-use crate::properties;
+use crate::{logging, properties};
 
 pub(super) struct Session<'a> {
     pub(super) common: &'a Common,
@@ -28,19 +30,36 @@ impl Session<'_> {
         let missing = "No cluster: pass --bootstrap-server or set TARN_BOOTSTRAP_SERVER";
         let bootstrap = self.common.bootstrap().ok_or_else(|| usage(missing))?;
         let limit = self.common.timeout.unwrap_or(TIMEOUT_DEFAULT);
-        Ok(ClusterAdmin::connect(&bootstrap, security, limit, self.console.events()).await?)
+        let connect = ClusterAdmin::connect(&bootstrap, security, limit, self.console.events());
+        Ok(logging::connecting(&bootstrap, security, connect).await?)
+    }
+
+    /// Names the cluster and the effects of a change, and returns whether to make it.
+    pub(super) fn ask(
+        &self,
+        admin: &ClusterAdmin,
+        confirm: &Confirm,
+        fields: impl Serialize,
+        plan: &str,
+    ) -> Result<bool, CliError> {
+        let cluster = ClusterName {
+            id: admin.cluster_id(),
+            address: self.common.bootstrap().unwrap_or_default(),
+        };
+        self.console.name_cluster(ClusterRole::Connected, &cluster);
+        self.console.record(json!({"dryRun": confirm.dry_run}));
+        self.console.ask("Continue?", confirm, fields, plan)
     }
 
     /// Runs `work` unless this is a dry run or the operator declines.
     pub(super) async fn run(
         &self,
+        admin: &ClusterAdmin,
         confirm: &Confirm,
         change: Change,
         work: impl Future<Output = Result<(), AdminError>>,
     ) -> Result<(), CliError> {
-        self.console.record(json!({"dryRun": confirm.dry_run}));
-        let Change { plan, fields, .. } = &change;
-        if self.console.ask("Continue?", confirm, fields, plan)? {
+        if self.ask(admin, confirm, &change.fields, &change.plan)? {
             work.await?;
             self.console.report(change.fields, &change.result);
         }

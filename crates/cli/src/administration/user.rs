@@ -6,14 +6,16 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use serde_json::json;
 use tarn_admin::AdminError;
+use tarn_admin::effects::EffectKind;
 use tarn_mirror_model::words::count;
-use tarn_security::sasl::{Mechanism, ScramHash, jaas_with_password};
-use tarn_security::{Login, LoginRules, Properties, Secret};
+use tarn_security::sasl::{Mechanism, ScramHash, jaas_options, jaas_with_password};
+use tarn_security::{Login, LoginRules, Properties, Providers, Secret};
 
 use super::passwords::{PasswordSource, read_users};
 use super::session::{Change, DELETE, Session, unasked, usage};
 use super::table::table;
 use crate::error::CliError;
+use crate::literals::{Lookalike, warn_of_password};
 use crate::options::Confirm;
 use crate::properties;
 use crate::render::Layout;
@@ -81,6 +83,10 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
             options,
         } => {
             let password = password.read(&["Password", "Password again"])?;
+            warn_of_password(&format!("user {name:?}"), password.expose());
+            if let Some(lookalike) = Lookalike::of_name(name) {
+                eprintln!("Warning: {}", lookalike.explain(name));
+            }
             set(session, BTreeMap::from([(name.clone(), password)]), options).await
         }
         Command::Import { file, options } => set(session, read_users(file)?, options).await,
@@ -101,11 +107,17 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
                 return Err(AdminError::NotFound(format!("User {name:?}")).into());
             }
             let names = Vec::from_iter(users.into_keys().filter(|user| names.contains(user)));
+            if let Some(name) = own_user(session).filter(|name| names.contains(name)) {
+                let text = format!("You are logged in as {name:?}, and cannot log in again");
+                session
+                    .console
+                    .add_effects([EffectKind::Protection.with(text)]);
+            }
             let lines = session.console.layout.lines("  ", &names);
             let subject = format!("{}:\n{lines}", count(names.len(), "user"));
             let change = Change::new(DELETE, &subject, json!({"users": names}));
             session
-                .run(confirm, change, admin.delete_users(&names))
+                .run(&admin, confirm, change, admin.delete_users(&names))
                 .await
         }
         Command::Login {
@@ -114,6 +126,22 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
             mechanism,
         } => login(session, name, &password.read(&["Password"])?, *mechanism).await,
     }
+}
+
+/// The SCRAM user of `--command-config`.
+fn own_user(session: &Session<'_>) -> Option<String> {
+    let written = Properties::from_iter(properties::read(&session.common.client_config()?).ok()?);
+    let configs = Providers::of_tool(&written)
+        .ok()?
+        .resolve_all(&written)
+        .ok()?;
+    let mechanism = Mechanism::Scram(scram_hash(configs.get("sasl.mechanism")?).ok()?);
+    Some(
+        jaas_options(&configs, mechanism)
+            .ok()?
+            .get("username")?
+            .to_owned(),
+    )
 }
 
 async fn set(
@@ -125,6 +153,12 @@ async fn set(
     let existing = admin.users().await?;
     let (updated, created): (Vec<_>, Vec<_>) =
         passwords.keys().partition(|it| existing.contains_key(*it));
+    if let Some(name) = own_user(session).filter(|name| updated.contains(&name)) {
+        let text = format!("You are logged in as {name:?}. --command-config needs this password");
+        session
+            .console
+            .add_effects([EffectKind::Protection.with(text)]);
+    }
     let mut hashes = vec![ScramHash::Sha256, ScramHash::Sha512];
     hashes.retain(|hash| options.mechanism.is_none_or(|it| it == *hash));
     let layout = session.console.layout;
@@ -133,7 +167,9 @@ async fn set(
     let fields = json!({"created": created, "updated": updated});
     let change = Change::new(["set", "Set"], &subject, fields);
     let work = admin.set_passwords(&passwords, &hashes);
-    session.run(&unasked(options.dry_run), change, work).await
+    session
+        .run(&admin, &unasked(options.dry_run), change, work)
+        .await
 }
 
 async fn login(
