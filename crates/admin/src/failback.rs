@@ -15,6 +15,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod configs;
 mod connections;
 mod copier;
+mod deletion;
 mod fence;
 mod follow;
 mod forecast;
@@ -29,8 +30,10 @@ mod padding;
 mod partition;
 mod plan;
 pub(crate) mod records;
+mod replace;
 mod report;
 mod resume;
+pub mod salvage;
 mod slots;
 mod spanning;
 mod state;
@@ -43,6 +46,7 @@ use std::time::{Duration, Instant};
 
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_security::ClientSecurity;
+use tarn_wire::Str;
 
 use self::checkpoint::Checkpoint;
 use self::follow::Follow;
@@ -50,14 +54,16 @@ pub use self::plan::Failback;
 use self::plan::Transfer;
 pub use self::report::{
     FailbackReport, GroupOutcome, GroupTranslation, PaddingPlan, PartitionFailback,
-    PartitionOffsets, StateItem, StateKind,
+    PartitionOffsets, PartitionReplacement, StateItem, StateKind,
 };
 pub use self::resume::INCOMPLETE_STANDBY;
 use self::resume::Resume;
 pub use self::spanning::{SpanningTransaction, TransactionOutcome};
+pub(crate) use self::survey::format_level;
 use crate::brokers::{Key, Result};
 use crate::error::AdminError;
 use crate::events::{Cancellation, Event};
+use crate::failback_marks::{Difference, FailbackMarks, StoredOption};
 use crate::phases::Phase;
 
 /// What keeps a failback from ending, for the message at its deadline.
@@ -82,6 +88,8 @@ pub struct FailbackOptions {
     pub resume_mirroring: bool,
     /// Whether to make Kafka's compacted topics equal to Tarn's, key by key.
     pub reconcile_tables: bool,
+    /// Whether to salvage the records that only Kafka has, and replace the logs that have some.
+    pub delete_lost_records: bool,
     /// Whether to copy the selected topics that are in no mirror.
     pub copy_new_topics: bool,
     /// Whether to set Tarn's topic configs on Kafka.
@@ -110,6 +118,7 @@ impl Default for FailbackOptions {
             retry_limit: Duration::from_secs(60),
             resume_mirroring: false,
             reconcile_tables: false,
+            delete_lost_records: false,
             copy_new_topics: false,
             copy_configs: false,
             copy_acls: false,
@@ -117,6 +126,21 @@ impl Default for FailbackOptions {
             max_batch_bytes: None,
             keep_offsets: None,
             max_padding: 10_000_000,
+        }
+    }
+}
+
+impl FailbackOptions {
+    fn has(&self, option: StoredOption) -> bool {
+        match option {
+            StoredOption::ReconcileTables => self.reconcile_tables,
+            StoredOption::DeleteLostRecords => self.delete_lost_records,
+            StoredOption::CopyNewTopics => self.copy_new_topics,
+            StoredOption::CopyConfigs => self.copy_configs,
+            StoredOption::CopyAcls => self.copy_acls,
+            StoredOption::AcceptRemoval => self.accept_removal,
+            StoredOption::ResumeMirroring => self.resume_mirroring,
+            StoredOption::OtherAddress => self.bootstrap.is_some(),
         }
     }
 }
@@ -165,7 +189,7 @@ impl Failback<'_> {
             return Ok(());
         };
         let fence = self.fence.clone();
-        let begin = fence.step(FailbackAction::Begin, &topics);
+        let begin = fence.step_with(FailbackAction::Begin, &topics, self.marks().await);
         cancellation.unless_aborted(begin).await?;
         let waiting_for = parking_lot::Mutex::new("the topics on Kafka".to_owned());
         let limit = self.options.deadline.unwrap_or(Duration::MAX);
@@ -186,6 +210,46 @@ impl Failback<'_> {
             self.report.resumed = true;
         }
         self.admin.warn_of_open_listeners(&self.mirror.mirror).await;
+        Ok(())
+    }
+
+    async fn marks(&self) -> FailbackMarks {
+        let report = self.report().await;
+        let mut marks = FailbackMarks::default();
+        for option in StoredOption::ALL {
+            if self.options.has(option) {
+                marks.options |= option as i16;
+            }
+        }
+        let has_differing_keys = report.sum(|row| row.differing_keys.unwrap_or(0)) > 0;
+        // What could not be compared is not known to differ.
+        for item in report.left_behind.iter().filter(|item| item.name != "*") {
+            let difference = match item.kind {
+                StateKind::Table if !has_differing_keys => continue,
+                StateKind::Table => Difference::Tables,
+                StateKind::Topic => Difference::Topics,
+                StateKind::Config => Difference::Configs,
+                StateKind::Acl => Difference::Acls,
+            };
+            marks.differences |= difference as i16;
+        }
+        marks
+    }
+
+    async fn record_finish(&self, topics: &[Str]) -> Result<()> {
+        let mut marks = self.marks().await;
+        let rebuilt = Vec::from_iter(self.report.rebuilt.iter().map(Str::from));
+        if rebuilt.len() < topics.len() {
+            self.fence
+                .step_with(FailbackAction::Finish, topics, marks)
+                .await?;
+        }
+        if !rebuilt.is_empty() {
+            marks.differences |= Difference::TopicIds as i16;
+            self.fence
+                .step_with(FailbackAction::Finish, &rebuilt, marks)
+                .await?;
+        }
         Ok(())
     }
 
@@ -256,6 +320,11 @@ impl Failback<'_> {
             let stored = plan::checkpoints(&self.tarn, &self.mirror.mirror).await?;
             keeping::adopt_attempts(&copy.lanes, &stored).await;
         }
+        *waiting_for.lock() = "the salvage of the lost records".into();
+        let follow = self.follow(copy, waiting_for);
+        self.replace(&copy.kafka, &copy.lanes)
+            .begin(&follow)
+            .await?;
         loop {
             self.copy_records(copy, waiting_for).await?;
             keeping::verify(&copy.lanes).await?;
@@ -272,11 +341,11 @@ impl Failback<'_> {
         self.fence.confirm(&copy.topics).await?;
         self.report.verified = true;
         let groups = translated(&self.report.groups)?;
+        *waiting_for.lock() = "the deletion of the lost records".into();
+        self.replace(&copy.kafka, &copy.lanes).finish().await?;
         *waiting_for.lock() = "the ACLs on Kafka".into();
         copy.acls.apply(&copy.kafka).await?;
-        self.fence
-            .step(FailbackAction::Finish, &copy.topics)
-            .await?;
+        self.record_finish(&copy.topics).await?;
         let is_resuming = self.options.resume_mirroring;
         let verified = copy.lanes.map(|it| {
             it.state.is_resuming = is_resuming;

@@ -109,6 +109,19 @@ async fn list(brokers: &Brokers) -> Result<Listing> {
     Ok(Listing::Acls(acls))
 }
 
+pub(super) async fn is_allowed_on_cluster(kafka: &Brokers, operation: Operation) -> Result<bool> {
+    let request = m::DescribeClusterRequest {
+        include_cluster_authorized_operations: true,
+        ..Default::default()
+    };
+    let describe = || async {
+        let response = kafka.cluster.call_any(&request).await?;
+        kafka.check(response.error_code, None, || "describe the cluster".into())?;
+        Ok(response.cluster_authorized_operations)
+    };
+    Ok(kafka.retrying(describe).await? & (1 << operation.code()) != 0)
+}
+
 impl AclDifferences {
     pub(super) fn is_empty(&self) -> bool {
         self.only_on_tarn.is_empty() && self.only_on_kafka.is_empty()
@@ -116,16 +129,7 @@ impl AclDifferences {
 
     /// Fails unless Kafka allows the changes.
     pub(super) async fn check_permission(&self, kafka: &Brokers) -> Result<()> {
-        let request = m::DescribeClusterRequest {
-            include_cluster_authorized_operations: true,
-            ..Default::default()
-        };
-        let describe = || async {
-            let response = kafka.cluster.call_any(&request).await?;
-            kafka.check(response.error_code, None, || "describe the cluster".into())?;
-            Ok(response.cluster_authorized_operations)
-        };
-        if kafka.retrying(describe).await? & (1 << Operation::Alter.code()) == 0 {
+        if !is_allowed_on_cluster(kafka, Operation::Alter).await? {
             let message = "--copy-acls needs ALTER on the Kafka cluster";
             return Err(AdminError::Precondition(message.into()));
         }

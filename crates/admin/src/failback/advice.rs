@@ -18,10 +18,28 @@ outside Kafka. Flink and Spark checkpoints that were taken on Tarn are not valid
 those jobs without the state of their Kafka sources and sinks, from the offsets of their groups.
 Group configs, quotas and users were not compared.";
 
+const REPLACED_OFFSETS: &str = "\
+Where lost records were deleted, offsets stored before the failover are not valid either.";
+
 const KEPT_OFFSETS: &str = "\
 Start Flink jobs without the state of their Kafka sinks, which names Tarn's producers. Delete the
 Kafka Streams state directories if a changelog is among the tables that were left behind.
 Group configs, quotas and users were not compared.";
+
+const PROCESS_SKIPPED: &str = "\
+If an application must process the skipped records, rebuild its state from Kafka's log (tarn group
+reset), or give it the salvaged ones (tarn mirror truncated export --salvaged). Do not replay them
+into the same topic: Kafka would have them twice.";
+
+const EXACT_COPY: &str = "\
+For an exact copy of Tarn instead: salvage, delete the topics on Kafka before applications start
+there, and run the failback again. Kafka then loses every record that Tarn does not have.";
+
+const DELETE_LOST: &str = "\
+For an exact copy of Tarn instead, add --delete-lost-records before anything is copied.";
+
+const KEPT_IN_TABLES: &str = "\
+Lost records are not deleted from compacted topics. --reconcile-tables overwrites their keys.";
 
 impl PaddingPlan {
     pub(super) fn cost(&self) -> String {
@@ -36,6 +54,84 @@ impl PaddingPlan {
 }
 
 impl FailbackReport {
+    /// What a plan says if groups will skip records.
+    pub fn skip_warning(&self) -> Option<String> {
+        (!self.skipping_groups.is_empty()).then(|| {
+            format!(
+                "these groups will skip records that only Kafka has, so their results will not \
+                 match Kafka's log: {}.\n{}",
+                some_of(&self.skipping_groups),
+                self.skip_choices()
+            )
+        })
+    }
+
+    /// The first next step if groups have skipped records.
+    pub fn skip_remedy(&self) -> Option<String> {
+        let has_skipped = self.groups.iter().any(|row| row.passes_kafka_only);
+        has_skipped.then(|| self.skip_choices())
+    }
+
+    fn skip_choices(&self) -> String {
+        let is_uncopied = !self.verified && self.sum(|row| row.copied_records) == 0;
+        match self.is_resumption_requested {
+            _ if self.is_deletion_requested => format!("{PROCESS_SKIPPED}\n{KEPT_IN_TABLES}"),
+            _ if is_uncopied && self.padding.is_none() => {
+                format!("{PROCESS_SKIPPED}\n{DELETE_LOST}")
+            }
+            // Tarn truncates its own version, so Kafka's must not be deleted.
+            true => PROCESS_SKIPPED.to_owned(),
+            false => format!("{PROCESS_SKIPPED}\n{EXACT_COPY}"),
+        }
+    }
+
+    /// The lines of a plan or a result that are about deleting lost records.
+    pub fn deletion_notes(&self) -> Vec<String> {
+        let mut deleted = 0;
+        let mut bytes = 0;
+        let mut pending = Vec::new();
+        for row in &self.partitions {
+            match row.replacement {
+                Some(replacement) if replacement.deleted => deleted += replacement.lost_records,
+                Some(replacement) => {
+                    bytes += replacement.copy_bytes;
+                    pending.push(format!(
+                        "To delete on Kafka: {}-{} below offset {}, with {} in {}-{}",
+                        row.topic,
+                        row.partition,
+                        replacement.delete_below,
+                        count(replacement.lost_records, "lost record"),
+                        replacement.lost_from,
+                        replacement.lost_to - 1
+                    ));
+                }
+                None => {}
+            }
+        }
+        let mut notes = Vec::new();
+        if deleted > 0 {
+            let records = count(deleted, "lost record");
+            notes.push(format!("Saved on Tarn and deleted on Kafka: {records}."));
+        }
+        if !pending.is_empty() {
+            notes.push(format!(
+                "Replace the log of {} on Kafka: save the lost records on Tarn, append Tarn's \
+                 whole log ({}), move the groups, and delete the old log. Every offset changes.",
+                count(pending.len(), "partition"),
+                count(bytes, "byte")
+            ));
+        }
+        if !notes.is_empty() {
+            notes.push(format!(
+                "The saved records are not replicated. Export them: tarn mirror truncated export \
+                 {} --salvaged",
+                self.mirror
+            ));
+        }
+        notes.extend(pending);
+        notes
+    }
+
     /// The lines of a plan that are about keeping offsets.
     pub fn padding_notes(&self) -> Vec<String> {
         let Some(plan) = &self.padding else {
@@ -89,6 +185,9 @@ impl FailbackReport {
         let changed = self.partitions.iter().filter(|row| row.offsets.is_none());
         let mut changed = Vec::from_iter(changed.map(|row| row.topic.clone()));
         changed.dedup();
+        if self.partitions.iter().any(|row| row.replacement.is_some()) {
+            return format!("{CHANGED_OFFSETS}\n{REPLACED_OFFSETS}");
+        }
         if self.padding.is_none() {
             return CHANGED_OFFSETS.into();
         }
@@ -152,7 +251,7 @@ impl FailbackReport {
             ),
             warning(
                 |it| it.outcome == GroupOutcome::ShareGroup,
-                "set the start offsets of these share groups with kafka-share-groups.sh",
+                "set the start offsets of these share groups with tarn group reset",
             ),
         ];
         warnings.into_iter().flatten().collect()
@@ -193,7 +292,7 @@ impl FailbackReport {
         format!(
             "Start the applications on Kafka. A new topic has another ID{offsets}, so \
              Tarn must mirror it from the start:\n  \
-             1. Delete these topics on Tarn with kafka-topics.sh: {topics}\n  \
+             1. Delete these topics on Tarn: tarn topic delete {topics}\n  \
              2. If Kafka is a new cluster: tarn mirror delete {mirror}, then tarn mirror create \
              {mirror} --source {} with its former configs\n  \
              3. tarn mirror add {mirror} {topics}\n{others}",

@@ -20,10 +20,19 @@ pub(super) fn group_of(mirror: &str) -> Str {
     format!("{CHECKPOINT_GROUP_PREFIX}{mirror}").into()
 }
 
-/// The [`Checkpoint::returned_at`] of each partition that has one.
+/// The offsets on Kafka from which no record is lost, for the partitions that have returned.
 pub(crate) async fn returned_offsets(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, i64>> {
     let checkpoints = Checkpoint::parse_all(tarn.committed(&group_of(mirror)).await?);
-    let returned = |(key, state): (Key, Checkpoint)| Some((key, state.returned_at?.get()));
+    let returned = |(key, state): (Key, Checkpoint)| {
+        let offset = match state.replacement {
+            // A salvage need not read the copy of the whole log.
+            Some(replacement) if state.kafka_only.records == 0 => {
+                state.returned_at?.min(replacement.old_end)
+            }
+            _ => state.returned_at?,
+        };
+        Some((key, offset.get()))
+    };
     Ok(checkpoints.into_iter().filter_map(returned).collect())
 }
 
@@ -95,6 +104,29 @@ impl KafkaOnly {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum ReplacementStage {
+    Planned,
+    /// The lost records are saved, and no group on Kafka was left at the end of the old log.
+    Copying,
+    Deleted,
+}
+
+/// A copy of Tarn's whole log, after which Kafka's old log is deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Replacement {
+    pub(super) stage: ReplacementStage,
+    /// The records of the old log that the failover has lost.
+    pub(super) lost: KafkaOnly,
+    pub(super) old_end: KafkaOffset,
+    /// The copy has every mirrored record from this offset on.
+    pub(super) complete_from: i64,
+    /// The size of Tarn's committed batches when it was planned.
+    pub(super) bytes: i64,
+}
+
 /// The progress of a copy that keeps offsets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Kept {
@@ -105,7 +137,8 @@ pub(super) struct Kept {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Checkpoint {
-    /// A checksum of both clusters, the topic on Kafka and the failover offset.
+    /// A checksum of both clusters, the topic on Kafka and the failover offset. It is inverted for
+    /// a replacement, so that an earlier release compares the logs and stops.
     pub(super) target: u32,
     pub(super) failed_over_at_ms: i64,
     pub(super) producer_id: i64,
@@ -149,6 +182,9 @@ pub(super) struct Checkpoint {
     /// Set if the copy has kept offsets from its first record on. Stored from format level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) kept: Option<Kept>,
+    /// Stored from format level 5. `kafka_only` then has only what follows the old log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) replacement: Option<Replacement>,
 }
 
 impl Checkpoint {
@@ -166,6 +202,47 @@ impl Checkpoint {
             false => self.next.offset,
         };
         (offset, serde_json::json!(self).to_string().into())
+    }
+
+    /// The target of an ordinary copy of this partition.
+    pub(super) fn plain_target(&self) -> u32 {
+        match self.replacement {
+            Some(_) => !self.target,
+            None => self.target,
+        }
+    }
+
+    pub(super) fn replacement_in(&self, stage: ReplacementStage) -> Option<Replacement> {
+        self.replacement
+            .filter(|replacement| replacement.stage == stage)
+    }
+
+    /// Whether the offset is in a log that a replacement deletes.
+    pub(super) fn is_in_old_log(&self, offset: KafkaOffset) -> bool {
+        self.replacement
+            .is_some_and(|replacement| offset < replacement.old_end)
+    }
+
+    /// Turns the checkpoint of a partition without a copy into that of a replacement from `origin`.
+    pub(super) fn restart_as(&mut self, replacement: Replacement) {
+        self.target = !self.plain_target();
+        self.replacement = Some(replacement);
+        self.kafka_next = replacement.old_end;
+        self.kafka_only = KafkaOnly::default();
+        self.next = Position {
+            offset: self.origin.unwrap_or(0),
+            epoch: -1,
+        };
+    }
+
+    /// Continues at Tarn's log start offset, which has passed the copy.
+    pub(super) fn skip_to(&mut self, offset: i64) {
+        if let Some(replacement) = &mut self.replacement
+            && self.next.offset < self.start
+        {
+            replacement.complete_from = replacement.complete_from.max(offset.min(self.start));
+        }
+        self.next = Position { offset, epoch: -1 };
     }
 
     /// The furthest position that the checkpoint mentions.
@@ -277,6 +354,31 @@ mod tests {
         state.kept = Some(Kept::default());
         // Each of its 27 numbers may have 19 digits.
         assert!(state.to_commit().1.len() + 27 * 19 + 100 < 4096);
+        state.kept = None;
+        state.replacement = Some(replacement());
+        assert!(state.to_commit().1.len() + 27 * 19 + 100 < 4096);
+    }
+
+    fn replacement() -> Replacement {
+        Replacement {
+            stage: ReplacementStage::Copying,
+            lost: stored().kafka_only,
+            old_end: on_kafka(120),
+            complete_from: 0,
+            bytes: 0,
+        }
+    }
+
+    #[test]
+    fn a_replacement_notes_the_mirrored_records_that_expire_before_their_copy() {
+        for (next, log_start, complete_from) in [(0, 40, 40), (99, 105, 100), (100, 105, 0)] {
+            let mut state = stored();
+            state.origin = Some(next);
+            state.restart_as(replacement());
+            state.skip_to(log_start);
+            assert_eq!(state.replacement.unwrap().complete_from, complete_from);
+            assert_eq!((state.target, state.plain_target()), (!1, 1));
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use tarn_wire::{Str, Uuid};
 use crate::brokers::{Brokers, Result, Retry};
 use crate::client::Admin;
 use crate::error::AdminError;
+use crate::failback_marks::FailbackMarks;
 use crate::topics::Topics;
 
 /// A confirmation that took longer is repeated, because the process may have been suspended.
@@ -64,6 +65,13 @@ impl Fence {
             Err(AdminError::Unsupported(_)) => return Ok(fence),
             response => response?,
         };
+        if response.lacks_alter {
+            admin.events.warn(format!(
+                "Without ALTER on mirror {mirror}, this run copies but is not recorded as \
+                 finished: Kafka's new records count as a split brain, and standby listeners stay \
+                 open. To record it, repeat the command with that permission"
+            ));
+        }
         fence.planned_at_offset = Some(response.metadata_offset);
         for topic in response.topics {
             let unknown = || AdminError::failed("The failback is in a phase of a later release");
@@ -107,11 +115,22 @@ impl Fence {
 
     /// Performs an action, and fails if the run is fenced.
     pub(super) async fn step(&self, action: FailbackAction, topics: &[Str]) -> Result<()> {
+        self.step_with(action, topics, FailbackMarks::default())
+            .await
+    }
+
+    /// A begin stores the options of `marks`, and a finish its differences.
+    pub(super) async fn step_with(
+        &self,
+        action: FailbackAction,
+        topics: &[Str],
+        marks: FailbackMarks,
+    ) -> Result<()> {
         let mut retry = Retry::new(self.retry_limit);
         loop {
             // The wall clock, because the monotonic one stops while a machine sleeps.
             let sent_ms = now_ms();
-            let error = match self.send(action, topics).await {
+            let error = match self.send(action, topics, marks).await {
                 Ok(Some(reason)) => return Err(fenced(&reason)),
                 Ok(None) if now_ms() - sent_ms <= CONFIRMATION_AGE_MAX_MS => return Ok(()),
                 Ok(None) if action != FailbackAction::Confirm => return Ok(()),
@@ -124,7 +143,7 @@ impl Fence {
 
     /// Replaces an error that may be a consequence of being fenced.
     pub(super) async fn explain(&self, error: AdminError, topics: &[Str]) -> AdminError {
-        let confirmation = self.send(FailbackAction::Confirm, topics);
+        let confirmation = self.send(FailbackAction::Confirm, topics, FailbackMarks::default());
         match tokio::time::timeout(EXPLANATION_LIMIT, confirmation).await {
             Ok(Ok(Some(reason))) => fenced(&reason),
             _ => error,
@@ -132,9 +151,19 @@ impl Fence {
     }
 
     /// Returns why the run is fenced, if it is.
-    async fn send(&self, action: FailbackAction, topics: &[Str]) -> Result<Option<String>> {
+    async fn send(
+        &self,
+        action: FailbackAction,
+        topics: &[Str],
+        marks: FailbackMarks,
+    ) -> Result<Option<String>> {
         if self.is_supported() {
-            match self.admin.call_own(&self.request(action, topics)).await {
+            let request = FailbackMirrorTopicsRequest {
+                options: marks.options,
+                differences: marks.differences,
+                ..self.request(action, topics)
+            };
+            match self.admin.call_own(&request).await {
                 // A broker that a rolling upgrade has not reached yet.
                 Err(AdminError::Unsupported(_)) if action == FailbackAction::Confirm => {}
                 response => return Ok(response?.fenced_because.map(|reason| reason.to_string())),
@@ -168,6 +197,20 @@ fn fenced(reason: &str) -> AdminError {
 }
 
 impl Admin {
+    /// Whether the failback of one of these sorted `topics` is known to have begun.
+    pub(crate) async fn has_failback(&self, mirror: &str, topics: &[String]) -> bool {
+        let request = FailbackMirrorTopicsRequest {
+            mirror_name: mirror.into(),
+            action: FailbackAction::Describe as i8,
+            ..Default::default()
+        };
+        let response = self.call_own(&request).await.unwrap_or_default();
+        response.topics.iter().any(|topic| {
+            topic.phase != FailbackPhase::NotBegun as i8
+                && topics.binary_search(&topic.name.to_string()).is_ok()
+        })
+    }
+
     /// The selected topics that have failed over, which [`Admin::release_failback`] can release.
     pub async fn releasable_topics(&self, mirror: &str, topics: &Topics) -> Result<Vec<String>> {
         let rows = self.partitions_of(mirror, topics).await?;

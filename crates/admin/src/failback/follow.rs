@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use tarn_client::{PartitionEnd, Undrained};
+use tarn_client::{PartitionEnd, Undrained, text_cut};
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
@@ -19,6 +19,8 @@ use crate::retry::POLL;
 
 /// After this time beyond the quiet period, a warning says what the command is waiting for.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
+/// How long the owner of an open transaction is looked up.
+const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How often Kafka's groups are listed during the copy.
 const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -65,7 +67,7 @@ impl Follow<'_> {
     /// `will_write` makes it check Kafka as for a copy, even if there is nothing to copy.
     pub(super) async fn run(&self, will_write: bool) -> Result<()> {
         let meter = Arc::new(Meter {
-            progress: self.events.progress("offsets copied and verified"),
+            progress: self.events.progress("offsets copied and verified").logged(),
             done: 0.into(),
         });
         let keys = Vec::from_iter(self.lanes.map(|_| ()).await.into_keys());
@@ -100,7 +102,7 @@ impl Follow<'_> {
             let is_quiet = listed_at >= moved_at + self.quiet_period;
             let reason = match (first_undrained(&keys, &ends), &moved) {
                 (_, Some(name)) if !is_quiet => format!("producers to stop writing to {name}"),
-                (Some(reason), _) => reason,
+                (Some((key, end)), _) => self.explain(key, end).await,
                 _ if !is_quiet => "the quiet period".into(),
                 _ => match self.active_group().await? {
                     Some(group) => format!("the consumers of group {group} to stop"),
@@ -114,7 +116,10 @@ impl Follow<'_> {
                 .take_if(|at| *at <= listed_at)
                 .is_some()
             {
-                self.events.warn(format!("waiting for {reason} on Tarn"));
+                self.events.warn(format!(
+                    "waiting for {reason} on Tarn. Stop the applications on Tarn now; the copy \
+                     ends once they have stopped"
+                ));
             }
             self.wait_for(&meter, format!("{reason} on Tarn"));
             last = ends;
@@ -155,12 +160,17 @@ impl Follow<'_> {
 
     async fn before_first_write(&self, meter: &Meter) -> Result<()> {
         self.wait_for(meter, "the quiet period on Kafka".into());
-        tokio::time::sleep(self.quiet_period.saturating_sub(self.surveyed_at.elapsed())).await;
-        self.lanes.check_only_writer().await?;
-        self.await_groups_on_kafka().await?;
+        self.await_idle_kafka().await?;
         self.fence.step(FailbackAction::Copy, self.topics).await?;
         let clusters = (self.tarn, self.kafka);
         self.groups.lower_to_log_end(clusters, self.lanes).await
+    }
+
+    /// Fails if applications still use the topics on Kafka.
+    pub(super) async fn await_idle_kafka(&self) -> Result<()> {
+        tokio::time::sleep(self.quiet_period.saturating_sub(self.surveyed_at.elapsed())).await;
+        self.lanes.check_only_writer().await?;
+        self.await_groups_on_kafka().await
     }
 
     /// Waits until the groups that must move have no members on Kafka, which would receive the
@@ -201,20 +211,38 @@ impl Follow<'_> {
         copy.await.map(drop)
     }
 
+    /// What to wait for in a partition that is not drained.
+    async fn explain(&self, key: &Key, end: &PartitionEnd) -> String {
+        let partition = label(key);
+        if matches!(end.undrained(), Some(Undrained::Unreplicated)) {
+            return format!("the replication of {partition} ({})", end.replication());
+        }
+        match tokio::time::timeout(LOOKUP_WAIT_MAX, self.transactional_id(key)).await {
+            Ok(Some(id)) => {
+                let id = text_cut(&id);
+                format!("the open transaction of {partition} (transactional id {id:?})")
+            }
+            _ => format!("the open transaction of {partition}"),
+        }
+    }
+
+    async fn transactional_id(&self, key: &Key) -> Option<Str> {
+        let producers = self.tarn.open_producers(key).await.ok()?;
+        let listed = self.tarn.transaction_of(producers.first()?.producer_id);
+        Some(listed.await.ok()??.transactional_id)
+    }
+
     async fn active_group(&self) -> Result<Option<String>> {
         let active = self.groups.read(self.tarn, &|it| it.has_members).await?;
         Ok(active.first().map(|it| it.0.id.to_string()))
     }
 }
 
-/// What to wait for in the first partition that is not drained.
-fn first_undrained(keys: &[Key], ends: &[PartitionEnd]) -> Option<String> {
-    keys.iter().zip(ends).find_map(|(key, end)| {
-        Some(match end.undrained()? {
-            Undrained::Unreplicated => {
-                format!("the replication of {} ({})", label(key), end.replication())
-            }
-            Undrained::OpenTransaction => format!("the open transaction of {}", label(key)),
-        })
-    })
+fn first_undrained<'a>(
+    keys: &'a [Key],
+    ends: &'a [PartitionEnd],
+) -> Option<(&'a Key, &'a PartitionEnd)> {
+    keys.iter()
+        .zip(ends)
+        .find(|(_, end)| end.undrained().is_some())
 }

@@ -46,23 +46,14 @@ impl Groups {
         tarn: &Brokers,
         wanted: &(dyn Fn(&Group) -> bool + Sync),
     ) -> Result<Vec<(Group, Offsets)>> {
-        let mut groups = tarn.groups().await?;
-        groups.retain(|group| {
-            let id = &group.id;
-            let is_synced = self.include.matches(id) && !self.exclude.matches(id);
-            is_synced && !is_checkpoint_group(id) && wanted(group)
-        });
-        let found = overlap(groups.into_iter().map(|group| async move {
-            let mut offsets = match group.is_share_group {
-                true => tarn.share_offsets(&group.id).await?,
-                false => tarn.committed(&group.id).await?,
-            };
-            offsets.retain(|key, _| self.topics.binary_search(&key.0).is_ok());
-            Ok((group, offsets))
-        }));
-        let mut found = found.await?;
-        found.retain(|(_, offsets)| !offsets.is_empty());
-        Ok(found)
+        let is_wanted = |group: &Group| {
+            let is_synced = self.include.matches(&group.id) && !self.exclude.matches(&group.id);
+            is_synced && wanted(group)
+        };
+        read(tarn, &is_wanted, &|key| {
+            self.topics.binary_search(&key.0).is_ok()
+        })
+        .await
     }
 
     /// The groups that have members on Kafka and must move there: those that have read records
@@ -96,6 +87,58 @@ impl Groups {
                 *offset > first_new.get(key).copied().unwrap_or(0) && !has_moved
             };
             if group.has_members || offsets.iter().any(must_move) {
+                names.push(group.id.to_string());
+            }
+        }
+        let replaced = lanes.replacing().await;
+        for (group, _) in readers(kafka, &replaced, &|group| group.has_members).await? {
+            names.push(group.id.to_string());
+        }
+        names.sort();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// The groups that have not read the records that only Kafka has, and will continue after them
+    /// because they have read records that are copied, or may still do so.
+    pub(super) async fn skipping(
+        &self,
+        (tarn, kafka): (&Brokers, &Brokers),
+        lanes: &Lanes,
+    ) -> Result<Vec<String>> {
+        let states = lanes.map(|partition| (partition.state.clone(), partition.spanning.clone()));
+        let mut states = states.await;
+        states.retain(|_, (state, _)| state.kafka_only.records > 0);
+        if states.is_empty() {
+            return Ok(Vec::new());
+        }
+        let keys = Arc::new(BTreeSet::from_iter(states.keys().cloned()));
+        let first_new = lanes.each(|lane| {
+            let keys = keys.clone();
+            async move { first_new_offsets(&lane, &keys).await }
+        });
+        let first_new = BTreeMap::from_iter(first_new.await?.into_iter().flatten());
+        let groups = self.read(tarn, &|group| !group.is_share_group).await?;
+        let groups = overlap(groups.into_iter().map(|(group, offsets)| async move {
+            let on_kafka = kafka.committed(&group.id).await?;
+            Ok((group, offsets, on_kafka))
+        }));
+        let mut names = Vec::new();
+        for (group, offsets, on_kafka) in groups.await? {
+            let skips = |(key, (offset, _)): (&Key, &(i64, Str))| {
+                let Some((state, spanning)) = states.get(key) else {
+                    return false;
+                };
+                let has_moved = state
+                    .translated
+                    .contains(&translation_id(&group.id, *offset));
+                let will_move = group.has_members || (*offset > first_new[key] && !has_moved);
+                let before = on_kafka
+                    .get(key)
+                    .map(|(offset, _)| KafkaOffset::reported(*offset));
+                will_move && spanning.passes(state.kafka_only, before, state.kafka_only.to)
+            };
+            if offsets.iter().any(skips) {
                 names.push(group.id.to_string());
             }
         }
@@ -136,16 +179,19 @@ impl Groups {
         commits.await.map(drop)
     }
 
-    /// Commits the translated offsets on Kafka. An offset there never moves backward: a consumer
-    /// that is further has read the records in between from Kafka. Each offset on Tarn is
-    /// translated once, so a later run does not undo a reset on Kafka.
+    /// Commits the translated offsets on Kafka. Unless lost records are deleted, an offset there
+    /// never moves backward: a consumer that is further has read the records in between from Kafka.
+    /// Each offset on Tarn is translated once, so a later run does not undo a reset on Kafka.
     pub(super) async fn translate(
         &self,
         (tarn, kafka): (&Brokers, &Brokers),
         lanes: &Lanes,
         fence: &Fence,
     ) -> Result<Vec<GroupTranslation>> {
-        let groups = self.read(tarn, &|_| true).await?;
+        let mut groups = self.read(tarn, &|_| true).await?;
+        let replaced = lanes.replacing().await;
+        add_readers(&mut groups, kafka, &replaced).await?;
+        let may_rewind = !replaced.is_empty();
         let mut wanted: BTreeMap<Key, Vec<i64>> = BTreeMap::new();
         for (key, (offset, _)) in groups.iter().flat_map(|it| &it.1) {
             wanted.entry(key.clone()).or_default().push(*offset);
@@ -162,13 +208,86 @@ impl Groups {
         for groups in groups.chunks(OVERLAP_MAX) {
             fence.confirm(&self.topics).await?;
             let applied = overlap(groups.iter().map(|(group, offsets)| {
-                apply(kafka, group, offsets.clone(), &translated, &states)
+                apply(
+                    kafka,
+                    group,
+                    offsets.clone(),
+                    &translated,
+                    &states,
+                    may_rewind,
+                )
             }));
             rows.extend(applied.await?.into_iter().flatten());
         }
         remember(&rows, lanes).await;
         Ok(rows)
     }
+}
+
+/// The `wanted` groups of applications that have offsets in `selected` partitions.
+async fn read(
+    brokers: &Brokers,
+    wanted: &(dyn Fn(&Group) -> bool + Sync),
+    selected: &(dyn Fn(&Key) -> bool + Sync),
+) -> Result<Vec<(Group, Offsets)>> {
+    let mut groups = brokers.groups().await?;
+    groups.retain(|group| !is_checkpoint_group(&group.id) && wanted(group));
+    let found = overlap(groups.into_iter().map(|group| async move {
+        let mut offsets = match group.is_share_group {
+            true => brokers.share_offsets(&group.id).await?,
+            false => brokers.committed(&group.id).await?,
+        };
+        offsets.retain(|key, _| selected(key));
+        Ok((group, offsets))
+    }));
+    let mut found = found.await?;
+    found.retain(|(_, offsets)| !offsets.is_empty());
+    Ok(found)
+}
+
+/// The `wanted` groups on Kafka, mirrored or not, with their offsets in the `replaced` partitions.
+pub(super) async fn readers(
+    kafka: &Brokers,
+    replaced: &BTreeMap<Key, Checkpoint>,
+    wanted: &(dyn Fn(&Group) -> bool + Sync),
+) -> Result<Vec<(Group, Offsets)>> {
+    if replaced.is_empty() {
+        return Ok(Vec::new());
+    }
+    read(kafka, wanted, &|key| replaced.contains_key(key)).await
+}
+
+/// Adds the offsets that only Kafka has in logs that will be deleted, as offsets on Tarn.
+async fn add_readers(
+    groups: &mut Vec<(Group, Offsets)>,
+    kafka: &Brokers,
+    replaced: &BTreeMap<Key, Checkpoint>,
+) -> Result<()> {
+    for (group, mut offsets) in readers(kafka, replaced, &|_| true).await? {
+        // A share group is never moved, so none of its offsets is a translated one.
+        offsets.retain(|key, (offset, _)| {
+            group.is_share_group || replaced[key].is_in_old_log(KafkaOffset::reported(*offset))
+        });
+        for (key, (offset, _)) in &mut offsets {
+            *offset = replaced[key].start.min(*offset);
+        }
+        match groups.binary_search_by(|(known, _)| known.id.cmp(&group.id)) {
+            Ok(index) => {
+                let (_, on_tarn) = &mut groups[index];
+                offsets.append(on_tarn);
+                *on_tarn = offsets;
+            }
+            Err(index) => groups.insert(index, (group, offsets)),
+        }
+    }
+    Ok(())
+}
+
+/// Whether a group that is further on Kafka than on Tarn must go back. If its results are deleted
+/// as lost records, it has to process their input again.
+fn is_rewound(state: &Checkpoint, on_kafka: KafkaOffset) -> bool {
+    let copied_at = state.copy.map(|(first, _)| first).or(state.returned_at);
+    state.kafka_only.records == 0 && copied_at.is_some_and(|offset| on_kafka <= offset)
 }
 
 /// Puts the offsets that are now on Kafka into the checkpoints, as far as they fit.
@@ -226,6 +345,7 @@ async fn apply(
     offsets: Offsets,
     translated: &Translated,
     states: &BTreeMap<Key, (Checkpoint, Spanning)>,
+    may_rewind: bool,
 ) -> Result<Vec<GroupTranslation>> {
     let current = match group.is_share_group {
         true => Offsets::new(),
@@ -241,9 +361,13 @@ async fn apply(
         let (state, spanning) = &states[&key];
         let id = translation_id(&group.id, offset);
         let has_moved = state.translated.contains(&id);
+        let stays = |before: KafkaOffset| {
+            let is_further = before > target && !(may_rewind && is_rewound(state, before));
+            (before == target || is_further || has_moved) && !state.is_in_old_log(before)
+        };
         let (outcome, position) = match before {
             _ if group.is_share_group => (GroupOutcome::ShareGroup, target),
-            Some(before) if before >= target || has_moved => (GroupOutcome::Unchanged, before),
+            Some(before) if stays(before) => (GroupOutcome::Unchanged, before),
             _ => (GroupOutcome::Committed, target),
         };
         rows.push(GroupTranslation {

@@ -8,6 +8,7 @@ use tarn_wire::Str;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 
+use super::checkpoint::{Checkpoint, ReplacementStage};
 use super::connections::Connections;
 use super::copier::{Copier, FETCH_PARTITIONS, select};
 use super::fence::Fence;
@@ -104,6 +105,18 @@ impl Lanes {
     pub(super) async fn is_behind(&self) -> bool {
         let is_behind = self.map(|partition| partition.is_behind()).await;
         is_behind.into_values().any(|is_behind| is_behind)
+    }
+
+    /// The checkpoints of the partitions whose old log is still to be deleted.
+    pub(super) async fn replacing(&self) -> BTreeMap<Key, Checkpoint> {
+        let states = self.map(|partition| {
+            let stage = partition.state.replacement?.stage;
+            (stage != ReplacementStage::Deleted).then(|| partition.state.clone())
+        });
+        let states = states.await.into_iter();
+        states
+            .filter_map(|(key, state)| Some((key, state?)))
+            .collect()
     }
 
     /// Stores the checkpoints of all partitions.

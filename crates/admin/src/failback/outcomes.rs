@@ -111,6 +111,10 @@ pub(super) async fn survey(
     origin: Origin,
     (tarn, kafka): (&Brokers, &Brokers),
 ) -> Result<()> {
+    if partition.state.replacement.is_some() {
+        partition.share_nothing();
+        return Ok(());
+    }
     let start = partition.state.start;
     let recorded = &partition.recorded;
     let is_counted = recorded.offset == Some(start) && recorded.aborted.is_some();

@@ -71,6 +71,12 @@ impl Partition {
         (range.end - range.start - skipped.max(0)).max(0)
     }
 
+    /// For a replacement, which copies every committed record, whatever its outcome on Kafka.
+    pub(super) fn share_nothing(&mut self) {
+        self.spanning = Spanning::default();
+        self.spanning.origin = self.state.origin.unwrap_or(0);
+    }
+
     /// Hides the mirrored batches that are not part of the copy.
     pub(super) fn hide_mirrored(&self, batches: &mut [Batch]) {
         for batch in batches {
@@ -265,6 +271,25 @@ impl Partition {
         }
     }
 
+    /// Moves a finished copy past the markers and aborted records that follow it. A transaction of
+    /// a stopped producer can time out on Tarn when the applications already run on Kafka.
+    pub(super) async fn skip_late_aborts(&mut self, tarn: &Brokers) -> Result<()> {
+        let state = &mut self.state;
+        // Kept offsets need a marker on Kafka for each of them.
+        if state.returned_at.is_none() || state.intent.is_some() || state.kept.is_some() {
+            return Ok(());
+        }
+        while state.next.offset < self.end {
+            let fetched = tarn.read(&self.key, state.next.offset, SCAN_BYTES).await?;
+            let has_records = fetched.batches.iter().any(|batch| batch.is_visible);
+            match fetched.batches.last() {
+                Some(last) if !has_records => state.next = last.end(),
+                _ => break,
+            }
+        }
+        Ok(())
+    }
+
     /// Passes the batches of `range` to `visit`. Returns the first offset that was not deleted.
     pub(super) async fn scan(
         &self,
@@ -301,7 +326,11 @@ impl Partition {
         let mut offset = self.state.start;
         loop {
             let fetched = tarn.read(&self.key, offset, SCAN_BYTES).await?;
-            let skipped = self.gap.end - self.gap.start;
+            // A copy that starts below the failover offset has records before the gap.
+            let skipped = match self.gap.start == self.state.start {
+                true => self.gap.end - self.gap.start,
+                false => 0,
+            };
             let after_markers = self.state.start + skipped + self.recorded.markers();
             if fetched.deleted_to.is_some() {
                 return Ok(offset.max(after_markers));
@@ -349,7 +378,10 @@ impl Partition {
         tarn: &Brokers,
     ) -> Result<Vec<(KafkaOffset, bool)>> {
         let (state, end) = (&self.state, self.state.next.offset);
-        let first_copied = self.spanning.first_copied().unwrap_or(state.start);
+        let first_copied = match state.replacement {
+            Some(_) => self.spanning.origin,
+            None => self.spanning.first_copied().unwrap_or(state.start),
+        };
         let inside = offsets
             .iter()
             .filter(|it| (first_copied + 1..end).contains(it) && !state.is_aligned_at(**it));
@@ -376,7 +408,11 @@ impl Partition {
         };
         let translate = |(offset, unread): (&i64, i64)| {
             let read_to = end.min(*offset);
-            let placement = self.spanning.place(read_to, read_to > first_new);
+            let placement = match state.replacement {
+                Some(replacement) if read_to <= first_copied => return (replacement.old_end, true),
+                Some(_) => Placement::InCopy,
+                None => self.spanning.place(read_to, read_to > first_new),
+            };
             if let Placement::Shared { offset, is_exact } = placement {
                 return (offset, is_exact);
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use tarn_client::Cluster;
+use tarn_client::{Cluster, text_cut};
 use tarn_metadata::PARTIAL_FAILURE_FORMAT;
 use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::config::MirrorConfig;
@@ -21,12 +21,13 @@ use super::groups::Groups;
 use super::keeping;
 use super::lanes::Lanes;
 use super::partition::{OtherWriter, Partition};
+use super::replace::Replace;
 use super::report::{FailbackReport, PaddingPlan};
 use super::state::{self, StatePlanner};
 use super::survey::{self, Known};
 use super::tables;
 use super::target::{self, Comparison, Topic};
-use crate::brokers::{Brokers, Key, Result, Retry, label};
+use crate::brokers::{Brokers, Key, OPEN_TRANSACTION_REMEDY, Result, Retry, label};
 use crate::client::Admin;
 use crate::describe::{MirrorRow, PartitionRow};
 use crate::error::AdminError;
@@ -88,7 +89,10 @@ impl Admin {
         let fence = Fence::plan(self, &tarn, mirror, options.keep_offsets).await?;
         let (rows, has_new_topics) = self.select(mirror, topics, &fence, &options).await?;
         let mut report = FailbackReport {
+            mirror: mirror.to_owned(),
             target: (options.bootstrap.clone()).unwrap_or_else(|| row.source_bootstrap.clone()),
+            is_resumption_requested: options.resume_mirroring,
+            is_deletion_requested: options.delete_lost_records,
             ..FailbackReport::default()
         };
         let removed = rows.iter().filter(|it| it.is_removed());
@@ -155,6 +159,33 @@ impl Admin {
     }
 }
 
+/// Adds the owner of the partition's open transaction, if it has one, and the remedy.
+async fn explain_open_transaction(error: AdminError, kafka: &Brokers, key: &Key) -> AdminError {
+    let producers = kafka.open_producers(key).await.unwrap_or_default();
+    let Some(producer) = producers.first() else {
+        return error;
+    };
+    let owner = match kafka.transaction_of(producer.producer_id).await {
+        Ok(Some(listed)) => format!(
+            "Its transactional id {:?} is in state {}",
+            text_cut(&listed.transactional_id),
+            text_cut(&listed.transaction_state)
+        ),
+        _ => "No coordinator shows its transactional id".into(),
+    };
+    AdminError::Precondition(format!("{error}. {owner}.\n{OPEN_TRANSACTION_REMEDY}"))
+}
+
+fn check_format(known: &Known, option: &str) -> Result<()> {
+    if known.format_level < PARTIAL_FAILURE_FORMAT {
+        return Err(AdminError::Precondition(format!(
+            "{option} needs tarn.format.version {PARTIAL_FAILURE_FORMAT}. Finalize the upgrade of \
+             Tarn first"
+        )));
+    }
+    Ok(())
+}
+
 pub(super) async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, Checkpoint>> {
     let offsets = tarn.committed(&checkpoint::group_of(mirror)).await?;
     Ok(Checkpoint::parse_all(offsets))
@@ -172,6 +203,16 @@ impl Failback<'_> {
             kafka,
             options: &self.options,
             report: &mut self.report,
+        }
+    }
+
+    pub(super) fn replace<'a>(&'a self, kafka: &'a Brokers, lanes: &'a Lanes) -> Replace<'a> {
+        Replace {
+            admin: self.admin,
+            mirror: &self.mirror.mirror,
+            kafka,
+            fence: &self.fence,
+            lanes,
         }
     }
 
@@ -256,6 +297,16 @@ impl Failback<'_> {
             self.report.active_on_kafka =
                 copy.groups.active_on_kafka(clusters, &copy.lanes).await?;
         }
+        match copy
+            .groups
+            .skipping((&self.tarn, &copy.kafka), &copy.lanes)
+            .await
+        {
+            Ok(groups) => self.report.skipping_groups = groups,
+            Err(error) => self.admin.events.warn(format!(
+                "groups may skip the records that only Kafka has: {error}"
+            )),
+        }
         self.copy = Some(copy);
         Ok(())
     }
@@ -335,12 +386,7 @@ impl Failback<'_> {
         if topics.is_empty() {
             return Ok(());
         }
-        if known.format_level < PARTIAL_FAILURE_FORMAT {
-            return Err(AdminError::Precondition(format!(
-                "--keep-offsets needs tarn.format.version {PARTIAL_FAILURE_FORMAT}. Finalize the \
-                 upgrade of Tarn first"
-            )));
-        }
+        check_format(known, "--keep-offsets")?;
         let is_finished = topics
             .iter()
             .all(|topic| self.fence.candidate(topic).phase == FailbackPhase::Finished);
@@ -419,7 +465,15 @@ impl Failback<'_> {
                 false => it.check_only_writer(),
             }
         });
-        check.await.into_values().collect::<Result<()>>()?;
+        for (key, result) in check.await {
+            if let Err(error) = result {
+                return Err(explain_open_transaction(error, kafka, &key).await);
+            }
+        }
+        if self.options.delete_lost_records {
+            check_format(known, "--delete-lost-records")?;
+            self.replace(kafka, &lanes).plan().await?;
+        }
         let reconciles = self.options.reconcile_tables;
         let compare =
             lanes.each(|mut lane| async move { tables::survey(&mut lane, reconciles).await });

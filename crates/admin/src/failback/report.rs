@@ -3,6 +3,7 @@
 use serde::Serialize;
 use tarn_wire::Str;
 
+use super::checkpoint::{Replacement, ReplacementStage};
 use super::partition::Partition;
 use super::spanning::SpanningTransaction;
 
@@ -10,6 +11,9 @@ use super::spanning::SpanningTransaction;
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FailbackReport {
+    /// For the commands that it advises.
+    #[serde(skip)]
+    pub(super) mirror: String,
     /// Kafka's bootstrap servers.
     pub target: String,
     /// `None` if there was nothing to copy, so that Kafka was not contacted.
@@ -32,6 +36,8 @@ pub struct FailbackReport {
     pub left_behind: Vec<StateItem>,
     /// The groups that had to move and had members on Kafka when the failback was planned.
     pub active_on_kafka: Vec<String>,
+    /// The groups that the plan expects to skip records that only Kafka has.
+    pub skipping_groups: Vec<String>,
     /// Sorted by topic and partition.
     pub partitions: Vec<PartitionFailback>,
     /// Sorted by group, topic and partition. Empty until the copy is complete.
@@ -40,6 +46,12 @@ pub struct FailbackReport {
     pub verified: bool,
     /// Whether the topics are mirrored again.
     pub resumed: bool,
+    /// Whether the run was asked to mirror them again.
+    #[serde(skip)]
+    pub is_resumption_requested: bool,
+    /// Whether it was asked to delete lost records.
+    #[serde(skip)]
+    pub is_deletion_requested: bool,
     /// Set if any topic keeps its offsets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub padding: Option<PaddingPlan>,
@@ -96,6 +108,37 @@ impl PartitionOffsets {
             ends_higher: forecast.ends_higher,
             markers: kept.slots.filled,
         })
+    }
+}
+
+/// How the lost records of a partition are deleted on Kafka.
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PartitionReplacement {
+    /// The committed records that are salvaged and deleted.
+    pub lost_records: i64,
+    /// The offset on Kafka of the first of them.
+    pub lost_from: i64,
+    /// The offset after the last of them.
+    pub lost_to: i64,
+    /// Kafka's log start offset after the deletion.
+    pub delete_below: i64,
+    /// The size of Tarn's committed batches when the first run was planned.
+    pub copy_bytes: i64,
+    /// Whether the deletion is done.
+    pub deleted: bool,
+}
+
+impl PartitionReplacement {
+    fn of(replacement: Replacement) -> PartitionReplacement {
+        PartitionReplacement {
+            lost_records: replacement.lost.records,
+            lost_from: replacement.lost.from.get(),
+            lost_to: replacement.lost.to.get(),
+            delete_below: replacement.old_end.get(),
+            copy_bytes: replacement.bytes,
+            deleted: replacement.stage == ReplacementStage::Deleted,
+        }
     }
 }
 
@@ -204,6 +247,9 @@ pub struct PartitionFailback {
     /// Set if the partition keeps its offsets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offsets: Option<PartitionOffsets>,
+    /// Set if its lost records are deleted. They are then not among `kafka_only_records`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replacement: Option<PartitionReplacement>,
     #[serde(skip)]
     remaining: i64,
 }
@@ -214,7 +260,7 @@ impl PartitionFailback {
         PartitionFailback {
             topic: partition.key.0.to_string(),
             partition: partition.key.1,
-            start_offset: state.start,
+            start_offset: state.replacement.and(state.origin).unwrap_or(state.start),
             next_offset: state.next.offset,
             end_offset: partition.end.max(state.next.offset),
             copied_records: state.records,
@@ -230,6 +276,7 @@ impl PartitionFailback {
             spanning_transactions: partition.spanning.transactions.clone(),
             unresolved_transactions: partition.spanning.unresolved(),
             offsets: PartitionOffsets::of(partition),
+            replacement: state.replacement.map(PartitionReplacement::of),
             remaining: partition.used_offsets(state.next.offset..partition.end),
         }
     }

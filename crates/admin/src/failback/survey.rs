@@ -171,6 +171,7 @@ fn initial(clusters: &[&str; 2], key: &Key, topic: &Topic, failover: &Failover) 
         duplicates: 0,
         translated: BTreeSet::new(),
         kept: None,
+        replacement: None,
     }
 }
 
@@ -194,7 +195,7 @@ pub(super) struct Known {
 }
 
 /// Tarn's finalized `tarn.format.version`.
-pub(super) async fn format_level(admin: &Admin) -> Result<i16> {
+pub(crate) async fn format_level(admin: &Admin) -> Result<i16> {
     let request = ApiVersionsRequest {
         client_software_name: Str::from_static("tarn"),
         client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
@@ -262,14 +263,15 @@ async fn restore_partition(
     (tarn, kafka): (&Brokers, &Brokers),
 ) -> Result<bool> {
     let key = &partition.key.clone();
-    if let Some(state) = found.stored.take()
-        && is_on_kafka(&state, key, found.kafka_end, kafka).await?
+    if let Some(stored) = found.stored.take()
+        && let Some(state) = surviving(stored, partition, found.kafka_end, kafka).await?
     {
         partition.state = Checkpoint {
             is_resuming: false,
             kept: kept_after(&state, partition)?,
             ..state
         };
+        partition.skip_late_aborts(tarn).await?;
         let origin = partition.recorded.origin(partition.state.origin);
         outcomes::survey(partition, origin, (tarn, kafka)).await?;
         if !partition.is_behind() {
@@ -310,12 +312,40 @@ async fn restore_partition(
     Ok(false)
 }
 
+/// The part of a stored checkpoint that still holds if Kafka has lost records.
+async fn surviving(
+    stored: Checkpoint,
+    partition: &Partition,
+    kafka_end: i64,
+    kafka: &Brokers,
+) -> Result<Option<Checkpoint>> {
+    if is_on_kafka(&stored, &partition.key, kafka_end, kafka).await? {
+        return Ok(Some(stored));
+    }
+    let replacement = stored
+        .replacement
+        .filter(|replacement| replacement.old_end.get() <= kafka_end);
+    Ok(replacement.map(|replacement| {
+        let mut state = Checkpoint {
+            producer_id: stored.producer_id,
+            start: stored.start,
+            origin: stored.origin,
+            kept: None,
+            ..partition.state.clone()
+        };
+        state.restart_as(replacement);
+        state
+    }))
+}
+
 /// A run can stop keeping offsets at any time, but begin only before the first record.
 fn kept_after(stored: &Checkpoint, partition: &Partition) -> Result<Option<Kept>> {
     if !partition.rules.keeps_offsets {
         return Ok(None);
     }
-    if stored.kept.is_none() && (stored.copy.is_some() || stored.intent.is_some()) {
+    let has_begun =
+        stored.copy.is_some() || stored.intent.is_some() || stored.replacement.is_some();
+    if stored.kept.is_none() && has_begun {
         return Err(partition.too_late_to_keep_offsets());
     }
     Ok(Some(stored.kept.unwrap_or_default()))
@@ -353,7 +383,7 @@ async fn current_checkpoints(lane: &Lane, known: &Known) -> Result<BTreeMap<Key,
     let (mut stored, mut epochs) = (BTreeMap::new(), BTreeMap::new());
     for it in &lane.partitions {
         let state = known.checkpoints.get(&it.key);
-        if let Some(state) = state.filter(|state| state.target == it.state.target) {
+        if let Some(state) = state.filter(|state| state.plain_target() == it.state.target) {
             let epoch = state.furthest().epoch;
             if epoch >= 0 {
                 epochs.insert(it.key.clone(), epoch);
@@ -373,7 +403,12 @@ async fn current_checkpoints(lane: &Lane, known: &Known) -> Result<BTreeMap<Key,
 }
 
 /// Whether Kafka still has what the checkpoint says. It can lose records in a crash.
-async fn is_on_kafka(state: &Checkpoint, key: &Key, end: i64, kafka: &Brokers) -> Result<bool> {
+pub(super) async fn is_on_kafka(
+    state: &Checkpoint,
+    key: &Key,
+    end: i64,
+    kafka: &Brokers,
+) -> Result<bool> {
     Ok(end >= state.kafka_next.get() && has_last_batch(state, key, kafka).await?)
 }
 

@@ -14,13 +14,14 @@ use crate::terminal::Interrupts;
 use crate::values::DURATION;
 use crate::{properties, render};
 
-const COPY_OPTIONS: [&str; 13] = [
+const COPY_OPTIONS: [&str; 14] = [
     "to_bootstrap_server",
     "to_command_config",
     "quiet_period",
     "deadline",
     "resume_mirroring",
     "reconcile_tables",
+    "delete_lost_records",
     "copy_new_topics",
     "copy_configs",
     "copy_acls",
@@ -46,7 +47,7 @@ const COPY_OPTIONS: [&str; 13] = [
 #[command(override_usage = "tarn mirror failback [OPTIONS] <MIRROR> <TOPIC...|--all>")]
 pub(super) struct Failback {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// The Kafka cluster [default: the mirror's bootstrap.servers]
     #[arg(long, value_name = "HOST:PORT")]
     to_bootstrap_server: Option<String>,
@@ -65,6 +66,10 @@ pub(super) struct Failback {
     /// Write Tarn's value, or a tombstone, for each key of a compacted topic that differs on Kafka.
     #[arg(long)]
     reconcile_tables: bool,
+    /// Save the records that only Kafka has on Tarn, and delete them on Kafka. This copies their
+    /// partitions whole and changes every offset there. Compacted topics need --reconcile-tables.
+    #[arg(long)]
+    delete_lost_records: bool,
     /// Also copy the selected topics that are in no mirror.
     #[arg(long)]
     copy_new_topics: bool,
@@ -90,7 +95,7 @@ pub(super) struct Failback {
     max_padding: Option<i64>,
     /// Do not fail back: stop a running failback, and stop keeping tombstones for one.
     #[arg(long, conflicts_with_all = COPY_OPTIONS)]
-    release: bool,
+    pub(super) release: bool,
     #[command(flatten)]
     confirm: Confirm,
 }
@@ -114,6 +119,7 @@ impl Session<'_> {
             retry_limit: self.step_limit(),
             resume_mirroring: it.resume_mirroring,
             reconcile_tables: it.reconcile_tables,
+            delete_lost_records: it.delete_lost_records,
             copy_new_topics: it.copy_new_topics,
             copy_configs: it.copy_configs,
             copy_acls: it.copy_acls,
@@ -128,10 +134,17 @@ impl Session<'_> {
         let verdict = self.step(self.admin.verdict(mirror)).await.ok();
         self.console.record(json!({"verdict": verdict}));
         let text = render::failover::verdict(verdict.as_ref())
-            + &render::failback::plan(&plan, it.resume_mirroring, layout);
+            + &render::failback::plan(&plan, verdict.as_ref(), it.resume_mirroring, layout);
         let asks = it.confirm.dry_run || !plan.topics.is_empty();
         if asks && !self.console.approve(&it.confirm, &plan, &text)? {
             return Ok(());
+        }
+        if it.confirm.yes {
+            eprint!("{}", render::failback::skip_warning(&plan, layout));
+            let mut replacements = plan.partitions.iter().filter_map(|row| row.replacement);
+            if replacements.any(|replacement| !replacement.deleted) {
+                eprint!("{}", layout.lines("", plan.deletion_notes()));
+            }
         }
         let outcome = failback
             .run(&Interrupts::listen_with_hangup()?.cancellation)

@@ -40,7 +40,7 @@ pub(super) async fn run(options: &Options, admin: &Admin, mirror: &str) -> Resul
     if options.json {
         println!("{}", json!(report));
     } else if options.dry_run {
-        let plan = render::failback::plan(&report, resume_mirroring, layout);
+        let plan = render::failback::plan(&report, None, resume_mirroring, layout);
         println!("{plan}Dry run: nothing was changed.");
     } else {
         let text = render::failback::result(&report, mirror, outcome.is_ok(), layout);

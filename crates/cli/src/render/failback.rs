@@ -1,5 +1,6 @@
 //! The report of `failback` as text.
 
+use tarn_admin::MirrorVerdict;
 use tarn_admin::failback::{
     FailbackReport, GroupOutcome, GroupTranslation, INCOMPLETE_STANDBY, PartitionFailback,
     StateItem, StateKind,
@@ -8,7 +9,12 @@ use tarn_admin::failback::{
 use super::table::{Layout, number};
 
 /// What a failback would do.
-pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> String {
+pub(crate) fn plan(
+    report: &FailbackReport,
+    verdict: Option<&MirrorVerdict>,
+    resumes: bool,
+    layout: Layout,
+) -> String {
     let mut text = unchanged(report) + &list("Finish resuming", &report.resuming);
     if report.topics.is_empty() {
         return text + &left_behind(report, layout);
@@ -22,6 +28,11 @@ pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> St
         report.target,
         report.target_cluster_id.as_deref().unwrap_or("-")
     );
+    let copied = report.sum(|row| row.copied_records);
+    if copied > 0 && layout != Layout::Script {
+        let records = layout.wording().count(copied, "record");
+        text += &format!("Earlier runs have copied {records}, which the result will include.\n");
+    }
     text += &list("Create topics or partitions on Kafka", &report.created);
     text += &list("New on Kafka, so the whole log is copied", &report.rebuilt);
     if resumes {
@@ -32,17 +43,27 @@ pub(crate) fn plan(report: &FailbackReport, resumes: bool, layout: Layout) -> St
         &report.active_on_kafka,
     );
     text += &layout.lines("", report.padding_notes());
+    text += &layout.lines("", report.deletion_notes());
     text += &kafka_only(report, layout);
     if layout != Layout::Script {
         if report.sum(|it| it.kafka_only_records) > 0 {
             text += "Groups that have read past the failover on Tarn will skip these records.\n";
-            text += "To save them, run tarn mirror salvage before mirroring resumes.\n";
+            if verdict.is_none_or(|verdict| !verdict.is_salvaged) {
+                text += "To save them, run tarn mirror salvage before mirroring resumes.\n";
+            }
         }
         text += "The copy ends once the applications on Tarn have stopped.\n";
+        text += &skip_warning(report, layout);
     }
     text += &("\n".to_owned() + &partitions(report, layout));
     text += &items("To be made equal to Tarn", &report.changes, layout);
     text + &left_behind(report, layout)
+}
+
+/// The part of the plan that is printed even with `--yes`.
+pub(crate) fn skip_warning(report: &FailbackReport, layout: Layout) -> String {
+    let warning = report.skip_warning().map(|text| format!("Warning: {text}"));
+    layout.lines("", warning.unwrap_or_default().lines())
 }
 
 fn left_behind(report: &FailbackReport, layout: Layout) -> String {
@@ -90,6 +111,7 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
             1 => "Reconciled 1 key of a compacted topic.\n".into(),
             keys => format!("Reconciled {keys} keys of compacted topics.\n"),
         };
+        text += &layout.lines("", report.deletion_notes());
         text += &(kafka_only(report, layout) + "\n" + &partitions(report, layout));
     }
     if !report.groups.is_empty() {
@@ -102,6 +124,9 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
     text += &left_behind(report, layout);
     if report.verified {
         text += &format!("\n{}\n", report.stored_offsets());
+    }
+    if let Some(remedy) = report.skip_remedy() {
+        text += &format!("\n{remedy}\n");
     }
     if report.resumed {
         text += &format!("\n{INCOMPLETE_STANDBY}\n");

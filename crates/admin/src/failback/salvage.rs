@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::{Serialize, Serializer};
 use tarn_metadata::failback::FailbackPhase;
@@ -16,17 +16,19 @@ use tarn_wire::messages::salvage_mirror_topics_request::{SalvageLimit, SavedSalv
 use tarn_wire::messages::salvage_mirror_topics_response::SalvagedPartition;
 use tarn_wire::messages::{FailbackMirrorTopicsRequest, SalvageMirrorTopicsRequest};
 
-use crate::brokers::{Brokers, Result, Retry};
+use super::checkpoint::returned_offsets;
+use crate::brokers::{Brokers, OPEN_TRANSACTION_REMEDY, Result, Retry};
 use crate::client::Admin;
 use crate::error::AdminError;
 use crate::events::Progress;
-use crate::failback::checkpoint::returned_offsets;
 use crate::overlap::overlap;
 use crate::topics::Topics;
 use crate::truncated::{Truncation, Truncations};
 
 /// How often an attempt that has saved something restarts the time limit.
 const EXTENSIONS_MAX: usize = 100;
+/// The least time that the source gets to respond, however short the limit is.
+const SOURCE_WAIT_MIN: Duration = Duration::from_secs(3);
 
 /// How a salvage runs.
 #[derive(Debug, Clone, Copy)]
@@ -102,8 +104,11 @@ impl SalvageReport {
         let has = |kind| self.problems.iter().any(|problem| problem.kind == kind);
         let lines = self.problems.iter().map(|problem| problem.text.as_str());
         let lines = Vec::from_iter(lines).join("\n");
-        let again =
+        let mut again =
             format!("The salvage is incomplete. Run it again once this is resolved:\n{lines}");
+        if has(ProblemKind::OpenTransaction) {
+            again = format!("{again}\n{OPEN_TRANSACTION_REMEDY}");
+        }
         Err(if has(ProblemKind::Failed) {
             AdminError::Incomplete(vec![again])
         } else if has(ProblemKind::Retriable) || has(ProblemKind::OpenTransaction) {
@@ -169,12 +174,14 @@ impl Admin {
         topics: &Topics,
         options: SalvageOptions,
     ) -> Result<SalvageReport> {
+        let source_wait = options.retry_limit.max(SOURCE_WAIT_MIN);
         let mut salvage = Salvage {
             admin: self,
             tarn: Brokers::new("Tarn", self.cluster.clone(), vec![], options.retry_limit),
             request: SalvageMirrorTopicsRequest {
                 mirror_name: mirror.into(),
                 dry_run: options.dry_run,
+                source_wait_ms: source_wait.as_millis().try_into().unwrap_or(i32::MAX),
                 ..Default::default()
             },
             results: BTreeMap::new(),
@@ -182,7 +189,12 @@ impl Admin {
             read_bytes: AtomicU64::new(0),
         };
         salvage.select(topics).await?;
-        salvage.run().await
+        let report = salvage.run().await?;
+        let mut problems = report.problems.iter();
+        if !options.dry_run && problems.all(|problem| problem.kind == ProblemKind::Removed) {
+            salvage.record_completion().await;
+        }
+        Ok(report)
     }
 }
 
@@ -244,6 +256,22 @@ impl Salvage<'_> {
         Ok(())
     }
 
+    /// Lets the verdict advise the next step.
+    async fn record_completion(&self) {
+        let request = FailbackMirrorTopicsRequest {
+            mirror_name: self.request.mirror_name.clone(),
+            action: FailbackAction::Salvaged as i8,
+            topics: self.results.keys().cloned().collect(),
+            ..Default::default()
+        };
+        let recorded = self.tarn.retrying(|| self.admin.call_own(&request));
+        if let Err(error) = recorded.await {
+            self.admin.events.warn(format!(
+                "The status will still advise a salvage, because this one was not recorded: {error}"
+            ));
+        }
+    }
+
     async fn saved(&self) -> Result<Truncations> {
         let mirror = Some(self.request.mirror_name.as_str());
         let list = || self.admin.truncations(mirror, &Topics::All, &[]);
@@ -265,7 +293,9 @@ impl Salvage<'_> {
         let earlier = BTreeSet::from_iter(saved.truncations.iter().map(|file| file.id.clone()));
         let mut retry = Retry::new(self.tarn.retry_limit);
         let mut extensions = 0;
+        let mut last_read = Instant::now();
         let mut report = loop {
+            let read_before = self.read_bytes.load(Ordering::Relaxed);
             let errors = self.attempt(&saved.truncations).await?;
             let count_before = saved.truncations.len();
             saved = self.saved().await?;
@@ -275,7 +305,11 @@ impl Salvage<'_> {
             }
             let unfinished = AdminError::Retriable(String::new());
             let is_final = self.results.values().all(TopicResults::is_final);
-            if is_final || retry.after(unfinished).await.is_err() {
+            if self.read_bytes.load(Ordering::Relaxed) > read_before {
+                last_read = Instant::now();
+            }
+            let is_overdue = last_read.elapsed() >= self.tarn.retry_limit;
+            if is_final || is_overdue || retry.after(unfinished).await.is_err() {
                 break self.report(errors);
             }
         };
