@@ -1,0 +1,126 @@
+//! What a setup is given and what it finds. `None` always means unknown.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use tarn_security::ClientSecurity;
+use tarn_security::acl::Acl;
+use tarn_security::sasl::ScramHash;
+
+use super::permissions::Permission;
+
+/// The mirror to propose. It holds secrets, and so has no `Debug`.
+#[derive(Default)]
+pub struct SetupRequest {
+    /// Its name.
+    pub mirror: String,
+    /// The bootstrap servers of its source.
+    pub source: String,
+    /// The path by which the YAML file refers to the file with its credentials.
+    pub config_file: Option<String>,
+    /// The configs in that file.
+    pub configs: Vec<(String, String)>,
+    /// How they secure a connection.
+    pub security: ClientSecurity,
+    /// The user that they log in as, if they name one.
+    pub user: Option<String>,
+}
+
+/// Something that could not be inspected.
+#[derive(Debug, Serialize)]
+pub struct Unknown {
+    /// What it is.
+    pub subject: &'static str,
+    /// Why it is unknown.
+    pub reason: String,
+}
+
+pub(super) type Users = BTreeMap<String, Vec<ScramHash>>;
+
+pub(super) enum Authorizer {
+    Disabled,
+    Enabled(Vec<Acl>),
+}
+
+#[derive(Default)]
+pub(super) struct SourceTopic {
+    pub(super) partitions: usize,
+    pub(super) replicas: usize,
+    pub(super) is_readable: Option<bool>,
+    /// Of one replica.
+    pub(super) bytes: Option<i64>,
+}
+
+#[derive(Default)]
+pub(super) struct Source {
+    /// Those that the mirror may describe, including internal ones.
+    pub(super) topics: BTreeMap<String, SourceTopic>,
+    pub(super) granted: Vec<Permission>,
+    pub(super) denied: Vec<Permission>,
+    pub(super) authorizer: Option<Authorizer>,
+    pub(super) users: Option<Users>,
+    pub(super) transactional_ids: Option<BTreeSet<String>>,
+    pub(super) spark_inputs: Option<BTreeSet<String>>,
+    /// The brokers' `min.insync.replicas`.
+    pub(super) min_isr: Option<usize>,
+}
+
+#[derive(Default)]
+pub(super) struct Destination {
+    pub(super) brokers: usize,
+    pub(super) format_level: i16,
+    pub(super) has_mirror: bool,
+    /// Topics that the mirror must not select: local ones, and those of other mirrors.
+    pub(super) taken_topics: BTreeSet<String>,
+    pub(super) authorizer: Option<Authorizer>,
+    pub(super) users: Option<Users>,
+    pub(super) free_bytes: Option<i64>,
+    pub(super) creates_topics: Option<bool>,
+    /// `default.replication.factor`, if it is known to be set.
+    pub(super) replicas: Option<usize>,
+    /// The brokers' `min.insync.replicas`.
+    pub(super) min_isr: Option<usize>,
+}
+
+impl Destination {
+    /// The replication factor of the copy of `topic`.
+    pub(super) fn replicas_of(&self, topic: &SourceTopic) -> usize {
+        self.replicas.unwrap_or(topic.replicas).min(self.brokers)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Facts {
+    pub(super) source: Source,
+    pub(super) destination: Destination,
+    pub(super) unknown: Vec<Unknown>,
+}
+
+impl Facts {
+    /// The highest replication factor of the topics whose copies get a lower one.
+    pub(super) fn unmatched_replicas(&self) -> Option<usize> {
+        let topics = self.selected().map(|(_, topic)| topic);
+        let weaker = topics.filter(|topic| self.destination.replicas_of(topic) < topic.replicas);
+        weaker.map(|topic| topic.replicas).max()
+    }
+
+    /// Whether the source's `min.insync.replicas` leaves the copies writable with a broker down, or
+    /// at least as often as at the source.
+    pub(super) fn affords_min_isr(&self) -> bool {
+        let destination = &self.destination;
+        let replicas = destination.replicas.unwrap_or(usize::MAX);
+        let replicas = replicas.min(destination.brokers);
+        // Topics often set 2 themselves where the brokers' default is 1.
+        let needed = self.source.min_isr.map(|default| default.max(2));
+        let has_spare = needed.is_some_and(|needed| needed < replicas);
+        let is_as_large = self.selected().next().is_some() && self.unmatched_replicas().is_none();
+        has_spare || (replicas > 1 && is_as_large)
+    }
+
+    /// The source topics that the file selects.
+    pub(super) fn selected(&self) -> impl Iterator<Item = (&String, &SourceTopic)> {
+        let taken = &self.destination.taken_topics;
+        let topics = self.source.topics.iter();
+        topics.filter(|(name, _)| !name.starts_with("__") && !taken.contains(*name))
+    }
+}

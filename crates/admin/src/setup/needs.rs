@@ -1,0 +1,195 @@
+//! What must be prepared for a mirror: permissions, users and disk space. Pure.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use tarn_mirror_model::config::exclusions::MIN_ISR_SYNC;
+use tarn_mirror_model::config::policy::POLICY_FORMAT;
+use tarn_mirror_model::remedy::quoted;
+use tarn_security::acl::{self, AclResourceType};
+
+use super::facts::{Authorizer, Facts, SetupRequest};
+use super::permissions::{Permission, TOPICS};
+
+/// The space that the selected topics need, without the archive. `None` means unknown.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DiskSpace {
+    /// The number of their partitions.
+    pub partitions: usize,
+    /// The size of one replica of each, on the source's disks.
+    pub source_bytes: Option<i64>,
+    /// The size of all replicas on the destination.
+    pub needed_bytes: Option<i64>,
+    /// The free space of all brokers of the destination.
+    pub free_bytes: Option<i64>,
+}
+
+/// A permission that the mirror lacks at the source.
+#[derive(Debug, Serialize)]
+pub struct Grant {
+    /// What the mirror needs it for.
+    pub purpose: &'static str,
+    /// The command that grants it.
+    pub command: String,
+}
+
+pub(super) fn disk_space(facts: &Facts) -> DiskSpace {
+    let destination = &facts.destination;
+    let add = |sum: Option<i64>, bytes: Option<i64>| Some(sum?.saturating_add(bytes?));
+    let has_hidden_topics = facts.source.denied.contains(&TOPICS);
+    let is_blind = has_hidden_topics && facts.selected().next().is_none();
+    let mut space = DiskSpace {
+        partitions: 0,
+        source_bytes: (!is_blind).then_some(0),
+        needed_bytes: (!is_blind).then_some(0),
+        free_bytes: destination.free_bytes,
+    };
+    for (_, topic) in facts.selected() {
+        let replicas = destination.replicas_of(topic) as i64;
+        let needed = topic.bytes.map(|bytes| bytes.saturating_mul(replicas));
+        space.partitions += topic.partitions;
+        space.source_bytes = add(space.source_bytes, topic.bytes);
+        space.needed_bytes = add(space.needed_bytes, needed);
+    }
+    space
+}
+
+pub(super) fn grants(request: &SetupRequest, facts: &Facts) -> Vec<Grant> {
+    let principal = format!("User:{}", request.user.as_deref().unwrap_or("NAME"));
+    let grant = |permission: &Permission| {
+        let operations = Vec::from_iter(permission.operations.iter().map(ToString::to_string));
+        let resource = match permission.resource.kind {
+            AclResourceType::Topic => "--topic '*'",
+            AclResourceType::Group => "--group '*'",
+            AclResourceType::TransactionalId => "--transactional-id '*'",
+            _ => "--cluster",
+        };
+        Grant {
+            purpose: permission.purpose,
+            command: format!(
+                "tarn acl create --principal {} --operation {} {resource} -b {} --command-config \
+                 source-admin.properties",
+                quoted(&principal),
+                operations.join(",").to_lowercase(),
+                quoted(&request.source),
+            ),
+        }
+    };
+    facts.source.denied.iter().map(grant).collect()
+}
+
+pub(super) fn missing_users(request: &SetupRequest, facts: &Facts) -> Option<Vec<String>> {
+    let existing = facts.destination.users.as_ref()?;
+    let mut missing = Vec::new();
+    for (user, hashes) in facts.source.users.as_ref()? {
+        let mut stored = existing.get(user).into_iter().flatten();
+        if request.user.as_ref() != Some(user) && !stored.any(|hash| hashes.contains(hash)) {
+            missing.push(user.clone());
+        }
+    }
+    Some(missing)
+}
+
+pub(super) fn other_users(request: &SetupRequest, facts: &Facts) -> Vec<String> {
+    let Some(Authorizer::Enabled(acls)) = &facts.source.authorizer else {
+        return Vec::new();
+    };
+    let allowed = acls
+        .iter()
+        .filter(|acl| acl.permission == acl::Permission::Allow);
+    let users = allowed.filter_map(|acl| acl.principal.strip_prefix("User:"));
+    let mut users = BTreeSet::from_iter(users);
+    users.retain(|user| {
+        let mut clusters = facts.source.users.iter().chain(&facts.destination.users);
+        !["*", "ANONYMOUS"].contains(user)
+            && request.user.as_deref() != Some(user)
+            && !clusters.any(|scram_users| scram_users.contains_key(*user))
+    });
+    users.into_iter().map(String::from).collect()
+}
+
+fn fewer_replicas(facts: &Facts) -> Option<String> {
+    let wanted = facts.unmatched_replicas()?;
+    let destination = &facts.destination;
+    let mut needs = Vec::new();
+    if destination.brokers < wanted {
+        needs.push(format!("{wanted} nodes"));
+    }
+    if destination
+        .replicas
+        .is_some_and(|replicas| replicas < wanted)
+    {
+        needs.push(format!("default.replication.factor={wanted}"));
+    }
+    Some(format!(
+        "Topics will have fewer replicas than at the source, so check --strict will fail. Give \
+         the destination {} and run setup again, or accept it: uncomment \
+         mirror.check.ignore.items in the file.",
+        needs.join(" and ")
+    ))
+}
+
+/// On a smaller destination, the operator must choose between durability and availability.
+fn lower_min_isr(facts: &Facts) -> Option<String> {
+    let wanted = facts.source.min_isr?;
+    let destination = &facts.destination;
+    let is_possible = facts
+        .selected()
+        .any(|(_, topic)| destination.replicas_of(topic) >= wanted);
+    (is_possible && !facts.affords_min_isr() && destination.min_isr? < wanted).then(|| {
+        format!(
+            "The source's brokers have a higher min.insync.replicas, so check --strict will fail. \
+             With {wanted}, the destination can reject writes while one broker is down. To accept \
+             that, uncomment {MIN_ISR_SYNC} in the file. Otherwise add min.insync.replicas to \
+             mirror.check.ignore.names."
+        )
+    })
+}
+
+pub(super) fn warnings(request: &SetupRequest, facts: &Facts) -> Vec<String> {
+    let destination = &facts.destination;
+    let space = disk_space(facts);
+    let lacks_space = matches!(
+        space.needed_bytes.zip(space.free_bytes),
+        Some((needed, free)) if needed > free
+    );
+    let lacks_authorizer = matches!(facts.source.authorizer, Some(Authorizer::Enabled(_)))
+        && matches!(destination.authorizer, Some(Authorizer::Disabled));
+    let mut taken = destination.taken_topics.iter();
+    let mut configs = request.configs.iter();
+    let warnings = [
+        (
+            destination.has_mirror,
+            "The mirror exists, and apply unsets the configs that the file lacks. Run it with \
+             --dry-run first.",
+        ),
+        (
+            lacks_space && !destination.has_mirror,
+            "The topics do not fit on the destination's disks.",
+        ),
+        (
+            lacks_authorizer,
+            "Only the source restricts access. Set authorizer.class.name on every node of the \
+             destination.",
+        ),
+        (
+            destination.format_level < POLICY_FORMAT,
+            "Some configs need a finalized upgrade. Run tarn features upgrade, and setup again.",
+        ),
+        (
+            taken.any(|name| facts.source.topics.contains_key(name)),
+            "The file excludes source topics whose names are in use on the destination.",
+        ),
+        (
+            configs.any(|(key, value)| key.ends_with(".location") || value.contains("${file:")),
+            "--config-file refers to other files. Every broker needs them at the same path, under \
+             its config.providers.remote.allowed.paths.",
+        ),
+    ];
+    let applicable = warnings.into_iter().filter(|(applies, _)| *applies);
+    let mut warnings = Vec::from_iter(applicable.map(|(_, text)| text.to_owned()));
+    warnings.extend(fewer_replicas(facts));
+    warnings.extend(lower_min_isr(facts));
+    warnings
+}

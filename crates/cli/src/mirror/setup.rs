@@ -1,0 +1,113 @@
+//! `tarn mirror setup`.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::path::{self, Path, PathBuf};
+
+use serde_json::json;
+use tarn_admin::ErrorKind;
+use tarn_admin::setup::SetupRequest;
+
+use super::session::Session;
+use crate::error::CliError;
+use crate::{properties, render};
+
+/// Inspect a source, and write a file for apply with the configs that it needs.
+///
+/// Lists the missing users and permissions, and the disk space. Changes neither cluster. Exits
+/// with 5 if the file was written, but something could not be inspected.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  tarn mirror setup prod --source kafka:9092
+  tarn mirror setup prod --source kafka:9093 --config-file mirror.properties")]
+pub(super) struct Setup {
+    /// The name of the mirror.
+    mirror: String,
+    /// The bootstrap servers of the source cluster.
+    #[arg(long, value_name = "HOST:PORT")]
+    source: String,
+    /// The mirror's client properties (TLS, SASL). The written file only refers to them.
+    #[arg(long, value_name = "FILE")]
+    config_file: Option<PathBuf>,
+    /// The file to write [default: MIRROR.yaml]
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Replace that file if it exists.
+    #[arg(long)]
+    overwrite: bool,
+}
+
+fn usage(message: String) -> CliError {
+    CliError::new(ErrorKind::Usage, message)
+}
+
+/// The path of `file` for `apply`, which resolves it from the directory of `output`.
+fn reference(file: &Path, output: &Path) -> Result<String, CliError> {
+    let file = path::absolute(file).map_err(CliError::failed)?;
+    let output = path::absolute(output).map_err(CliError::failed)?;
+    let relative = output.parent().and_then(|dir| file.strip_prefix(dir).ok());
+    let text = relative.unwrap_or(&file).to_str().map(String::from);
+    text.ok_or_else(|| usage(format!("The path {} is not UTF-8", file.display())))
+}
+
+impl Setup {
+    fn output(&self) -> Result<PathBuf, CliError> {
+        let default = || PathBuf::from(format!("{}.yaml", self.mirror));
+        let output = self.output.clone().unwrap_or_else(default);
+        let Ok(existing) = fs::canonicalize(&output) else {
+            return Ok(output);
+        };
+        let name = output.display();
+        let config_file = self.config_file.as_ref().map(fs::canonicalize);
+        if config_file.and_then(Result::ok) == Some(existing) {
+            Err(usage(format!("{name} is also the --config-file")))
+        } else if !self.overwrite {
+            Err(usage(format!(
+                "{name} exists. Add --overwrite, or choose another --output"
+            )))
+        } else {
+            Ok(output)
+        }
+    }
+
+    fn request(&self, output: &Path) -> Result<SetupRequest, CliError> {
+        let mut request = SetupRequest {
+            mirror: self.mirror.clone(),
+            source: self.source.clone(),
+            ..SetupRequest::default()
+        };
+        if let Some(file) = &self.config_file {
+            request.configs = properties::mirror_config(file)?;
+            request.security = properties::client_config("--config-file", Some(file))?;
+            request.user = properties::user_name(request.configs.clone());
+            request.config_file = Some(reference(file, output)?);
+        }
+        Ok(request)
+    }
+}
+
+impl Session<'_> {
+    pub(super) async fn setup(&self, arguments: &Setup) -> Result<(), CliError> {
+        let output = arguments.output()?;
+        let request = arguments.request(&output)?;
+        let setup = self.admin.plan_setup(&request, self.step_limit()).await?;
+        let name = output.display().to_string();
+        OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .create_new(!arguments.overwrite)
+            .open(&output)
+            .and_then(|mut file| file.write_all(setup.yaml.as_bytes()))
+            .map_err(|error| CliError::failed(format!("cannot write {name}: {error}")))?;
+        let text = render::setup::setup(&setup, &request.mirror, &name, self.console.layout);
+        self.console
+            .record(json!({"mirror": request.mirror, "file": name}));
+        self.console.report(&setup, &text);
+        if setup.unknown.is_empty() {
+            return Ok(());
+        }
+        let message = format!("The inspection is incomplete, so {name} may lack configs");
+        Err(CliError::new(ErrorKind::Undetermined, message))
+    }
+}
