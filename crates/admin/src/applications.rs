@@ -9,6 +9,13 @@ use crate::consistent::{ApplicationEffects, some_of};
 use crate::format::utc_ms;
 use crate::loss::Loss;
 
+/// Whether a report precedes its failover, so that the options can still be changed.
+#[derive(Clone, Copy)]
+pub(crate) enum Stage {
+    Preview,
+    Result,
+}
+
 impl ApplicationEffects {
     fn warnings(&self, is_consistent: bool) -> Vec<String> {
         let checkpoint = self.safe_checkpoint_ms.map(|time_ms| {
@@ -81,7 +88,7 @@ fn offset_gap(loss: &Loss, change: &TopicChange) -> i32 {
     decided.or(planned).unwrap_or(0)
 }
 
-fn reuse_warning(loss: &Loss, gap: i32) -> Option<String> {
+fn reuse_warning(loss: &Loss, gap: i32, stage: Stage) -> Option<String> {
     let consequence = "New records can reuse the offsets of lost ones. Flink, Spark and other \
                        applications that store offsets outside Kafka then skip them";
     let most_lost = loss.partitions().filter_map(|row| row.lost).max();
@@ -92,17 +99,26 @@ fn reuse_warning(loss: &Loss, gap: i32) -> Option<String> {
             "A partition loses {lost}, which is more than the offset gap. {consequence}"
         ));
     }
+    let advice = match stage {
+        Stage::Preview => {
+            "To prevent that, add --offset-gap 1000000 now; it cannot be added after the failover"
+        }
+        Stage::Result => "Rewind stored offsets that are above LOCAL-END",
+    };
     // An application can have read records that the source never reported to the mirror.
-    loss.partitions().any(|row| row.lost != Some(0) || !row.exact).then(|| {
-        format!(
-            "{consequence}. Rewind stored offsets that are above LOCAL-END, unless you fail over \
-             with --offset-gap"
-        )
-    })
+    let may_lose = loss
+        .partitions()
+        .any(|row| row.lost != Some(0) || !row.exact);
+    may_lose.then(|| format!("{consequence}. {advice}"))
 }
 
 /// Adds the notes and warnings about these applications to the report of a failover.
-pub(crate) fn explain(loss: &mut Loss, change: &TopicChange, effects: Option<&ApplicationEffects>) {
+pub(crate) fn explain(
+    loss: &mut Loss,
+    change: &TopicChange,
+    effects: Option<&ApplicationEffects>,
+    stage: Stage,
+) {
     let gap = offset_gap(loss, change);
     let mut warnings = effects.map_or(Vec::new(), |it| it.warnings(change.consistent));
     warnings.extend(
@@ -110,7 +126,7 @@ pub(crate) fn explain(loss: &mut Loss, change: &TopicChange, effects: Option<&Ap
             .iter()
             .filter_map(|it| schema_warning(loss, it)),
     );
-    warnings.extend(reuse_warning(loss, gap));
+    warnings.extend(reuse_warning(loss, gap, stage));
     if let Some(requested) = change.offset_gap.filter(|requested| *requested != gap) {
         warnings.push(format!(
             "Topics have failed over with an offset gap of {gap}, not {requested}"

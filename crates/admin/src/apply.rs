@@ -21,6 +21,7 @@ use tarn_wire::{ErrorCode, Str};
 pub use self::diff::{ConfigDiff, Edit, MirrorDiff, SkipReason, Skipped};
 use self::file::MirrorSpec;
 pub use self::file::MirrorsFile;
+pub(crate) use self::file::check_mirror_name;
 use crate::action::{Action, TopicChange};
 use crate::client::Admin;
 use crate::describe::{MirrorRow, PartitionRow};

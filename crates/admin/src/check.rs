@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Serialize, Serializer};
 pub use tarn_mirror_model::check::{CheckStatus, Item};
+use tarn_mirror_model::remedy::Advice;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 use tarn_wire::messages::{CheckMirrorRequest, CheckMirrorResponse};
 
@@ -12,7 +13,7 @@ use crate::client::Admin;
 use crate::error::{AdminError, ErrorKind};
 use crate::format::known;
 use crate::retry::POLL;
-use crate::verdict::{MirrorVerdict, Situation};
+use crate::verdict::{FailingItem, MirrorVerdict, Situation};
 
 /// How long a check is retried while the mirror's coordinator moves.
 const RETRY_LIMIT: Duration = Duration::from_secs(20);
@@ -26,6 +27,8 @@ pub struct CheckOptions {
     pub max_rpo: Option<Duration>,
     /// Replaces `mirror.check.max.verify.age.ms`.
     pub max_verify_age: Option<Duration>,
+    /// Whether warnings decide the verdict too.
+    pub strict: bool,
 }
 
 fn status_name<S: Serializer>(status: &CheckStatus, serializer: S) -> Result<S::Ok, S::Error> {
@@ -45,6 +48,8 @@ pub struct CheckItem {
     pub summary: String,
     /// What to do about it.
     pub remedy: Option<String>,
+    /// The same as steps and commands, for the worst problem first. Older brokers send none.
+    pub remedies: Vec<Advice>,
     /// The RPO, or the age of the consistent point or of the oldest verification.
     pub value_ms: Option<i64>,
     /// The topics, groups, principals or brokers concerned, worst first.
@@ -77,10 +82,19 @@ impl From<MirrorCheckItem> for CheckItem {
             status: CheckStatus::of(&item),
             summary: item.summary.to_string(),
             remedy: item.remedy.map(|it| it.to_string()),
+            remedies: item.remedies.iter().map(Advice::from).collect(),
             value_ms: known(item.value),
             details: item.details.iter().map(|it| it.to_string()).collect(),
             omitted_details: usize::try_from(item.omitted_details).unwrap_or(0),
         }
+    }
+}
+
+impl CheckItem {
+    /// What to do about its worst problem, with the command if there is one.
+    fn first_remedy(&self) -> Option<String> {
+        let first = self.remedies.first().map(ToString::to_string);
+        first.or_else(|| self.remedy.clone())
     }
 }
 
@@ -121,12 +135,11 @@ impl CheckReport {
 }
 
 impl Admin {
-    /// Checks whether a failover of `mirror` would work now. Changes nothing.
-    pub async fn check_readiness(
+    async fn run_check(
         &self,
         mirror: &str,
         options: CheckOptions,
-    ) -> Result<CheckReport, AdminError> {
+    ) -> Result<CheckMirrorResponse, AdminError> {
         let ms = |limit: Option<Duration>| {
             limit.map_or(-1, |it| it.as_millis().try_into().unwrap_or(i64::MAX))
         };
@@ -137,18 +150,38 @@ impl Admin {
             ..Default::default()
         };
         let began = Instant::now();
-        let response = loop {
+        loop {
             match self.check_at_coordinator(&request).await {
                 Err(error) if error.is_retriable() && began.elapsed() < RETRY_LIMIT => {
                     tokio::time::sleep(POLL).await;
                 }
-                response => break response?,
+                response => return response,
             }
-        };
+        }
+    }
+
+    /// The items of a check, without a verdict.
+    pub(crate) async fn check_items(
+        &self,
+        mirror: &str,
+        options: CheckOptions,
+    ) -> Result<Vec<CheckItem>, AdminError> {
+        let items = self.run_check(mirror, options).await?.items;
+        Ok(items.into_iter().map(CheckItem::from).collect())
+    }
+
+    /// Checks whether a failover of `mirror` would work now. Changes nothing.
+    pub async fn check_readiness(
+        &self,
+        mirror: &str,
+        options: CheckOptions,
+    ) -> Result<CheckReport, AdminError> {
+        let response = self.run_check(mirror, options).await?;
         let items = Vec::from_iter(response.items.into_iter().map(CheckItem::from));
         let worst = items.iter().map(|it| it.status).max();
         // After the check, which has just contacted the source.
-        let verdict = tokio::time::timeout(VERDICT_LIMIT, self.verdict(mirror)).await;
+        let verdict = self.checked_verdict(mirror, &items, options.strict);
+        let verdict = tokio::time::timeout(VERDICT_LIMIT, verdict).await;
         Ok(CheckReport {
             verdict: verdict.ok().and_then(Result::ok),
             mirror: mirror.to_owned(),
@@ -156,6 +189,27 @@ impl Admin {
             checked_at_ms: response.checked_at_ms,
             items,
         })
+    }
+
+    /// The verdict that follows from the `items` of a check that has just run.
+    pub(crate) async fn checked_verdict(
+        &self,
+        mirror: &str,
+        items: &[CheckItem],
+        strict: bool,
+    ) -> Result<MirrorVerdict, AdminError> {
+        let failing = items.iter().filter(|item| item.status == CheckStatus::Fail);
+        let warning = items
+            .iter()
+            .filter(|item| strict && item.status == CheckStatus::Warn);
+        let failing = Vec::from_iter(failing.chain(warning).map(|item| FailingItem {
+            id: item.id.clone(),
+            detail: item.details.first().unwrap_or(&item.summary).clone(),
+            remedy: item.first_remedy(),
+            is_warning: item.status == CheckStatus::Warn,
+        }));
+        let description = self.describe(Some(mirror)).await?;
+        Ok(self.verdict_of(mirror, &description, Some(&failing)).await)
     }
 
     async fn check_at_coordinator(

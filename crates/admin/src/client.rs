@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tarn_client::{
     ClientError, Cluster, ClusterOptions, ConnectionOptions, Handle, HostPort, MetadataTopics,
 };
+use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::older_peers;
 use tarn_security::ClientSecurity;
 use tarn_types::NodeId;
@@ -20,7 +21,8 @@ use tarn_wire::{Message, ProtocolRevision, Request, Str, decode_exact, encode_bo
 pub(crate) use self::contact::contact_check;
 pub(crate) use self::own_requests::call_own_on;
 use crate::describe::{
-    ConfigRow, Description, MirrorRow, NoticeRow, PartitionRow, TarnFields, parse_state,
+    ConfigRow, Description, MirrorMemory, MirrorRow, NoticeRow, PartitionRow, TarnFields,
+    parse_state,
 };
 use crate::error::AdminError;
 use crate::error_codes;
@@ -195,6 +197,16 @@ impl Admin {
             implementation,
             tarn_revision,
         })
+    }
+
+    /// A client of a cluster that is known to be Tarn.
+    pub(crate) fn of_tarn(cluster: Cluster, events: Events) -> Admin {
+        Admin {
+            events,
+            cluster,
+            implementation: Implementation::Tarn,
+            tarn_revision: ProtocolRevision::April2026,
+        }
     }
 
     /// A client of the same cluster, through the connections of `cluster`.
@@ -416,18 +428,28 @@ impl Admin {
         Ok(configs.into_iter().filter_map(pair).collect())
     }
 
+    /// Those of `keys` that are set on the mirror.
+    pub(crate) async fn mirror_config_of(
+        &self,
+        mirror: &str,
+        keys: &[&str],
+    ) -> Result<MirrorConfig, AdminError> {
+        let keys = Some(keys.iter().copied().map(Str::from).collect());
+        let configs = self
+            .configs(MIRROR_RESOURCE, mirror, keys, MirrorDefaults::Omit)
+            .await?;
+        let pair = |config: Config| Some((config.name.to_string(), config.value?));
+        Ok(MirrorConfig::new(configs.into_iter().filter_map(pair)))
+    }
+
     /// The value of one config, if it is set on the mirror.
     pub(crate) async fn mirror_config_value(
         &self,
         mirror: &str,
         key: &str,
     ) -> Result<Option<Str>, AdminError> {
-        let keys = Some(vec![key.into()]);
-        let configs = self
-            .configs(MIRROR_RESOURCE, mirror, keys, MirrorDefaults::Omit)
-            .await?;
-        let found = configs.into_iter().find(|config| config.name == key);
-        Ok(found.and_then(|config| config.value))
+        let config = self.mirror_config_of(mirror, &[key]).await?;
+        Ok(config.get(key).map(Str::from))
     }
 
     /// As [`Admin::mirror_config_value`], by the metadata that one broker has replayed.
@@ -550,6 +572,7 @@ impl Admin {
         self.cluster.metadata(&MetadataTopics::None).await?;
         let (mut rows, mut notices) = (BTreeMap::new(), Vec::new());
         let mut unreachable_brokers = Vec::new();
+        let mut memories = BTreeMap::<String, MirrorMemory>::new();
         for (id, node) in self.cluster.view().brokers {
             let handle = match self.cluster.broker(id).await {
                 Ok(handle) => handle,
@@ -573,7 +596,12 @@ impl Admin {
                         mirror_names: names,
                         ..Default::default()
                     };
-                    self.april_rows(call_on(&handle, &request).await?, mirror, &mut notices)?
+                    let response = call_on(&handle, &request).await?;
+                    for described in &response.mirrors {
+                        let name = described.mirror_name.to_string();
+                        memories.entry(name).or_default().add(described);
+                    }
+                    self.april_rows(response, mirror, &mut notices)?
                 }
                 ProtocolRevision::July2026 | ProtocolRevision::Later => {
                     let request = m::DescribeClusterMirrorsRequest {
@@ -603,6 +631,7 @@ impl Admin {
             rows: rows.into_values().collect(),
             notices,
             unreachable_brokers,
+            memories,
         };
         Ok(description.with_lost_records())
     }

@@ -1,11 +1,13 @@
-//! How applications reach this cluster: through a mirror's standby listeners, or else through the
-//! listener that the tool uses.
+//! How applications reach this cluster: through a mirror's standby listeners, or else through
+//! its client listeners.
 
 use std::time::Duration;
 
 use tarn_mirror_model::standby::{StandbyMode, StandbyPhase};
-use tarn_wire::messages::DescribeClusterRequest;
-use tarn_wire::messages::describe_cluster_response::DescribedStandbyListener;
+use tarn_wire::messages::describe_cluster_response::{
+    DescribedClientListener, DescribedStandbyListener,
+};
+use tarn_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::Admin;
@@ -24,7 +26,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// Where the applications of a mirror connect after its failover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientAccess {
-    /// Their `bootstrap.servers`.
+    /// Their `bootstrap.servers`. Of several listeners, each has its name.
     pub address: String,
     /// The state of the standby listeners in sentences, if there are any.
     pub standby: Option<String>,
@@ -68,22 +70,33 @@ impl Admin {
         Vec::from_iter(addresses.take(ADDRESSES_MAX)).join(",")
     }
 
-    /// The listeners of `mirror`. If it has none, those whose mirror is unknown.
-    async fn standby_listeners(
+    fn address_of(&self, listeners: &[DescribedClientListener]) -> String {
+        let named = |listener: &DescribedClientListener| {
+            format!("{} (listener {})", listener.addresses, listener.name)
+        };
+        match listeners {
+            [] => self.client_address(),
+            [only] => only.addresses.to_string(),
+            _ => Vec::from_iter(listeners.iter().map(named)).join(" or "),
+        }
+    }
+
+    /// Keeps the standby listeners of `mirror`. If it has none, those whose mirror is unknown.
+    async fn describe_listeners(
         &self,
         mirror: &str,
-    ) -> Result<Vec<DescribedStandbyListener>, AdminError> {
+    ) -> Result<DescribeClusterResponse, AdminError> {
         if !self.is_tarn() {
-            return Ok(Vec::new());
+            return Ok(DescribeClusterResponse::default());
         }
-        let response = self.call(&DescribeClusterRequest::default()).await?;
-        let mut listeners = response.standby_listeners;
+        let mut response = self.call(&DescribeClusterRequest::default()).await?;
+        let listeners = &mut response.standby_listeners;
         let has_own = listeners
             .iter()
             .any(|listener| listener.mirror_name == *mirror);
         let wanted = if has_own { mirror } else { "" };
         listeners.retain(|listener| listener.mirror_name == *wanted);
-        Ok(listeners)
+        Ok(response)
     }
 
     /// The listeners once none is in `phase`, or their last known state after `limit`.
@@ -92,15 +105,17 @@ impl Admin {
         mirror: &str,
         phase: StandbyPhase,
         limit: Duration,
-    ) -> Vec<DescribedStandbyListener> {
+    ) -> DescribeClusterResponse {
         let deadline = Instant::now() + limit;
-        let mut listeners = Vec::new();
+        let mut listeners = DescribeClusterResponse::default();
         loop {
-            if let Ok(Ok(latest)) = timeout(RESPONSE_WAIT_MAX, self.standby_listeners(mirror)).await
+            if let Ok(Ok(latest)) =
+                timeout(RESPONSE_WAIT_MAX, self.describe_listeners(mirror)).await
             {
                 listeners = latest;
             }
             let is_pending = listeners
+                .standby_listeners
                 .iter()
                 .any(|listener| listener.phase == phase as i8);
             if !is_pending || Instant::now() >= deadline {
@@ -118,12 +133,13 @@ impl Admin {
         } else {
             Duration::ZERO
         };
-        let listeners = self
+        let response = self
             .listeners_after(mirror, StandbyPhase::Opening, limit)
             .await;
+        let listeners = response.standby_listeners;
         let Some(first) = listeners.first() else {
             return ClientAccess {
-                address: self.client_address(),
+                address: self.address_of(&response.client_listeners),
                 ..ClientAccess::default()
             };
         };
@@ -141,7 +157,7 @@ impl Admin {
         &self,
         mirror: &str,
     ) -> Result<(), AdminError> {
-        for listener in self.standby_listeners(mirror).await? {
+        for listener in self.describe_listeners(mirror).await?.standby_listeners {
             if listener.is_in_use && listener.mode != StandbyMode::Open.name() {
                 return Err(AdminError::Precondition(format!(
                     "This command is connected through listener {}, which the failback closes. \
@@ -158,7 +174,7 @@ impl Admin {
         let listeners = self.listeners_after(mirror, StandbyPhase::Open, CLOSING_WAIT_MAX);
         for DescribedStandbyListener {
             name, text, phase, ..
-        } in listeners.await
+        } in listeners.await.standby_listeners
         {
             if phase == StandbyPhase::Open as i8 {
                 self.events.warn(format!("Listener {name} stays {text}"));

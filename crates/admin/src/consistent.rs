@@ -205,7 +205,7 @@ impl Consistency {
         self.unknown_because.as_ref().map_or(Ok(()), |reason| {
             Err(AdminError::Precondition(format!(
                 "The consistent point is unknown: {reason}.\nNothing was changed. A failover \
-                 without --consistent is always possible."
+                 with --consistent=false is always possible, but can tear transactions."
             )))
         })
     }

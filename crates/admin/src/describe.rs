@@ -1,5 +1,6 @@
 //! What brokers describe about mirrors, independent of the protocol revision.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::Serialize;
@@ -13,8 +14,9 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::count;
 use tarn_types::NodeId;
 use tarn_wire::ProtocolRevision;
-use tarn_wire::messages::describe_mirrors_response::DescribedMirrorPartition;
+use tarn_wire::messages::describe_mirrors_response::{DescribedMirror, DescribedMirrorPartition};
 
+use crate::failback_marks::FailbackMarks;
 use crate::format::{known, utc};
 
 /// The partitions of mirrors, merged from all brokers.
@@ -25,9 +27,51 @@ pub struct Description {
     pub notices: Vec<NoticeRow>,
     /// One line for each broker that did not respond.
     pub unreachable_brokers: Vec<String>,
+    pub(crate) memories: BTreeMap<String, MirrorMemory>,
+}
+
+/// What the brokers remember of earlier checks and commands.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MirrorMemory {
+    /// The items that failed in the last readiness check.
+    pub(crate) failing_items: Vec<String>,
+    /// Where the source last responded, if it has not at the current address.
+    pub(crate) former_bootstrap: Option<String>,
+    /// Whether the format level allows a salvage, and stores the next two fields.
+    pub(crate) records_steps: bool,
+    pub(crate) salvaged: BTreeSet<String>,
+    pub(crate) failbacks: BTreeMap<String, FailbackMarks>,
+}
+
+impl MirrorMemory {
+    /// Adds the response of one broker.
+    pub(crate) fn add(&mut self, mirror: &DescribedMirror) {
+        if self.failing_items.is_empty() {
+            let ids = mirror.failing_check_items.iter();
+            self.failing_items = ids.map(ToString::to_string).collect();
+        }
+        if !mirror.former_bootstrap_servers.is_empty() {
+            self.former_bootstrap = Some(mirror.former_bootstrap_servers.to_string());
+        }
+        self.records_steps |= mirror.records_steps;
+        for recovery in &mirror.recoveries {
+            let topic = recovery.topic_name.to_string();
+            if recovery.is_salvaged {
+                self.salvaged.insert(topic.clone());
+            }
+            // A broker whose metadata lags must not hide a difference.
+            let marks = self.failbacks.entry(topic).or_default();
+            marks.options = recovery.options;
+            marks.differences |= recovery.differences;
+        }
+    }
 }
 
 impl Description {
+    pub(crate) fn memory_of(&self, mirror: &str) -> MirrorMemory {
+        self.memories.get(mirror).cloned().unwrap_or_default()
+    }
+
     /// Adds its size to the notice of each lost topic. A broker knows only its own partitions.
     pub(crate) fn with_lost_records(mut self) -> Description {
         for NoticeRow { mirror, notice } in &mut self.notices {
@@ -56,6 +100,7 @@ impl Description {
             rows: rows.cloned().collect(),
             notices: notices.cloned().collect(),
             unreachable_brokers: self.unreachable_brokers.clone(),
+            memories: [(mirror.to_owned(), self.memory_of(mirror))].into(),
         }
     }
 }
@@ -211,7 +256,9 @@ pub struct NoticeRow {
 impl NoticeRow {
     /// Whether it describes normal operation, and is shown only on request.
     pub fn is_routine(&self) -> bool {
-        self.notice.cause.rule().attention == Attention::Routine
+        let cause = self.notice.cause;
+        // Every secured source has cluster ACLs: those of the mirror itself.
+        cause.rule().attention == Attention::Routine || cause == Cause::ClusterAcl
     }
 
     /// Whether it makes the mirror unhealthy.

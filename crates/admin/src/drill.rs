@@ -176,10 +176,8 @@ impl Drill<'_> {
         if rows.is_empty() {
             return reject("These topics have failed over already".into());
         }
-        match removed
-            .iter()
-            .find(|row| topics.entries().contains(&row.topic))
-        {
+        let named = BTreeSet::from_iter(topics.entries());
+        match removed.iter().find(|row| named.contains(&row.topic)) {
             Some(row) => reject(format!("Topic {} has failed over already", row.topic)),
             None => Ok(rows.into_iter().map(|row| row.topic).collect()),
         }

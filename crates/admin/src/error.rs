@@ -71,6 +71,9 @@ pub enum AdminError {
     /// A timeout, a failed partition or an abort kept the topics from reaching the new state.
     #[error("{0}")]
     NotReached(String),
+    /// The readiness check, which the mirror requires, does not pass.
+    #[error("{0}")]
+    NotReady(String),
     /// The source and the destination differ.
     #[error("{0}")]
     Differs(String),
@@ -131,6 +134,7 @@ impl AdminError {
             | NotFound(_) => ErrorKind::NotFound,
             InvalidArgument(_) => ErrorKind::Usage,
             NotReached(_) => ErrorKind::NotReached,
+            NotReady(_) => ErrorKind::NotReady,
             Differs(_) => ErrorKind::Different,
             Incomplete(_) => ErrorKind::Incomplete,
             Interrupted | Failed(_) => ErrorKind::Failed,

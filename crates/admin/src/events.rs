@@ -31,6 +31,9 @@ pub struct ProgressUpdate {
     pub total: u64,
     /// What the step is waiting for.
     pub detail: String,
+    /// Whether to print lines where no progress bar can be drawn.
+    #[serde(skip)]
+    pub is_logged: bool,
 }
 
 /// The callback that receives events. It must not block.
@@ -79,15 +82,26 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// For a step whose operator must act on its progress.
+    pub(crate) fn logged(self) -> Progress {
+        self.state.lock().is_logged = true;
+        self
+    }
+
     /// Sets the total, which the next update reports.
     pub fn of(&self, total: u64) -> &Progress {
         self.state.lock().total = total;
         self
     }
 
-    /// Reports the completed count.
+    /// Reports the completed count. A known total grows with it, because work can arrive meanwhile.
     pub fn set(&self, done: u64) {
-        self.update(|state| state.done = done);
+        self.update(|state| {
+            state.done = done;
+            if state.total > 0 {
+                state.total = state.total.max(done);
+            }
+        });
     }
 
     pub(crate) fn detail(&self, text: impl Into<String>) {
@@ -149,6 +163,15 @@ impl Cancellation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_completed_count_never_exceeds_a_known_total() {
+        for (total, done, reported) in [(8, 4, 8), (8, 9, 9), (0, 9, 0)] {
+            let progress = Events::default().progress("offsets");
+            progress.of(total).set(done);
+            assert_eq!(progress.state.lock().total, reported);
+        }
+    }
 
     #[tokio::test]
     async fn the_first_cancel_aborts_and_the_second_abandons_the_rollback() {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
+use tarn_mirror_model::verify::VerifiedCounts;
 use tarn_types::NodeId;
 use tarn_wire::messages::{
     DescribeMirrorLossResponse, MirrorEventValue as Event, ReadMirrorHistoryRequest,
@@ -13,6 +14,7 @@ use tarn_wire::{Str, decode_exact};
 
 use crate::client::Admin;
 use crate::error::AdminError;
+use crate::format::known;
 use crate::loss::Loss;
 use crate::topics::Topics;
 
@@ -70,6 +72,9 @@ pub struct History {
     pub has_older: bool,
     /// The number of events that could not be decoded.
     pub unreadable: usize,
+    /// Retention may have deleted earlier events. `None` from a broker that does not report it.
+    #[serde(skip)]
+    pub retained_since_ms: Option<i64>,
     /// The loss reports of `events`, each assembled from its parts.
     #[serde(skip)]
     pub losses: Vec<RecordedLoss>,
@@ -95,6 +100,9 @@ pub struct HistoryEvent {
     pub text: String,
     /// This event's part of a loss report.
     pub loss: Option<Loss>,
+    /// The result of a verification, from format level 5.
+    #[serde(skip)]
+    pub verified: Option<VerifiedCounts>,
 }
 
 /// A loss report in the history.
@@ -129,6 +137,30 @@ async fn page(
 impl Admin {
     /// The history of a mirror, which may have been deleted.
     pub async fn history(&self, mirror: &str, query: &HistoryQuery) -> Result<History, AdminError> {
+        let history = self.read_history(mirror, query).await?;
+        if history.events.is_empty() && !history.has_older {
+            self.list(Some(mirror)).await?;
+        }
+        let topics = history
+            .events
+            .iter()
+            .map(|event| event.topic.as_deref().unwrap_or_default())
+            .collect();
+        let selection = self.select_recorded(&query.topics, topics).await?;
+        selection.warn(&self.events);
+        // Not an error: the topic may be deleted, and its events outside the other filters.
+        if let Err(error) = selection.check() {
+            self.events.warn(error.to_string());
+        }
+        Ok(history)
+    }
+
+    /// As [`Admin::history`], without checking that the mirror and the topics exist.
+    pub(crate) async fn read_history(
+        &self,
+        mirror: &str,
+        query: &HistoryQuery,
+    ) -> Result<History, AdminError> {
         let limit = query.limit;
         let mut request = ReadMirrorHistoryRequest {
             mirror_name: mirror.into(),
@@ -140,6 +172,7 @@ impl Admin {
         };
         // A write that was repeated left its events twice, under the same key here.
         let (mut events, mut unreadable) = (BTreeMap::new(), 0);
+        let mut retained_since_ms = None;
         let progress = self.events.progress("events");
         while events.len() <= limit {
             // One more shows whether there are older ones.
@@ -148,6 +181,7 @@ impl Admin {
                 .try_into()
                 .unwrap_or(i32::MAX);
             let page = page(self, &request).await?;
+            retained_since_ms = retained_since_ms.max(known(page.retained_since_ms));
             for entry in page.events {
                 match decode_exact::<Event>(entry.value, 0) {
                     Ok(it) => events.extend([((it.time_ms, it.broker_id, it.sequence), it)]),
@@ -161,16 +195,6 @@ impl Admin {
             request.before_offset = page.next_offset;
         }
         drop(progress);
-        if events.is_empty() {
-            self.list(Some(mirror)).await?;
-        }
-        let topics = events.values().map(|it| it.topic.as_str()).collect();
-        let selection = self.select_recorded(&query.topics, topics).await?;
-        selection.warn(&self.events);
-        // Not an error: the topic may be deleted, and its events outside the other filters.
-        if let Err(error) = selection.check() {
-            self.events.warn(error.to_string());
-        }
         let older = events.len().saturating_sub(limit);
         let events: Vec<Event> = events.into_values().skip(older).collect();
         Ok(History {
@@ -178,6 +202,7 @@ impl Admin {
             events: events.into_iter().map(HistoryEvent::from).collect(),
             has_older: older > 0,
             unreadable,
+            retained_since_ms,
         })
     }
 }
@@ -197,6 +222,12 @@ impl From<Event> for HistoryEvent {
             loss.add(response);
             loss
         });
+        let counts = VerifiedCounts {
+            equal: event.equal_partitions,
+            partly_equal: event.partly_equal_partitions,
+            different: event.different_partitions,
+            uncompared: event.uncompared_partitions,
+        };
         HistoryEvent {
             time: time(event.time_ms),
             time_ms: event.time_ms,
@@ -206,6 +237,7 @@ impl From<Event> for HistoryEvent {
             partitions: event.partitions,
             text: event.text.into(),
             loss,
+            verified: (counts != VerifiedCounts::default()).then_some(counts),
         }
     }
 }

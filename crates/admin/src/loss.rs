@@ -126,10 +126,10 @@ impl Admin {
         loss
     }
 
-    /// What the failovers of a mirror have lost. Never asks the source, and never fails.
-    pub(crate) async fn recorded_loss(&self, mirror: &str) -> Loss {
+    /// What a failover of `topics` has lost, or would. Never asks the source, and never fails.
+    pub(crate) async fn recorded_loss(&self, mirror: &str, topics: &[String]) -> Loss {
         let (until, mut loss) = (Instant::now() + AFTER_FAILOVER_WAIT, Loss::default());
-        gather(self, &request(mirror, &[], 0), until, &mut loss).await;
+        gather(self, &request(mirror, topics, 0), until, &mut loss).await;
         loss
     }
 

@@ -197,7 +197,7 @@ impl Phase {
                 wording.subject(*partitions, "partition", accept) + " writes"
             }
             Verify { tails, late } => verify_text(tails, late, wording),
-            Lift {} => "the topics are no longer fenced at the source".into(),
+            Lift {} => "the topics are not fenced at the source".into(),
             Snapshot {
                 partitions,
                 linked_bytes,

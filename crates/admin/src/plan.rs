@@ -10,7 +10,7 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::count;
 
 use crate::action::{Action, TopicChange};
-use crate::applications;
+use crate::applications::{self, Stage};
 use crate::client::Admin;
 use crate::consistent::Consistency;
 use crate::describe::PartitionRow;
@@ -95,20 +95,24 @@ impl ChangeReport {
     }
 
     /// Call it once the report has its consistency.
-    fn set_loss(&mut self, mut loss: Loss, change: &TopicChange) {
+    fn set_loss(&mut self, mut loss: Loss, change: &TopicChange, stage: Stage) {
         let effects = self.consistency.as_ref();
         let effects = effects.and_then(|it| it.applications.as_ref());
-        applications::explain(&mut loss, change, effects);
+        applications::explain(&mut loss, change, effects, stage);
         let point = self.consistency.as_ref();
         loss.held_groups = point.map(|point| point.held_groups.clone());
         loss.held_groups_complete = Some(point.is_some_and(|point| point.held_groups_complete));
         self.loss = Some(loss);
     }
 
-    fn add_verdict(&mut self, verdict: Option<MirrorVerdict>) {
+    /// Replaces the verdict on a failover, and the warning that follows from it.
+    fn set_verdict(&mut self, verdict: Option<MirrorVerdict>, change: &TopicChange) {
+        let warning_of =
+            |verdict: &Option<MirrorVerdict>| verdict.as_ref()?.failover_warning(change.fence);
+        let outdated = warning_of(&self.verdict);
+        self.warnings.retain(|text| Some(text) != outdated.as_ref());
         if !self.topics.is_empty() {
-            let warning = verdict.as_ref().and_then(MirrorVerdict::failover_warning);
-            self.warnings.extend(warning);
+            self.warnings.extend(warning_of(&verdict));
         }
         self.verdict = verdict;
     }
@@ -218,7 +222,7 @@ impl Admin {
             Action::Failover => match tokio::time::timeout(FAILOVER_DESCRIBE_LIMIT, describe).await
             {
                 Ok(Ok(description)) => {
-                    let verdict = self.verdict_of(mirror, &description).await;
+                    let verdict = self.quick_verdict(mirror, &description);
                     (Some(description.rows), Some(verdict))
                 }
                 _ => (None, None),
@@ -261,7 +265,7 @@ impl Admin {
             };
             expected.add(TopicResult { topic, error });
         }
-        expected.add_verdict(verdict);
+        expected.set_verdict(verdict, &change);
         Ok(ChangePlan {
             change,
             expected,

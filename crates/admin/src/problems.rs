@@ -34,7 +34,7 @@ fn hindrance(row: &PartitionRow) -> Option<&str> {
 }
 
 /// The fault of the source, if it is what holds the partition up.
-fn source_fault(row: &PartitionRow) -> Option<ConnectFault> {
+pub(crate) fn source_fault(row: &PartitionRow) -> Option<ConnectFault> {
     let is_copied = row
         .desired_state
         .is_none_or(|state| state == MirrorState::Mirroring);
@@ -59,7 +59,7 @@ pub(crate) fn is_covered(notice: &NoticeRow, rows: &[PartitionRow]) -> bool {
 /// A notice for the skipped and one for the truncated offsets of a partition, if it has any.
 pub(crate) fn lost_offsets(row: &PartitionRow) -> Vec<NoticeRow> {
     let skipped = "deleted at the source before they could be mirrored";
-    let truncated = "truncated because the log diverged from the source";
+    let truncated = "truncated to match the source, which is expected after a failback";
     let counts = [
         (Cause::Skipped, row.tarn.skipped_offsets, skipped),
         (Cause::Truncated, row.tarn.truncated_offsets, truncated),
@@ -108,10 +108,17 @@ impl Problem {
         })
     }
 
-    /// One for each reason why partitions are not protected, where neither of the above says so.
-    pub(crate) fn not_mirroring(rows: &[PartitionRow]) -> Vec<Problem> {
+    /// One for each error of failed partitions.
+    pub(crate) fn failed(rows: &[PartitionRow]) -> Vec<Problem> {
         Problem::by_reason(rows, |row| match row.health() {
             (Health::Failed, error) => Some(format!("FAILED: {}", error.unwrap_or("-"))),
+            _ => None,
+        })
+    }
+
+    /// One for each reason why partitions are not protected, where none of the above says so.
+    pub(crate) fn not_mirroring(rows: &[PartitionRow]) -> Vec<Problem> {
+        Problem::by_reason(rows, |row| match row.health() {
             (Health::Paused, _) => Some("paused".into()),
             (Health::Stalled, reason) if hindrance(row).is_none() => reason.map(String::from),
             _ => None,
@@ -141,7 +148,10 @@ impl Problem {
     /// The lines of the scripts for notices, and for offsets that were skipped or truncated.
     pub fn of_notices(notices: &[NoticeRow], rows: &[PartitionRow]) -> Vec<Problem> {
         let shown = notices.iter().filter(|row| {
-            !row.is_routine() && row.notice.cause != Cause::Tombstones && !is_covered(row, rows)
+            let cause = row.notice.cause;
+            // The scripts of earlier releases list the cluster ACLs.
+            let is_shown = !row.is_routine() || cause == Cause::ClusterAcl;
+            is_shown && cause != Cause::Tombstones && !is_covered(row, rows)
         });
         let shown = shown.map(|NoticeRow { mirror, notice }| {
             let since = notice.since_ms.map(|ms| format!(" since {}", utc(ms)));

@@ -5,6 +5,7 @@
 //! leaves everything as before, or only goes forward. The brokers keep all state.
 
 mod approach;
+mod gate;
 mod quiet;
 mod readiness;
 
@@ -18,8 +19,10 @@ use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::{Request, Str, Uuid, messages as m};
 
+use self::gate::Gate;
 use self::quiet::Ends;
 use crate::action::{Action, TopicChange};
+use crate::check::{CheckItem, CheckOptions};
 use crate::client::Admin;
 use crate::consistent::{ADOPTION_WAIT, PLAIN_ADOPTION_WAIT};
 use crate::describe::PartitionRow;
@@ -39,6 +42,10 @@ use crate::verify;
 const STEP_LIMIT: Duration = Duration::from_secs(120);
 /// How long the source gets to replicate what it has appended after the commit.
 const MARKER_WAIT: Duration = Duration::from_millis(500);
+/// How long the readiness check may take, if the deadline leaves that much time.
+const CHECK_LIMIT: Duration = Duration::from_secs(30);
+/// How long a source that is down from the start gets to return.
+const SOURCE_GRACE: Duration = Duration::from_secs(10);
 const NO_RESPONSE: &str = "the cluster has not responded yet";
 
 /// How to promote.
@@ -46,6 +53,8 @@ const NO_RESPONSE: &str = "the cluster has not responded yet";
 pub struct PromoteOptions {
     /// The promotion is aborted unless it commits within this time.
     pub deadline: Duration,
+    /// Wait for all of that time, even if the source was down from the start.
+    pub awaits_source: bool,
     /// How long the source must receive no writes.
     pub quiet_period: Duration,
     /// How long a fence outlives a caller that has died.
@@ -54,7 +63,7 @@ pub struct PromoteOptions {
     pub fence: bool,
     /// Abort the source's open transactions on the topics, instead of waiting for them.
     pub abort_transactions: bool,
-    /// Continue although groups, ACLs or configs cannot be synced.
+    /// Continue although groups, ACLs or configs cannot be synced, or a required check fails.
     pub force: bool,
 }
 
@@ -62,6 +71,7 @@ impl Default for PromoteOptions {
     fn default() -> PromoteOptions {
         PromoteOptions {
             deadline: Duration::from_secs(300),
+            awaits_source: false,
             quiet_period: Duration::from_secs(5),
             lease: Duration::from_secs(30),
             fence: true,
@@ -82,6 +92,9 @@ pub struct PromotePlan {
     pub verdict: Option<MirrorVerdict>,
     /// The offsets that remain to be copied, if that is known.
     pub lag: Option<i64>,
+    /// The items of the readiness check that speak against the promotion.
+    pub failing: Vec<CheckItem>,
+    gate: Gate,
     /// A topic that is paused, for which the brokers will reject the promotion.
     paused: Option<String>,
     mirror: String,
@@ -91,10 +104,15 @@ pub struct PromotePlan {
 }
 
 impl PromotePlan {
-    /// Fails if the brokers would reject the promotion.
+    /// A line for each failing item. [`Admin::promote`] repeats them as warnings.
+    pub fn warnings(&self) -> Vec<String> {
+        self.gate.objections.clone()
+    }
+
+    /// Fails if the brokers would reject the promotion, or a required check does not pass.
     pub fn check(&self) -> Result<(), AdminError> {
         let Some(topic) = &self.paused else {
-            return Ok(());
+            return self.gate.check(&self.mirror);
         };
         let advice = without_source(self.verdict.as_ref());
         let advice = advice.as_deref().unwrap_or("Resume it first");
@@ -107,11 +125,9 @@ impl PromotePlan {
 /// The verdict in one line, if the mirror cannot use its source.
 fn without_source(verdict: Option<&MirrorVerdict>) -> Option<String> {
     let verdict = verdict.filter(|verdict| verdict.situation.lacks_source())?;
-    let command = verdict.command.as_deref().unwrap_or_default();
-    let (state, advice) = (&verdict.state, &verdict.advice);
-    Some(format!(
-        "A promote needs the source. {state} {advice} {command}"
-    ))
+    let state = &verdict.state;
+    let advice = verdict.advice_line();
+    Some(format!("A promote needs the source. {state} {advice}"))
 }
 
 /// One run of a promotion.
@@ -151,9 +167,20 @@ impl Admin {
             )));
         }
         let description = self.describe(Some(mirror)).await?;
-        let verdict = self.verdict_of(mirror, &description).await;
-        let mut rows = self.select_partitions(mirror, description.rows, topics)?;
+        let mut rows = self.select_partitions(mirror, description.rows.clone(), topics)?;
         let is_committed = rows.iter().all(PartitionRow::is_removed);
+        let is_required = self.policy(mirror).await?.require_check;
+        let checked = match is_committed {
+            true => Ok(Vec::new()),
+            false => self.check_before_promote(mirror, &options).await,
+        };
+        let gate = Gate::new(&checked, is_required, options.force);
+        let verdict = match &checked {
+            Ok(items) if !is_committed => self.checked_verdict(mirror, items, false).await?,
+            _ => self.verdict_of(mirror, &description, None).await,
+        };
+        let mut failing = checked.unwrap_or_default();
+        failing.retain(|item| gate::objects(item, is_required));
         rows.retain(|row| is_committed || !row.is_removed());
         let paused = rows
             .iter()
@@ -163,6 +190,8 @@ impl Admin {
                 .records
                 .filter(|_| !verdict.situation.lacks_source()),
             verdict: Some(verdict),
+            failing,
+            gate,
             paused: paused.map(|row| row.topic.clone()),
             topics: rows.into_iter().map(|row| row.topic).collect(),
             is_committed,
@@ -170,6 +199,22 @@ impl Admin {
             requested: topics.clone(),
             options,
         })
+    }
+
+    async fn check_before_promote(
+        &self,
+        mirror: &str,
+        options: &PromoteOptions,
+    ) -> Result<Vec<CheckItem>, AdminError> {
+        let limit = CHECK_LIMIT.min(options.deadline / 2);
+        // Later requests must not queue behind a check that is given up.
+        let admin = self.through(Cluster::new(self.cluster.options().clone()));
+        for node in self.cluster.view().brokers.into_values() {
+            admin.cluster.learn_node(node);
+        }
+        let items = admin.check_items(mirror, CheckOptions::default());
+        let items = tokio::time::timeout(limit, items).await;
+        items.map_err(|_| AdminError::Retriable(format!("it took longer than {limit:?}")))?
     }
 
     /// What a failover would lose now, and what would differ after the promotion.
@@ -185,6 +230,10 @@ impl Admin {
         plan: &PromotePlan,
         cancellation: &Cancellation,
     ) -> Result<(), AdminError> {
+        plan.gate.check(&plan.mirror)?;
+        for warning in plan.warnings() {
+            self.events.warn(warning);
+        }
         let promotion = Promotion::new(self, plan);
         // So that it knows the other brokers when the bootstrap broker dies.
         let connect = async { Ok(promotion.control.metadata(&MetadataTopics::None).await?) };
@@ -222,6 +271,8 @@ impl Admin {
             is_committed: true,
             verdict: None,
             lag: None,
+            failing: Vec::new(),
+            gate: Gate::default(),
             paused: None,
             mirror: mirror.into(),
             requested: topics.clone(),
@@ -312,6 +363,23 @@ impl<'a> Promotion<'a> {
         Ok(rows)
     }
 
+    /// Ends only if the source was down when the plan was made, and still is a little later.
+    async fn source_stays_down(&self) -> AdminError {
+        let plan = self.plan;
+        if !plan.options.awaits_source && without_source(plan.verdict.as_ref()).is_some() {
+            tokio::time::sleep(SOURCE_GRACE).await;
+            let verdict = self
+                .admin
+                .through(self.control.clone())
+                .verdict(&plan.mirror)
+                .await;
+            if let Some(reason) = without_source(verdict.as_ref().ok()) {
+                return AdminError::NotReached(format!("Not promoted. {reason}"));
+            }
+        }
+        std::future::pending().await
+    }
+
     /// `Ok`: the topics are removed.
     async fn commit_or_abort(&self, cancellation: &Cancellation) -> Result<(), AdminError> {
         let deadline = self.plan.options.deadline;
@@ -327,6 +395,7 @@ impl<'a> Promotion<'a> {
                      lost, use tarn mirror failover"
                 ))
             }
+            error = self.source_stays_down() => error,
             done = self.approach() => match done {
                 Ok(()) => return Ok(()),
                 Err(reason) => AdminError::Precondition(format!("Not promoted: {reason}")),

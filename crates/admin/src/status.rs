@@ -5,17 +5,19 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::remedy::Advice;
 use tarn_mirror_model::state::MirrorState;
-use tarn_types::now_ms;
 use tarn_wire::messages::DescribeMirrorLossRequest;
 
 use crate::client::Admin;
 use crate::describe::{Description, MirrorRow, NoticeRow, PartitionRow};
+use crate::diagnosis::Diagnosis;
 use crate::error::AdminError;
 use crate::format::{as_text, known};
 use crate::health::Health;
 use crate::lag::Lag;
-use crate::problems::{Problem, is_covered, lost_offsets};
+use crate::overlap::overlap;
+use crate::problems::lost_offsets;
 use crate::throughput::Throughput;
 use crate::topics::Topics;
 use crate::verdict::MirrorVerdict;
@@ -54,6 +56,10 @@ pub struct MirrorStatus {
     pub throughput: Throughput,
     /// What needs attention, most serious first.
     pub problems: Vec<String>,
+    /// The same without grouping by cause.
+    pub problem_details: Vec<String>,
+    /// What resolves them.
+    pub remedies: Vec<Advice>,
     /// The notices that are not problems.
     pub notices: Vec<NoticeRow>,
     /// Sorted by name.
@@ -132,14 +138,7 @@ impl MirrorStatus {
     ) -> MirrorStatus {
         let (urgent, mut notices): (Vec<_>, Vec<_>) =
             notices.into_iter().partition(NoticeRow::is_problem);
-        let of_partitions = [
-            Problem::of_source(rows, now_ms()),
-            Problem::not_mirroring(rows),
-            Problem::stalled(rows),
-        ];
-        let mut problems = Vec::from_iter(of_partitions.concat().into_iter().map(|it| it.text));
-        let urgent = urgent.iter().filter(|notice| !is_covered(notice, rows));
-        problems.extend(urgent.map(NoticeRow::to_string));
+        let diagnosis = Diagnosis::new(&mirror, rows, &urgent);
         notices.extend(rows.iter().flat_map(lost_offsets));
         let partition = |row: &PartitionRow| PartitionStatus {
             partition: row.partition,
@@ -163,11 +162,13 @@ impl MirrorStatus {
             mirror: mirror.mirror,
             source_bootstrap: mirror.source_bootstrap,
             verdict,
-            healthy: problems.is_empty(),
+            healthy: diagnosis.problems.is_empty(),
             states: StateCounts::of(rows),
             lag: Lag::of(rows),
             throughput: Throughput::of(rows),
-            problems,
+            problems: diagnosis.problems,
+            problem_details: diagnosis.details,
+            remedies: diagnosis.remedies,
             notices,
             topics: topics.collect(),
             has_archive: false,
@@ -220,11 +221,11 @@ impl Admin {
             listed => listed?,
         };
         let mut description = self.describe(mirror).await?;
-        let mut verdicts = Vec::new();
-        for row in &listed {
+        let verdicts = overlap(listed.iter().map(|row| {
             let own = description.of_mirror(&row.mirror);
-            verdicts.push(self.verdict_of(&row.mirror, &own).await);
-        }
+            async move { Ok(self.verdict_of(&row.mirror, &own, None).await) }
+        }));
+        let verdicts = verdicts.await?;
         self.select_topics(&mut description, topics)?;
         let mirrors = listed.into_iter().zip(verdicts).map(|(row, verdict)| {
             let own = description.of_mirror(&row.mirror);

@@ -49,7 +49,9 @@ impl Topics {
                 .topics
                 .extend(known.iter().map(ToString::to_string));
         }
-        for entry in self.entries() {
+        let entries = BTreeSet::from_iter(self.entries());
+        let mut seen = BTreeSet::new();
+        for entry in self.entries().iter().filter(|entry| seen.insert(*entry)) {
             let is_name = known.contains(entry.as_str());
             let mut found = match selection.is_literal {
                 true => Vec::from_iter(is_name.then(|| entry.clone())),
@@ -59,7 +61,7 @@ impl Topics {
                 selection.unmatched.push(entry.clone());
             }
             selection.topics.extend(found.iter().cloned());
-            found.retain(|topic| topic != entry && !self.entries().contains(topic));
+            found.retain(|topic| !entries.contains(topic));
             if is_name && !found.is_empty() {
                 selection.ambiguous.push((entry.clone(), found));
             }
@@ -119,6 +121,15 @@ impl Selection {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// With quadratic time, this would not end.
+    #[test]
+    fn a_repeated_pattern_is_matched_once() {
+        let known = Vec::from_iter((0..1_000).map(|index| format!("t{index}")));
+        let topics = Topics::Patterns(vec![".*".into(); 50_000]);
+        let selection = topics.select(known.iter().map(String::as_str));
+        assert_eq!(selection.topics.len(), known.len());
+    }
 
     #[test]
     fn a_dot_is_literal_in_a_name_and_a_wildcard_in_a_pattern() {

@@ -22,16 +22,18 @@ fn parse_bytes(text: &str) -> Option<i64> {
     let text = text.to_lowercase();
     let number = text.trim_end_matches(char::is_alphabetic);
     let unit = match &text[number.len()..] {
-        "" | "b" => 1,
+        "" | "b" => 1_i64,
         "k" | "kb" => 1_000,
         "m" | "mb" => 1_000_000,
         "g" | "gb" => 1_000_000_000,
+        "t" | "tb" => 1_000_000_000_000,
         "kib" => 1 << 10,
         "mib" => 1 << 20,
         "gib" => 1 << 30,
+        "tib" => 1 << 40,
         _ => return None,
     };
-    let bytes = number.trim_end().parse::<f64>().ok()? * f64::from(unit);
+    let bytes = number.trim_end().parse::<f64>().ok()? * unit as f64;
     Some(bytes.round() as i64).filter(|bytes| *bytes > 0)
 }
 
@@ -51,6 +53,10 @@ pub(crate) fn without_unit(key: &str, value: &str) -> String {
     let has_unit = text.ends_with(char::is_alphabetic) && !text.contains(',');
     let number = match config::canonical(key).rsplit('.').next() {
         Some("ms") if has_unit => parse_whole_ms(text),
+        Some("seconds") if has_unit => {
+            let ms = parse_whole_ms(text).filter(|ms| ms % 1000 == 0);
+            ms.map(|ms| ms / 1000)
+        }
         Some("bytes") if has_unit => parse_bytes(text),
         Some("rate") if has_unit => parse_rate(text),
         _ => None,
@@ -79,9 +85,25 @@ mod tests {
             (WINDOW, "7", "7"),
             ("mirror.cut.max.bytes", "2 GiB", "2147483648"),
             ("mirror.throttled.rate", "1.5MB/s", "1500000"),
+            ("mirror.cut.max.bytes", "1TB", "1000000000000"),
             ("ssl.key.password", "7d", "7d"),
         ] {
             assert_eq!(without_unit(key, value), expected, "{key}={value}");
+        }
+    }
+
+    #[test]
+    fn every_duration_and_size_accepts_a_unit() {
+        use tarn_metadata::config::ConfigType::{Int, Long};
+        let numbers = config::KEYS.iter();
+        for def in numbers.filter(|def| matches!(def.kind, Int | Long)) {
+            let value = match def.name.rsplit('.').next().unwrap() {
+                "ms" | "seconds" => "1s",
+                "bytes" | "rate" => "1MiB",
+                "connections" | "gap" | "percent" => continue,
+                _ => panic!("the name {} does not end with its unit", def.name),
+            };
+            config::validate(def.name, &without_unit(def.name, value)).unwrap();
         }
     }
 

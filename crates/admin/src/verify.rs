@@ -19,6 +19,7 @@ use crate::client::{Admin, call_own_on};
 use crate::describe::PartitionRow;
 use crate::error::AdminError;
 use crate::events::Progress;
+use crate::retry::POLL;
 use crate::topics::Topics;
 use crate::verify_report::VerifyReport;
 
@@ -28,6 +29,8 @@ const BYTES_PER_SECOND_DEFAULT: i64 = 100_000_000;
 const TAIL_OFFSETS: i64 = 1_000;
 /// Pause before partitions are taken to their new leaders.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// How long [`Admin::await_first_records`] waits.
+const FIRST_RECORDS_WAIT: Duration = Duration::from_secs(5);
 /// How often the comparison of one partition is begun.
 const BEGINNINGS_MAX: u32 = 5;
 
@@ -85,7 +88,38 @@ impl VerifyOptions {
     }
 }
 
+/// Whether a partition is about to get its first records.
+fn is_starting(row: &PartitionRow) -> bool {
+    let is_copied = row
+        .desired_state
+        .is_none_or(|state| state == MirrorState::Mirroring);
+    let is_empty = row.destination_offset <= row.tarn.log_start_offset.unwrap_or(0);
+    is_copied && is_empty && row.lag != 0 && row.error_message.is_none()
+}
+
 impl Admin {
+    /// Gives topics that were just added a few seconds to get records that can be compared.
+    pub async fn await_first_records(
+        &self,
+        mirror: &str,
+        topics: &Topics,
+    ) -> Result<(), AdminError> {
+        let began = Instant::now();
+        while began.elapsed() < FIRST_RECORDS_WAIT {
+            let rows = self.describe(Some(mirror)).await?.rows;
+            let starting = rows.iter().filter(|row| is_starting(row));
+            if topics
+                .select(starting.map(|row| row.topic.as_str()))
+                .topics
+                .is_empty()
+            {
+                break;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
+    }
+
     /// Compares topics with their source. See [`VerifyReport::outcome`] for differences.
     pub async fn verify(
         &self,

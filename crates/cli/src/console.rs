@@ -2,6 +2,7 @@
 //!
 //! With `--json`, results are collected in one object, which is printed when the command ends.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -9,7 +10,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+use tarn_admin::effects::{ClusterName, Effect, cluster_id};
 use tarn_admin::{ErrorKind, Events};
+use tarn_client::Handle;
 use tarn_mirror_model::words;
 
 use crate::error::CliError;
@@ -22,11 +25,33 @@ const NAMES_MAX: usize = 40;
 /// Maximum number of lines of an error in a summary.
 const ERROR_LINES_MAX: usize = 20;
 
+/// What a cluster is to a change.
+#[derive(Clone, Copy)]
+pub(crate) enum ClusterRole {
+    /// That of `--bootstrap-server`.
+    Connected,
+    /// The source of the mirror.
+    Source,
+    /// That of `--to-bootstrap-server`.
+    Target,
+}
+
+/// Names the cluster of a change that has no session. A failure is left to the change itself.
+pub(crate) async fn name_cluster_of(broker: &Handle, bootstrap: &str) {
+    let cluster = ClusterName {
+        id: cluster_id(broker).await.ok().flatten(),
+        address: bootstrap.to_owned(),
+    };
+    Console::new(false, Layout::Full).name_cluster(ClusterRole::Connected, &cluster);
+}
+
 #[derive(Clone)]
 pub(crate) struct Console {
     pub(crate) json: bool,
     pub(crate) layout: Layout,
     document: Arc<Mutex<Map<String, Value>>>,
+    /// Those that are not reported yet.
+    effects: Arc<Mutex<BTreeSet<Effect>>>,
 }
 
 impl Console {
@@ -35,6 +60,7 @@ impl Console {
             json,
             layout,
             document: Arc::default(),
+            effects: Arc::default(),
         }
     }
 
@@ -58,8 +84,44 @@ impl Console {
         }
     }
 
+    /// Names a cluster that the command changes. Standard output stays as scripts parse it.
+    pub(crate) fn name_cluster(&self, role: ClusterRole, cluster: &ClusterName) {
+        let (label, field) = match role {
+            ClusterRole::Connected => ("Cluster: ", "cluster"),
+            ClusterRole::Source => ("Source: ", "sourceCluster"),
+            ClusterRole::Target => ("Target: ", "targetCluster"),
+        };
+        eprint!("{}", self.layout.lines(label, [cluster]));
+        self.record(json!({field: cluster, "effects": []}));
+    }
+
+    /// Adds effects of the change. They are reported with its plan, or else with its result.
+    pub(crate) fn add_effects(&self, effects: impl IntoIterator<Item = Effect>) {
+        self.effects.lock().extend(effects);
+    }
+
+    /// For a change that turns out to have nothing to do.
+    pub(crate) fn clear_effects(&self) {
+        self.effects.lock().clear();
+    }
+
+    /// A change that does not ask calls this before it starts.
+    pub(crate) fn report_effects(&self) {
+        let effects = std::mem::take(&mut *self.effects.lock());
+        if !effects.is_empty() {
+            let texts = effects.iter().map(|effect| &effect.text);
+            eprint!("{}", self.layout.lines("Caution: ", texts));
+            self.record(json!({"effects": effects}));
+        }
+    }
+
     /// Reports a result: its `fields` with `--json`, and its `text` otherwise.
     pub(crate) fn report(&self, fields: impl Serialize, text: &str) {
+        self.report_effects();
+        self.print(fields, text);
+    }
+
+    fn print(&self, fields: impl Serialize, text: &str) {
         self.record(fields);
         if !self.json {
             print!("{text}");
@@ -68,7 +130,8 @@ impl Console {
 
     /// Reports the plan of a change as the result of `--dry-run`.
     pub(crate) fn dry_run(&self, fields: impl Serialize, plan: &str) {
-        self.report(fields, &format!("{plan}Dry run: nothing was changed.\n"));
+        self.print(fields, plan);
+        self.report((), "Dry run: nothing was changed.\n");
     }
 
     /// Whether to go ahead with an irreversible change. A dry run reports the plan and does not.
@@ -94,9 +157,11 @@ impl Console {
             return Ok(false);
         }
         if confirm.yes {
+            self.report_effects();
             return Ok(true);
         }
         eprint!("{plan}");
+        self.report_effects();
         let reason = if io::stdin().is_terminal() && io::stderr().is_terminal() {
             eprint!("{question} [y/N] ");
             let mut reply = String::new();

@@ -1,7 +1,7 @@
 //! `tarn features`: shows and raises feature levels, with the options of `kafka-features.sh`.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use tarn_client::Handle;
@@ -10,16 +10,18 @@ use tarn_wire::Str;
 use tarn_wire::messages::update_features_request::FeatureUpdateKey;
 use tarn_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest};
 
+use crate::console::name_cluster_of;
 use crate::mirror_acls::check;
+use crate::options::variable;
 use crate::{CliError, mirrors};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct FeaturesArguments {
-    /// Brokers of the cluster, as HOST:PORT.
-    #[arg(long)]
-    bootstrap_server: String,
-    /// Client properties (TLS, SASL) for the cluster.
-    #[arg(long)]
+    /// Brokers of the cluster, as HOST:PORT [env: TARN_BOOTSTRAP_SERVER]
+    #[arg(short, long, global = true)]
+    bootstrap_server: Option<String>,
+    /// Client properties (TLS, SASL) for the cluster [env: TARN_COMMAND_CONFIG]
+    #[arg(long, global = true)]
     command_config: Option<PathBuf>,
     #[command(subcommand)]
     action: Action,
@@ -49,14 +51,27 @@ fn feature_level(text: &str) -> Result<(String, i16), &'static str> {
 
 /// Runs the command.
 pub(crate) fn main(arguments: &FeaturesArguments) -> ExitCode {
-    mirrors::finish(crate::block_on(run(arguments)).and_then(|outcome| outcome))
+    let mut bootstrap = arguments.bootstrap_server.clone();
+    let mut config = arguments.command_config.clone();
+    // Releases ignored the environment, so it applies only to what they rejected.
+    if bootstrap.is_none() {
+        bootstrap = variable("TARN_BOOTSTRAP_SERVER");
+        config = config.or_else(|| variable("TARN_COMMAND_CONFIG").map(PathBuf::from));
+    }
+    let Some(bootstrap) = bootstrap else {
+        let message = "add --bootstrap-server, or set TARN_BOOTSTRAP_SERVER\n";
+        clap::Error::raw(clap::error::ErrorKind::MissingRequiredArgument, message).exit();
+    };
+    let work = run(arguments, &bootstrap, config.as_deref());
+    mirrors::finish(crate::block_on(work).and_then(|outcome| outcome))
 }
 
-async fn run(arguments: &FeaturesArguments) -> Result<(), CliError> {
-    let cluster = crate::properties::client(
-        &arguments.bootstrap_server,
-        arguments.command_config.as_deref(),
-    )?;
+async fn run(
+    arguments: &FeaturesArguments,
+    bootstrap: &str,
+    config: Option<&Path>,
+) -> Result<(), CliError> {
+    let cluster = crate::properties::client(bootstrap, config)?;
     let broker = cluster.any().await.map_err(CliError::failed)?;
     let request = ApiVersionsRequest {
         client_software_name: Str::from_static("tarn"),
@@ -68,6 +83,7 @@ async fn run(arguments: &FeaturesArguments) -> Result<(), CliError> {
     let text = match &arguments.action {
         Action::Describe => describe(&features),
         Action::Upgrade { feature, dry_run } => {
+            name_cluster_of(&broker, bootstrap).await;
             let (name, level) = match feature {
                 Some((name, level)) => (name.as_str(), *level),
                 None => (FORMAT_VERSION, newest_format(&features)?),

@@ -19,6 +19,7 @@ mod drill;
 mod error;
 mod features;
 mod from_mm2;
+mod literals;
 mod logging;
 mod mirror;
 mod mirror_acls;
@@ -26,6 +27,8 @@ mod mirrors;
 mod node_config;
 mod options;
 mod properties;
+#[cfg(test)]
+mod remedy_tests;
 mod render;
 mod server;
 mod storage;

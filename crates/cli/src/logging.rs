@@ -5,6 +5,8 @@
 
 use std::io::IsTerminal;
 
+use tarn_admin::AdminError;
+use tarn_security::ClientSecurity;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, fmt, layer::SubscriberExt as _, reload};
 
@@ -46,4 +48,23 @@ pub(crate) fn start(format: LogFormat, level: &str) {
             handle.reload(filter).map_err(|error| error.to_string())
         });
     }
+}
+
+/// Logs a command's attempt to connect and its outcome, for `--verbose`.
+pub(crate) async fn connecting<T>(
+    bootstrap: &str,
+    security: &ClientSecurity,
+    connect: impl Future<Output = Result<T, AdminError>>,
+) -> Result<T, AdminError> {
+    let sasl = security
+        .login
+        .as_ref()
+        .map(|login| login.mechanism().name());
+    tracing::debug!(bootstrap, tls = security.tls.is_some(), sasl, "connecting");
+    let outcome = connect.await;
+    match &outcome {
+        Ok(_) => tracing::debug!("connected"),
+        Err(error) => tracing::debug!(%error, "cannot connect"),
+    }
+    outcome
 }

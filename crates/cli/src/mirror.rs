@@ -6,12 +6,15 @@ mod arguments;
 mod changes;
 mod check;
 mod command;
+mod effects;
 mod failback;
 mod manage;
 mod recovery;
+mod report;
 mod restore;
 mod salvage;
 mod session;
+mod setup;
 mod undo;
 
 use std::process::ExitCode;
@@ -67,11 +70,16 @@ pub(crate) async fn run_to_exit(words: Vec<String>) -> ExitCode {
 }
 
 async fn run(arguments: &MirrorArguments, console: &Console) -> Result<(), CliError> {
-    let connect = || Session::connect(&arguments.common, console);
+    let connect = || async {
+        let session = Session::connect(&arguments.common, console).await?;
+        Box::pin(session.announce(&arguments.command)).await;
+        Ok::<_, CliError>(session)
+    };
     match &arguments.command {
+        Command::Setup(it) => Box::pin(connect().await?.setup(it)).await,
         Command::Create(it) => connect().await?.create(it).await,
         Command::Config(it) => connect().await?.config(it).await,
-        Command::Apply(it) => apply::run(it, &arguments.common, console).await,
+        Command::Apply(it) => apply::run(it, connect(), console).await,
         Command::List => connect().await?.list().await,
         Command::Status(it) => connect().await?.status(it).await,
         Command::Delete(it) => connect().await?.delete(it).await,
@@ -91,6 +99,7 @@ async fn run(arguments: &MirrorArguments, console: &Console) -> Result<(), CliEr
         Command::ReplaceBucket(it) => connect().await?.replace_bucket(it).await,
         Command::Purge(it) => connect().await?.purge(it).await,
         Command::History(it) => connect().await?.history(it).await,
+        Command::Report(it) => connect().await?.audit(it).await,
         Command::Truncated(it) => connect().await?.truncated(it).await,
         Command::VerifyDirs(it) => {
             let (roots, topics) = ([&*it.first, &*it.second], it.topics.resolve()?);

@@ -10,6 +10,7 @@ use tarn_security::acl::{
 };
 use tarn_wire::{ErrorCode, Str, messages as m};
 
+use crate::console::name_cluster_of;
 use crate::{CliError, mirrors};
 
 const MIRROR: AclResourceType = AclResourceType::ClusterMirror;
@@ -98,8 +99,10 @@ async fn run(arguments: &MirrorAclsArguments) -> Result<(), CliError> {
     )?;
     let broker = cluster.any().await.map_err(CliError::failed)?;
     if arguments.list {
-        list(&broker, arguments.cluster_mirror.as_deref()).await
-    } else if arguments.add {
+        return list(&broker, arguments.cluster_mirror.as_deref()).await;
+    }
+    name_cluster_of(&broker, &arguments.bootstrap_server).await;
+    if arguments.add {
         add(&broker, &named(arguments)?).await
     } else {
         remove(&broker, &named(arguments)?).await
@@ -162,6 +165,7 @@ fn check_count(acls: &[Acl], results: usize) -> Result<(), CliError> {
 }
 
 async fn add(broker: &Handle, acls: &[Acl]) -> Result<(), CliError> {
+    crate::literals::warn_of_acls(acls);
     let request = m::CreateAclsRequest {
         creations: acls.iter().map(Acl::creation).collect(),
         ..Default::default()

@@ -33,7 +33,7 @@ pub(crate) struct Common {
     /// How long to wait, such as 30s or 5m [default: 60s, unless the command says otherwise]
     #[arg(long, global = true, value_name = "DURATION", value_parser = positive_duration)]
     pub(crate) timeout: Option<Duration>,
-    /// Log requests and connections to stderr.
+    /// Log how the command connects, to stderr.
     #[arg(long, global = true)]
     pub(crate) verbose: bool,
 }
@@ -55,7 +55,7 @@ impl Common {
 }
 
 /// An empty variable counts as unset.
-fn variable(name: &str) -> Option<String> {
+pub(crate) fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 

@@ -96,7 +96,15 @@ pub(crate) fn target_client(bootstrap: &str, config: Option<&Path>) -> Result<Cl
 
 /// How the tool secures a connection, by keys that its own user wrote.
 pub(crate) fn security(written: Vec<(String, String)>) -> Result<ClientSecurity, InvalidKey> {
+    ClientSecurity::new(&resolved(written)?, &LoginRules::of_tool())
+}
+
+/// The user that these keys log in as, if they name one.
+pub(crate) fn user_name(written: Vec<(String, String)>) -> Option<String> {
+    tarn_security::sasl::user_name(&resolved(written).ok()?)
+}
+
+fn resolved(written: Vec<(String, String)>) -> Result<Properties, InvalidKey> {
     let written: Properties = written.into_iter().collect();
-    let resolved = Providers::of_tool(&written)?.resolve_all(&written)?;
-    ClientSecurity::new(&resolved, &LoginRules::of_tool())
+    Providers::of_tool(&written)?.resolve_all(&written)
 }

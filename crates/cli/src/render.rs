@@ -9,6 +9,7 @@ pub(crate) mod failover;
 mod history;
 mod recovery;
 pub(crate) mod restore;
+pub(crate) mod setup;
 mod status;
 mod table;
 pub(crate) mod undo;

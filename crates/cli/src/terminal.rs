@@ -15,6 +15,8 @@ use crate::error::CliError;
 pub(crate) const CLEAR: &str = "\x1b[2J\x1b[H";
 /// How often the bar is redrawn while nothing moves.
 const TICK: Duration = Duration::from_millis(200);
+/// How often a logged step prints a line if standard error is not a terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Prints warnings to standard error, and draws a progress bar there if it is a terminal.
 pub(crate) fn events(on_phase: impl Fn(PhaseReport) + Send + Sync + 'static) -> Events {
@@ -23,6 +25,12 @@ pub(crate) fn events(on_phase: impl Fn(PhaseReport) + Send + Sync + 'static) -> 
         let mut bar = bar.lock();
         if let Event::Progress(update) = event {
             let bar = bar.get_or_insert_with(progress_bar);
+            if update.is_logged && bar.is_hidden() && bar.elapsed() >= LINE_INTERVAL {
+                bar.reset_elapsed();
+                let count = format!("{} of {}", update.done, update.total);
+                let line = format!("Progress: {count} {} {}", update.unit, update.detail);
+                eprintln!("{}", line.trim_end());
+            }
             bar.set_length(update.total);
             bar.set_position(update.done);
             bar.set_prefix(update.unit);

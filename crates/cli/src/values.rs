@@ -81,6 +81,11 @@ fn time_ms(text: &str) -> Option<i64> {
     }
 }
 
+pub(crate) fn key_value(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((key.trim().into(), value.into()))
+}
+
 fn parse_ppm(text: &str) -> Option<i32> {
     let percent: f64 = text.strip_suffix('%')?.parse().ok()?;
     let ppm = (percent / 100.0 * f64::from(ALL_PPM)).round() as i32;

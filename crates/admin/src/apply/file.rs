@@ -49,6 +49,14 @@ impl MirrorsFile {
     }
 }
 
+pub(crate) fn check_mirror_name(name: &str) -> std::result::Result<(), String> {
+    let is_reserved = name.ends_with(".removed") || name.ends_with(".paused");
+    match is_reserved || check_topic_name(name).is_err() {
+        true => Err(format!("'{name}' is not a valid mirror name")),
+        false => Ok(()),
+    }
+}
+
 fn read_bounded(path: &Path) -> std::result::Result<Vec<u8>, String> {
     let (mut bytes, name) = (Vec::new(), path.display());
     let read = File::open(path).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
@@ -97,10 +105,7 @@ impl Reader<'_> {
 
     fn mirror(&self, name: &str, node: Node) -> Result<MirrorSpec> {
         let (line, mut spec) = (node.line, MirrorSpec::default());
-        let is_reserved = name.ends_with(".removed") || name.ends_with(".paused");
-        if is_reserved || check_topic_name(name).is_err() {
-            return Err(error(line, format!("'{name}' is not a valid mirror name")));
-        }
+        check_mirror_name(name).map_err(|message| error(line, message))?;
         for (field, node) in node.map(&format!("mirror {name}"))? {
             match field.as_str() {
                 "source" => spec.set_node(BOOTSTRAP_SERVERS, node)?,

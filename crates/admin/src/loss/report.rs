@@ -253,7 +253,8 @@ impl Loss {
         findings.any(|finding| finding.kind == FindingKind::Permission)
     }
 
-    fn is_exact(&self) -> bool {
+    /// Whether the source has reported every end since the failover.
+    pub(crate) fn is_exact(&self) -> bool {
         self.partitions().all(|row| row.exact)
     }
 

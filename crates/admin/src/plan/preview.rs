@@ -8,10 +8,11 @@ use tarn_mirror_model::words::subject;
 
 use super::{ChangePlan, ChangeReport, FAILOVER_DESCRIBE_LIMIT};
 use crate::action::{Action, TopicChange};
+use crate::applications::Stage;
 use crate::client::Admin;
 use crate::error::AdminError;
 use crate::loss::{Loss, report_wait};
-use crate::verdict::Situation;
+use crate::verdict::FailoverCost;
 
 impl ChangePlan {
     /// Whether the previewed change cannot be undone, or ends the writes to a topic.
@@ -49,8 +50,6 @@ impl Admin {
     /// The preview of a plain failover of `topics`, for a caller that has no plan.
     pub async fn preview_failover(&self, change: &TopicChange, topics: &[String]) -> ChangeReport {
         let mut report = ChangeReport::of_topics(topics.to_vec());
-        let verdict = tokio::time::timeout(FAILOVER_DESCRIBE_LIMIT, self.verdict(&change.mirror));
-        report.add_verdict(verdict.await.ok().and_then(Result::ok));
         self.preview_plain(change, &mut report).await;
         report
     }
@@ -70,21 +69,28 @@ impl Admin {
         let torn = self.torn_transactions(&change.mirror, &report.topics, report_wait(true));
         let (loss, torn) = tokio::join!(self.preview_loss(change, &report.topics), torn);
         report.consistency = torn;
-        report.set_loss(loss, change);
-        self.revise_verdict(&change.mirror, report).await;
+        report.set_loss(loss, change, Stage::Preview);
+        self.revise_verdict(change, report).await;
     }
 
-    /// The preview has probed the source, so it may have found what the verdict did not know.
-    async fn revise_verdict(&self, mirror: &str, report: &mut ChangeReport) {
-        let situation = report.verdict.as_ref().map(|verdict| verdict.situation);
-        let lost = report.loss.as_ref().and_then(Loss::lost);
-        if situation == Some(Situation::Healthy)
-            && lost > Some(0)
-            && let Ok(Ok(verdict)) =
-                tokio::time::timeout(FAILOVER_DESCRIBE_LIMIT, self.verdict(mirror)).await
-        {
-            report.verdict = Some(verdict);
-        }
+    /// Gives the verdict the loss of this preview, and what its probe of the source has found.
+    async fn revise_verdict(&self, change: &TopicChange, report: &mut ChangeReport) {
+        let mirror = change.mirror.as_str();
+        let describe = tokio::time::timeout(FAILOVER_DESCRIBE_LIMIT, self.describe(Some(mirror)));
+        let Ok(Ok(description)) = describe.await else {
+            // The plan's verdict has not considered transactions.
+            report
+                .verdict
+                .take_if(|verdict| verdict.diagnosis.advises_failover());
+            return;
+        };
+        let cost = FailoverCost {
+            topics: report.topics.clone(),
+            is_consistent: change.consistent,
+            lost_offsets: report.loss.as_ref().and_then(Loss::lost),
+        };
+        let verdict = self.preview_verdict(mirror, &description, cost).await;
+        report.set_verdict(Some(verdict), change);
     }
 
     async fn preview_point(
@@ -99,9 +105,8 @@ impl Admin {
         let point = plan.expected.consistency.insert(point?);
         point.outcome()?;
         loss.truncate_to(point);
-        plan.expected.set_loss(loss, &plan.change);
-        self.revise_verdict(&plan.change.mirror, &mut plan.expected)
-            .await;
+        plan.expected.set_loss(loss, &plan.change, Stage::Preview);
+        self.revise_verdict(&plan.change, &mut plan.expected).await;
         Ok(())
     }
 

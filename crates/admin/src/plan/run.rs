@@ -6,17 +6,22 @@ use std::time::Duration;
 use tarn_mirror_model::consistent::ConsistentAction;
 use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::promotion::FenceState;
+use tokio::time::timeout;
 
 use super::{ChangePlan, ChangeReport, NAMES_PER_REQUEST};
 use crate::action::{Action, TopicChange};
+use crate::applications::Stage;
 use crate::client::Admin;
 use crate::consistent::{ADOPTION_WAIT, ApplicationEffects, PLAIN_ADOPTION_WAIT};
 use crate::error::AdminError;
 use crate::loss::report_wait;
 use crate::topic_results::TopicResult;
 use crate::topics::Topics;
-use crate::verdict::{MirrorVerdict, steps_after_failover};
+use crate::verdict::{MirrorVerdict, NextSteps, fence_step};
 use crate::wait::EarlierFailures;
+
+/// How long a repeated failover waits for its next steps.
+const VERDICT_LIMIT: Duration = Duration::from_secs(3);
 
 /// How long a change may take.
 #[derive(Debug, Clone, Copy)]
@@ -167,7 +172,7 @@ impl Admin {
     ) -> ChangeReport {
         let ChangePlan { change, absent, .. } = plan;
         let verdict = plan.expected.verdict.as_ref();
-        before.may_reach_source = verdict.and_then(MirrorVerdict::failover_warning).is_some();
+        before.may_reach_source = verdict.is_some_and(MirrorVerdict::may_reach_source);
         if change.action == Action::Failover && !report.topics.is_empty() {
             let (mirror, topics) = (&change.mirror, &change.topics);
             self.remove_stored_patterns(mirror, topics, false).await;
@@ -188,15 +193,12 @@ impl Admin {
             Ok(fences) => report.fences = fences,
             Err(error) => report.error = report.error.take().or(Some(error)),
         }
-        if report
-            .fences
-            .iter()
-            .any(|fence| fence.state != FenceState::Impossible)
+        // The steps were listed while the fences were being set.
+        let states = Vec::from_iter(report.fences.iter().map(|fence| fence.state));
+        if states.iter().any(|state| *state != FenceState::Impossible)
             && let Some(first_step) = report.next_steps.first_mut()
         {
-            *first_step = "Keep clients away from the old source. It accepts writes until it is \
-                           fenced, and from super users."
-                .into();
+            *first_step = fence_step(&states);
         }
         report
     }
@@ -234,7 +236,7 @@ impl Admin {
             self.recheck_loss(mirror, &topics, &mut loss).await;
         }
         report.consistency = report.consistency.take().or(torn);
-        report.set_loss(loss, change);
+        report.set_loss(loss, change, Stage::Result);
         let effects = report.consistency.as_ref();
         let effects = effects.and_then(|it| it.applications.as_ref());
         if has_waited && effects.is_some_and(ApplicationEffects::adopts_any) {
@@ -246,8 +248,35 @@ impl Admin {
             self.await_adoption(mirror, limit).await;
         }
         if report.error.is_none() {
-            let clients = self.client_access(mirror, has_waited).await;
-            report.next_steps = steps_after_failover(mirror, &clients);
+            report.next_steps = self.next_steps(mirror, report, has_waited).await;
         }
+    }
+
+    async fn next_steps(
+        &self,
+        mirror: &str,
+        report: &ChangeReport,
+        has_waited: bool,
+    ) -> Vec<String> {
+        // The script reports a topic as changed even if it had failed over before.
+        let has_failback = self.has_failback(mirror, &report.topics);
+        let (clients, has_failback) = tokio::join!(
+            biased;
+            self.client_access(mirror, has_waited),
+            timeout(report_wait(has_waited), has_failback),
+        );
+        if report.topics.is_empty() || has_failback == Ok(true) {
+            return match timeout(VERDICT_LIMIT, self.verdict(mirror)).await {
+                Ok(Ok(verdict)) => verdict.next_steps,
+                _ => vec![format!("See tarn mirror status {mirror}")],
+            };
+        }
+        let steps = NextSteps {
+            mirror,
+            clients: &clients,
+            loss: report.loss.as_ref(),
+            is_salvaged: false,
+        };
+        steps.list(&[])
     }
 }

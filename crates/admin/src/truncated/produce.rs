@@ -132,6 +132,11 @@ async fn leaders(cluster: &Cluster, topic: &Str) -> Result<BTreeMap<i32, NodeId>
         .await?;
     let omitted = || AdminError::failed("the metadata response omits it");
     let found = response.topics.first().ok_or_else(omitted)?;
+    if found.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
+        return Err(AdminError::failed(format!(
+            "it does not exist. Create it on that cluster first: tarn topic create {topic}"
+        )));
+    }
     if found.partitions.is_empty() {
         return Err(AdminError::failed(ErrorCode(found.error_code).message()));
     }

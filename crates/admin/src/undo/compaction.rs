@@ -6,6 +6,7 @@
 //! A paused lag has its earlier value in its last digits. So pausing twice changes nothing, and any
 //! later run can resume compaction, even after the undo was abandoned.
 
+use tarn_mirror_model::archive::PAUSED_COMPACTION_LAGS_MS;
 use tarn_wire::Str;
 
 use super::context::Context;
@@ -15,10 +16,10 @@ use crate::failback::configs::{self, TopicConfigs};
 use crate::overlap::overlap;
 
 /// A lag from this one on needs no change. It also stands for one that is not set on the topic.
-const FOREVER_MS: i64 = 100_000_000_000_000_000;
+const FOREVER_MS: i64 = *PAUSED_COMPACTION_LAGS_MS.end() - *PAUSED_COMPACTION_LAGS_MS.start();
 /// Each config with what is added to it. Kafka rejects a minimum above the maximum.
 const LAGS: [(&str, i64); 2] = [
-    ("min.compaction.lag.ms", 11 * FOREVER_MS),
+    ("min.compaction.lag.ms", *PAUSED_COMPACTION_LAGS_MS.start()),
     ("max.compaction.lag.ms", 13 * FOREVER_MS),
 ];
 

@@ -1,71 +1,20 @@
-//! The sentences of a verdict. Pure.
+//! The first two lines of a verdict: what is the case, and what is lost. Pure.
 
-use std::collections::BTreeSet;
-
-use tarn_mirror_model::archive::undo_since_ms;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::{count, subject};
 
-use super::situation::{Situation, is_active};
-use crate::describe::{NoticeRow, PartitionRow};
+use super::diagnosis::Diagnosis;
+use super::facts::{Facts, is_live_item};
+use super::situation::Situation;
+use crate::consistent::some_of;
+use crate::describe::PartitionRow;
+use crate::failback_marks::Difference;
 use crate::format::{span, utc};
 use crate::health::Health;
 use crate::lag::Lag;
 
-/// Topics that a command names. For more it has a placeholder.
-const NAMED_MAX: usize = 10;
-
-/// The arguments of the undo that returns what the mirror reports as lost.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct UndoOffer {
-    /// The topics.
-    pub topics: Vec<String>,
-    /// A time before the first deletion, in epoch ms; `None` if only whole topics are lost.
-    pub since_ms: Option<i64>,
-}
-
-/// What is known about one mirror.
-pub(super) struct Facts<'a> {
-    pub situation: Situation,
-    pub mirror: &'a str,
-    pub rows: &'a [PartitionRow],
-    pub notices: &'a [NoticeRow],
-}
-
 impl Facts<'_> {
-    fn active(&self) -> impl Iterator<Item = &PartitionRow> {
-        self.rows.iter().filter(|row| is_active(row))
-    }
-
-    fn topics(&self) -> BTreeSet<&str> {
-        self.rows.iter().map(|row| row.topic.as_str()).collect()
-    }
-
-    fn topics_with_notice(&self, cause: Cause) -> BTreeSet<&str> {
-        let notices = self.notices.iter().map(|row| &row.notice);
-        let of_cause = notices.filter(|notice| notice.cause == cause);
-        of_cause.map(|notice| notice.item.as_str()).collect()
-    }
-
-    fn topics_with_health(&self, health: Health) -> BTreeSet<&str> {
-        let rows = self.active().filter(|row| row.health().0 == health);
-        rows.map(|row| row.topic.as_str()).collect()
-    }
-
-    fn failed_over_topics(&self) -> BTreeSet<&str> {
-        let rows = self.rows.iter().filter(|row| !is_active(row));
-        rows.map(|row| row.topic.as_str()).collect()
-    }
-
-    /// What the source cannot serve, if the mirror is stalled although some of its brokers respond.
-    fn outage(&self) -> Option<&str> {
-        let mut notices = self.notices.iter().map(|row| &row.notice);
-        let outage = notices.find(|notice| notice.cause == Cause::SourceUnavailable)?;
-        (self.situation == Situation::Stalled).then_some(&outage.text)
-    }
-
     /// The reason that all stalled partitions share, unless others have failed.
     fn stall_reason(&self) -> Option<&str> {
         let healths = self.active().map(PartitionRow::health);
@@ -91,19 +40,80 @@ impl Facts<'_> {
         faulty.filter_map(since).max()
     }
 
-    pub(super) fn state(&self) -> String {
-        let (headline, all) = (self.headline(), self.topics().len());
-        match self.failed_over_topics().len() {
-            topics if topics == 0 || topics == all => headline,
-            topics => {
-                let is = if topics == 1 { "is" } else { "are" };
-                let topics = subject(topics, "topic", ["has", "have"]);
-                format!("{headline} {topics} failed over, and {is} not mirrored.")
+    pub(super) fn state(&self, diagnosis: Diagnosis) -> String {
+        let mut sentences = vec![self.headline(diagnosis)];
+        let failed_over = self.failed_over_topics().len();
+        if (1..self.topics().len()).contains(&failed_over) {
+            let is = if failed_over == 1 { "is" } else { "are" };
+            let topics = subject(failed_over, "topic", ["has", "have"]);
+            sentences.push(format!("{topics} failed over, and {is} not mirrored."));
+        }
+        let mut failing = self.failing_ids();
+        failing.retain(|id| !is_live_item(id));
+        if !failing.is_empty() && !matches!(diagnosis, Diagnosis::NotReady | Diagnosis::NoQuorum) {
+            sentences.push(format!("Its check fails: {}.", failing.join(", ")));
+        }
+        let has_clients = matches!(
+            self.situation,
+            Situation::FailedOver | Situation::SplitBrain
+        );
+        if has_clients && self.clients.is_closed {
+            sentences.push("A standby listener is closed, so applications cannot connect.".into());
+        }
+        sentences.extend(self.left_behind());
+        sentences.join(" ")
+    }
+
+    fn left_behind(&self) -> Option<String> {
+        let (_, marks) = self.failback(Cause::FailbackVerified);
+        let kinds = [
+            (Difference::Tables, "values of compacted topics"),
+            (Difference::Topics, "topics that are in no mirror"),
+            (Difference::Configs, "topic configs"),
+            (Difference::Acls, "ACLs"),
+        ];
+        let left = kinds.into_iter().filter(|(kind, _)| marks.left(*kind));
+        let names = Vec::from_iter(left.map(|(_, name)| name));
+        (!names.is_empty()).then(|| format!("The failback left behind: {}.", names.join(", ")))
+    }
+
+    fn headline(&self, diagnosis: Diagnosis) -> String {
+        let mirror = self.mirror;
+        match diagnosis {
+            Diagnosis::NoQuorum => {
+                format!("The cluster of mirror {mirror} has lost its controller quorum.")
             }
+            Diagnosis::WrongAddress => format!(
+                "Mirror {mirror} has not reached its source since bootstrap.servers was changed."
+            ),
+            Diagnosis::SourceDegraded if self.outage().is_none() => {
+                format!("The source of mirror {mirror} responds, but cannot replicate its records.")
+            }
+            Diagnosis::Deletion => {
+                let topics = self.undo().map(|offer| offer.topics).unwrap_or_default();
+                let place = match self.is_deleted_at_source() {
+                    true => "at the source",
+                    false => "in failed-over topics",
+                };
+                let topics = some_of(&topics);
+                format!("Records were deleted {place} of mirror {mirror}: {topics}.")
+            }
+            Diagnosis::NotReady => self.failed_check(),
+            _ => self.situation_headline(),
         }
     }
 
-    fn headline(&self) -> String {
+    fn failed_check(&self) -> String {
+        let mirror = self.mirror;
+        let ids = self.failing_ids().join(", ");
+        let Some(item) = self.failing_item() else {
+            return format!("Mirror {mirror} failed its last check: {ids}.");
+        };
+        let detail = item.detail.trim_end_matches('.');
+        format!("Mirror {mirror} fails its check: {ids}. {detail}.")
+    }
+
+    fn situation_headline(&self) -> String {
         let mirror = self.mirror;
         let source = format!("The source of mirror {mirror}");
         let predicate = match self.situation {
@@ -116,14 +126,16 @@ impl Facts<'_> {
                     None => format!("{source} is unreachable."),
                 };
             }
-            Situation::PartlyUnreachable => "reaches its source from only some brokers".into(),
+            Situation::PartlyUnreachable if self.outage().is_none() => {
+                "reaches its source from only some brokers".into()
+            }
             Situation::CredentialsUnusable => "cannot load its credentials".into(),
             Situation::Empty => "has no topics".into(),
             Situation::Healthy => "is up to date with its source".into(),
             Situation::NeedsAttention => "is copying its topics, but has problems".into(),
             Situation::Lagging => "has not caught up with its source".into(),
             Situation::Paused => format!("is paused in {}", self.share(&[Health::Paused])),
-            Situation::Stalled => {
+            Situation::Stalled | Situation::PartlyUnreachable => {
                 let stalled = self.share(&[Health::Failed, Health::Stalled]);
                 match self.outage().or_else(|| self.stall_reason()) {
                     Some(cause) => format!("is not copying {stalled}: {cause}"),
@@ -143,8 +155,11 @@ impl Facts<'_> {
                     }
                 }
             }
-            Situation::SplitBrain => {
+            Situation::SplitBrain if self.has_open_split() => {
                 "has failed over, but its source has accepted writes since".into()
+            }
+            Situation::SplitBrain => {
+                "has failed over. Its source accepted writes after that, and is now fenced".into()
             }
             Situation::FailingBack => "is failing back to Kafka".into(),
             Situation::FailedBack => {
@@ -160,44 +175,82 @@ impl Facts<'_> {
         format!("Mirror {mirror} {predicate}.")
     }
 
-    /// `None` if there is nothing to lose, or only the brokers' loss reports can tell.
-    pub(super) fn loss(&self) -> Option<String> {
-        let mut parts = match self.situation {
-            Situation::Empty | Situation::FailedOver | Situation::SplitBrain => return None,
+    /// The partitions of the failover that the loss is about.
+    fn rows_at_stake(&self) -> impl Iterator<Item = &PartitionRow> {
+        let selected = self.cost.as_ref().map(|cost| &cost.topics);
+        self.active()
+            .filter(move |row| selected.is_none_or(|all| all.binary_search(&row.topic).is_ok()))
+    }
+
+    pub(super) fn lost_offsets(&self) -> Option<i64> {
+        match self.situation {
+            Situation::Empty | Situation::FailingBack | Situation::FailedBack => None,
+            Situation::FailedOver | Situation::SplitBrain => self.recorded_loss.lost(),
+            _ => {
+                let planned = self.cost.as_ref().and_then(|cost| cost.lost_offsets);
+                let lags = self.rows_at_stake().map(|row| row.lag);
+                planned.or_else(|| lags.filter(|lag| *lag >= 0).reduce(i64::saturating_add))
+            }
+        }
+    }
+
+    /// `None` if there is nothing to lose, or if a failover is beside the point.
+    pub(super) fn loss(&self, diagnosis: Diagnosis) -> Option<String> {
+        let is_irrelevant = matches!(diagnosis, Diagnosis::NoQuorum | Diagnosis::Deletion);
+        match self.situation {
+            _ if is_irrelevant && self.cost.is_none() => None,
+            Situation::Empty => None,
+            Situation::FailedOver | Situation::SplitBrain => {
+                let mut text = self.recorded_loss.headline()?;
+                if self.lost_offsets() > Some(0) && self.is_salvaged() {
+                    text += " The salvage is done; see tarn mirror truncated list.";
+                }
+                Some(text)
+            }
             Situation::FailingBack => {
-                return Some("Kafka may still lack records written since the failover.".into());
+                Some("Kafka may still lack records written since the failover.".into())
             }
             Situation::FailedBack => {
-                return Some("What either cluster has accepted since then has no copy.".into());
+                Some("What either cluster has accepted since then has no copy.".into())
             }
+            _ => Some(self.expected_loss()),
+        }
+    }
+
+    fn expected_loss(&self) -> String {
+        let is_counted = self.cost.is_some() && self.lost_offsets() > Some(0);
+        let mut parts = match self.situation {
+            _ if is_counted => self.lag(),
             Situation::Healthy => vec!["only the records that are still being copied".into()],
             Situation::NeedsAttention => vec!["at least the records still being copied".into()],
             _ => self.lag(),
         };
-        if !self
-            .topics_with_notice(Cause::SourceUnreplicated)
-            .is_empty()
-        {
+        if self.has_notice(Cause::SourceUnreplicated) && !is_counted {
             parts.push("the records that the source has not replicated".into());
         }
-        if let unjoined @ 1.. = self.topics_with_notice(Cause::Unjoined).len() {
-            parts.push(format!(
-                "{} that could not be added",
-                count(unjoined, "topic")
-            ));
+        let is_of_all = self.rows_at_stake().count() == self.active().count();
+        let unjoined = self.topics_with_notice(Cause::Unjoined).len();
+        if is_of_all && unjoined > 0 {
+            let topics = count(unjoined, "topic");
+            parts.push(format!("{topics} that could not be added"));
         }
         let lost = match &parts[..] {
             [first @ .., last] if !first.is_empty() => format!("{}, and {last}", first.join(", ")),
             _ => parts.concat(),
         };
-        Some(format!("A failover of all topics would lose {lost}."))
+        let failover = match &self.cost {
+            Some(cost) if cost.is_consistent => "A consistent failover",
+            _ => "A failover",
+        };
+        let scope = if is_of_all { "" } else { " of these topics" };
+        format!("{failover}{scope} would lose {lost}.")
     }
 
     fn lag(&self) -> Vec<String> {
-        let (lag, mut parts) = (Lag::of(self.rows), Vec::new());
-        if lag.records_at_least > 0 {
-            let offsets = format!("at least {}", count(lag.records_at_least, "offset"));
-            parts.push(match lag.ms {
+        let mut parts = Vec::new();
+        if let Some(lost @ 1..) = self.lost_offsets() {
+            let offsets = format!("at least {}", count(lost, "offset"));
+            parts.push(match Lag::of(self.rows).ms {
                 Some(ms) if self.situation == Situation::Lagging => {
                     format!("{offsets}, some of them {} old", span(ms))
                 }
@@ -205,11 +258,11 @@ impl Facts<'_> {
             });
         }
         let is_unmeasured = |row: &&PartitionRow| row.lag < 0;
-        if let unmeasured @ 1.. = self.active().filter(is_unmeasured).count() {
+        if let unmeasured @ 1.. = self.rows_at_stake().filter(is_unmeasured).count() {
             let partitions = count(unmeasured, "partition");
             parts.push(format!("an unknown amount in {partitions}"));
         }
-        let measured = self.active().filter(|row| !is_unmeasured(row));
+        let measured = self.rows_at_stake().filter(|row| !is_unmeasured(row));
         let since = measured.filter_map(|row| {
             let fault_since_ms = row.tarn.source_fault.and(row.tarn.error_since_ms);
             row.tarn.lag_unknown_since_ms.or(fault_since_ms)
@@ -220,129 +273,5 @@ impl Facts<'_> {
             None => {}
         }
         parts
-    }
-
-    /// A command for these `topics` and no others.
-    fn command(&self, verb: &str, topics: &BTreeSet<&str>) -> String {
-        let selection = if *topics == self.topics() {
-            "--all".to_owned()
-        } else if topics.len() > NAMED_MAX {
-            "TOPIC...".to_owned()
-        } else {
-            Vec::from_iter(topics.iter().copied()).join(" ")
-        };
-        format!("tarn mirror {verb} {} {selection}", self.mirror)
-    }
-
-    /// `None` if nothing is reported as lost, or if something else must be done first.
-    pub(super) fn undo(&self) -> Option<UndoOffer> {
-        use Situation::{FailedOver, Lagging, NeedsAttention, Paused, Stalled};
-        let mut topics = self.topics_with_notice(Cause::Deletion);
-        topics.extend(self.topics_with_notice(Cause::LostTopic));
-        topics = &topics & &self.topics();
-        // One undo writes to one cluster.
-        let mirrored = &topics - &self.failed_over_topics();
-        if !mirrored.is_empty() {
-            topics = mirrored;
-        }
-        let is_possible = matches!(
-            self.situation,
-            NeedsAttention | Lagging | Paused | Stalled | FailedOver
-        );
-        if topics.is_empty() || !is_possible || self.outage().is_some() {
-            return None;
-        }
-        let notices = self.notices.iter().map(|row| &row.notice);
-        let deletions = notices.filter(|notice| {
-            notice.cause == Cause::Deletion && topics.contains(notice.item.as_str())
-        });
-        Some(UndoOffer {
-            since_ms: deletions
-                .filter_map(|notice| notice.since_ms)
-                .min()
-                .map(undo_since_ms),
-            topics: topics.into_iter().map(String::from).collect(),
-        })
-    }
-
-    fn undo_command(&self, offer: &UndoOffer) -> String {
-        let mirror = self.mirror;
-        // Without a time, an undo applies only to the topics with a notice.
-        if offer.topics.len() > NAMED_MAX {
-            return format!("tarn mirror undo {mirror} --all");
-        }
-        let since = offer
-            .since_ms
-            .map(|time_ms| format!(" --since {}", utc(time_ms)));
-        format!(
-            "tarn mirror undo {mirror} {}{}",
-            offer.topics.join(" "),
-            since.unwrap_or_default()
-        )
-    }
-
-    /// What to do, and the command for it. `address` is this cluster's, for clients.
-    pub(super) fn advice(&self, address: &str) -> (String, Option<String>) {
-        if let Some(offer) = self.undo() {
-            let advice = "Records were deleted. If that was a mistake, stop their consumers and \
-                          return them; groups may read some twice:";
-            return (advice.into(), Some(self.undo_command(&offer)));
-        }
-        let of_all = |verb| self.command(verb, &self.topics());
-        let resume = |health| self.command("resume", &self.topics_with_health(health));
-        let failback = |cause| self.command("failback", &self.topics_with_notice(cause));
-        let (advice, command) = match self.situation {
-            Situation::Empty => ("To copy the topics of the source:", of_all("add")),
-            Situation::Healthy if !self.failed_over_topics().is_empty() => (
-                "Promote the other topics too, or return these to Kafka:",
-                self.command("failback", &self.failed_over_topics()),
-            ),
-            Situation::Healthy | Situation::Lagging => {
-                ("To switch over without loss:", of_all("promote"))
-            }
-            Situation::Paused => ("To continue copying:", resume(Health::Paused)),
-            Situation::Stalled if self.outage().is_some() => (
-                "Mirroring resumes if the source recovers. If it is lost, fail over:",
-                of_all("failover"),
-            ),
-            Situation::Stalled if self.active().any(PartitionRow::is_failed) => (
-                "Resolve the errors that the status shows, and then retry:",
-                resume(Health::Failed),
-            ),
-            Situation::NeedsAttention | Situation::Stalled => {
-                return ("Resolve the problems that the status shows.".into(), None);
-            }
-            Situation::Rejected | Situation::CredentialsUnusable => (
-                "That is no reason to fail over. Correct the mirror's credentials:",
-                format!("tarn mirror config {} --config-file FILE", self.mirror),
-            ),
-            Situation::PartlyUnreachable => {
-                return (
-                    "The source is up. Check the network of the other brokers.".into(),
-                    None,
-                );
-            }
-            Situation::SourceDown => (
-                "Mirroring resumes if the source returns. If it is lost, fail over:",
-                of_all("failover"),
-            ),
-            Situation::FailedOver => {
-                let advice = format!("Point the applications at {address}. To return to Kafka:");
-                return (advice, Some(of_all("failback")));
-            }
-            Situation::SplitBrain => {
-                let advice = format!("Stop the source's producers, or point them at {address}.");
-                return (advice, None);
-            }
-            Situation::FailingBack => (
-                "If its command is no longer running, run it again:",
-                failback(Cause::FailbackUnfinished),
-            ),
-            Situation::FailedBack => (
-                "Start the applications of these topics on Kafka. To mirror them again:",
-                failback(Cause::FailbackVerified) + " --resume-mirroring",
-            ),
-        };
-        (advice.into(), Some(command))
     }
 }

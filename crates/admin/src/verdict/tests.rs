@@ -3,8 +3,14 @@
 use tarn_client::ConnectFault;
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::state::MirrorState;
+use tarn_wire::messages::DescribeMirrorLossResponse;
+use tarn_wire::messages::describe_mirror_loss_response::{MirrorLossPartition, MirrorLossTopic};
 
+use super::facts::Facts;
 use super::*;
+use crate::consistent::Consistency;
+use crate::describe::{NoticeRow, PartitionRow};
+use crate::loss::Loss;
 
 /// 2023-11-14T22:13:20Z.
 const TIME_MS: i64 = 1_700_000_000_000;
@@ -51,7 +57,7 @@ fn verdict(rows: &[PartitionRow], causes: &[Cause]) -> MirrorVerdict {
 }
 
 #[test]
-fn each_situation_names_its_next_command_and_only_a_disaster_has_no_safer_step() {
+fn each_situation_keeps_its_released_command_and_only_a_disaster_has_no_safer_step() {
     use ConnectFault::{Credentials, NoResponse};
     use MirrorState::{Failed, Mirroring, Stopped};
     use Situation::*;
@@ -91,11 +97,19 @@ fn each_situation_names_its_next_command_and_only_a_disaster_has_no_safer_step()
     ];
     for (rows, cause, situation, verb, warns) in cases {
         let verdict = verdict(&rows, cause.as_slice());
-        let command = verdict.command.as_deref();
+        let command = verdict.released_command.as_deref();
         assert_eq!(verdict.situation, situation, "{verdict}");
         assert_eq!(command.and_then(|text| text.split(' ').nth(2)), verb);
-        assert_eq!(verdict.advice.ends_with(':'), verb.is_some(), "{verdict}");
-        assert_eq!(verdict.failover_warning().is_some(), warns, "{verdict}");
+        assert_eq!(
+            verdict.advice.ends_with(':'),
+            verdict.action.is_some(),
+            "{verdict}"
+        );
+        assert_eq!(
+            verdict.failover_warning(false).is_some(),
+            warns,
+            "{verdict}"
+        );
     }
 }
 
@@ -104,8 +118,9 @@ fn a_disaster_says_since_when_and_what_would_be_lost() {
     assert_eq!(
         verdict(&[faulty(ConnectFault::NoResponse)], &[]).to_string(),
         "The source of mirror m has been unreachable since 2023-11-14T22:13:20Z.\n\
-         A failover of all topics would lose at least 7 offsets, and whatever the source accepted \
+         A failover would lose at least 7 offsets, and whatever the source accepted \
          after 2023-11-14T22:13:20Z.\n\
+         No consistent point is known, so a failover can tear transactions. \
          Mirroring resumes if the source returns. If it is lost, fail over: tarn mirror failover \
          m --all\n"
     );
@@ -114,7 +129,7 @@ fn a_disaster_says_since_when_and_what_would_be_lost() {
 #[test]
 fn a_command_names_only_the_topics_that_it_is_for() {
     use MirrorState::{Failed, Paused, Stopped};
-    let command = |rows: &[PartitionRow], causes| verdict(rows, causes).command.unwrap();
+    let command = |rows: &[PartitionRow], causes| verdict(rows, causes).action.unwrap().command;
     let rows = [row("a", Paused), row("b", Failed)];
     assert_eq!(command(&rows, &[]), "tarn mirror resume m b");
     let rows = [row("a", MirrorState::Mirroring), row("b", Stopped)];
@@ -135,7 +150,7 @@ fn a_topic_that_was_never_copied_counts_as_lost() {
     never.lag = -1;
     assert_eq!(
         verdict(&[never], &[Cause::Unjoined]).loss.unwrap(),
-        "A failover of all topics would lose an unknown amount in 1 partition, and 1 topic that \
+        "A failover would lose an unknown amount in 1 partition, and 1 topic that \
          could not be added."
     );
 }
@@ -152,4 +167,147 @@ fn a_stall_names_its_cause_if_there_is_only_one() {
         verdict(&[silent(), stalled], &[]).state,
         "Mirror m is not copying 2 of 2 partitions."
     );
+}
+
+#[test]
+fn the_advised_failover_follows_its_plan_and_the_configs() {
+    let rows = [faulty(ConnectFault::NoResponse)];
+    for (by_default, available, torn, options) in [
+        (false, true, 0, ""),
+        (false, true, 3, "--consistent"),
+        (false, false, 3, ""),
+        (true, true, 3, ""),
+        (true, false, 3, "--consistent=false"),
+    ] {
+        let mut facts = Facts::new("m", &rows, &[]);
+        facts.is_consistent_by_default = by_default;
+        facts.point = Some(Consistency {
+            available,
+            torn_count: Some(torn),
+            ..Consistency::default()
+        });
+        let verdict = MirrorVerdict::of(&facts);
+        assert_eq!(verdict.advice.contains("can tear"), !available);
+        assert_eq!(verdict.action.unwrap().options.concat(), options);
+    }
+}
+
+#[test]
+fn the_last_check_counts_only_for_what_the_partitions_do_not_show() {
+    let rows = [behind(0)];
+    for (item, diagnosis) in [("rpo", Diagnosis::Healthy), ("acls", Diagnosis::NotReady)] {
+        let mut facts = Facts::new("m", &rows, &[]);
+        facts.memory.failing_items = vec![item.into()];
+        assert_eq!(MirrorVerdict::of(&facts).diagnosis, diagnosis);
+    }
+}
+
+#[test]
+fn a_fence_ends_the_split_brain() {
+    let rows = [row("a", MirrorState::Stopped)];
+    let verdict = verdict(&rows, &[Cause::SplitBrain, Cause::Fence]);
+    assert!(verdict.state.ends_with("is now fenced."), "{verdict}");
+    assert_eq!(verdict.diagnosis, Diagnosis::Fenced);
+    assert!(verdict.next_steps[0].contains("It is fenced"));
+}
+
+fn failed_over_partition(lost: i64, offset_gap: i32) -> MirrorLossPartition {
+    MirrorLossPartition {
+        local_end: 5,
+        source_end: 5 + lost,
+        failed_over_at_ms: TIME_MS,
+        source_end_at_ms: TIME_MS + 1,
+        offset_gap,
+        ..Default::default()
+    }
+}
+
+fn exact_loss(topic: &str, lost: i64, offset_gap: i32) -> Loss {
+    loss_of(topic, failed_over_partition(lost, offset_gap))
+}
+
+fn loss_of(topic: &str, partition: MirrorLossPartition) -> Loss {
+    let mut loss = Loss::default();
+    loss.add(DescribeMirrorLossResponse {
+        topics: vec![MirrorLossTopic {
+            name: topic.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        }],
+        ..Default::default()
+    });
+    loss
+}
+
+#[test]
+fn a_next_step_appears_only_where_it_applies() {
+    for (topic, lost, gap, expected) in [
+        ("app-changelog", 0, 0, [false, false, false]),
+        ("app-changelog", 3, 0, [true, true, true]),
+        ("orders", 3, 2, [false, true, true]),
+        ("orders", 3, 3, [false, false, true]),
+    ] {
+        let rows = [row(topic, MirrorState::Stopped)];
+        let mut facts = Facts::new("m", &rows, &[]);
+        facts.recorded_loss = exact_loss(topic, lost, gap);
+        let steps = facts.next_steps().concat();
+        let found = ["Streams", "rewind", "salvage"].map(|word| steps.contains(word));
+        assert_eq!(found, expected, "{steps}");
+        facts.memory.salvaged.insert(topic.into());
+        assert!(!facts.next_steps().concat().contains("salvage"));
+    }
+}
+
+#[test]
+fn a_source_that_has_responded_is_not_awaited() {
+    let rows = [row("a", MirrorState::Stopped)];
+    let mut facts = Facts::new("m", &rows, &[]);
+    facts.memory.records_steps = true;
+    facts.recorded_loss = exact_loss("a", 3, 0);
+    let advice = MirrorVerdict::of(&facts).advice;
+    assert!(advice.ends_with(". Save the lost records:"), "{advice}");
+}
+
+#[test]
+fn an_aborted_transaction_needs_a_salvage_although_no_offset_is_lost() {
+    let rows = [row("a", MirrorState::Stopped)];
+    for (open_transactions, expected) in [(0, false), (1, true)] {
+        let partition = MirrorLossPartition {
+            open_transactions,
+            ..failed_over_partition(0, 0)
+        };
+        let mut facts = Facts::new("m", &rows, &[]);
+        facts.memory.records_steps = true;
+        facts.recorded_loss = loss_of("a", partition);
+        assert_eq!(facts.needs_salvage(), expected);
+    }
+}
+
+#[test]
+fn deleting_lost_records_is_advised_only_for_transactions_without_stored_offsets() {
+    let rows = [row("a", MirrorState::Stopped)];
+    for (is_consistent, lost, gap, open_transactions, prepared_transactions, expected) in [
+        (true, 3, 0, 0, 0, true),
+        (true, 0, 0, 1, 0, true),
+        (true, 0, 0, 0, 0, false),
+        (false, 3, 0, 0, 0, false),
+        (true, 3, 9, 0, 0, false),
+        (true, 3, 0, 0, 1, false),
+    ] {
+        let partition = MirrorLossPartition {
+            open_transactions,
+            prepared_transactions,
+            ..failed_over_partition(lost, gap)
+        };
+        let mut facts = Facts::new("m", &rows, &[]);
+        facts.is_consistent_by_default = is_consistent;
+        facts.recorded_loss = loss_of("a", partition);
+        let verdict = MirrorVerdict::of(&facts);
+        assert_eq!(
+            verdict.action.unwrap().options == ["--delete-lost-records"],
+            expected
+        );
+        let released = released::command(&facts, facts.situation);
+        assert_eq!(released.unwrap(), "tarn mirror failback m --all");
+    }
 }

@@ -120,7 +120,11 @@ fn config(
 ) -> Result<Config, impl Display> {
     let clients = format!("PLAINTEXT://127.0.0.1:{}", ports.clients);
     let listeners = format!("{clients},CONTROLLER://127.0.0.1:{}", ports.quorum);
-    let replicas = if voters.contains(',') { "3" } else { "1" };
+    let replicas = if voters.split(',').count() >= 3 {
+        "3"
+    } else {
+        "1"
+    };
     let console = if has_console {
         "http://127.0.0.1:0"
     } else {

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use serde_json::json;
 use tarn_admin::apply::MirrorsFile;
+use tarn_admin::effects::Effect;
 use tarn_mirror_model::words::count;
 
 use super::session::{Session, within};
 use crate::console::Console;
 use crate::error::CliError;
-use crate::options::Common;
 use crate::render;
 
 /// Create and alter mirrors, and add topics, as a YAML file describes them.
@@ -42,10 +42,14 @@ pub(super) struct Apply {
     dry_run: bool,
 }
 
-pub(super) async fn run(it: &Apply, common: &Common, console: &Console) -> Result<(), CliError> {
+pub(super) async fn run(
+    it: &Apply,
+    connect: impl Future<Output = Result<Session<'_>, CliError>>,
+    console: &Console,
+) -> Result<(), CliError> {
     console.record(json!({"dryRun": it.dry_run}));
     let file = MirrorsFile::read(&it.file, &console.events())?;
-    let session = Session::connect(common, console).await?;
+    let session = connect.await?;
     let (admin, limit) = (&session.admin, session.step_limit());
     let mut plan = session
         .step(admin.plan_apply(&file))
@@ -53,6 +57,16 @@ pub(super) async fn run(it: &Apply, common: &Common, console: &Console) -> Resul
         .map_err(|error| CliError::new(error.kind(), format!("Nothing was changed.\n{error}")))?;
     let changed = plan.mirrors.iter().filter(|it| it.has_changes()).count();
     console.record(json!({"hasChanges": changed > 0}));
+    for diff in plan.mirrors.iter().filter(|diff| !diff.create) {
+        console.add_effects(diff.configs.iter().filter_map(|config| {
+            Effect::of_mirror_config(
+                &diff.mirror,
+                &config.key,
+                config.from.as_deref(),
+                config.to.as_deref(),
+            )
+        }));
+    }
     let text = render::apply::diff(&plan, console.layout);
     if it.dry_run {
         console.dry_run(&plan, &text);

@@ -10,7 +10,7 @@ use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 
 use crate::error::CliError;
 use crate::options::{Confirm, TopicList, positive_duration};
-use crate::values::{DURATION, OFFSET, RATE, SHARE, TIME, VERIFY_START};
+use crate::values::{DURATION, OFFSET, RATE, SHARE, TIME, VERIFY_START, key_value};
 
 // The topics of a change are never all by default. Its subcommands override their usage line, where
 // clap would put the required group before MIRROR.
@@ -75,6 +75,12 @@ pub(super) struct Config {
     pub(super) confirm: Confirm,
 }
 
+impl Config {
+    pub(super) fn only_shows(&self) -> bool {
+        self.configs.set.is_empty() && self.configs.config_file.is_none() && self.unset.is_empty()
+    }
+}
+
 #[derive(Debug, Args)]
 pub(super) struct Add {
     #[command(flatten)]
@@ -133,17 +139,20 @@ pub(super) struct Failover {
     #[command(flatten)]
     pub(super) target: Target,
     /// Go back to a point at which every transaction is whole, with its group offsets. If there is
-    /// no such point, nothing is changed.
-    #[arg(long)]
-    pub(super) consistent: bool,
+    /// no such point, nothing is changed [default: mirror.failover.consistent]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", hide_possible_values = true)]
+    pub(super) consistent: Option<bool>,
     /// Skip this many offsets in each partition, so that new records do not get offsets that
     /// Flink or Spark have stored [default: mirror.failover.offset.gap]
     #[arg(long, value_name = "OFFSETS")]
     #[arg(value_parser = clap::value_parser!(i32).range(0..=i64::from(OFFSET_GAP_MAX)))]
     pub(super) offset_gap: Option<i32>,
-    /// Deny writes to these topics at the source, as soon as it responds.
-    #[arg(long)]
-    pub(super) fence: bool,
+    /// Deny writes to these topics at the source, as soon as it responds [default:
+    /// mirror.failover.fence]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", hide_possible_values = true)]
+    pub(super) fence: Option<bool>,
     /// Return without waiting for the partitions to reach their new state.
     #[arg(long)]
     pub(super) no_wait: bool,
@@ -167,7 +176,7 @@ pub(super) struct Promote {
     /// How long a fence outlives a killed command [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub(super) lease: Option<Duration>,
-    /// Continue although groups, ACLs or configs cannot be synced.
+    /// Continue although groups, ACLs or configs cannot be synced, or a required check fails.
     #[arg(long)]
     pub(super) force: bool,
     #[command(flatten)]
@@ -178,6 +187,9 @@ pub(super) struct Promote {
 pub(super) struct Unfence {
     #[command(flatten)]
     pub(super) target: Target,
+    /// Has no effect, because this command does not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
     /// Print what would be done and change nothing.
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -377,9 +389,4 @@ pub(super) struct TruncatedDelete {
     all: bool,
     #[command(flatten)]
     pub(super) confirm: Confirm,
-}
-
-pub(super) fn key_value(text: &str) -> Result<(String, String), &'static str> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    Ok((key.trim().into(), value.into()))
 }

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 use tarn_admin::{
-    Action, AdminError, ChangePlan, ErrorKind, Limits, Loss, PromoteOptions, PromotePlan,
-    TopicChange, Topics, finding_lines,
+    Action, AdminError, ChangePlan, ErrorKind, FailoverOverrides, Limits, Loss, PromoteOptions,
+    PromotePlan, TopicChange, Topics, finding_lines,
 };
 use tarn_mirror_model::words::count;
 
@@ -59,10 +59,14 @@ impl Session<'_> {
                 .record(json!({"topics": [], "failed": plan.expected.failed}));
             return Err(unchanged(&error));
         }
+        if plan.expected.topics.is_empty() {
+            self.console.clear_effects();
+        }
         Ok(plan)
     }
 
     async fn run(&self, plan: &ChangePlan, no_wait: bool) -> Result<(), CliError> {
+        self.console.report_effects();
         let (change, retry) = (&plan.change, self.step_limit());
         let wait = (!no_wait).then_some(retry);
         // The wait and the retries have their own limits and better messages, so this one must not
@@ -119,6 +123,10 @@ impl Session<'_> {
             return previewed;
         };
         self.console.record(json!({"truncation": truncation}));
+        let effect = self
+            .admin
+            .truncation_effect(&it.target.mirror, truncation.records());
+        self.console.add_effects(effect.await);
         let cost = match truncation.records() {
             0 => String::new(),
             records => format!(
@@ -149,15 +157,19 @@ impl Session<'_> {
     }
 
     pub(super) async fn failover(&self, it: &Failover) -> Result<(), CliError> {
-        let change = TopicChange {
+        let (mirror, topics) = (&it.target.mirror, it.target.topics()?);
+        let overrides = FailoverOverrides {
             consistent: it.consistent,
             offset_gap: it.offset_gap,
             fence: it.fence,
-            ..change(&it.target, Action::Failover)?
         };
+        self.begin_change(mirror, it.confirm.dry_run);
+        let change = self.admin.failover_change(mirror, topics, overrides);
+        let change = self.step(change).await?;
+        let is_consistent = change.consistent;
         let mut plan = self.plan(change, it.confirm.dry_run).await?;
         // With --yes the preview would only add the wait for a dead source to the RTO.
-        let changes_nothing = plan.expected.topics.is_empty() && !it.fence;
+        let changes_nothing = plan.expected.topics.is_empty() && !plan.change.fence;
         if !it.confirm.dry_run && (it.confirm.yes || changes_nothing) {
             for warning in &plan.expected.warnings {
                 self.admin.events().warn(warning);
@@ -166,19 +178,19 @@ impl Session<'_> {
         }
         let previewed = self.admin.preview(&mut plan, self.step_limit()).await;
         let expected = &plan.expected;
-        if it.consistent && expected.consistency.is_some() {
+        if is_consistent && expected.consistency.is_some() {
             self.console
                 .record(json!({"consistency": expected.consistency}));
         }
         previewed?;
         let text = render::failover::lead(expected)
             + &self.plan_text(&plan)
-            + &render::failover::cost(expected, it.consistent, self.console.layout);
+            + &render::failover::cost(expected, is_consistent, self.console.layout);
         if self.console.approve(&it.confirm, expected, &text)? {
             return self.run(&plan, it.no_wait).await;
         }
         expected.outcome(Action::Failover)?;
-        if !it.consistent && expected.loss.as_ref().is_some_and(|loss| loss.is_partial) {
+        if !is_consistent && expected.loss.as_ref().is_some_and(|loss| loss.is_partial) {
             let message = "The loss report is incomplete: a partition leader did not respond";
             return Err(CliError::new(ErrorKind::Incomplete, message));
         }
@@ -192,6 +204,7 @@ impl Session<'_> {
         self.begin_change(mirror, it.confirm.dry_run);
         let options = PromoteOptions {
             deadline: self.timeout.unwrap_or(default.deadline),
+            awaits_source: self.timeout.is_some(),
             quiet_period: it.quiet_period.unwrap_or(default.quiet_period),
             lease: it.lease.unwrap_or(default.lease),
             fence: !it.no_fence,
@@ -201,6 +214,7 @@ impl Session<'_> {
         let plan = self
             .step(self.admin.plan_promote(mirror, &topics, options))
             .await?;
+        console.record(json!({"failingItems": plan.failing}));
         plan.check()?;
         let verdict = render::failover::verdict(plan.verdict.as_ref());
         if plan.is_committed && it.confirm.dry_run {
@@ -219,6 +233,7 @@ impl Session<'_> {
                 return Ok(());
             }
         }
+        console.report_effects();
         console.record(json!({"topics": plan.topics}));
         self.admin
             .promote(&plan, &Interrupts::listen()?.cancellation)
@@ -239,10 +254,10 @@ impl Session<'_> {
                 "Producers are fenced only if the source has ACLs and the mirror may alter them"
             }
         };
-        let warnings = loss
-            .notes
-            .iter()
-            .cloned()
+        let warnings = plan
+            .warnings()
+            .into_iter()
+            .chain(loss.notes.iter().cloned())
             .chain(finding_lines(&loss.findings));
         let warnings = self.console.layout.lines("Warning: ", warnings);
         let aborts = match it.abort_transactions {
@@ -259,11 +274,15 @@ impl Session<'_> {
         let (console, mirror, topics) = (self.console, &it.target.mirror, it.target.topics()?);
         self.begin_change(mirror, it.dry_run);
         let fenced = self.step(self.admin.fenced_topics(mirror, &topics)).await?;
+        if fenced.is_empty() {
+            console.clear_effects();
+        }
         let fields = json!({"topics": fenced});
         if it.dry_run {
             console.dry_run(fields, &console.topics("Unfence", "at the source", &fenced));
             return Ok(());
         }
+        console.report_effects();
         // --all also lifts a fence that no broker lists yet.
         let topics = if it.target.all {
             topics

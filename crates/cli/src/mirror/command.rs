@@ -9,8 +9,10 @@ use super::arguments::{
 };
 use super::check::Check;
 use super::failback::Failback;
+use super::report::Report;
 use super::restore::{Purge, ReplaceBucket, Restore};
 use super::salvage::Salvage;
+use super::setup::Setup;
 use super::undo::Undo;
 use crate::from_mm2::FromMm2Arguments;
 use crate::options::Common;
@@ -18,8 +20,8 @@ use crate::options::Common;
 #[derive(Debug, Parser)]
 #[command(after_help = "Examples:
   export TARN_BOOTSTRAP_SERVER=dr:9094
-  tarn mirror create prod --source kafka:9092
-  tarn mirror add prod orders payments
+  tarn mirror setup prod --source kafka:9092
+  tarn mirror apply prod.yaml
   tarn mirror status prod
   tarn mirror failover prod --all
 
@@ -35,6 +37,7 @@ pub(crate) struct MirrorArguments {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
+    Setup(Setup),
     /// Create a mirror of a source cluster.
     #[command(after_help = "Examples:
   tarn mirror create prod --source kafka:9092
@@ -140,6 +143,7 @@ pub(super) enum Command {
   tarn mirror history prod --since 2h
   tarn mirror history prod orders --kind failover,loss")]
     History(History),
+    Report(Report),
     /// List, export or delete the records that a truncation or a salvage has saved.
     #[command(after_help = "Examples:
   tarn mirror truncated list

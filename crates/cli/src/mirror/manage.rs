@@ -65,7 +65,7 @@ impl Session<'_> {
 
     pub(super) async fn config(&self, it: &Config) -> Result<(), CliError> {
         let (mirror, configs) = (&it.mirror, read(&it.configs, None)?);
-        if configs.is_empty() && it.unset.is_empty() && it.configs.config_file.is_none() {
+        if it.only_shows() {
             return self.show_config(mirror).await;
         }
         let (console, set) = (self.console, names(&configs));
@@ -77,6 +77,7 @@ impl Session<'_> {
         let excluded = self
             .step(self.admin.excluded_topics(mirror, &configs))
             .await?;
+        self.add_config_effects(mirror, &configs, &it.unset).await?;
         let changes = || {
             let set = configs
                 .iter()
@@ -102,7 +103,25 @@ impl Session<'_> {
         }
         self.step(self.admin.alter_config(mirror, changes(), false))
             .await?;
+        if configs.iter().any(|(key, _)| key == "bootstrap.servers") {
+            self.admin.warn_of_wrong_address(mirror).await;
+        }
         console.report(fields, &format!("Altered {text}"));
+        Ok(())
+    }
+
+    async fn add_config_effects(
+        &self,
+        mirror: &str,
+        set: &[(String, String)],
+        unset: &[String],
+    ) -> Result<(), CliError> {
+        let set = set
+            .iter()
+            .map(|(key, value)| (key.clone(), Some(value.clone())));
+        let changes = Vec::from_iter(set.chain(unset.iter().map(|key| (key.clone(), None))));
+        let effects = async { Ok(self.admin.config_effects(mirror, &changes).await) };
+        self.console.add_effects(self.step(effects).await?);
         Ok(())
     }
 

@@ -33,10 +33,14 @@ impl Session<'_> {
             compacted: it.compacted,
             rejects_failed: true,
         };
-        let report = self
-            .admin
-            .verify(&it.mirror, &it.topics.resolve()?, &options)
-            .await?;
+        let topics = it.topics.resolve()?;
+        self.admin.await_first_records(&it.mirror, &topics).await?;
+        let report = self.admin.verify(&it.mirror, &topics, &options).await?;
+        if report.totals().lacks_copy() && report.outcome().is_ok() {
+            let text =
+                "No record was compared, because the mirror has not copied any in this range";
+            self.admin.events().warn(text);
+        }
         self.console
             .report(&report, &render::verify(&report, self.console.layout));
         Ok(report.outcome()?)

@@ -7,13 +7,13 @@ use clap::{ArgGroup, Args};
 use serde_json::json;
 use tarn_admin::{DEFAULT_RESTORE_PREFIX, RestoreOptions, Topics, point_time};
 
-use super::arguments::{Target, key_value};
+use super::arguments::Target;
 use super::session::Session;
 use crate::error::CliError;
 use crate::options::{Confirm, TopicList};
 use crate::render;
 use crate::terminal::Interrupts;
-use crate::values::{STRICT_TIME, TIME};
+use crate::values::{STRICT_TIME, TIME, key_value};
 
 /// How long a purge waits without `--timeout`.
 const PURGE_WAIT: Duration = Duration::from_secs(120);
@@ -54,7 +54,7 @@ pub(super) struct Restore {
     since: Option<i64>,
     /// Show the restore points and the space that they take.
     #[arg(long, conflicts_with_all = ["to", "since", "prefix", "config", "force", "dry_run"])]
-    list: bool,
+    pub(super) list: bool,
     /// The prefix of the new topics and groups.
     #[arg(long, default_value = DEFAULT_RESTORE_PREFIX)]
     prefix: String,

@@ -9,7 +9,7 @@ use tarn_wire::ProtocolRevision;
 use crate::console::Console;
 use crate::error::CliError;
 use crate::options::{Common, TIMEOUT_DEFAULT};
-use crate::properties;
+use crate::{logging, properties};
 
 pub(super) struct Session<'a> {
     pub(super) admin: Admin,
@@ -45,6 +45,7 @@ impl<'a> Session<'a> {
         let security = properties::command_config(common.client_config().as_deref())?;
         let revision = ProtocolRevision::April2026;
         let connect = Admin::connect(&bootstrap, &security, revision, console.events());
+        let connect = logging::connecting(&bootstrap, &security, connect);
         Ok(Session {
             admin: within(common.timeout.or(Some(TIMEOUT_DEFAULT)), connect).await?,
             console,

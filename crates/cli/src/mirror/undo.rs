@@ -25,7 +25,7 @@ use crate::{properties, render};
 #[command(override_usage = "tarn mirror undo [OPTIONS] <MIRROR> <TOPIC...|--all>")]
 pub(super) struct Undo {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// Return what was deleted after this time: an age such as 2h, or a time such as
     /// 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser())]

@@ -12,15 +12,19 @@ pub(super) async fn run(options: &Options, admin: &Admin, mirror: &str) -> Resul
     let limits = CheckOptions {
         max_rpo: options.own.duration("max-rpo")?,
         max_verify_age: options.own.duration("max-verify-age")?,
+        strict: options.own.has("strict"),
     };
     let report = admin.check_readiness(mirror, limits).await?;
     match options.json {
         true => println!("{}", json!(report)),
         false => {
             eprint!("{}", render::failover::verdict(report.verdict.as_ref()));
-            print!("{}", render::check::check(&report, Layout::Script));
+            print!(
+                "{}",
+                render::check::check(&report, Layout::Script, limits.strict)
+            );
         }
     }
-    let objection = report.objection(options.own.has("strict"));
+    let objection = report.objection(limits.strict);
     objection.map_or(Ok(()), |(kind, text)| Err(CliError::new(kind, text)))
 }

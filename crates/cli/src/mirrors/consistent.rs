@@ -1,4 +1,4 @@
-//! `--remove --consistent`.
+//! A `--remove` that is consistent or fences the source, and therefore needs a plan.
 
 use std::time::Duration;
 
@@ -18,19 +18,16 @@ pub(super) async fn run(
     style: ToolStyle,
     options: &Options,
     admin: &Admin,
-    mirror: &str,
+    change: TopicChange,
 ) -> Result<(), CliError> {
-    let change = TopicChange {
-        consistent: true,
-        ..TopicChange::new(mirror, Action::Failover, options.selected())
-    };
+    let is_consistent = change.consistent;
     let mut plan = admin.plan(change).await?;
     plan.check()?;
     let retry = options.timeout.unwrap_or(RETRY_LIMIT);
     if options.dry_run {
         let previewed = admin.preview(&mut plan, retry).await;
         let (topics, expected) = (plan.consistent_topics(), &plan.expected);
-        if options.json && expected.consistency.is_some() {
+        if options.json && (previewed.is_ok() || expected.consistency.is_some()) {
             let report = json!({
                 "topics": topics,
                 "consistency": expected.consistency,
@@ -40,22 +37,25 @@ pub(super) async fn run(
             println!("{report:#}");
         } else if previewed.is_ok() {
             print!("{}", Layout::Script.lines("", topics));
-            let cost = render::failover::cost(expected, true, Layout::Script);
+            let cost = render::failover::cost(expected, is_consistent, Layout::Script);
             eprint!("{}{cost}", render::failover::lead(expected));
         }
         return Ok(previewed?);
     }
     let wait = options.wait;
     let mut report = admin.run(&plan, Limits { wait, retry }).await?;
-    if report.consistency.as_ref().is_some_and(|it| it.available) {
+    let mirror = &plan.change.mirror;
+    if is_consistent && report.consistency.as_ref().is_some_and(|it| it.available) {
         let topics = plan.consistent_topics();
         println!("{}", style.done(options.verb, mirror, topics));
+    } else if !report.topics.is_empty() {
+        println!("{}", style.done(options.verb, mirror, &report.topics));
     }
     if options.own.has("no-table") {
         report.loss = None;
         report.next_steps.clear();
     }
-    let cost = render::failover::cost(&report, true, Layout::Script);
+    let cost = render::failover::cost(&report, is_consistent, Layout::Script);
     eprint!("{cost}{}", render::failover::next_steps(&report));
     Ok(report.outcome(Action::Failover)?)
 }

@@ -31,6 +31,7 @@ pub(super) async fn promote(
     }
     let options = PromoteOptions {
         deadline: own.duration("deadline")?.unwrap_or(default.deadline),
+        awaits_source: own.has("deadline"),
         quiet_period: own
             .duration("quiet-period")?
             .unwrap_or(default.quiet_period),

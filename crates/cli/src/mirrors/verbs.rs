@@ -3,8 +3,8 @@
 
 use serde_json::json;
 use tarn_admin::{
-    Action, Admin, AdminError, ChangeReport, ConfigChange, Description, MirrorState, PhaseReport,
-    TopicChange, TopicResult,
+    Action, Admin, AdminError, ChangeReport, ConfigChange, Description, FailoverOverrides,
+    MirrorState, PhaseReport, TopicChange, TopicResult,
 };
 use tarn_types::now_ms;
 
@@ -23,13 +23,19 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
         .as_deref()
         .map(properties::mirror_config);
     let mut config = config.transpose()?.unwrap_or_default();
-    let json = options.json;
-    let events = terminal::events(move |phase| print_phase(&phase, json));
-    let revision = style.revision(options.verb);
-    let admin = &Admin::connect(&options.bootstrap, &security, revision, events).await?;
+    let admin = &connect(style, options, &security).await?;
     let mirror = options.mirror.as_deref().unwrap_or_default();
-    if options.own.has("consistent") {
-        return consistent::run(style, options, admin, mirror).await;
+    if options.verb == Verb::Remove {
+        let overrides = FailoverOverrides {
+            consistent: options.own.boolean("consistent"),
+            fence: options.own.boolean("fence"),
+            offset_gap: None,
+        };
+        let change = admin.failover_change(mirror, options.selected(), overrides);
+        let change = change.await?;
+        if change.consistent || change.fence {
+            return consistent::run(style, options, admin, change).await;
+        }
     }
     if let Some(action) = options.verb.action() {
         return change_topics(style, options, admin, action).await;
@@ -68,7 +74,7 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
         Verb::History => recovery::history(options, admin, mirror).await?,
         Verb::Cut => recovery::truncated(options, admin).await?,
         Verb::List => match admin.list(options.mirror.as_deref()).await? {
-            rows if json => println!("{}", json!(rows)),
+            rows if options.json => println!("{}", json!(rows)),
             rows => print!("{}", report::list_table(style, &rows)),
         },
         _ if options.own.has("groups") => describe_groups(options, admin).await?,
@@ -76,6 +82,22 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
         _ => describe(style, options, admin).await?,
     }
     Ok(())
+}
+
+async fn connect(
+    style: ToolStyle,
+    options: &Options,
+    security: &tarn_security::ClientSecurity,
+) -> Result<Admin, CliError> {
+    let json = options.json;
+    let events = terminal::events(move |phase| print_phase(&phase, json));
+    let connect = Admin::connect(
+        &options.bootstrap,
+        security,
+        style.revision(options.verb),
+        events,
+    );
+    Ok(crate::logging::connecting(&options.bootstrap, security, connect).await?)
 }
 
 fn print_phase(phase: &PhaseReport, json: bool) {
@@ -102,6 +124,7 @@ async fn describe(style: ToolStyle, options: &Options, admin: &Admin) -> Result<
         mut rows,
         notices,
         unreachable_brokers,
+        ..
     } = query_selected(options, query).await?;
     let all_notices = options.own.has("notices");
     let problems = [

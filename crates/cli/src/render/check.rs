@@ -19,7 +19,7 @@ fn label(status: CheckStatus) -> &'static str {
 
 /// The verdict on the mirror, a table of the items, and their details and remedies. Only `--full`
 /// shows the details of passing items.
-pub(crate) fn check(report: &CheckReport, layout: Layout) -> String {
+pub(crate) fn check(report: &CheckReport, layout: Layout, strict: bool) -> String {
     let lead = match layout {
         Layout::Script => String::new(),
         _ => verdict(report.verdict.as_ref()),
@@ -32,14 +32,17 @@ pub(crate) fn check(report: &CheckReport, layout: Layout) -> String {
         Layout::Full if is_explained => lead + &items(report.items.iter(), layout),
         _ => {
             let (mirror, items) = (&report.mirror, items(report.items.iter(), layout));
-            format!("{lead}Mirror {mirror} {}\n\n{items}", readiness(report))
+            // Scripts parse this line of the script's output.
+            let readiness = readiness(report, strict && layout != Layout::Script);
+            format!("{lead}Mirror {mirror} {readiness}\n\n{items}")
         }
     }
 }
 
-fn readiness(report: &CheckReport) -> &'static str {
+fn readiness(report: &CheckReport, strict: bool) -> &'static str {
     match report.status {
         CheckStatus::Pass => "is ready for a failover",
+        CheckStatus::Warn if strict => "is not ready for a failover: --strict counts warnings",
         CheckStatus::Warn => "is ready for a failover, with warnings",
         CheckStatus::Unknown => "could not be checked completely",
         CheckStatus::Fail => "is not ready for a failover",
@@ -79,6 +82,10 @@ fn section(item: &CheckItem, layout: Layout) -> String {
     }
     lines.extend((more > 0).then(|| format!("... and {more} more ({hint})")));
     lines.extend(item.remedy.iter().map(|it| format!("Remedy: {it}")));
-    let lines = Layout::Full.lines("  ", lines);
+    let commands = item
+        .remedies
+        .iter()
+        .filter(|advice| layout != Layout::Script && advice.command().is_some());
+    let lines = Layout::Full.lines("  ", lines) + &layout.lines("  ", commands);
     format!("\n{} {}\n{lines}", label(item.status), item.id)
 }

@@ -45,7 +45,8 @@ pub(crate) fn consistent_point(it: &Consistency, layout: Layout) -> String {
     format!(
         "Consistent point: {when}.\nIt truncates {} in {}. The \
          records are saved: see 'tarn mirror truncated'.\nA transaction that starts \
-         before TRUNCATE-TO and is not kept is aborted, and counts in OPEN-TXNS.\n\n\
+         before TRUNCATE-TO and is not kept is aborted. If it was committed, OPEN-TXNS counts it \
+         only after the failover.\n\n\
          {table}\n",
         layout.wording().count(it.truncated_offsets, "offset"),
         layout.wording().count(it.partitions.len(), "partition")

@@ -29,7 +29,9 @@ pub(crate) fn cost(report: &ChangeReport, is_consistent: bool, layout: Layout) -
     };
     let lost = report.loss.as_ref().map(|lost| loss(lost, layout));
     match layout {
-        Layout::Script if !is_consistent => lost.unwrap_or_default() + &transactions,
+        Layout::Script if !is_consistent => {
+            lost.unwrap_or_default() + &transactions + &fences(&report.fences)
+        }
         _ => transactions + &lost.unwrap_or_default() + &fences(&report.fences),
     }
 }

@@ -172,7 +172,12 @@ pub(crate) fn truncations(list: &[Truncation], layout: Layout) -> String {
                 it.markers.to_string(),
                 it.bytes.to_string(),
                 Vec::from_iter(it.brokers.iter().map(i32::to_string)).join(","),
-                utc(it.time_ms),
+                utc(it.time_ms)
+                    + if it.salvaged && layout != Layout::Script {
+                        " (salvaged)"
+                    } else {
+                        ""
+                    },
             ]
         },
     )

@@ -85,8 +85,13 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
         .notices
         .iter()
         .filter(|it| layout == Layout::Full || !it.is_routine());
+    let problems = match layout {
+        Layout::Full => &mirror.problem_details,
+        _ => &mirror.problems,
+    };
     for (title, lines) in [
-        ("Problems", layout.lines("  ", &mirror.problems)),
+        ("Problems", layout.lines("  ", problems)),
+        ("Remedies", layout.lines("  ", &mirror.remedies)),
         ("Notices", layout.lines("  ", notices)),
     ] {
         if !lines.is_empty() {
@@ -298,7 +303,7 @@ mod tests {
             ["Partitions: 499 MIRRORING, 1 FAILED", "Lag:        unknown"]
         );
         assert_eq!(lines[11], "  t499-0: FAILED: boom");
-        assert!(lines[14].starts_with("t499") && lines.len() <= 25, "{text}");
+        assert!(lines[17].starts_with("t499") && lines.len() <= 28, "{text}");
         assert!(render(&rows, Layout::Full).lines().count() > 500);
     }
 }

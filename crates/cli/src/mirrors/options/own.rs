@@ -22,6 +22,7 @@ pub(crate) enum Takes {
 
 const NOTHING: Takes = Takes::Values(0);
 const VALUE: Takes = Takes::Values(1);
+const BOOLEAN: Takes = Takes::Word(&["true", "false"]);
 
 /// Name, what follows, and the verbs that it goes with. A verb that takes a word has a row, too.
 pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
@@ -54,7 +55,8 @@ pub(crate) const OWN: &[(&str, Takes, &[Verb])] = &[
     ("prefix", VALUE, &[Verb::Drill]),
     ("run", VALUE, &[Verb::Drill]),
     // Failover, readiness and failback.
-    ("consistent", NOTHING, &[Verb::Remove]),
+    ("consistent", BOOLEAN, &[Verb::Remove]),
+    ("fence", BOOLEAN, &[Verb::Remove]),
     ("max-rpo", VALUE, &[Verb::Check]),
     ("max-verify-age", VALUE, &[Verb::Check]),
     ("strict", NOTHING, &[Verb::Check]),
@@ -155,6 +157,10 @@ impl OwnOptions {
 
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
         self.values(name)?.first().map(String::as_str)
+    }
+
+    pub(crate) fn boolean(&self, name: &str) -> Option<bool> {
+        self.value(name).map(|word| word == "true")
     }
 
     /// The value as `parse` reads it; the error says what is `expected`.

@@ -1,0 +1,115 @@
+//! The problems in the status of a mirror, grouped by cause, and their remedies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_client::ConnectFault;
+use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::remedy::{Advice, AdviceList, Remedy, Scope};
+use tarn_types::now_ms;
+
+use crate::describe::{MirrorRow, NoticeRow, PartitionRow};
+use crate::health::Health;
+use crate::problems::{Problem, is_covered, source_fault};
+
+/// A cause with more lines than this gets a single one.
+const LINES_MAX: usize = 3;
+
+/// What needs attention, most serious first.
+#[derive(Default)]
+pub(crate) struct Diagnosis {
+    pub problems: Vec<String>,
+    /// The problems without grouping.
+    pub details: Vec<String>,
+    pub remedies: Vec<Advice>,
+}
+
+impl Diagnosis {
+    /// `notices` are those that make the mirror unhealthy.
+    pub(crate) fn new(mirror: &MirrorRow, rows: &[PartitionRow], notices: &[NoticeRow]) -> Self {
+        let mut diagnosis = Diagnosis::default();
+        let texts =
+            |problems: Vec<Problem>| problems.into_iter().map(|problem| problem.text).collect();
+        diagnosis.add(None, texts(Problem::of_source(rows, now_ms())));
+        diagnosis.add(
+            Some("Errors of failed partitions"),
+            texts(Problem::failed(rows)),
+        );
+        diagnosis.add(None, texts(Problem::not_mirroring(rows)));
+        diagnosis.add(
+            Some("Errors of stalled partitions"),
+            texts(Problem::stalled(rows)),
+        );
+
+        let unreadable = topics_with(Cause::UnknownRetention, notices);
+        let mut by_cause = BTreeMap::<Cause, Vec<&NoticeRow>>::new();
+        for row in notices.iter().filter(|row| !is_covered(row, rows)) {
+            let cause = row.notice.cause;
+            // The retention is unknown because the configs cannot be read.
+            if cause == Cause::TopicConfigs && unreadable.contains(row.notice.item.as_str()) {
+                diagnosis.details.push(row.to_string());
+            } else {
+                by_cause.entry(cause).or_default().push(row);
+            }
+        }
+        let scope = |topic| Scope {
+            mirror: &mirror.mirror,
+            source: &mirror.source_bootstrap,
+            topic,
+        };
+        let mut remedies = AdviceList::default();
+        let lost = topics_with(Cause::LostTopic, notices);
+        for row in rows.iter().filter(|row| !lost.contains(row.topic.as_str())) {
+            let (remedy, advice) = partition_remedy(row);
+            remedies.add(remedy, scope(Some(row.topic.as_str())), advice);
+        }
+        for (cause, alike) in by_cause {
+            let rule = cause.rule();
+            // Each notice of these causes is about something else.
+            let is_mixed = matches!(cause, Cause::Archive | Cause::Unknown);
+            let title = (!is_mixed).then_some(rule.summary.trim_end_matches(':'));
+            diagnosis.add(title, alike.iter().map(ToString::to_string).collect());
+            for row in alike {
+                let topic = row.notice.subject.topic().map(|topic| topic.as_str());
+                remedies.add(rule.remedy, scope(topic), rule.advice);
+            }
+        }
+        diagnosis.remedies = remedies.finish();
+        diagnosis
+    }
+
+    /// Adds the lines of one cause. Without a title, they are never grouped.
+    fn add(&mut self, title: Option<&str>, lines: Vec<String>) {
+        match title.filter(|_| lines.len() > LINES_MAX) {
+            Some(title) => {
+                self.problems
+                    .push(format!("{title}: {}. The first: {}", lines.len(), lines[0]))
+            }
+            None => self.problems.extend_from_slice(&lines),
+        }
+        self.details.extend(lines);
+    }
+}
+
+fn topics_with(cause: Cause, notices: &[NoticeRow]) -> BTreeSet<&str> {
+    let alike = notices.iter().filter(|row| row.notice.cause == cause);
+    alike.map(|row| row.notice.item.as_str()).collect()
+}
+
+fn partition_remedy(row: &PartitionRow) -> (Remedy<'static>, &'static str) {
+    let like = |cause: Cause| (cause.rule().remedy, cause.rule().advice);
+    match (source_fault(row), row.health().0) {
+        (Some(ConnectFault::NoResponse), _) => like(Cause::SourceUnreachable),
+        (Some(ConnectFault::Rejected), _) => like(Cause::SourceRejects),
+        (Some(ConnectFault::Credentials), _) => like(Cause::SourceUnusable),
+        (None, Health::Failed) => (
+            Remedy::ResolveError,
+            "Resolve the error of each failed partition, and then run tarn mirror resume.",
+        ),
+        (None, Health::Stalled) => (
+            Remedy::ResolveError,
+            "A stalled partition continues by itself once its error is resolved.",
+        ),
+        (None, Health::Paused) => (Remedy::Resume, "Run tarn mirror resume."),
+        (None, Health::Changing | Health::Ok | Health::FailedOver) => (Remedy::Nothing, ""),
+    }
+}

@@ -1,0 +1,119 @@
+//! Decides which fact about a mirror matters most. Pure.
+
+use serde::Serialize;
+use tarn_mirror_model::notice::Cause;
+
+use super::facts::Facts;
+use super::situation::Situation;
+use crate::describe::PartitionRow;
+use crate::failback_marks::Difference;
+
+/// What decides the advice. Each has a simulation that follows that advice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Diagnosis {
+    /// This cluster has no active controller, so no command can change anything.
+    NoQuorum,
+    /// The mirror has no topics.
+    Empty,
+    /// The source has not responded since `bootstrap.servers` was changed.
+    WrongAddress,
+    /// The mirror cannot load its credentials, or the source rejects them.
+    BadCredentials,
+    /// No broker of the source responds.
+    SourceDown,
+    /// The source responds, but cannot serve or replicate some partitions.
+    SourceDegraded,
+    /// Only some brokers of this cluster reach the source.
+    PartlyUnreachable,
+    /// Records or topics were deleted, and Tarn can return them.
+    Deletion,
+    /// A partition is FAILED.
+    Failed,
+    /// A partition is not copied for another reason.
+    Stalled,
+    /// A topic is paused.
+    Paused,
+    /// An item of the readiness check fails.
+    NotReady,
+    /// The mirror has not caught up.
+    Lagging,
+    /// A notice is a problem.
+    Problems,
+    /// Nothing needs to be done.
+    Healthy,
+    /// The source has accepted writes since the failover, and is not fenced.
+    SplitBrain,
+    /// A failback has begun and not finished.
+    FailingBack,
+    /// A failback has left compacted topics with other values on Kafka.
+    TablesDiffer,
+    /// A failback has recreated the topics on Kafka, so mirroring cannot resume.
+    Rebuilt,
+    /// Topics are back on Kafka, and not mirrored yet.
+    FailedBack,
+    /// The failover has left records at the source, and no salvage has saved them.
+    Unsalvaged,
+    /// The fence at the source prevents a failback.
+    Fenced,
+    /// Topics have failed over, and can fail back.
+    FailedOver,
+}
+
+impl Diagnosis {
+    pub(super) fn of(facts: &Facts<'_>) -> Diagnosis {
+        let has_moved = facts.memory.former_bootstrap.is_some();
+        match facts.situation {
+            _ if !facts.has_quorum => Diagnosis::NoQuorum,
+            Situation::Empty => Diagnosis::Empty,
+            Situation::SourceDown | Situation::Stalled if has_moved => Diagnosis::WrongAddress,
+            Situation::Rejected | Situation::CredentialsUnusable => Diagnosis::BadCredentials,
+            Situation::SourceDown => Diagnosis::SourceDown,
+            _ if facts.undo().is_some() => Diagnosis::Deletion,
+            Situation::FailedOver
+            | Situation::SplitBrain
+            | Situation::FailingBack
+            | Situation::FailedBack => Diagnosis::after_failover(facts),
+            _ if facts.outage().is_some() || facts.has_notice(Cause::SourceUnreplicated) => {
+                Diagnosis::SourceDegraded
+            }
+            Situation::PartlyUnreachable => Diagnosis::PartlyUnreachable,
+            Situation::Stalled if facts.active().any(PartitionRow::is_failed) => Diagnosis::Failed,
+            Situation::Stalled => Diagnosis::Stalled,
+            Situation::Paused => Diagnosis::Paused,
+            _ if facts.has_notice(Cause::SplitBrain) => Diagnosis::after_failover(facts),
+            _ if !facts.failing_ids().is_empty() => Diagnosis::NotReady,
+            Situation::Lagging => Diagnosis::Lagging,
+            Situation::NeedsAttention => Diagnosis::Problems,
+            Situation::Healthy if facts.failed_over_topics().is_empty() => Diagnosis::Healthy,
+            Situation::Healthy => Diagnosis::after_failover(facts),
+        }
+    }
+
+    /// The next step of the topics that have failed over.
+    pub(super) fn after_failover(facts: &Facts<'_>) -> Diagnosis {
+        let (verified, marks) = facts.failback(Cause::FailbackVerified);
+        if facts.has_open_split() {
+            Diagnosis::SplitBrain
+        } else if facts.has_notice(Cause::FailbackUnfinished) {
+            Diagnosis::FailingBack
+        } else if marks.left(Difference::Tables) {
+            Diagnosis::TablesDiffer
+        } else if marks.left(Difference::TopicIds) {
+            Diagnosis::Rebuilt
+        } else if !verified.is_empty() {
+            Diagnosis::FailedBack
+        } else if facts.needs_salvage() {
+            Diagnosis::Unsalvaged
+        } else if !facts.fenced_topics().is_empty() {
+            Diagnosis::Fenced
+        } else {
+            Diagnosis::FailedOver
+        }
+    }
+
+    /// Whether the advised command is a failover.
+    pub fn advises_failover(self) -> bool {
+        matches!(self, Diagnosis::SourceDown | Diagnosis::SourceDegraded)
+    }
+}

@@ -1,0 +1,249 @@
+//! What is known about a mirror when its verdict is made. Pure.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use tarn_mirror_model::archive::undo_since_ms;
+use tarn_mirror_model::check::Item;
+use tarn_mirror_model::notice::{Cause, Notice};
+
+use super::situation::{Situation, is_active};
+use crate::client_access::ClientAccess;
+use crate::consistent::Consistency;
+use crate::describe::{MirrorMemory, NoticeRow, PartitionRow};
+use crate::failback_marks::FailbackMarks;
+use crate::health::Health;
+use crate::loss::Loss;
+
+/// The partitions and notices show these items, and are more recent than the last check.
+const LIVE_ITEMS: [Item; 2] = [Item::Partitions, Item::Rpo];
+
+pub(super) type TopicSet<'a> = BTreeSet<&'a str>;
+
+/// The arguments of the undo that returns what the mirror reports as lost.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UndoOffer {
+    /// The topics.
+    pub topics: Vec<String>,
+    /// A time before the first deletion, in epoch ms; `None` if only whole topics are lost.
+    pub since_ms: Option<i64>,
+}
+
+/// What one failover command would lose.
+#[derive(Debug, Clone)]
+pub(crate) struct FailoverCost {
+    /// Sorted.
+    pub(crate) topics: Vec<String>,
+    pub(crate) is_consistent: bool,
+    pub(crate) lost_offsets: Option<i64>,
+}
+
+/// An item of the readiness check that fails.
+pub(crate) struct FailingItem {
+    pub(crate) id: String,
+    /// Its worst finding.
+    pub(crate) detail: String,
+    pub(crate) remedy: Option<String>,
+    /// It fails only because the check is strict. Such items come last.
+    pub(crate) is_warning: bool,
+}
+
+/// The fields from `check` on are gathered only where they matter.
+pub(super) struct Facts<'a> {
+    pub situation: Situation,
+    pub mirror: &'a str,
+    pub rows: &'a [PartitionRow],
+    pub notices: &'a [NoticeRow],
+    pub memory: MirrorMemory,
+    pub has_quorum: bool,
+    /// What fails in a check that has just run.
+    pub check: Option<&'a [FailingItem]>,
+    /// What a failover of all topics does to transactions.
+    pub point: Option<Consistency>,
+    /// Of the failover that is previewed, or else of the one that is advised.
+    pub cost: Option<FailoverCost>,
+    /// `mirror.failover.consistent`.
+    pub is_consistent_by_default: bool,
+    /// Whether a client of the source needs TLS or SASL.
+    pub is_source_secured: bool,
+    /// Of the topics that have failed over.
+    pub recorded_loss: Loss,
+    pub clients: ClientAccess,
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn new(mirror: &'a str, rows: &'a [PartitionRow], notices: &'a [NoticeRow]) -> Self {
+        Facts {
+            situation: Situation::of(rows, notices),
+            mirror,
+            rows,
+            notices,
+            memory: MirrorMemory::default(),
+            has_quorum: true,
+            check: None,
+            point: None,
+            cost: None,
+            is_consistent_by_default: false,
+            is_source_secured: false,
+            recorded_loss: Loss::default(),
+            clients: ClientAccess::default(),
+        }
+    }
+
+    pub(super) fn active(&self) -> impl Iterator<Item = &'a PartitionRow> {
+        self.rows.iter().filter(|row| is_active(row))
+    }
+
+    fn notices_of(&self, cause: Cause) -> impl Iterator<Item = &'a Notice> {
+        let notices = self.notices.iter().map(|row| &row.notice);
+        notices.filter(move |notice| notice.cause == cause)
+    }
+
+    pub(super) fn has_notice(&self, cause: Cause) -> bool {
+        self.notices_of(cause).next().is_some()
+    }
+
+    pub(super) fn topics(&self) -> TopicSet<'a> {
+        self.rows.iter().map(|row| row.topic.as_str()).collect()
+    }
+
+    pub(super) fn active_topics(&self) -> TopicSet<'a> {
+        self.active().map(|row| row.topic.as_str()).collect()
+    }
+
+    pub(super) fn failed_over_topics(&self) -> TopicSet<'a> {
+        let rows = self.rows.iter().filter(|row| !is_active(row));
+        rows.map(|row| row.topic.as_str()).collect()
+    }
+
+    pub(super) fn topics_with_notice(&self, cause: Cause) -> TopicSet<'a> {
+        let notices = self.notices_of(cause);
+        notices.map(|notice| notice.item.as_str()).collect()
+    }
+
+    pub(super) fn topics_with_health(&self, health: Health) -> TopicSet<'a> {
+        let rows = self.active().filter(|row| row.health().0 == health);
+        rows.map(|row| row.topic.as_str()).collect()
+    }
+
+    /// The failed-over topics whose fence is set or pending.
+    pub(super) fn fenced_topics(&self) -> TopicSet<'a> {
+        let mut topics = self.topics_with_notice(Cause::Fence);
+        topics.extend(self.topics_with_notice(Cause::FencePending));
+        &topics & &self.failed_over_topics()
+    }
+
+    /// Whether a topic has accepted writes at the source since its failover, and still can.
+    pub(super) fn has_open_split(&self) -> bool {
+        let fenced = self.topics_with_notice(Cause::Fence);
+        !self
+            .topics_with_notice(Cause::SplitBrain)
+            .is_subset(&fenced)
+    }
+
+    /// Whether only the source has records that no salvage has saved, and one can.
+    pub(super) fn needs_salvage(&self) -> bool {
+        let rows = self.recorded_loss.partitions();
+        let mut unsalvaged = rows.filter(|row| !self.memory.salvaged.contains(&row.topic));
+        // The source can still commit a transaction that the failover has aborted.
+        let has_loss = unsalvaged.any(|row| row.lost > Some(0) || row.open_transactions > Some(0));
+        self.memory.records_steps && (has_loss || self.has_notice(Cause::SplitBrain))
+    }
+
+    /// Whether the failback should delete lost records. A mirror that fails over consistently has
+    /// applications that must not see them. A gap or a prepared transaction shows one that stores
+    /// offsets, all of which would change.
+    pub(super) fn advises_deleting_lost(&self) -> bool {
+        let rows = || self.recorded_loss.partitions();
+        let may_have_lost =
+            rows().any(|row| row.lost != Some(0) || !row.exact || row.open_transactions > Some(0));
+        let stores_offsets = rows().any(|row| row.offset_gap > 0 || row.prepared_transactions > 0);
+        self.is_consistent_by_default && may_have_lost && !stores_offsets
+    }
+
+    /// Topics with this notice that one command can continue. Those with differences come first.
+    pub(super) fn failback(&self, cause: Cause) -> (TopicSet<'a>, FailbackMarks) {
+        let marks_of = |topic: &&str| self.memory.failbacks.get(*topic).copied();
+        let mut topics = self.topics_with_notice(cause);
+        let all_marks = topics.iter().filter_map(marks_of);
+        let marks = all_marks
+            .max_by_key(|marks| marks.differences)
+            .unwrap_or_default();
+        topics.retain(|topic| marks_of(topic).unwrap_or_default() == marks);
+        (topics, marks)
+    }
+
+    /// What the source cannot serve, if that stalls the mirror although some brokers respond.
+    pub(super) fn outage(&self) -> Option<&'a str> {
+        let outage = self.notices_of(Cause::SourceUnavailable).next()?;
+        let is_stalled = matches!(
+            self.situation,
+            Situation::Stalled | Situation::PartlyUnreachable
+        );
+        is_stalled.then_some(&outage.text)
+    }
+
+    /// The first item that fails in the check that has just run.
+    pub(super) fn failing_item(&self) -> Option<&'a FailingItem> {
+        self.check?.first()
+    }
+
+    /// The items that fail in that check, or else in the coordinator's last one.
+    pub(super) fn failing_ids(&self) -> Vec<String> {
+        if self.active().next().is_none() {
+            return Vec::new();
+        }
+        if let Some(items) = self.check {
+            return items.iter().map(|item| item.id.clone()).collect();
+        }
+        let mut ids = self.memory.failing_items.clone();
+        ids.retain(|id| !is_live_item(id));
+        ids
+    }
+
+    /// Whether the advised failover is a consistent one.
+    pub(super) fn advises_consistent(&self) -> bool {
+        let Some(point) = &self.point else {
+            return self.is_consistent_by_default;
+        };
+        let differs_from_plain = point.torn_count > Some(0)
+            || point.unmatched_commits > 0
+            || point.truncated_offsets > 0;
+        // A source that is partly up can deliver half of a transaction at any moment.
+        let may_differ_later = self.situation != Situation::SourceDown;
+        point.available && (self.is_consistent_by_default || differs_from_plain || may_differ_later)
+    }
+
+    /// `None` if nothing is reported as lost, or if something else must be done first.
+    pub(super) fn undo(&self) -> Option<UndoOffer> {
+        use Situation::{FailedOver, Lagging, NeedsAttention, Paused, Stalled};
+        let mut topics = self.topics_with_notice(Cause::Deletion);
+        topics.extend(self.topics_with_notice(Cause::LostTopic));
+        topics = &topics & &self.topics();
+        // One undo writes to one cluster.
+        let mirrored = &topics - &self.failed_over_topics();
+        if !mirrored.is_empty() {
+            topics = mirrored;
+        }
+        let is_possible = matches!(
+            self.situation,
+            NeedsAttention | Lagging | Paused | Stalled | FailedOver
+        );
+        if topics.is_empty() || !is_possible || self.outage().is_some() {
+            return None;
+        }
+        let deletions = self
+            .notices_of(Cause::Deletion)
+            .filter(|notice| topics.contains(notice.item.as_str()));
+        let first_ms = deletions.filter_map(|notice| notice.since_ms).min();
+        Some(UndoOffer {
+            since_ms: first_ms.map(undo_since_ms),
+            topics: topics.into_iter().map(String::from).collect(),
+        })
+    }
+}
+
+pub(super) fn is_live_item(id: &str) -> bool {
+    LIVE_ITEMS.iter().any(|item| item.id() == id)
+}

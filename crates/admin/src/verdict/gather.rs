@@ -1,0 +1,152 @@
+//! Collects the facts of a verdict. A healthy mirror needs no request besides its description.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::diagnosis::Diagnosis;
+use super::facts::{Facts, FailingItem, FailoverCost, TopicSet};
+use super::report::MirrorVerdict;
+use crate::client::Admin;
+use crate::describe::Description;
+use crate::error::AdminError;
+use crate::retry::POLL;
+
+/// How long a verdict waits for one fact. It then advises without it.
+const FACT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long the source gets to respond at a new address.
+const ADDRESS_WAIT_MAX: Duration = Duration::from_secs(3);
+
+fn names(topics: TopicSet<'_>) -> Vec<String> {
+    topics.into_iter().map(String::from).collect()
+}
+
+impl Admin {
+    /// The current verdict on a mirror.
+    pub async fn verdict(&self, mirror: &str) -> Result<MirrorVerdict, AdminError> {
+        let description = self.describe(Some(mirror)).await?;
+        Ok(self.verdict_of(mirror, &description, None).await)
+    }
+
+    /// The verdict for a `description` of all topics. Without the result of a `check` that has just
+    /// run, the coordinator's last one counts.
+    pub(crate) async fn verdict_of(
+        &self,
+        mirror: &str,
+        description: &Description,
+        check: Option<&[FailingItem]>,
+    ) -> MirrorVerdict {
+        let mut facts = self.facts(mirror, description);
+        facts.check = check;
+        self.complete(facts).await
+    }
+
+    /// The verdict with which the preview of a failover leads. Its loss is that failover's.
+    pub(crate) async fn preview_verdict(
+        &self,
+        mirror: &str,
+        description: &Description,
+        cost: FailoverCost,
+    ) -> MirrorVerdict {
+        let mut facts = self.facts(mirror, description);
+        facts.cost = Some(cost).filter(|cost| !cost.topics.is_empty());
+        self.complete(facts).await
+    }
+
+    /// Sends no request, so that a failover is not delayed. Its advice is incomplete.
+    pub(crate) fn quick_verdict(&self, mirror: &str, description: &Description) -> MirrorVerdict {
+        MirrorVerdict::of(&self.facts(mirror, description))
+    }
+
+    fn facts<'a>(&self, mirror: &'a str, description: &'a Description) -> Facts<'a> {
+        let mut facts = Facts::new(mirror, &description.rows, &description.notices);
+        facts.memory = description.memory_of(mirror);
+        facts.has_quorum = self.cluster.stale_broker().is_none();
+        facts.clients.address = self.client_address();
+        facts
+    }
+
+    async fn complete(&self, mut facts: Facts<'_>) -> MirrorVerdict {
+        if !self.is_tarn() {
+            return MirrorVerdict::of(&facts);
+        }
+        let mirror = facts.mirror;
+        let failed_over = names(facts.failed_over_topics());
+        if !failed_over.is_empty() {
+            (
+                facts.clients,
+                facts.recorded_loss,
+                facts.is_source_secured,
+                facts.is_consistent_by_default,
+            ) = tokio::join!(
+                self.client_access(mirror, false),
+                self.recorded_loss(mirror, &failed_over),
+                self.is_source_secured(mirror),
+                self.is_consistent_by_default(mirror),
+            );
+        } else if facts.undo().is_some() {
+            facts.is_source_secured = self.is_source_secured(mirror).await;
+        }
+        if Diagnosis::of(&facts).advises_failover() {
+            self.plan_advised_failover(&mut facts).await;
+        }
+        MirrorVerdict::of(&facts)
+    }
+
+    async fn is_source_secured(&self, mirror: &str) -> bool {
+        let read = self.mirror_config_value(mirror, "security.protocol");
+        let Ok(Ok(Some(protocol))) = timeout(FACT_WAIT_MAX, read).await else {
+            return false;
+        };
+        !protocol.trim().eq_ignore_ascii_case("PLAINTEXT")
+    }
+
+    async fn is_consistent_by_default(&self, mirror: &str) -> bool {
+        let policy = timeout(FACT_WAIT_MAX, self.policy(mirror)).await;
+        matches!(policy, Ok(Ok(policy)) if policy.consistent)
+    }
+
+    async fn plan_advised_failover(&self, facts: &mut Facts<'_>) {
+        let mirror = facts.mirror;
+        let topics = names(facts.active_topics());
+        let (is_consistent_by_default, mut loss) = tokio::join!(
+            self.is_consistent_by_default(mirror),
+            self.recorded_loss(mirror, &topics),
+        );
+        facts.is_consistent_by_default = is_consistent_by_default;
+        // It waits for the source, and would hold up the other responses on its connection.
+        facts.point = self.torn_transactions(mirror, &topics, FACT_WAIT_MAX).await;
+        let is_consistent = facts.advises_consistent();
+        let mut truncated = None;
+        if is_consistent && let Some(point) = &facts.point {
+            loss.truncate_to(point);
+            truncated = Some(point.truncated_offsets).filter(|offsets| *offsets > 0);
+        }
+        facts.cost.get_or_insert(FailoverCost {
+            topics,
+            is_consistent,
+            lost_offsets: loss.lost().max(truncated),
+        });
+    }
+
+    /// Warns if a change of `bootstrap.servers` has cut the mirror off from its source.
+    pub async fn warn_of_wrong_address(&self, mirror: &str) {
+        let deadline = Instant::now() + ADDRESS_WAIT_MAX;
+        while self.is_tarn() {
+            sleep(POLL).await;
+            let Ok(Ok(description)) = timeout(FACT_WAIT_MAX, self.describe(Some(mirror))).await
+            else {
+                return;
+            };
+            let Some(former) = description.memory_of(mirror).former_bootstrap else {
+                return;
+            };
+            if Instant::now() >= deadline {
+                return self.events.warn(format!(
+                    "The source has not responded at the new bootstrap.servers, so nothing is \
+                     copied. It responded at {former}"
+                ));
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The verdict as a value and as text. Pure.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::advice::{AdvisedAction, advice_line};
+use super::diagnosis::Diagnosis;
+use super::facts::{Facts, UndoOffer};
+use super::released;
+use super::situation::Situation;
+use crate::describe::{NoticeRow, PartitionRow};
+
+/// The verdict on one mirror. `state`, `loss` and `advice` are only for people.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MirrorVerdict {
+    /// The class of the state.
+    pub situation: Situation,
+    /// What decides the advice.
+    pub diagnosis: Diagnosis,
+    /// What is the case.
+    pub state: String,
+    /// What the previewed or else the advised failover would lose, or what one has lost.
+    pub loss: Option<String>,
+    /// The figure in `loss`. It is a lower bound.
+    pub lost_offsets: Option<i64>,
+    /// The items of the readiness check that fail.
+    pub failing_items: Vec<String>,
+    /// What to do. It ends with a colon if there is an action.
+    pub advice: String,
+    /// The next command.
+    pub action: Option<AdvisedAction>,
+    /// The command of the `situation` alone, for released scripts. Nothing shows it.
+    #[serde(rename = "command")]
+    pub(super) released_command: Option<String>,
+    /// What to undo, if that is the next command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undo: Option<UndoOffer>,
+    /// What remains to be done for the topics that have failed over.
+    #[serde(skip)]
+    pub next_steps: Vec<String>,
+    /// Whether a salvage has saved what their failover has lost.
+    #[serde(skip)]
+    pub is_salvaged: bool,
+}
+
+impl fmt::Display for MirrorVerdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.state)?;
+        if let Some(loss) = &self.loss {
+            writeln!(f, "{loss}")?;
+        }
+        writeln!(f, "{}", self.advice_line())
+    }
+}
+
+impl MirrorVerdict {
+    /// The verdict from the sorted `rows` and the `notices` alone. Clients use `address`.
+    pub fn new(
+        mirror: &str,
+        rows: &[PartitionRow],
+        notices: &[NoticeRow],
+        address: &str,
+    ) -> MirrorVerdict {
+        let mut facts = Facts::new(mirror, rows, notices);
+        facts.clients.address = address.to_owned();
+        MirrorVerdict::of(&facts)
+    }
+
+    pub(super) fn of(facts: &Facts<'_>) -> MirrorVerdict {
+        let diagnosis = Diagnosis::of(facts);
+        let only_warns = facts.failing_item().is_some_and(|item| item.is_warning);
+        let situation = match (facts.situation, diagnosis) {
+            // Scripts read the situation, which does not depend on `--strict`.
+            (situation, Diagnosis::NotReady) if only_warns => situation,
+            (Situation::Healthy, Diagnosis::NoQuorum | Diagnosis::NotReady) => {
+                Situation::NeedsAttention
+            }
+            (situation, _) => situation,
+        };
+        let advice = facts.advice(diagnosis);
+        let loss = facts.loss(diagnosis);
+        MirrorVerdict {
+            situation,
+            diagnosis,
+            state: facts.state(diagnosis),
+            lost_offsets: facts.lost_offsets().filter(|_| loss.is_some()),
+            loss,
+            failing_items: facts.failing_ids(),
+            advice: advice.text,
+            action: advice.action,
+            released_command: released::command(facts, situation),
+            undo: facts.undo(),
+            next_steps: facts.next_steps(),
+            is_salvaged: facts.is_salvaged(),
+        }
+    }
+
+    /// The advice with its command.
+    pub fn advice_line(&self) -> String {
+        advice_line(&self.advice, self.action.as_ref())
+    }
+
+    /// Whether a broker of the source may still respond to this cluster.
+    pub(crate) fn may_reach_source(&self) -> bool {
+        let is_gone = matches!(self.situation, Situation::Empty | Situation::SourceDown);
+        !is_gone && !self.situation.is_after_failover()
+    }
+
+    /// Why a failover may be a mistake. With `fences`, it has the source fenced.
+    pub(crate) fn failover_warning(&self, fences: bool) -> Option<String> {
+        const SPLIT: &str = "Its producers can keep writing after a failover, and those records \
+                             stay at the source (a split brain).";
+        let is = match (self.diagnosis, self.situation) {
+            (Diagnosis::WrongAddress, _) => "may be",
+            _ if !self.may_reach_source() => return None,
+            (Diagnosis::NoQuorum, _) => return None,
+            (Diagnosis::SourceDegraded, _) if fences => return None,
+            (Diagnosis::SourceDegraded, _) => {
+                return Some(format!(
+                    "A part of the source is up. {SPLIT} Stop them, or add --fence."
+                ));
+            }
+            (Diagnosis::Deletion, _) => {
+                return Some(format!(
+                    "The source is up. {SPLIT} tarn mirror undo returns deleted records without a \
+                     failover."
+                ));
+            }
+            (_, Situation::Paused | Situation::Stalled | Situation::CredentialsUnusable) => {
+                "may be"
+            }
+            _ => "is",
+        };
+        Some(format!(
+            "The source {is} up. {SPLIT} tarn mirror promote waits for them, and loses nothing."
+        ))
+    }
+}

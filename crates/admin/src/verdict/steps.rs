@@ -1,0 +1,133 @@
+//! What remains to be done after a failover. Each step appears only where it applies. Pure.
+
+use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::promotion::FenceState;
+
+use super::advice::advice_line;
+use super::diagnosis::Diagnosis;
+use super::facts::Facts;
+use crate::client_access::ClientAccess;
+use crate::loss::{Loss, PartitionLoss};
+
+const CHANGELOG_SUFFIX: &str = "-changelog";
+
+/// The facts about a failover whose failback has not begun.
+pub(crate) struct NextSteps<'a> {
+    pub(crate) mirror: &'a str,
+    pub(crate) clients: &'a ClientAccess,
+    pub(crate) loss: Option<&'a Loss>,
+    pub(crate) is_salvaged: bool,
+}
+
+/// The first step. `fences` has the state of each topic's fence, and is empty without any.
+pub(crate) fn fence_step(fences: &[FenceState]) -> String {
+    let reason = if fences.iter().all(|state| *state == FenceState::Impossible) {
+        "It is not fenced."
+    } else if fences.contains(&FenceState::Impossible) {
+        "Not all of its topics are fenced."
+    } else if fences.contains(&FenceState::Pending) {
+        "It accepts writes until it is fenced, and from super users."
+    } else {
+        "It is fenced, except for super users."
+    };
+    format!("Keep clients away from the old source. {reason}")
+}
+
+fn may_have_lost(row: &PartitionLoss) -> bool {
+    row.lost != Some(0) || !row.exact
+}
+
+fn may_reuse_offsets(row: &PartitionLoss) -> bool {
+    may_have_lost(row) && (row.offset_gap == 0 || row.lost > Some(row.offset_gap.into()))
+}
+
+impl NextSteps<'_> {
+    /// Whether `applies` holds for a partition, or the report is missing.
+    fn any(&self, applies: fn(&PartitionLoss) -> bool) -> bool {
+        let mut rows = self.loss.into_iter().flat_map(Loss::partitions).peekable();
+        rows.peek().is_none() || rows.any(applies)
+    }
+
+    /// Empty if a loss is certain.
+    fn condition(&self) -> &'static str {
+        match self.loss.and_then(Loss::lost) {
+            Some(1..) => "",
+            _ => ", unless the source had no newer records",
+        }
+    }
+
+    pub(crate) fn list(&self, fences: &[FenceState]) -> Vec<String> {
+        let mirror = self.mirror;
+        let condition = self.condition();
+        let mut steps = vec![fence_step(fences)];
+        if self.any(may_have_lost) && self.any(|row| row.topic.ends_with(CHANGELOG_SUFFIX)) {
+            steps.push(format!(
+                "Delete the state directories of Kafka Streams applications{condition}."
+            ));
+        }
+        if self.any(may_reuse_offsets) {
+            steps.push(format!(
+                "If an application stores offsets outside Kafka, rewind them to the end of the \
+                 copy{condition}."
+            ));
+        }
+        steps.push(self.clients.standby.clone().unwrap_or_else(|| {
+            format!(
+                "Restart the applications with bootstrap.servers={}, or point their DNS name at \
+                 this cluster. Consumers resume at their synced offsets.",
+                self.clients.address
+            )
+        }));
+        if self.any(may_have_lost) && !self.is_salvaged {
+            steps.push(format!(
+                "To save lost records once Kafka is back: tarn mirror salvage {mirror} --all"
+            ));
+        }
+        steps.push(format!(
+            "Keep the mirror. For each step of the failback to Kafka: tarn mirror status {mirror}"
+        ));
+        steps
+    }
+}
+
+impl Facts<'_> {
+    pub(super) fn is_salvaged(&self) -> bool {
+        let salvaged = &self.memory.salvaged;
+        let mut topics = self.failed_over_topics().into_iter();
+        topics.all(|topic| salvaged.contains(topic)) && !self.needs_salvage()
+    }
+
+    pub(super) fn next_steps(&self) -> Vec<String> {
+        let topics = self.failed_over_topics();
+        if topics.is_empty() {
+            return Vec::new();
+        }
+        let is_unfinished = self.has_notice(Cause::FailbackUnfinished);
+        if is_unfinished || self.has_notice(Cause::FailbackVerified) {
+            let advice = self.advice(Diagnosis::after_failover(self));
+            let state = if is_unfinished { "begun" } else { "finished" };
+            return vec![
+                format!("A failback to Kafka has {state}. A failover does not undo it."),
+                advice_line(&advice.text, advice.action.as_ref()),
+            ];
+        }
+        let set = self.topics_with_notice(Cause::Fence);
+        let pending = self.topics_with_notice(Cause::FencePending);
+        let fences = topics.iter().map(|topic| {
+            if set.contains(topic) {
+                FenceState::Set
+            } else if pending.contains(topic) {
+                FenceState::Pending
+            } else {
+                FenceState::Impossible
+            }
+        });
+        let steps = NextSteps {
+            mirror: self.mirror,
+            clients: &self.clients,
+            loss: Some(&self.recorded_loss),
+            is_salvaged: self.is_salvaged(),
+        };
+        steps.list(&Vec::from_iter(fences))
+    }
+}
