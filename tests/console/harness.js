@@ -39,8 +39,8 @@ const browser = await chromium.launch({
 
 /** @type {string[]} Script errors, policy violations and requests to other hosts. */
 const faults = [];
-/** @type {Page | undefined} */
-let latest;
+/** @type {Page[]} */
+const pages = [];
 
 /** A browser profile, with its own cookies. */
 export async function newProfile() {
@@ -50,7 +50,7 @@ export async function newProfile() {
   context.on('dialog', (it) => faults.push(`a script opened a dialog: ${it.message()}`));
   context.on('console', (it) => it.type() === 'error' && !it.text().startsWith('Failed to load resource') && faults.push(it.text()));
   context.on('request', (it) => world.consoles.some((url) => it.url().startsWith(url)) || faults.push(it.url()));
-  context.on('page', (page) => (latest = page));
+  context.on('page', (page) => pages.push(page));
   if (TARN_CONSOLE_LIVE_FILES) {
     await context.route(/\.(js|css|svg)$/, (route) => {
       const file = `../../crates/console/web${new URL(route.request().url()).pathname}`;
@@ -91,7 +91,8 @@ export async function run(steps) {
       assert.deepEqual(faults, []);
     } catch (error) {
       console.error(`Step ${step.name} failed:`, error, faults);
-      if (latest && !latest.isClosed()) console.error(await latest.locator('body').innerText());
+      const latest = pages.findLast((page) => !page.isClosed());
+      if (latest) console.error(await latest.locator('body').innerText());
       process.exit(1);
     }
   }

@@ -13,6 +13,16 @@ const TOPICS = { orders: 3, payments: 1, clicks: 2, [LONG_TOPIC]: 1 };
 const credentials = (password) => 'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config='
   + `org.apache.kafka.common.security.plain.PlainLoginModule required username="mirror" password="${password}";`;
 
+async function fillSource() {
+  for (const [topic, partitions] of Object.entries(TOPICS)) {
+    await ask('kafka', 'create_topic', { topic, partitions, configs: {} });
+    await ask('kafka', 'produce', { topic, partitions, count: 60, size: 100, props: {} });
+  }
+  for (const group of ['billing', HOSTILE]) await ask('kafka', 'commit_offset', { group, topic: 'orders', offset: 7 });
+}
+
+// It runs during the login.
+const filled = fillSource();
 const ann = await newProfile();
 let page = await ann.newPage();
 
@@ -27,6 +37,19 @@ const see = (where, text) => where.getByText(text).filter({ visible: true }).fir
  * @param {string} name
  */
 const click = (where, name) => where.getByRole('button', { name, exact: true }).first().click();
+
+/**
+ * Opens the dialog of an action in the menu, which has those that are not advised.
+ * @param {Page} tab
+ * @param {string} label
+ */
+async function choose(tab, label) {
+  await tab.getByText('Actions', { exact: true }).click();
+  await click(tab.locator('.menu'), `${label}…`);
+}
+
+/** The labels of the highlighted buttons. */
+const advised = () => page.locator('main button:is(.primary, .danger)').allInnerTexts();
 
 /** @param {string} name */
 const follow = (name) => page.getByRole('link', { name, exact: true }).click();
@@ -43,18 +66,16 @@ async function logIn(tab, user, password = world.password) {
 }
 
 /**
- * Opens the dialog of an action and returns it with its preview.
+ * Returns the open dialog with its preview.
  * @param {Page} tab
- * @param {string} label
  * @param {string} [topics] All if absent.
  */
-async function preview(tab, label, topics) {
-  await click(tab, `${label}…`);
+async function preview(tab, topics) {
   const dialog = tab.getByRole('dialog');
   await dialog.getByLabel('All topics').setChecked(!topics);
   if (topics) await dialog.getByLabel('Topics, separated').fill(topics);
   await click(dialog, 'Preview');
-  await see(dialog, 'Equivalent command');
+  await dialog.getByRole('button', { name: 'Options' }).waitFor();
   return dialog;
 }
 
@@ -100,11 +121,7 @@ async function loginIsRequired() {
 }
 
 async function createAndAdd() {
-  for (const [topic, partitions] of Object.entries(TOPICS)) {
-    await ask('kafka', 'create_topic', { topic, partitions, configs: {} });
-    await ask('kafka', 'produce', { topic, partitions, count: 60, size: 100, props: {} });
-  }
-  for (const group of ['billing', HOSTILE]) await ask('kafka', 'commit_offset', { group, topic: 'orders', offset: 7 });
+  await filled;
   await click(page, 'Create mirror…');
   const dialog = page.getByRole('dialog');
   await dialog.getByLabel('Name').fill('prod');
@@ -117,14 +134,20 @@ async function createAndAdd() {
   await click(dialog, 'Back');
   assert.equal(await dialog.getByLabel('Bootstrap servers').inputValue(), world.source);
   assert.equal(await dialog.getByLabel('More configs').inputValue(), credentials('wrong'));
-  await dialog.getByLabel('More configs').fill(`mirror.groups.include=.*\n${credentials('source-secret')}`);
+  await dialog.getByLabel('More configs').fill(`mirror.groups.include=.*\nmirror.failover.consistent=true\n${credentials('source-secret')}`);
   await click(dialog, 'Preview');
   await see(dialog, `tarn mirror create prod --source ${world.source} --config-file`);
   await complete('Create mirror', 'The mirror was created');
-  await preview(page, 'Add topics', Object.keys(TOPICS).join(' '));
+  await click(page.locator('.verdict'), 'Add topics…');
+  await dialog.getByLabel('orders', { exact: true }).check();
+  assert.equal(await dialog.getByLabel('Topics, separated').inputValue(), 'orders');
+  await click(dialog, 'Select all 4');
+  await look(page, 'add');
+  await click(dialog, 'Preview');
   await complete('Add topics', 'The topics are being mirrored');
   await see(page, 'Mirror prod is up to date with its source');
   await see(page, 'Ready for a failover');
+  assert.deepEqual(await advised(), []);
   await look(page, 'overview');
 }
 
@@ -136,7 +159,7 @@ async function namesStayText() {
   await page.getByText(HOSTILE, { exact: true }).click();
   await see(page.getByRole('listitem').filter({ hasText: HOSTILE }), /^Synced$/);
   await look(page, 'groups');
-  await click(page, 'Add topics…');
+  await choose(page, 'Add topics');
   const dialog = page.getByRole('dialog');
   await dialog.getByLabel('Topics, separated').fill('<img/src=x/onerror=alert(1)>');
   await click(dialog, 'Preview');
@@ -147,7 +170,6 @@ async function namesStayText() {
 
 /** @param {string} password */
 async function setPassword(password) {
-  await click(page, 'Edit mirror…');
   const dialog = page.getByRole('dialog');
   await dialog.getByLabel('SASL user').fill('mirror');
   await dialog.getByLabel('Its password').fill(password);
@@ -155,19 +177,34 @@ async function setPassword(password) {
   await see(dialog.getByRole('row').filter({ hasText: 'sasl.jaas.config' }), '(hidden)');
   await look(page, 'edit');
   await click(dialog, 'Preview');
-  await see(dialog, 'tarn mirror config prod --config-file');
+  await see(dialog, /tarn mirror config prod .*--config-file/);
   await complete('Edit mirror', 'The mirror was changed');
 }
 
 async function aWrongPasswordIsNoDisaster() {
+  const alias = world.source.replace('localhost', '127.0.0.1');
+  await choose(page, 'Edit mirror');
+  await page.getByLabel('Bootstrap servers').fill(`${world.source},${alias}`);
+  await click(page, 'Preview');
+  await see(page.getByRole('alert'), 'Enter the user and the password again');
+  const plan = await api(page, 'plans', { action: 'configure', mirror: 'prod', source: alias });
+  assert.match(plan.warnings.join(), /stored credentials/);
   await setPassword('wr"ong');
   await see(page, 'The source of mirror prod is up, but the mirror cannot authenticate');
   await look(page, 'rejected');
-  const dialog = await preview(page, 'Fail over');
+  assert.deepEqual(await advised(), ['Edit mirror…']);
+  await choose(page, 'Fail over');
+  await page.getByText('More options').click();
+  assert.ok(await page.getByLabel('Consistent').isChecked());
+  await page.getByLabel('Consistent').uncheck();
+  const dialog = await preview(page);
+  await see(dialog, 'This makes 4 topics writable here.');
   await see(dialog, 'That is no reason to fail over');
   await see(dialog, 'tarn mirror promote waits for them');
   await look(page, 'needless-failover');
   await click(dialog, 'Cancel');
+  await click(page, 'Edit mirror…');
+  await page.getByLabel('Bootstrap servers').fill(world.source);
   await setPassword('source-secret');
   await see(page, 'Mirror prod is up to date with its source');
 }
@@ -183,20 +220,24 @@ async function problemsComeFirst() {
   await look(page, 'topics');
   await page.getByRole('searchbox').fill('ORDER');
   await page.getByRole('link', { name: 'payments' }).waitFor({ state: 'detached' });
+  await click(page, 'Select all 1');
+  await see(page, '2 topics selected');
   await follow('orders');
   await see(page.getByRole('row').nth(3), /^20$/);
-  await preview(page, 'Resume');
+  await click(page.locator('.verdict'), 'Resume…');
   await complete('Resume', 'being mirrored again');
 }
 
 async function verifyAndDrill() {
   await follow('Verify and drill');
-  await preview(page, 'Verify');
+  await click(page, 'Verify…');
+  await preview(page);
   await complete('Verify', 'No difference.');
   await click(page, 'Your latest result');
   await see(page, /Compared .* in 7 partitions/);
   await page.keyboard.press('Escape');
-  await preview(page, 'Start drill', 'orders');
+  await click(page, 'Start drill…');
+  await preview(page, 'orders');
   await complete('Start drill', 'The drill is ready');
   await page.getByRole('cell', { name: 'drill.', exact: true }).waitFor();
   await look(page, 'verify');
@@ -209,7 +250,7 @@ async function verifyAndDrill() {
 async function restore() {
   await follow('Restore');
   await see(page, 'No restore points are being taken');
-  await click(page, 'Edit mirror…');
+  await choose(page, 'Edit mirror');
   const dialog = page.getByRole('dialog');
   await dialog.getByLabel('Configs to set').fill('mirror.archive.retention.ms=600000\nmirror.archive.point.interval.ms=500');
   await click(dialog, 'Preview');
@@ -231,9 +272,16 @@ async function restore() {
 
 async function undoADeletion() {
   await ask('kafka', 'delete_records', { topic: LONG_TOPIC, before: 60 });
-  await see(page, 'If that was a mistake');
-  await click(page, 'Undo…');
+  await see(page, 'If it was a mistake');
+  assert.deepEqual(await advised(), ['Undo…']);
+  await look(page, 'deletion');
+  await click(page, 'Restore…');
   const dialog = page.getByRole('dialog');
+  assert.equal(await dialog.getByLabel('Topics, separated').inputValue(), LONG_TOPIC);
+  const { undo } = (await api(page, 'mirrors')).mirrors[0].verdict;
+  assert.equal(Date.parse(`${await dialog.getByLabel('Time (UTC)').inputValue()}Z`), undo.sinceMs);
+  await click(dialog, 'Cancel');
+  await click(page, 'Undo…');
   await dialog.getByLabel('Client properties').fill(credentials('source-secret'));
   await click(dialog, 'Preview');
   await see(dialog, /tarn mirror undo prod audit\.x+ --since/);
@@ -245,7 +293,12 @@ async function undoADeletion() {
 }
 
 async function closeTheTabDuringAPromote() {
-  const dialog = await preview(page, 'Promote', 'clicks');
+  await choose(page, 'Promote');
+  await page.getByText('More options').click();
+  await page.getByLabel('Abort transactions').check();
+  const dialog = await preview(page, 'clicks');
+  await see(dialog, 'tarn mirror promote prod clicks --abort-transactions');
+  await look(page, 'promote');
   await dialog.getByLabel('to confirm').fill('prod');
   await click(dialog, 'Promote');
   await dialog.getByRole('button', { name: 'Close' }).waitFor();
@@ -258,7 +311,7 @@ async function permissionsAreTheBrokers() {
   await tab.goto(world.consoles[0]);
   await logIn(tab, 'nobody');
   await see(tab, 'no mirror that you are allowed to describe');
-  for (const path of ['check', 'groups', 'history', 'topics', 'drills']) {
+  for (const path of ['check', 'groups', 'history', 'topics', 'drills', 'source-topics', 'samples', 'report']) {
     const { status } = await api(tab, `mirrors/prod/${path}`);
     assert.ok([403, 404].includes(status), `${path}: ${status}`);
   }
@@ -272,10 +325,13 @@ async function permissionsAreTheBrokers() {
   await logIn(tab, '<b>viewer</b>');
   await see(tab, '<b>viewer</b>');
   assert.deepEqual((await api(tab, 'jobs')).jobs, []);
-  const dialog = await preview(tab, 'Fail over', 'orders');
+  await choose(tab, 'Fail over');
+  await tab.getByText('More options').click();
+  await tab.getByLabel('Consistent').uncheck();
+  const dialog = await preview(tab, 'orders');
   await see(dialog, 'You lack the ALTER permission on mirror prod');
   assert.ok(await dialog.getByRole('button', { name: 'Fail over', exact: true }).isDisabled());
-  const plan = await api(tab, 'plans', { action: 'failover', mirror: 'prod', topics: ['orders'] });
+  const plan = await api(tab, 'plans', { action: 'failover', mirror: 'prod', topics: ['orders'], consistent: false });
   await api(tab, 'jobs', { plan: plan.id, confirmation: 'prod' });
   await look(tab, 'denied');
   await tab.goto(`${world.consoles[0]}#/jobs`);
@@ -299,6 +355,26 @@ async function thePromoteHasCompleted() {
   await see(page, '2 failed over');
 }
 
+async function aNewTabShowsTheHistory() {
+  const chart = page.getByRole('img', { name: 'RPO' });
+  await see(page, 'target 60 s');
+  await chart.locator('.line[d^=M]').waitFor({ state: 'attached' });
+  const [quarter] = await Promise.all([page.waitForResponse(/samples\?rangeMs=7776000000/), click(page, '90 days')]);
+  assert.ok((await quarter.json()).samples.some((sample) => sample.rpoMs !== null));
+  await look(page, 'quarter');
+  await click(page, 'Live');
+  await page.getByText('target 60 s').waitFor({ state: 'detached' });
+  await chart.locator('.unknown').waitFor();
+  const [report] = await Promise.all([ann.waitForEvent('page'), follow('Report')]);
+  await see(report.locator('h1'), 'prod');
+  for (const name of ['Recovery point', 'Outages', 'Drills', 'Verifications', 'Restorable times']) await see(report.locator('h2'), name);
+  await report.locator('svg#rpo').waitFor();
+  assert.equal(await report.locator('script').count(), 0);
+  assert.equal(await report.locator('.figures').first().evaluate((element) => getComputedStyle(element).display), 'grid');
+  await look(report, 'report');
+  await report.close();
+}
+
 async function theSourceAndThisNodeDie() {
   await ask('kafka', 'kill');
   await see(page, 'The source of mirror prod has been unreachable since');
@@ -307,26 +383,50 @@ async function theSourceAndThisNodeDie() {
   await look(page, 'stale');
   await page.goto(world.consoles[1]);
   await logIn(page, 'ann');
-  await see(page, 'Brokers that are down: 1');
-  await see(page, /A failover of all topics would lose .*whatever the source accepted after/);
+  await follow('Brokers');
+  await see(page.getByRole('row').nth(1), 'Down');
+  await see(page.getByRole('row').nth(2), 'Running');
+  await look(page, 'brokers');
+  await follow('Mirrors');
+  await page.locator('.more:not([open])').getByText('Brokers that are down: 1').first().waitFor({ state: 'attached' });
+  await see(page, /would lose .*whatever the source accepted after/);
+  await see(page, /^tarn mirror failover prod --all$/);
+  assert.deepEqual(await advised(), ['Fail over…']);
   await look(page, 'disaster');
 }
 
 async function failOver() {
-  const dialog = await preview(page, 'Fail over');
-  await see(dialog, 'tarn mirror failover prod --all');
+  await click(page, 'Fail over…');
+  const dialog = page.getByRole('dialog');
+  await see(dialog, `Cluster ${(await api(page, 'session')).clusterId} at localhost:`);
+  await see(dialog, 'This makes 3 topics writable here, with whole transactions only.');
+  assert.equal(await dialog.locator('.loss').count(), 1);
+  assert.ok(await dialog.locator('.note').count() <= 1);
+  await look(page, 'failover');
+  await click(dialog, 'Options');
+  await dialog.getByText('More options').click();
+  await dialog.getByLabel('Offset gap').fill('10');
+  await look(page, 'failover-options');
+  await click(dialog, 'Preview');
+  await dialog.getByText(/^Details/).click();
+  await see(dialog, /tarn mirror failover prod --all .*--offset-gap 10/);
   const confirm = dialog.getByRole('button', { name: 'Fail over', exact: true });
   await dialog.getByLabel('to confirm').fill('pro');
   assert.ok(await confirm.isDisabled());
   await dialog.getByLabel('to confirm').fill('prod');
-  await look(page, 'failover');
+  await look(page, 'failover-details');
   await complete('Fail over', 'The topics have failed over');
   await see(page, 'Mirror prod has failed over, and its topics accept writes');
   await see(page, 'The failover lost nothing');
   await ask('tarn', 'produce', { topic: 'orders', partitions: 3, count: 3, size: 10, props: {} });
-  assert.equal((await ask('tarn', 'offset', { topic: 'orders', partition: 0, at: 'latest' })).offset, 21);
+  assert.equal((await ask('tarn', 'offset', { topic: 'orders', partition: 0, at: 'latest' })).offset, 31);
+  await ask('tarn', 'create_topic', { topic: 'local', partitions: 1, configs: {} });
+  await Promise.all([ask('kafka', 'restart'), readStepsAndHistory()]);
+}
+
+async function readStepsAndHistory() {
   await follow('Details');
-  await see(page, /Restart the applications with bootstrap.servers=localhost:\d+/);
+  await see(page, /Restart the applications with bootstrap.servers=.* or localhost:\d+.* \(listener USERS\)/);
   await look(page, 'failed-over');
   await follow('History');
   await page.getByLabel('Kind of events').selectOption('Commands');
@@ -336,14 +436,15 @@ async function failOver() {
 }
 
 async function failBack() {
-  await ask('kafka', 'restart');
   await click(page, 'Fail back…');
   const dialog = page.getByRole('dialog');
   await dialog.getByLabel('Resume mirroring').check();
+  await dialog.getByText('More options').click();
+  await dialog.getByLabel('Keep offsets').check();
   await dialog.getByLabel('Client properties for Kafka').fill(credentials('source-secret'));
   await look(page, 'failback-options');
   await click(dialog, 'Preview');
-  await see(dialog, 'tarn mirror failback prod --all --resume-mirroring --to-command-config');
+  await see(dialog, 'tarn mirror failback prod --all --resume-mirroring --keep-offsets --to-command-config');
   await see(dialog, 'Still to copy to Kafka');
   await dialog.getByLabel('to confirm').fill('prod');
   await look(page, 'failback');
@@ -352,13 +453,14 @@ async function failBack() {
   await see(dialog, /\d+ of \d+ /);
   await look(page, 'failback-progress');
   await see(dialog, 'Copied and verified 3 records');
+  await see(dialog, 'Topic local: it exists only on Tarn');
   await look(page, 'failed-back');
   await click(dialog, 'Close');
   await see(page, 'Mirror prod is up to date with its source');
-  assert.equal((await ask('kafka', 'offset', { topic: 'orders', partition: 0, at: 'latest' })).offset, 21);
+  assert.equal((await ask('kafka', 'offset', { topic: 'orders', partition: 0, at: 'latest' })).offset, 31);
 }
 
 await run([
   loginIsRequired, createAndAdd, namesStayText, aWrongPasswordIsNoDisaster, problemsComeFirst, verifyAndDrill, restore, undoADeletion,
-  closeTheTabDuringAPromote, permissionsAreTheBrokers, thePromoteHasCompleted, theSourceAndThisNodeDie, failOver, failBack,
+  closeTheTabDuringAPromote, permissionsAreTheBrokers, thePromoteHasCompleted, aNewTabShowsTheHistory, theSourceAndThisNodeDie, failOver, failBack,
 ]);

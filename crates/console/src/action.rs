@@ -1,7 +1,11 @@
 //! What a user can ask the console to do.
 
+use std::collections::HashSet;
+
 use serde::{Deserialize, Serialize};
-use tarn_admin::{DEFAULT_DRILL_PREFIX, DEFAULT_RESTORE_PREFIX, Topics, check_pattern};
+use tarn_admin::{DEFAULT_DRILL_PREFIX, DEFAULT_RESTORE_PREFIX, Topics};
+use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
+use tarn_mirror_model::config::patterns::Patterns;
 use tarn_security::properties_file;
 
 use crate::error::ApiError;
@@ -22,6 +26,8 @@ pub(crate) enum Verb {
     Undo,
     Promote,
     Failover,
+    Salvage,
+    Unfence,
     Failback,
 }
 
@@ -31,6 +37,8 @@ pub(crate) enum Verb {
 pub(crate) enum FailbackOption {
     ResumeMirroring,
     ReconcileTables,
+    DeleteLostRecords,
+    CopyNewTopics,
     CopyConfigs,
     CopyAcls,
     AcceptRemoval,
@@ -68,8 +76,14 @@ pub(crate) struct ActionRequest {
     pub(crate) since_ms: Option<i64>,
     /// An undo to a time keeps the values with timestamps after this one.
     pub(crate) keep_after_ms: Option<i64>,
+    /// Without this field or the next two, a failover follows the mirror's configs.
+    pub(crate) consistent: Option<bool>,
+    pub(crate) fence: Option<bool>,
+    pub(crate) offset_gap: Option<i32>,
+    /// Without it, a failback follows the choice of an earlier run.
+    pub(crate) keep_offsets: Option<bool>,
     #[serde(default)]
-    pub(crate) consistent: bool,
+    pub(crate) abort_transactions: bool,
     #[serde(default)]
     pub(crate) force: bool,
 }
@@ -107,7 +121,11 @@ impl ActionRequest {
             ("timeMs", self.time_ms.is_some(), is(&[Restore, Undo])),
             ("sinceMs", self.since_ms.is_some(), is(&[Undo])),
             ("keepAfterMs", self.keep_after_ms.is_some(), is(&[Undo])),
-            ("consistent", self.consistent, is(&[Failover])),
+            ("consistent", self.consistent == Some(true), is(&[Failover])),
+            ("fence", self.fence.is_some(), is(&[Failover, Promote])),
+            ("offsetGap", self.offset_gap.is_some(), is(&[Failover])),
+            ("keepOffsets", self.keep_offsets.is_some(), is(&[Failback])),
+            ("abortTransactions", self.abort_transactions, is(&[Promote])),
             ("force", self.force, is(&[Drill, Promote, Restore, Undo])),
         ] {
             if is_set && !applies {
@@ -115,6 +133,10 @@ impl ActionRequest {
                     "This action does not take {field}"
                 )));
             }
+        }
+        if !(0..=OFFSET_GAP_MAX).contains(&self.offset_gap.unwrap_or(0)) {
+            let message = format!("The offset gap must be between 0 and {OFFSET_GAP_MAX}");
+            return Err(ApiError::usage(message));
         }
         if self.user.is_some() != self.password.is_some() {
             return Err(ApiError::usage("Specify both a user and a password"));
@@ -133,7 +155,8 @@ impl ActionRequest {
             (true, true, false) => Ok(Topics::All),
             (false, false, false) => Ok(Topics::Names(self.topics.clone())),
             (false, false, true) => {
-                self.topics.iter().try_for_each(|it| check_pattern(it))?;
+                // As at a broker, all patterns share one limit on their compiled size.
+                Patterns::new(&self.topics).map_err(|error| ApiError::usage(error.to_string()))?;
                 Ok(Topics::Patterns(self.topics.clone()))
             }
             _ => Err(ApiError::usage("Specify either some topics or all")),
@@ -147,11 +170,14 @@ impl ActionRequest {
             let (line, message) = (error.line, error.message);
             ApiError::usage(format!("Line {line} of the configs: {message}"))
         })?;
-        let mut properties: Vec<(String, String)> = Vec::new();
-        for entry in entries {
-            properties.retain(|(key, _)| *key != entry.key);
-            properties.push((entry.key, entry.value));
+        let mut seen = HashSet::new();
+        let mut properties = Vec::new();
+        for entry in entries.into_iter().rev() {
+            if seen.insert(entry.key.clone()) {
+                properties.push((entry.key, entry.value));
+            }
         }
+        properties.reverse();
         Ok(properties)
     }
 
@@ -164,5 +190,24 @@ impl ActionRequest {
             Verb::Restore => DEFAULT_RESTORE_PREFIX,
             _ => DEFAULT_DRILL_PREFIX,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// With quadratic time, this would not end.
+    #[test]
+    fn the_last_value_of_a_key_counts_among_many() {
+        let others = String::from_iter((0..300_000).map(|key| format!("{key}\n")));
+        let config = format!("a=1\n{others}a=2");
+        let request = json!({"action": "configure", "mirror": "m", "config": config});
+        let request: ActionRequest = serde_json::from_value(request).unwrap();
+        let properties = request.properties().unwrap();
+        assert_eq!(properties.len(), 300_001);
+        assert_eq!(properties[300_000], ("a".into(), "2".into()));
     }
 }

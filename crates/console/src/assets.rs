@@ -34,6 +34,11 @@ const FILES: &[(&str, &str)] = files![
     "reports.js",
     "jobs.js",
     "dialog.js",
+    "options.js",
+    "picker.js",
+    "failover.js",
+    "trends.js",
+    "cluster.js",
     "verbs.js",
     "verdict.js",
 ];

@@ -1,7 +1,8 @@
 //! The `tarn mirror` command that is equivalent to an action.
 
 use crate::action::FailbackOption::{
-    AcceptRemoval, CopyAcls, CopyConfigs, ReconcileTables, ResumeMirroring,
+    AcceptRemoval, CopyAcls, CopyConfigs, CopyNewTopics, DeleteLostRecords, ReconcileTables,
+    ResumeMirroring,
 };
 use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
@@ -29,11 +30,14 @@ fn subcommand(verb: Verb) -> &'static str {
         Verb::Undo => "undo",
         Verb::Promote => "promote",
         Verb::Failover => "failover",
+        Verb::Salvage => "salvage",
+        Verb::Unfence => "unfence",
         Verb::Failback => "failback",
     }
 }
 
 fn flags(it: &ActionRequest) -> impl Iterator<Item = String> + use<> {
+    let is_promote = it.action == Verb::Promote;
     let flags = [
         // These two apply to all topics by default.
         (
@@ -41,10 +45,22 @@ fn flags(it: &ActionRequest) -> impl Iterator<Item = String> + use<> {
             it.all && !matches!(it.action, Verb::Verify | Verb::Drill),
         ),
         ("--regex", it.regex),
-        ("--consistent", it.consistent),
+        ("--consistent", it.consistent == Some(true)),
+        (
+            "--consistent=false",
+            it.action == Verb::Failover && it.consistent == Some(false),
+        ),
+        ("--fence", !is_promote && it.fence == Some(true)),
+        ("--fence=false", !is_promote && it.fence == Some(false)),
+        ("--no-fence", is_promote && it.fence == Some(false)),
+        ("--abort-transactions", it.abort_transactions),
         ("--force", it.force),
         ("--resume-mirroring", it.has(ResumeMirroring)),
         ("--reconcile-tables", it.has(ReconcileTables)),
+        ("--delete-lost-records", it.has(DeleteLostRecords)),
+        ("--keep-offsets", it.keep_offsets == Some(true)),
+        ("--keep-offsets=false", it.keep_offsets == Some(false)),
+        ("--copy-new-topics", it.has(CopyNewTopics)),
         ("--copy-configs", it.has(CopyConfigs)),
         ("--copy-acls", it.has(CopyAcls)),
         ("--accept-removal", it.has(AcceptRemoval)),
@@ -79,7 +95,9 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
     let topic_configs = it.properties().ok().filter(|_| it.action == Verb::Restore);
     let topic_configs = topic_configs.iter().flatten();
     let topic_configs = Vec::from_iter(topic_configs.map(|(key, value)| format!("{key}={value}")));
+    let offset_gap = it.offset_gap.map(|gap| gap.to_string());
     let values = [
+        ("--offset-gap", offset_gap.as_deref()),
         ("--to", time.as_deref()),
         ("--since", since.as_deref()),
         ("--keep-after", keep_after.as_deref()),

@@ -1,7 +1,9 @@
 //! The plans that create a mirror and change its configs.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
-use tarn_admin::{Admin, ConfigChange, ErrorKind};
+use tarn_admin::{Admin, ConfigChange, ErrorKind, comma_list};
 use tarn_mirror_model::config::BOOTSTRAP_SERVERS;
 use tarn_mirror_model::config::unknown::is_harmless;
 use tarn_security::sasl::{Mechanism, jaas_with_password};
@@ -11,6 +13,7 @@ use crate::error::ApiError;
 use crate::json::first;
 
 const MECHANISM: &str = "sasl.mechanism";
+const LOGIN: &str = "sasl.jaas.config";
 
 type Configs = Vec<(String, String)>;
 
@@ -61,7 +64,7 @@ pub(crate) async fn alter(
         let jaas = jaas.ok_or_else(|| {
             ApiError::usage("A password needs sasl.mechanism=PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
         })?;
-        set(&mut configs, "sasl.jaas.config", jaas);
+        set(&mut configs, LOGIN, jaas);
     }
     if configs.is_empty() && request.unset.is_empty() {
         return Err(ApiError::usage("Specify a config to set or to delete"));
@@ -76,12 +79,73 @@ pub(crate) async fn alter(
     admin
         .check_altered_patterns(mirror, &configs, &request.unset)
         .await?;
-    let preview = json!({"configs": names(&configs), "unset": first(&request.unset)});
-    let set = (configs.into_iter()).map(|(key, value)| ConfigChange::Set(key, value));
+    let moves_login = moves_login(admin, request, &configs).await?;
+    if moves_login {
+        admin.events().warn(
+            "The mirror will log in at the new address with its stored credentials. With PLAIN, \
+             that sends the password there.",
+        );
+    }
+    let preview = json!({
+        "configs": names(&configs),
+        "unset": first(&request.unset),
+        "movesLogin": moves_login,
+    });
+    let set = (configs.iter().cloned()).map(|(key, value)| ConfigChange::Set(key, value));
     let unset = request.unset.iter().cloned().map(ConfigChange::Unset);
     let changes = Vec::from_iter(set.chain(unset));
     admin.alter_config(mirror, changes.clone(), true).await?;
+    let set = configs.into_iter().map(|(key, value)| (key, Some(value)));
+    let unset = request.unset.iter().map(|key| (key.clone(), None));
+    let values = Vec::from_iter(set.chain(unset));
+    for effect in admin.config_effects(mirror, &values).await {
+        admin.events().warn(effect.text);
+    }
     Ok((changes, preview))
+}
+
+/// Makes the previewed changes.
+pub(crate) async fn run(
+    admin: &Admin,
+    mirror: &str,
+    changes: &[ConfigChange],
+) -> Result<(), ApiError> {
+    admin.alter_config(mirror, changes.to_vec(), false).await?;
+    let sets_address = |change: &ConfigChange| match change {
+        ConfigChange::Set(key, _) => key == BOOTSTRAP_SERVERS,
+        _ => false,
+    };
+    if changes.iter().any(sets_address) {
+        admin.warn_of_wrong_address(mirror).await;
+    }
+    Ok(())
+}
+
+/// Whether the change adds an address of the source, and keeps a stored login.
+async fn moves_login(
+    admin: &Admin,
+    request: &ActionRequest,
+    configs: &Configs,
+) -> Result<bool, ApiError> {
+    let mut changed = configs.iter().map(|(key, _)| key).chain(&request.unset);
+    if changed.any(|key| key == LOGIN) {
+        return Ok(false);
+    }
+    let Some((_, servers)) = configs.iter().find(|(key, _)| key == BOOTSTRAP_SERVERS) else {
+        return Ok(false);
+    };
+    let rows = match admin.config_rows(&request.mirror).await {
+        // A user may be allowed to alter configs but not to read them.
+        Err(error) if error.is_denial() => return Ok(true),
+        rows => rows?,
+    };
+    let stored = |key: &str| rows.iter().find(|row| row.key == key && row.is_set);
+    let known = stored(BOOTSTRAP_SERVERS).and_then(|row| row.value.as_deref());
+    let known = BTreeSet::from_iter(comma_list(known.unwrap_or_default()));
+    let is_new = comma_list(servers)
+        .iter()
+        .any(|server| !known.contains(server));
+    Ok(is_new && stored(LOGIN).is_some())
 }
 
 /// The mechanism that the mirror has once `configs` are set.

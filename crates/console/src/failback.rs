@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tarn_admin::failback::{
-    FailbackOptions, FailbackReport, INCOMPLETE_STANDBY, PartitionFailback,
+    FailbackOptions, FailbackReport, INCOMPLETE_STANDBY, PartitionFailback, StateItem, StateKind,
 };
 use tarn_admin::{AdminError, Cancellation, Events, Topics};
 use tarn_security::Credentials;
@@ -23,6 +23,8 @@ use crate::json::first;
 pub(crate) const PREVIEW_TIME_MAX: Duration = Duration::from_secs(45);
 /// Previews and failbacks at a time. Each holds batches and tables in the node's memory.
 const RUNNING_MAX: usize = 2;
+/// The summary of a deletion, and its first partitions.
+const DELETION_NOTES_MAX: usize = 7;
 
 /// What the failbacks of one node share.
 #[derive(Clone)]
@@ -40,6 +42,8 @@ pub(crate) struct FailbackPlan {
     mirror: String,
     topics: Topics,
     options: FailbackOptions,
+    /// The topics that the preview has left behind. The job does not select them.
+    unselected: Vec<StateItem>,
 }
 
 impl Failbacks {
@@ -64,6 +68,7 @@ impl Failbacks {
             mirror: request.mirror.clone(),
             topics: request.topics()?,
             options: self.options(request).await?,
+            unselected: Vec::new(),
         };
         let own = plan.clone();
         let preview = self.on_own_thread(async move || {
@@ -85,6 +90,9 @@ impl Failbacks {
             "failback": summary(&report),
         });
         plan.topics = Topics::Names(topics);
+        plan.unselected = report.left_behind;
+        plan.unselected
+            .retain(|item| item.kind == StateKind::Topic && item.name != "*");
         Ok((plan, preview))
     }
 
@@ -102,6 +110,9 @@ impl Failbacks {
             allowed_addresses: self.source_addresses.clone(),
             resume_mirroring: request.has(FailbackOption::ResumeMirroring),
             reconcile_tables: request.has(FailbackOption::ReconcileTables),
+            delete_lost_records: request.has(FailbackOption::DeleteLostRecords),
+            keep_offsets: request.keep_offsets,
+            copy_new_topics: request.has(FailbackOption::CopyNewTopics),
             copy_configs: request.has(FailbackOption::CopyConfigs),
             copy_acls: request.has(FailbackOption::CopyAcls),
             accept_removal: request.has(FailbackOption::AcceptRemoval),
@@ -143,10 +154,12 @@ impl FailbackPlan {
             let outcome = failback.run(&cancellation).await;
             Ok::<_, AdminError>((failback.report().await, outcome))
         });
-        let (result, outcome) = run.await??;
+        let (mut result, outcome) = run.await??;
+        result.left_behind.extend_from_slice(&self.unselected);
         let mut steps = Vec::new();
         if outcome.is_ok() && result.verified {
             steps.push(result.stored_offsets());
+            steps.extend(result.skip_remedy());
             steps.push(match result.resumed {
                 true => "Start the applications on Kafka.".to_owned(),
                 false => result.next_steps(&self.mirror),
@@ -164,7 +177,9 @@ impl FailbackPlan {
 
 fn summary(report: &FailbackReport) -> Value {
     let mut warnings = report.warnings();
+    warnings.extend(report.deletion_notes().into_iter().take(DELETION_NOTES_MAX));
     if !report.verified {
+        warnings.extend(report.skip_warning());
         warnings.extend(report.padding_notes());
     }
     json!({

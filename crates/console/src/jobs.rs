@@ -204,7 +204,7 @@ impl Jobs {
             action: plan.request.action,
             mirror: plan.request.mirror.clone(),
             state: State::Running,
-            consistent: plan.request.consistent,
+            consistent: plan.is_consistent(),
             cancellable: plan.is_cancellable(),
             started_ms: now_ms(),
             ended_ms: None,

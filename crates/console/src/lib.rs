@@ -6,6 +6,7 @@
 
 mod action;
 mod assets;
+mod audit;
 mod client;
 mod command;
 mod configure;
@@ -17,6 +18,7 @@ mod json;
 mod plan;
 mod reports;
 mod routes;
+mod salvage;
 mod sessions;
 mod status;
 mod undo;

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tarn_admin::{
     Action, Admin, AdminError, Cancellation, ChangePlan, ConfigChange, DrillTopic, ErrorKind,
-    Events, Limits, PromoteOptions, PromotePlan, RestoreOptions, RestorePlan, TopicChange, Topics,
-    VerifyOptions,
+    Events, FailoverOverrides, Limits, PromoteOptions, PromotePlan, RestoreOptions, RestorePlan,
+    TopicChange, Topics, VerifyOptions,
 };
 use tarn_wire::Uuid;
 
@@ -17,9 +17,9 @@ use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
 use crate::error::ApiError;
 use crate::failback::{FailbackPlan, Failbacks};
-use crate::json::first;
+use crate::json::{first, merged};
 use crate::undo::UndoPlan;
-use crate::{configure, reports};
+use crate::{configure, reports, salvage};
 
 /// Plans that a session keeps.
 const PLANS_MAX: usize = 4;
@@ -36,6 +36,8 @@ enum Work {
     Change(Box<ChangePlan>),
     Promote(Box<PromotePlan>),
     Failback(Box<FailbackPlan>),
+    Salvage(Topics),
+    Unfence(Topics),
     Verify(Topics),
     Drill(BTreeSet<String>),
     DeleteDrill(Vec<DrillTopic>),
@@ -114,7 +116,12 @@ impl Plan {
             Verb::Add => change(admin, &request, Action::Add).await?,
             Verb::Pause => change(admin, &request, Action::Pause).await?,
             Verb::Resume => change(admin, &request, Action::Resume).await?,
-            Verb::Failover => change(admin, &request, Action::Failover).await?,
+            Verb::Failover => failover(admin, &request).await?,
+            Verb::Salvage => {
+                let (topics, preview) = salvage::preview(admin, &request).await?;
+                (Work::Salvage(topics), preview)
+            }
+            Verb::Unfence => unfence(admin, &request).await?,
             Verb::Promote => promote(admin, &request).await?,
             Verb::Restore => restore(admin, &request).await?,
             Verb::Verify => verify(admin, &request).await?,
@@ -136,11 +143,18 @@ impl Plan {
             Work::Promote(_) | Work::Failback(_) | Work::Undo(_) | Work::DeleteDrill(_) => true,
             Work::Create(_)
             | Work::Configure(_)
+            | Work::Salvage(_)
+            | Work::Unfence(_)
             | Work::Verify(_)
             | Work::Drill(_)
             | Work::Restore(_) => false,
         };
         is_irreversible.then_some(&self.request.mirror)
+    }
+
+    /// Whether it is a consistent failover, by the request or by the mirror's configs.
+    pub(crate) fn is_consistent(&self) -> bool {
+        matches!(&self.work, Work::Change(plan) if plan.change.consistent)
     }
 
     /// The other actions are a few requests, which a cancellation would leave half done.
@@ -150,6 +164,7 @@ impl Plan {
             Work::Promote(_)
                 | Work::Failback(_)
                 | Work::Undo(_)
+                | Work::Salvage(_)
                 | Work::Verify(_)
                 | Work::Drill(_)
                 | Work::Restore(_)
@@ -168,7 +183,7 @@ impl Plan {
         let admin = client.connect(events.clone()).await?;
         match &self.work {
             Work::Create(configs) => admin.create_mirror(mirror, configs.clone(), false).await?,
-            Work::Configure(changes) => admin.alter_config(mirror, changes.clone(), false).await?,
+            Work::Configure(changes) => configure::run(&admin, mirror, changes).await?,
             Work::Change(plan) => {
                 if !admin.is_preview_current(plan).await? {
                     return Err(changed_since_preview().into());
@@ -188,6 +203,11 @@ impl Plan {
             }
             Work::Failback(plan) => plan.run(events, cancellation.clone(), report).await?,
             Work::Undo(plan) => plan.run(events, cancellation.clone(), report).await?,
+            Work::Salvage(topics) => {
+                let salvage = salvage::run(&admin, mirror, topics, report);
+                cancellation.unless_aborted(salvage).await?;
+            }
+            Work::Unfence(topics) => admin.unfence(mirror, topics).await?,
             Work::Verify(topics) => {
                 let options = VerifyOptions {
                     rejects_failed: true,
@@ -224,10 +244,25 @@ impl Plan {
 type Planned = Result<(Work, Value), ApiError>;
 
 async fn change(admin: &Admin, request: &ActionRequest, action: Action) -> Planned {
-    let change = TopicChange {
+    let change = TopicChange::new(&request.mirror, action, request.topics()?);
+    preview_change(admin, change).await
+}
+
+async fn failover(admin: &Admin, request: &ActionRequest) -> Planned {
+    let overrides = FailoverOverrides {
         consistent: request.consistent,
-        ..TopicChange::new(&request.mirror, action, request.topics()?)
+        fence: request.fence,
+        offset_gap: request.offset_gap,
     };
+    let change = admin
+        .failover_change(&request.mirror, request.topics()?, overrides)
+        .await?;
+    let resolved = json!({"consistent": change.consistent, "fence": change.fence});
+    let (work, preview) = preview_change(admin, change).await?;
+    Ok((work, merged(preview, resolved)))
+}
+
+async fn preview_change(admin: &Admin, change: TopicChange) -> Planned {
     let mut plan = admin.plan(change).await?;
     plan.check()?;
     admin.preview(&mut plan, POINT_WAIT).await?;
@@ -241,6 +276,8 @@ async fn change(admin: &Admin, request: &ActionRequest, action: Action) -> Plann
 async fn promote(admin: &Admin, request: &ActionRequest) -> Planned {
     let options = PromoteOptions {
         force: request.force,
+        fence: request.fence != Some(false),
+        abort_transactions: request.abort_transactions,
         ..PromoteOptions::default()
     };
     let topics = request.topics()?;
@@ -248,6 +285,9 @@ async fn promote(admin: &Admin, request: &ActionRequest) -> Planned {
         .plan_promote(&request.mirror, &topics, options)
         .await?;
     plan.check()?;
+    for warning in plan.warnings() {
+        admin.events().warn(warning);
+    }
     if plan.is_committed {
         admin
             .events()
@@ -260,6 +300,13 @@ async fn promote(admin: &Admin, request: &ActionRequest) -> Planned {
         "loss": reports::loss(&admin.preview_promote(&plan).await),
     });
     Ok((Work::Promote(Box::new(plan)), preview))
+}
+
+async fn unfence(admin: &Admin, request: &ActionRequest) -> Planned {
+    let topics = request.topics()?;
+    let fenced = admin.fenced_topics(&request.mirror, &topics).await?;
+    let preview = json!({"topics": first(&fenced)});
+    Ok((Work::Unfence(Topics::Names(fenced)), preview))
 }
 
 async fn verify(admin: &Admin, request: &ActionRequest) -> Planned {

@@ -44,11 +44,14 @@ pub(crate) fn truncation(it: &TruncationPreview) -> Value {
 }
 
 pub(crate) fn change(it: &ChangeReport) -> Value {
+    let mut fences = Vec::from_iter(&it.fences);
+    fences.sort_by_key(|fence| fence.reason.is_none());
     let report = json!({
         "verdict": it.verdict,
         "nextSteps": it.next_steps,
         "topics": first(&it.topics),
         "unchanged": first(&it.unchanged),
+        "fences": first(fences),
         "failed": first(&it.failed),
         "loss": it.loss.as_ref().map(loss),
         "consistency": it.consistency.as_ref().map(consistency),

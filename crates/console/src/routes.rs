@@ -15,11 +15,12 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tarn_admin::check::CheckOptions;
-use tarn_admin::{Admin, EVENT_KINDS, Events, HistoryQuery, Topics};
+use tarn_admin::{Action, Admin, EVENT_KINDS, Events, HistoryQuery, TopicChange, Topics};
 use tarn_mirror_model::config::definition;
 use tarn_server::ConsoleSettings;
 
 use crate::action::ActionRequest;
+use crate::audit::{self, ReportQuery, SamplesQuery};
 use crate::command::command;
 use crate::error::{ApiError, ApiResult, Json, Kind, within};
 use crate::failback::Failbacks;
@@ -35,6 +36,9 @@ const BODY_BYTES_MAX: usize = 256 << 10;
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(50);
 const EVENTS_DEFAULT: usize = 100;
 const EVENTS_MAX: usize = 1_000;
+const SOURCE_TOPICS_MAX: usize = 10_000;
+/// How long the brokers get to report their state.
+const CLUSTER_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) struct App {
     settings: ConsoleSettings,
@@ -49,15 +53,20 @@ type Shared = State<Arc<App>>;
 pub(crate) fn router(app: Arc<App>) -> Router {
     let api = Router::new()
         .route("/session", get(session).post(log_in).delete(log_out))
+        .route("/cluster", get(cluster))
         .route("/mirrors", get(mirrors))
         .route("/mirrors/{mirror}/topics", get(topics))
         .route("/mirrors/{mirror}/topics/{topic}", get(partitions))
         .route("/mirrors/{mirror}/check", get(check))
         .route("/mirrors/{mirror}/configs", get(configs))
+        .route("/mirrors/{mirror}/policy", get(policy))
+        .route("/mirrors/{mirror}/source-topics", get(source_topics))
         .route("/mirrors/{mirror}/groups", get(groups))
         .route("/mirrors/{mirror}/history", get(history))
         .route("/mirrors/{mirror}/drills", get(drills))
         .route("/mirrors/{mirror}/archive", get(archive))
+        .route("/mirrors/{mirror}/samples", get(samples))
+        .route("/mirrors/{mirror}/report", get(report))
         .route("/plans", post(plan))
         .route("/jobs", get(jobs).post(start_job))
         .route("/jobs/{id}", get(job))
@@ -127,6 +136,7 @@ impl App {
         json!({
             "user": session.client.user,
             "clusterId": self.cluster_id,
+            "bootstrap": session.client.bootstrap,
             "node": self.settings.node_id.0,
             "version": env!("CARGO_PKG_VERSION"),
         })
@@ -216,6 +226,12 @@ async fn log_out(State(app): Shared, user: User) -> impl IntoResponse {
     (app.set_cookie("", Duration::ZERO), Json(json!({})))
 }
 
+async fn cluster(user: User) -> ApiResult {
+    let admin = user.admin().await?;
+    let status = admin.administration(CLUSTER_WAIT).status().await?;
+    Ok(Json(json!(status)))
+}
+
 async fn mirrors(State(app): Shared, user: User) -> ApiResult {
     Ok(Json(app.snapshot(&user).await?.overview()))
 }
@@ -262,6 +278,22 @@ async fn configs(user: User, Path(mirror): Path<String>) -> ApiResult {
         }
     }
     Ok(Json(json!({"configs": configs})))
+}
+
+async fn policy(user: User, Path(mirror): Path<String>) -> ApiResult {
+    Ok(Json(json!(user.admin().await?.policy(&mirror).await?)))
+}
+
+/// The topics that can be added. They are not paged, because each request contacts the source.
+async fn source_topics(user: User, Path(mirror): Path<String>) -> ApiResult {
+    let change = TopicChange {
+        dry_run: true,
+        ..TopicChange::new(&mirror, Action::Add, Topics::All)
+    };
+    let mut topics = user.admin().await?.plan(change).await?.expected.topics;
+    let total = topics.len();
+    topics.truncate(SOURCE_TOPICS_MAX);
+    Ok(Json(json!({"total": total, "rows": topics})))
 }
 
 async fn groups(user: User, Path(mirror): Path<String>, Query(page): Query<Page>) -> ApiResult {
@@ -323,6 +355,22 @@ async fn drills(user: User, Path(mirror): Path<String>) -> ApiResult {
 async fn archive(user: User, Path(mirror): Path<String>) -> ApiResult {
     let archive = user.admin().await?.archive(&mirror, None, i64::MAX).await?;
     Ok(Json(reports::archive(&archive)))
+}
+
+async fn samples(
+    user: User,
+    Path(mirror): Path<String>,
+    Query(query): Query<SamplesQuery>,
+) -> ApiResult {
+    audit::samples(&user.admin().await?, &mirror, query).await
+}
+
+async fn report(
+    user: User,
+    Path(mirror): Path<String>,
+    Query(query): Query<ReportQuery>,
+) -> Result<Response, ApiError> {
+    audit::report(&user.admin().await?, &mirror, query).await
 }
 
 async fn plan(

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tarn_admin::{
     Admin, AdminError, Events, Health, MirrorState, MirrorStatus, PartitionStatus, Situation,
-    Status, TopicStatus, Topics, steps_after_failover,
+    Status, TopicStatus, Topics,
 };
 
 use crate::client::Client;
@@ -75,7 +75,7 @@ fn partitions(mirror: &MirrorStatus) -> impl Iterator<Item = &PartitionStatus> {
 
 fn summary(it: &MirrorStatus) -> Value {
     let next_steps = match it.verdict.situation {
-        Situation::FailedOver => steps_after_failover(&it.mirror, &it.verdict.clients),
+        Situation::FailedOver => it.verdict.next_steps.clone(),
         _ => Vec::new(),
     };
     // Not the partitions that have failed over: local producers write to those.

@@ -1,23 +1,18 @@
 // The dialog of an action: its options, then its preview and confirmation. jobs.js shows the rest.
 
-import { call, mirrorPath } from './api.js';
+import { call } from './api.js';
 import { closeDialog, dialogForm, openDialog } from './dialog.js';
 import { h, inputOf, redraw } from './dom.js';
+import { failoverPreview } from './failover.js';
 import { showJob } from './jobs.js';
-import { use } from './poll.js';
+import { FAILBACK_OPTIONS, Options } from './options.js';
 import { report } from './reports.js';
 import { VERBS } from './verbs.js';
-import { verdictNote } from './verdict.js';
-import { button, commandLine, loaded, note, table } from './widgets.js';
+import { button, commandLine, note, warnings } from './widgets.js';
 
-/** @type {[FailbackOption, string, string][]} */
-const FAILBACK_OPTIONS = [
-  ['resumeMirroring', 'Resume mirroring', 'Afterwards, truncate the copied records here and mirror the topics again.'],
-  ['reconcileTables', 'Reconcile tables', "Write this cluster's value for each key of a compacted topic that differs on Kafka."],
-  ['copyConfigs', 'Copy configs', 'Set the topic configs of this cluster on Kafka.'],
-  ['copyAcls', 'Copy ACLs', "Make the applications' ACLs on Kafka equal to those here."],
-  ['acceptRemoval', 'Accept removal', "Continue although Kafka's retention or compaction will remove copied records."],
-];
+/** @type {Verb[]} When advised, these begin with their preview. The others may need input. */
+const WITHOUT_INPUT = ['failover', 'resume', 'salvage', 'unfence'];
+const LOGIN_AGAIN = 'The stored credentials would be sent to the new address. Enter the user and the password again, or set sasl.jaas.config.';
 
 class ActionDialog {
   /** @type {Plan | undefined} */
@@ -30,7 +25,7 @@ class ActionDialog {
   constructor(request) {
     this.request = request;
     this.verb = VERBS[request.action];
-    this.hasTopics = !['create', 'configure', 'deleteDrill'].includes(request.action);
+    this.options = new Options(request);
   }
 
   /**
@@ -51,8 +46,9 @@ class ActionDialog {
 
   async preview() {
     const { all, topics, regex, ...rest } = this.request;
-    const selection = !this.hasTopics ? {} : all ? { all } : { topics, regex };
+    const selection = !this.options.hasTopics ? {} : all ? { all } : { topics, regex };
     this.plan = await this.post('plans', { ...rest, ...selection });
+    if (this.plan?.report.movesLogin) Object.assign(this, { plan: undefined, problem: LOGIN_AGAIN });
     this.typed = '';
     redraw();
   }
@@ -70,156 +66,29 @@ class ActionDialog {
     openDialog(() => this.render());
   }
 
-  /**
-   * @param {string} label
-   * @param {'mirror' | 'source' | 'prefix' | 'config' | 'user' | 'password'} name
-   * @param {string} placeholder
-   */
-  field(label, name, placeholder) {
-    const oninput = (/** @type {Event} */ event) => {
-      const { value } = inputOf(event);
-      Object.assign(this.request, { [name]: (name === 'password' ? value : value.trim()) || undefined });
-    };
-    const [value, common] = [this.request[name], { placeholder, oninput, spellcheck: 'false', autocomplete: 'off' }];
-    // A password stays out of the attributes.
-    if (name === 'password') return h('label.field', {}, label, h('input', { type: 'password', oninput, autocomplete: 'new-password', placeholder: value ? 'As entered before' : '' }));
-    return h('label.field', {}, label, name === 'config'
-      ? h('textarea', { ...common, rows: 4 }, value ?? '')
-      : h('input', { ...common, value, required: this.request.action === 'create', autofocus: name === 'mirror' }));
-  }
-
-  /**
-   * @param {string} label
-   * @param {'all' | 'regex' | 'consistent' | 'force'} name
-   * @param {string} [hint]
-   */
-  checkbox(label, name, hint) {
-    const onchange = (/** @type {Event} */ event) => {
-      this.request[name] = inputOf(event).checked;
-      redraw();
-    };
-    return h('label.check', {}, h('input', { type: 'checkbox', checked: this.request[name], onchange }),
-      h('span', {}, label, hint && h('span.hint', {}, hint)));
-  }
-
-  configureFields() {
-    /** @type {import('./poll.js').Resource<{configs: Config[]}>} */
-    const current = use(mirrorPath(this.request.mirror, 'configs'), 60_000);
-    const oninput = (/** @type {Event} */ event) => {
-      this.request.unset = inputOf(event).value.split(/\s+/).filter(Boolean);
-    };
-    return [
-      this.field('SASL user at the source', 'user', ''),
-      this.field('Its password', 'password', ''),
-      this.field('Bootstrap servers of the source', 'source', ''),
-      this.field('Configs to set, as in a properties file', 'config', 'mirror.groups.include=.*'),
-      h('label.field', {}, 'Configs to delete, separated by spaces', h('input', { oninput, spellcheck: 'false', value: this.request.unset?.join(' ') })),
-      h('details.rows', {}, h('summary', {}, 'Current configs'), loaded(current, ({ configs }) => table(configs, [
-        ['Config', (it) => it.key],
-        ['Value', (it) => it.value ?? '(hidden)', 'wide'],
-      ]))),
-    ];
-  }
-
-  failbackFields(options = FAILBACK_OPTIONS) {
-    const boxes = options.map(([option, label, hint]) => {
-      const onchange = (/** @type {Event} */ event) => {
-        const others = this.request.options?.filter((it) => it !== option) ?? [];
-        this.request.options = inputOf(event).checked ? [...others, option] : others;
-      };
-      return h('label.check', {}, h('input', { type: 'checkbox', checked: this.request.options?.includes(option), onchange }),
-        h('span', {}, label, h('span.hint', {}, hint)));
-    });
-    return [boxes, this.field('Client properties for Kafka, if it needs TLS or SASL', 'config', 'security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512')];
-  }
-
-  /**
-   * @param {string} label
-   * @param {'timeMs' | 'sinceMs' | 'keepAfterMs'} name
-   */
-  timeField(label, name, required = false) {
-    const oninput = (/** @type {Event} */ event) => {
-      this.request[name] = Date.parse(`${inputOf(event).value}Z`) || undefined;
-    };
-    const ms = this.request[name];
-    const value = ms && new Date(ms).toJSON().slice(0, 19);
-    return h('label.field', {}, label, h('input', { type: 'datetime-local', step: 1, required, oninput, value }));
-  }
-
-  undoFields() {
-    return [
-      this.timeField('Return what was deleted since (UTC, optional)', 'sinceMs'),
-      this.timeField('Or roll compacted topics back to (UTC)', 'timeMs'),
-      this.timeField('In a rollback, keep values written after (UTC, optional)', 'keepAfterMs'),
-      this.checkbox('Force', 'force', 'Repeat a finished rollback, and leave out transactions that are still open.'),
-      this.failbackFields(FAILBACK_OPTIONS.filter(([option]) => option === 'acceptRemoval')),
-    ];
-  }
-
-  restoreFields() {
-    return [
-      this.timeField('Time (UTC)', 'timeMs', true),
-      this.field('Prefix', 'prefix', 'restore.'),
-      this.field('Topic configs that replace those of that time (optional)', 'config', 'retention.ms=-1'),
-      this.checkbox('Force', 'force', 'Leave out groups whose offsets cannot be set.'),
-    ];
-  }
-
-  topicFields() {
-    const oninput = (/** @type {Event} */ event) => {
-      this.request.topics = inputOf(event).value.split(/\s+/).filter(Boolean);
-    };
-    return [
-      this.checkbox('All topics', 'all'),
-      !this.request.all && h('div.stack', {},
-        h('label.field', {}, 'Topics, separated by spaces',
-          h('textarea', { rows: 2, required: true, spellcheck: 'false', autofocus: true, oninput }, this.request.topics?.join(' ') ?? '')),
-        this.checkbox('These are regular expressions', 'regex')),
-    ];
-  }
-
-  fields() {
-    const { action } = this.request;
-    return h('fieldset.stack', { disabled: this.isBusy },
-      action === 'create' && [
-        this.field('Name', 'mirror', 'prod'),
-        this.field('Bootstrap servers of the source', 'source', 'kafka-1:9092,kafka-2:9092'),
-        this.field('More configs, as in a properties file (optional)', 'config', 'security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512'),
-      ],
-      action === 'configure' && this.configureFields(),
-      this.hasTopics && this.topicFields(),
-      action === 'failback' && this.failbackFields(),
-      action === 'restore' && this.restoreFields(),
-      action === 'undo' && this.undoFields(),
-      action === 'drill' && this.field('Prefix', 'prefix', 'drill.'),
-      action === 'drill' && this.checkbox('Force', 'force', 'Leave out groups whose offsets cannot be copied.'),
-      action === 'promote' && this.checkbox('Force', 'force', 'Continue although groups, ACLs or configs cannot be synced.'),
-      action === 'failover' && this.checkbox('Consistent', 'consistent', 'Go back to the latest point at which every transaction is whole.'));
-  }
-
   /** @param {Plan} plan */
   previewStep(plan) {
-    const { action, consistent } = this.request;
-    const isIdle = plan.report.topics?.total === 0;
+    const { action } = this.request;
+    const isIdle = plan.report.topics?.total === 0 && !plan.report.fences?.total;
     const isBlocked = isIdle || Boolean(plan.report.loss?.denied);
     const isReady = !isBlocked && !this.isBusy && (plan.confirmation === null || plan.confirmation === this.typed);
     const oninput = (/** @type {Event} */ event) => {
       this.typed = inputOf(event).value;
       redraw();
     };
-    return dialogForm(plan.id, this.title(), [
-      plan.report.verdict && verdictNote(plan.report.verdict),
+    return dialogForm(plan.id, this.title(), action === 'failover' && !isIdle ? failoverPreview(plan) : [
+      plan.report.verdict && h('strong', {}, plan.report.verdict.state),
       h('p', {}, this.verb.help),
       isIdle && note('info', 'There is nothing to do.'),
-      plan.warnings.map((text) => note('warn', text)),
-      report(plan.report, action, Boolean(consistent)),
+      warnings(plan.warnings),
+      report(plan.report),
       commandLine(plan.command),
     ], [
       this.problem !== '' && note('bad', this.problem),
       plan.confirmation !== null && !isBlocked && h('label.field.confirm', {},
         h('span', {}, 'This cannot be undone. Type ', h('code', {}, plan.confirmation), ' to confirm.'),
         h('input', { oninput, autofocus: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
-      button('Back', () => this.open(), 'quiet'),
+      button('Options', () => this.open(), 'quiet'),
       button('Cancel', closeDialog),
       h(`button.${plan.confirmation === null ? 'primary' : 'danger'}`, { disabled: !isReady, autofocus: true }, this.verb.label),
     ], () => void this.start(plan));
@@ -231,7 +100,7 @@ class ActionDialog {
 
   render() {
     if (this.plan) return this.previewStep(this.plan);
-    return dialogForm('options', this.title(), [h('p', {}, this.verb.help), this.fields()], [
+    return dialogForm('options', this.title(), [h('p', {}, this.verb.help), this.options.render(this.isBusy)], [
       this.problem !== '' && note('bad', this.problem),
       button('Cancel', closeDialog),
       h('button.primary', { disabled: this.isBusy, autofocus: true }, this.isBusy ? 'Preparing the preview…' : 'Preview'),
@@ -244,12 +113,44 @@ class ActionDialog {
  * @param {string} mirror
  * @param {string} [style]
  * @param {Partial<ActionRequest>} [preset]
+ * @param {boolean} [skipsOptions]
  */
-export function actionButton(action, mirror, style = 'plain', preset = {}) {
+export function actionButton(action, mirror, style = 'plain', preset = {}, skipsOptions = action === 'deleteDrill') {
   const open = () => {
     const dialog = new ActionDialog({ action, mirror, all: action !== 'add', ...preset });
     dialog.open();
-    if (action === 'deleteDrill') void dialog.preview();
+    if (skipsOptions) void dialog.preview();
   };
   return button(`${VERBS[action].label}…`, open, style);
+}
+
+/**
+ * The fields of a request that correspond to an advised command.
+ * @param {AdvisedAction} action
+ */
+function presetOf({ topics, options }) {
+  /** @type {Partial<ActionRequest>} */
+  const preset = topics ? { all: false, topics } : {};
+  for (const flag of options) {
+    const [words, value] = flag.slice(2).split('=');
+    const name = words.replace(/-./g, (match) => match[1].toUpperCase());
+    const listed = FAILBACK_OPTIONS.find(([option]) => option === name);
+    if (listed) preset.options = [...preset.options ?? [], listed[0]];
+    if (name === 'set bootstrap.servers' && value !== 'HOST:PORT') preset.source = value;
+    if (name === 'consistent' || name === 'fence' || name === 'keepOffsets') preset[name] = value !== 'false';
+  }
+  return preset;
+}
+
+/**
+ * The one action that the verdict advises, if the console has it.
+ * @param {Mirror} mirror
+ */
+export function advisedButton({ mirror, verdict: { action, undo } }) {
+  if (!action || !(action.kind in VERBS)) return null;
+  // The console connects only to the mirror's source.
+  if (action.options.some((flag) => flag.startsWith('--to-bootstrap-server'))) return null;
+  const verb = /** @type {Verb} */ (action.kind);
+  const preset = verb === 'undo' && undo ? { all: false, topics: undo.topics, sinceMs: undo.sinceMs ?? undefined } : presetOf(action);
+  return actionButton(verb, mirror, verb === 'failover' ? 'danger' : 'primary', preset, WITHOUT_INPUT.includes(verb));
 }

@@ -1,4 +1,4 @@
-// A chart of one series over time. An unknown value is a gap.
+// A chart of one series over time. Each sample lasts until the next, and unknown periods are shaded.
 
 import { h } from './dom.js';
 import { duration } from './format.js';
@@ -16,29 +16,35 @@ function roundUp(value) {
 
 /**
  * @param {string} title
- * @param {string} current The latest value as text.
- * @param {[timeMs: number, value: number | null][]} points
- * @param {{least: number, format: (value: number) => string}} axis `least` is its lowest top.
+ * @param {Child} caption
+ * @param {Series} series
+ * @param {{field: 'rpoMs' | 'recordsPerSecond', least: number, target?: number | null, format: (value: number) => string}} axis
+ *   `least` is its lowest top.
  */
-export function chart(title, current, points, { least, format }) {
-  const end = points.at(-1)?.[0] ?? 0;
-  const spanMs = Math.max(1, Math.ceil((end - (points[0]?.[0] ?? 0)) / 60_000)) * 60_000;
-  const top = roundUp(Math.max(least, ...points.map(([, value]) => value ?? 0)));
-  /** @type {[x: string, y: string][][]} */
-  const runs = [[]];
-  for (const [timeMs, value] of points) {
-    if (value === null) runs.push([]);
-    else runs.at(-1)?.push([(WIDTH * (1 - (end - timeMs) / spanMs)).toFixed(1), (HEIGHT * (1 - value / top)).toFixed(1)]);
-  }
-  const drawn = runs.filter((run) => run.length);
-  const line = (/** @type {string[][]} */ run) => `M${run.join('L')}h0`;
+export function chart(title, caption, { sinceMs, untilMs, samples }, { field, least, target, format }) {
+  const top = roundUp(Math.max(least, ...samples.map((sample) => sample[field] ?? 0)));
+  const x = (/** @type {number} */ timeMs) => (WIDTH * Math.max(0, timeMs - sinceMs) / Math.max(1, untilMs - sinceMs)).toFixed(1);
+  const y = (/** @type {number} */ value) => (HEIGHT * (1 - value / top)).toFixed(1);
+  const grid = [0, HEIGHT / 2, HEIGHT].map((level) => `M0 ${level}H${WIDTH}`).join('');
+  const paths = { unknown: '', missed: '', grid, area: '', line: '', target: '' };
+  samples.forEach((sample, at) => {
+    const value = sample[field];
+    const left = x(sample.timeMs);
+    const right = x(samples[at + 1]?.timeMs ?? untilMs);
+    const band = `M${left} 0H${right}V${HEIGHT}H${left}Z`;
+    if (target && sample.status === 'missed') paths.missed += band;
+    else if (sample.status === 'unknown' || (value === null && sample.status !== 'inactive')) paths.unknown += band;
+    if (value === null) return;
+    const continues = at > 0 && samples[at - 1][field] !== null;
+    paths.line += `${continues ? 'L' : 'M'}${left} ${y(value)}H${right}`;
+    paths.area += `M${left} ${y(value)}H${right}V${HEIGHT}H${left}Z`;
+  });
+  if (target && target <= top) paths.target = `M0 ${y(target)}H${WIDTH}`;
   return h('figure.chart', {},
-    h('figcaption', {}, h('span', {}, title), h('strong', {}, current)),
+    h('figcaption', {}, h('span', {}, title), caption),
     h('div.plot', {},
       h('div.values', {}, [top, top / 2].map((value) => h('span', {}, format(value))), h('span', {}, '0')),
-      h('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': `${title}: ${current}` },
-        h('path.grid', { d: [0, HEIGHT / 2, HEIGHT].map((y) => `M0 ${y}H${WIDTH}`).join('') }),
-        h('path.area', { d: drawn.map((run) => `${line(run)}V${HEIGHT}H${run[0][0]}Z`).join('') }),
-        h('path.line', { d: drawn.map(line).join('') })),
-      h('div.times', {}, h('span', {}, `${duration(spanMs)} ago`), h('span', {}, 'now'))));
+      h('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': title },
+        Object.entries(paths).map(([name, d]) => h(`path.${name}`, { d }))),
+      h('div.times', {}, h('span', {}, `${duration(untilMs - sinceMs)} ago`), h('span', {}, 'now'))));
 }

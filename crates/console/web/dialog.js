@@ -5,6 +5,12 @@ import { h, patch, redraw } from './dom.js';
 const element = /** @type {HTMLDialogElement} */ (document.querySelector('dialog'));
 /** @type {(() => Element) | undefined} */
 let view;
+let cluster = '';
+
+/** @param {Session} session Every dialog names its cluster. */
+export function nameCluster({ clusterId, bootstrap }) {
+  cluster = `Cluster ${clusterId} at ${bootstrap}`;
+}
 
 /** @param {() => Element} content */
 export function openDialog(content) {
@@ -30,7 +36,8 @@ export function dialogForm(step, title, body, buttons, submit) {
     submit?.();
   };
   return h('form', { 'data-key': step, onsubmit },
-    h('h2', { id: 'dialog-title' }, title), h('div.body.stack', {}, body), h('footer.tools', {}, buttons));
+    h('header', {}, h('h2', { id: 'dialog-title' }, title), h('p.hint', {}, cluster)),
+    h('div.body.stack', {}, body), h('footer.tools', {}, buttons));
 }
 
 export function renderDialog() {

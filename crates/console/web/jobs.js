@@ -3,11 +3,12 @@
 import { call } from './api.js';
 import { closeDialog, dialogForm, openDialog } from './dialog.js';
 import { h } from './dom.js';
+import { failoverResult } from './failover.js';
 import { capitalized, dateTime, duration, number } from './format.js';
 import { reloadAll, use } from './poll.js';
 import { partitionName, report } from './reports.js';
 import { VERBS } from './verbs.js';
-import { badge, button, commandLine, empty, icon, loaded, more, note, table } from './widgets.js';
+import { badge, button, commandLine, empty, icon, loaded, more, note, table, warnings } from './widgets.js';
 
 /** @type {Record<JobSummary['state'], Tone>} */
 const TONES = { running: 'info', cancelling: 'warn', succeeded: 'good', failed: 'bad' };
@@ -17,7 +18,7 @@ const title = (job) => `${VERBS[job.action].label}: ${job.mirror}`;
 
 /** @param {Job} job */
 function progress({ progress: step, state }) {
-  const text = step ? `${number(step.done)} of ${number(step.total)} ${step.unit}${step.detail && `: ${step.detail}`}` : 'Working…';
+  const text = step ? `${number(step.done)}${step.total ? ` of ${number(step.total)}` : ''} ${step.unit}${step.detail && `: ${step.detail}`}` : 'Working…';
   return h('div', {},
     h('progress', { 'aria-label': 'Progress', max: step?.total || undefined, value: step?.total ? step.done : undefined }),
     h('p', {}, state === 'cancelling' ? 'Cancelling…' : text),
@@ -36,9 +37,9 @@ function details(job) {
         more(it.late),
       ]),
       h('span.hint', {}, duration(it.elapsedMs))))),
-    job.warnings.map((text) => note('warn', text)),
-    job.report && report(job.report, job.action, job.consistent),
-    commandLine(job.command));
+    job.action === 'failover' && job.report
+      ? failoverResult(job, job.report)
+      : [warnings(job.warnings), job.report && report(job.report), commandLine(job.command)]);
 }
 
 /**

@@ -1,7 +1,8 @@
 // The frame of all pages. The whole page is rendered from the state after each change.
 
 import { call } from './api.js';
-import { closeDialog, renderDialog } from './dialog.js';
+import { clusterPage } from './cluster.js';
+import { closeDialog, nameCluster, renderDialog } from './dialog.js';
 import { h, patch, redraw } from './dom.js';
 import { time } from './format.js';
 import { jobsPage, runningJobs } from './jobs.js';
@@ -10,7 +11,7 @@ import { mirrorPage } from './mirror.js';
 import { overviewPage } from './overview.js';
 import { sweep, use } from './poll.js';
 import { forgetSamples, record } from './samples.js';
-import { badge, button, empty, note } from './widgets.js';
+import { badge, button, empty, note, warnings } from './widgets.js';
 
 const root = /** @type {Element} */ (document.querySelector('#page'));
 /** @type {Session | undefined} */
@@ -23,6 +24,7 @@ let page = route();
 function route() {
   const [section, ...names] = location.hash.slice(2).split('/');
   if (section === 'jobs') return jobsPage;
+  if (section === 'brokers') return clusterPage;
   // The names of mirrors and topics have no characters that a URL encodes.
   return section === 'mirrors' && names[0] ? mirrorPage(names[0], names[1], names[2]) : overviewPage();
 }
@@ -30,6 +32,7 @@ function route() {
 /** @param {Session | undefined} next */
 function setSession(next) {
   [session, page, logoutProblem] = [next, route(), ''];
+  if (next) nameCluster(next);
   forgetSamples();
   closeDialog();
 }
@@ -47,14 +50,24 @@ async function logOut() {
  */
 function topBar({ user }, { data, isStale }) {
   const isJobs = page === jobsPage;
+  const isBrokers = page === clusterPage;
   return h('header.top', {},
     h('a.brand', { href: '#/' }, h('img', { src: 'icon.svg', alt: '', width: 24, height: 24 }), 'Tarn'),
     h('nav', { 'aria-label': 'Main' },
-      h('a', { href: '#/', 'aria-current': !isJobs && 'page' }, 'Mirrors'),
+      h('a', { href: '#/', 'aria-current': !isJobs && !isBrokers && 'page' }, 'Mirrors'),
+      h('a', { href: '#/brokers', 'aria-current': isBrokers && 'page' }, 'Brokers'),
       h('a', { href: '#/jobs', 'aria-current': isJobs && 'page' }, 'Jobs')),
     h('div.tools', {},
       data && (isStale ? badge('warn', 'Stale') : h('span.hint.optional', {}, `Updated ${time(data.timeMs)}`)),
       user !== null && [h('span.user', {}, user), button('Log out', () => void logOut(), 'quiet')]));
+}
+
+/** @param {import('./poll.js').Resource<Overview>} overview */
+function content({ data, error }) {
+  // This page explains why the status may be unavailable.
+  if (page === clusterPage) return clusterPage();
+  if (data) return page(data);
+  return error ? note('bad', error.message) : empty('Loading…');
 }
 
 /** @param {Session} user */
@@ -70,9 +83,9 @@ function frame(user) {
       h('div.stack.banners', {},
         logoutProblem !== '' && note('bad', logoutProblem),
         data && isStale && note('bad', h('strong', {}, `This page is stale. It shows the state at ${time(data.timeMs)}. `), error?.message ?? 'Waiting for a response.'),
-        data?.unreachableBrokers.map((text) => note('warn', text)),
+        warnings(data?.unreachableBrokers ?? []),
         runningJobs()),
-      h('div.stack', { class: isStale ? 'stack stale' : undefined }, data ? page(data) : error ? note('bad', error.message) : empty('Loading…'))),
+      h('div.stack', { class: isStale ? 'stack stale' : undefined }, content(overview))),
     h('footer.bottom.hint', {}, `Tarn ${user.version} · node ${user.node} · cluster ${user.clusterId}`),
   ];
 }

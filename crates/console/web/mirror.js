@@ -1,12 +1,11 @@
 // The page of one mirror, and its tabs.
 
-import { actionButton } from './actions.js';
 import { mirrorPath } from './api.js';
 import { h } from './dom.js';
 import { groupsTab } from './groups.js';
 import { historyTab } from './history.js';
 import { restoreTab } from './restore.js';
-import { isActive, summaryTab, useCheck, verdict } from './summary.js';
+import { mirrorTools, summaryTab, useCheck, verdict } from './summary.js';
 import { partitionsTab, topicsTab } from './topics.js';
 import { verifyTab } from './verify.js';
 import { note } from './widgets.js';
@@ -39,10 +38,7 @@ export function mirrorPage(name, tab, topic) {
     return [
       h('div.heading', {},
         h('div.title', {}, h('h1', {}, name), h('span.hint', {}, `from ${mirror.sourceBootstrap}`)),
-        h('div.tools', {},
-          actionButton('configure', name),
-          isActive(mirror) && [actionButton('add', name), actionButton('pause', name), actionButton('resume', name)],
-          isActive(mirror) && mirror.states.STOPPED > 0 && actionButton('failback', name))),
+        h('div.tools.wide', {}, mirrorTools(mirror))),
       verdict(mirror, check),
       h('nav.tabs', { 'aria-label': 'Mirror' }, TABS.map(([path, label]) =>
         h('a', { href: `#/${mirrorPath(name, path)}`, 'aria-current': path === current && 'page' }, label))),

@@ -3,7 +3,7 @@
 import { actionButton } from './actions.js';
 import { mirrorPath } from './api.js';
 import { h } from './dom.js';
-import { briefFindings, figures, isActive, problems, useCheck, verdict } from './summary.js';
+import { briefFindings, figures, isActive, mirrorTools, onRequest, problems, useCheck, verdict } from './summary.js';
 import { Pager, empty, loaded } from './widgets.js';
 
 /**
@@ -16,11 +16,12 @@ function mirrorCard(mirror, overview) {
   return h('section.card', { 'data-key': name, 'aria-label': `Mirror ${name}` },
     h('header', {},
       h('div.title', {}, h('h2', {}, h('a', { href }, name)), h('span.hint', {}, `from ${mirror.sourceBootstrap}`)),
-      h('a', { href }, 'Details')),
+      h('div.tools.wide', {}, h('a', { href }, 'Details'), mirrorTools(mirror))),
     verdict(mirror, check),
-    figures(mirror, overview, check),
-    problems(mirror),
-    isActive(mirror) && (check.data ?? check.error) && loaded(check, briefFindings));
+    onRequest(mirror,
+      figures(mirror, overview, check),
+      problems(mirror),
+      isActive(mirror) && (check.data ?? check.error) && loaded(check, briefFindings)));
 }
 
 /** @returns {(overview: Overview) => Child} */

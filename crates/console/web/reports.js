@@ -1,9 +1,9 @@
 // The preview of an action and its result, which have the same parts.
 
 import { h } from './dom.js';
-import { bytes, capitalized, count, dateTime, duration, number } from './format.js';
+import { bytes, capitalized, count, dateTime, number } from './format.js';
 import { stepList } from './verdict.js';
-import { badge, more, note, table } from './widgets.js';
+import { badge, more, note, table, warnings } from './widgets.js';
 
 /** @param {{topic: string, partition: number}} row */
 export const partitionName = (row) => (row.partition < 0 ? row.topic : `${row.topic}-${row.partition}`);
@@ -12,7 +12,7 @@ export const partitionName = (row) => (row.partition < 0 ? row.topic : `${row.to
  * @param {string} title
  * @param {Rows<string> | undefined} list
  */
-function names(title, list) {
+export function names(title, list) {
   return list && list.total > 0 && h('div', {},
     h('h3', {}, `${title} (${number(list.total)})`),
     h('ul.chips', {}, list.rows.map((name) => h('li', {}, name))), more(list));
@@ -23,56 +23,8 @@ function names(title, list) {
  * @param {Rows<T>} list
  * @param {[string, (row: T) => Child, string?][]} columns
  */
-function partitions(list, columns) {
+export function partitions(list, columns) {
   return list.total > 0 && h('details.rows', {}, h('summary', {}, count(list.total, 'partition')), table(list.rows, columns), more(list));
-}
-
-/** @param {Loss} loss */
-const lossWarnings = (loss) => [loss.warnings.rows.map((text) => note('warn', capitalized(text))), more(loss.warnings)];
-
-/** @param {Loss} loss */
-function lossReport(loss) {
-  return [
-    loss.summary.length > 0 && note(loss.lostAtLeast || loss.unknownPartitions ? 'bad' : 'info',
-      h('strong', {}, loss.summary[0]), loss.summary.slice(1).map((text) => h('p', {}, text))),
-    loss.partial && note('warn', 'This report is incomplete, because a partition leader has not responded or is still stopping.'),
-    lossWarnings(loss),
-    partitions(loss.partitions, [
-      ['Partition', (it) => [partitionName(it), it.groups.length > 0 && h('div.reason.warn', {}, `Lost records were read by ${it.groups.join(', ')}`)], 'wide'],
-      ['Source end', (it) => number(it.sourceEnd), 'number optional'],
-      ['Copied to', (it) => number(it.localEnd), 'number optional'],
-      ['Lost', (it) => (it.lost === null ? 'unknown' : `${it.exact ? '' : '≥ '}${number(it.lost)}`), 'number'],
-      ['Open transactions', (it) => number(it.openTransactions), 'number'],
-    ]),
-  ];
-}
-
-/** @param {Consistency} point */
-function consistentPoint(point) {
-  if (!point.available) return null;
-  if (point.pointTimeMs === null && point.truncatedOffsets === 0) return note('good', 'The consistent point is the end of the copy. Every copied commit is kept.');
-  const when = point.pointTimeMs === null
-    ? 'before the offsets of connectors whose output may not be copied'
-    : `${dateTime(point.pointTimeMs)}, ${duration(point.goesBackMs)} before the newest copied commit`;
-  return [
-    note('warn', `The consistent point is ${when}. `,
-      `It truncates ${count(point.truncatedOffsets, 'offset')}, which are saved: see tarn mirror truncated.`),
-    partitions(point.partitions, [
-      ['Partition', partitionName, 'wide'],
-      ['Truncate to', (it) => number(it.offset), 'number'],
-      ['Copied to', (it) => number(it.endOffset), 'number'],
-    ]),
-  ];
-}
-
-/** @param {Consistency} it */
-function tornTransactions({ available, tornCount, torn, unmatchedCommits }) {
-  return [
-    tornCount !== null && tornCount > 0 && note('warn', h('strong', {}, `A plain failover tears ${count(tornCount, 'transaction')}.`),
-      torn.map((it) => h('p', {}, `${it.transactionalId ?? '(hidden)'}: committed in ${it.committedIn.join(', ')}; missing in ${it.missingIn.join(', ')}`)),
-      available && h('p', {}, 'With the option Consistent, every transaction is kept whole or not at all.')),
-    unmatchedCommits > 0 && note('warn', `The transactions of ${count(unmatchedCommits, 'commit marker')} are unknown and may be torn.`),
-  ];
 }
 
 /** @param {Truncation} truncation */
@@ -105,7 +57,7 @@ function failbackReport(it) {
   return [
     note('info', h('strong', {}, headline),
       it.kafkaOnlyRecords > 0 && h('p', {}, `Kafka has ${count(it.kafkaOnlyRecords, 'record')} that this cluster does not. They stay.`)),
-    it.warnings.map((text) => note('warn', capitalized(text))),
+    warnings(it.warnings.map(capitalized)),
     stateItems('Changes on Kafka', it.changes),
     stateItems('Left behind', it.leftBehind),
     !it.verified && names('Groups that must stop on Kafka first', it.activeOnKafka),
@@ -116,7 +68,7 @@ function failbackReport(it) {
 /** @param {Undo} undo */
 function undoReport(undo) {
   return [
-    undo.warnings.rows.map((text) => note('warn', text)),
+    warnings(undo.warnings.rows),
     more(undo.warnings),
     !undo.verified && undo.topics.rows.map(({ topic, steps }) => h('div', {}, h('h3', {}, `${topic} on ${undo.target}`), stepList(steps.map(capitalized)))),
     partitions(undo.partitions, [
@@ -167,19 +119,18 @@ function verification(report) {
   ];
 }
 
-/**
- * @param {ActionReport} it
- * @param {Verb} action
- * @param {boolean} isConsistent
- */
-export function report(it, action, isConsistent) {
+/** @param {ActionReport} it */
+export const nextSteps = (it) => it.nextSteps && it.nextSteps.length > 0 && h('div', {}, h('h3', {}, 'Next steps'), stepList(it.nextSteps));
+
+/** @param {ActionReport} it */
+export function report(it) {
   return h('div.stack', {},
     it.failed?.rows.map(({ topic, error }) => note('bad', `${topic}: ${error}`)),
     it.failed && more(it.failed),
-    it.nextSteps && it.nextSteps.length > 0 && h('div', {}, h('h3', {}, 'Next steps'), stepList(it.nextSteps)),
-    it.consistency && (isConsistent ? consistentPoint(it.consistency) : tornTransactions(it.consistency)),
+    nextSteps(it),
     it.lag !== undefined && note('info', `Offsets still to copy: ${it.lag === null ? 'unknown' : number(it.lag)}.`),
-    it.loss && (action === 'promote' ? lossWarnings(it.loss) : lossReport(it.loss)),
+    it.loss && [warnings(it.loss.warnings.rows.map(capitalized)), more(it.loss.warnings)],
+    it.salvage && note('info', `Found ${count(it.salvage.records, 'record')} that the failover lost, ${number(it.salvage.newRecords)} of them new.`),
     it.failback && failbackReport(it.failback),
     it.restore && restoreReport(it.restore),
     it.undo && undoReport(it.undo),

@@ -19,7 +19,7 @@ function points({ points: total, firstMs, lastMs, retentionMs, topics, warnings 
     warnings.map((text) => note('warn', text)),
     retentionMs === 0 && note('info', 'No restore points are being taken. To survive a deletion at the source, set mirror.archive.retention.ms.'),
     total === 0 ? empty('No restore points.') : [
-      h('p', {}, `${count(total, 'point')} from ${pointTime(firstMs)} to ${pointTime(lastMs)}.`,
+      h('p.text', {}, `${count(total, 'point')} from ${pointTime(firstMs)} to ${pointTime(lastMs)}.`,
         retentionMs > 0 && ` They are kept for ${duration(retentionMs)}.`),
       table(topics.rows, [
         ['Topic', (it) => h('span.name', {}, it.topic), 'wide'],
@@ -47,15 +47,27 @@ function space({ brokers, bucket }) {
   ]);
 }
 
+/**
+ * After a deletion, its topics as they were before it. Otherwise all topics at the latest point.
+ * @param {Archive} archive
+ * @param {Verdict['undo']} deletion
+ * @returns {Partial<ActionRequest>}
+ */
+function restorePreset({ lastMs, topics }, deletion) {
+  const lastPoints = topics.rows.filter((row) => deletion?.topics.includes(row.topic)).map((row) => row.lastMs ?? Infinity);
+  const timeMs = deletion?.sinceMs ?? Math.ceil(Math.min(lastMs ?? 0, ...lastPoints) / 1000) * 1000;
+  return { all: !deletion, topics: deletion?.topics, timeMs };
+}
+
 /** @type {import('./mirror.js').Tab} */
-export function restoreTab({ mirror }) {
+export function restoreTab({ mirror, verdict }) {
   /** @type {import('./poll.js').Resource<Archive>} */
   const archive = use(mirrorPath(mirror, 'archive'), EVERY_MS);
   /** @type {import('./poll.js').Resource<MirrorHistory>} */
   const history = use(`${mirrorPath(mirror, 'history')}?kind=deletion,archive&limit=20`, EVERY_MS);
   return [
-    card('Restore points', Boolean(archive.data?.points) && actionButton('restore', mirror), loaded(archive, points)),
-    card('Deletions, restores and purges', actionButton('undo', mirror, 'plain', { all: false }), loaded(history, timeline)),
+    card('Restore points', archive.data?.points ? actionButton('restore', mirror, 'plain', restorePreset(archive.data, verdict.undo)) : null, loaded(archive, points)),
+    card('Deletions, restores and purges', actionButton('undo', mirror, 'plain', { all: false, topics: verdict.undo?.topics, sinceMs: verdict.undo?.sinceMs ?? undefined }), loaded(history, timeline)),
     card('Space', null, loaded(archive, space)),
   ];
 }

@@ -1,8 +1,6 @@
-// The series of the charts. They are collected while the page is open.
+// The live series, which is finer than the stored history. It is collected while the page is open.
 
 const WINDOW_MS = 15 * 60_000;
-
-/** @typedef {{timeMs: number, rpoMs: number | null, rate: number | null}} Sample */
 
 /** @type {Map<string, Sample[]>} */
 let series = new Map();
@@ -31,15 +29,27 @@ export function record(overview) {
   series = new Map(overview.mirrors.map((mirror) => {
     const samples = samplesOf(mirror.mirror).filter((it) => it.timeMs < timeMs && it.timeMs > timeMs - WINDOW_MS);
     const before = isGap ? undefined : previous?.mirrors.find((it) => it.mirror === mirror.mirror);
-    if (isGap && samples.length) samples.push({ timeMs, rpoMs: null, rate: null });
-    samples.push({ timeMs, rpoMs: mirror.lagMs, rate: rate(before, mirror, elapsedMs) });
+    if (isGap && previous && elapsedMs > 0) samples.push({ timeMs: previous.timeMs, rpoMs: null, recordsPerSecond: null });
+    samples.push({ timeMs, rpoMs: mirror.lagMs, recordsPerSecond: rate(before, mirror, elapsedMs) });
     return [mirror.mirror, samples];
   }));
   previous = overview;
 }
 
 /** @param {string} mirror */
-export const samplesOf = (mirror) => series.get(mirror) ?? [];
+const samplesOf = (mirror) => series.get(mirror) ?? [];
+
+/**
+ * @param {string} mirror
+ * @returns {Series}
+ */
+export function liveSeries(mirror) {
+  const samples = samplesOf(mirror);
+  const untilMs = samples.at(-1)?.timeMs ?? 0;
+  const minutes = Math.max(1, Math.ceil((untilMs - (samples[0]?.timeMs ?? 0)) / 60_000));
+  const sinceMs = untilMs - minutes * 60_000;
+  return { sinceMs, untilMs, samples: [{ timeMs: sinceMs, rpoMs: null, recordsPerSecond: null }, ...samples] };
+}
 
 export function forgetSamples() {
   series = new Map();

@@ -1,14 +1,13 @@
 // Whether a mirror can fail over, and what that would lose.
 
-import { actionButton } from './actions.js';
+import { actionButton, advisedButton } from './actions.js';
 import { mirrorPath } from './api.js';
-import { chart } from './chart.js';
 import { h } from './dom.js';
-import { UNKNOWN, atLeast, bytes, capitalized, compact, count, duration, number, time } from './format.js';
+import { UNKNOWN, atLeast, bytes, capitalized, count, number, time } from './format.js';
 import { use } from './poll.js';
-import { samplesOf } from './samples.js';
-import { SITUATIONS, stepList, verdictDetails } from './verdict.js';
-import { badge, card, icon, loaded, more, stateBadges } from './widgets.js';
+import { trends } from './trends.js';
+import { isDisaster, stepList, toneOf, verdictDetails } from './verdict.js';
+import { badge, card, disclosure, icon, loaded, menu, more, stateBadges, tile } from './widgets.js';
 
 /** @typedef {import('./poll.js').Resource<Check>} CheckResource */
 
@@ -58,7 +57,7 @@ function readiness(mirror, { data, error, isStale }) {
   if (!isStale && data?.items.some((it) => it.id === 'brokers' && it.status === 'fail')) {
     return ['bad', 'This cluster needs attention before a failover'];
   }
-  if (lacksSource(mirror)) return undefined;
+  if (lacksSource(mirror) || isDisaster(mirror.verdict) || mirror.verdict.undo) return undefined;
   if (!data && !error) return ['muted', 'Checking readiness…'];
   if (!data || isStale || data.status === 'unknown') return ['muted', 'Readiness is unknown'];
   if (data.status === 'fail') return ['bad', 'Not ready for a failover'];
@@ -70,28 +69,41 @@ function readiness(mirror, { data, error, isStale }) {
  * @param {CheckResource} check
  */
 export function verdict(mirror, check) {
-  const { situation, state, undo } = mirror.verdict;
-  const [{ tone, actions }, ready] = [SITUATIONS[situation], readiness(mirror, check)];
+  const { situation, state } = mirror.verdict;
+  const tone = toneOf(mirror.verdict);
+  const ready = readiness(mirror, check);
   const worst = tone === 'good' && ready ? ready[0] : tone;
-  /** @type {Partial<ActionRequest>} */
-  const preset = situation === 'failedBack' ? { options: ['resumeMirroring'] } : {};
   return h(`div.verdict.${worst}`, {}, icon(worst),
     h('div', { role: 'status' }, h('h2', {}, state)),
     h('div.details', {}, verdictDetails(mirror.verdict),
       situation === 'lagging' && mirror.trend !== null && h('p', {}, `At the current rate, ${mirror.trend}.`),
       situation === 'lagging' && mirror.limit !== null && h('p', {}, `The copy is limited by ${mirror.limit}.`),
       ready && h('p', {}, badge(...ready))),
-    h('div.tools', {},
-      undo && actionButton('undo', mirror.mirror, 'primary', { all: false, topics: undo.topics, sinceMs: undo.sinceMs ?? undefined }),
-      actions.map(([action, style]) => actionButton(action, mirror.mirror, style, preset))));
+    h('div.tools', {}, advisedButton(mirror)));
 }
 
 /**
- * @param {string} label
- * @param {Child} value
- * @param {Child} detail
+ * The report, and the actions that the verdict does not advise.
+ * @param {Mirror} mirror
  */
-const tile = (label, value, detail) => h('div.tile', {}, h('dt', {}, label), h('dd.value', {}, value), h('dd.hint', {}, detail));
+export function mirrorTools(mirror) {
+  /** @type {Verb[]} */
+  const verbs = ['configure', 'add'];
+  if (isActive(mirror)) verbs.push('pause', 'resume', 'promote', 'failover');
+  if (mirror.states.STOPPED > 0) verbs.push('salvage', 'unfence', 'failback');
+  const others = verbs.filter((verb) => verb !== mirror.verdict.action?.kind);
+  return [
+    h('a', { href: `api/v1/${mirrorPath(mirror.mirror, 'report')}`, target: '_blank' }, 'Report'),
+    menu('Actions', others.map((verb) => actionButton(verb, mirror.mirror, 'item'))),
+  ];
+}
+
+/**
+ * In a disaster, everything but the verdict is shown only on request.
+ * @param {Mirror} mirror
+ * @param {Child[]} content
+ */
+export const onRequest = (mirror, ...content) => (isDisaster(mirror.verdict) ? disclosure('Status and problems', content) : content);
 
 /**
  * @param {string} label
@@ -114,8 +126,6 @@ function healthTile(label, { data, isStale }, ids, healthy, problem) {
  * @param {CheckResource} check
  */
 export function figures(mirror, overview, check) {
-  const samples = samplesOf(mirror.mirror);
-  const rate = samples.at(-1)?.rate ?? null;
   const source = SOURCE_STATES[mirror.verdict.situation];
   const down = overview.unreachableBrokers.length;
   const lag = mirror.lagRecords !== null ? number(mirror.lagRecords) : isActive(mirror) ? atLeast(mirror.lagRecordsAtLeast) : UNKNOWN;
@@ -128,18 +138,19 @@ export function figures(mirror, overview, check) {
         ? tile('Source', 'Not in use', mirror.sourceBootstrap)
         : healthTile('Source', check, ['source'], 'Reachable', source !== undefined && [source, mirror.sourceBootstrap]),
       healthTile('This cluster', check, CLUSTER_ITEMS, 'Healthy', down > 0 && ['Degraded', `No response from ${count(down, 'broker')}`])),
-    isActive(mirror) && (!lacksSource(mirror) || samples.some((it) => it.rpoMs !== null)) && h('div.charts', {},
-      chart('RPO', mirror.lagMs === null ? 'unknown' : duration(mirror.lagMs), samples.map((it) => [it.timeMs, it.rpoMs]), { least: 1000, format: duration }),
-      chart('Throughput', rate === null ? UNKNOWN : `${number(rate)} records/s`, samples.map((it) => [it.timeMs, it.rate]), { least: 10, format: compact })),
+    mirror.partitions > 0 && trends(mirror),
   ];
 }
 
 /** @param {Mirror} mirror */
 export function problems(mirror) {
   return h('ul.findings', {},
-    mirror.problems.map((text) => h('li.finding', {}, icon(SITUATIONS[mirror.verdict.situation].tone === 'bad' ? 'bad' : 'warn'), h('strong', {}, 'Problem'), h('span', {}, text))),
+    mirror.problems.map((text) => h('li.finding', {}, icon(toneOf(mirror.verdict) === 'bad' ? 'bad' : 'warn'), h('strong', {}, 'Problem'), h('span', {}, text))),
     mirror.problemCount > mirror.problems.length && h('li', {}, more({ total: mirror.problemCount, rows: mirror.problems })));
 }
+
+/** @param {Remedy} remedy */
+const remedyLine = ({ text, cluster, command }) => h('p', {}, `${text}, on the ${cluster}: `, h('code', {}, command));
 
 /**
  * @param {CheckItem[]} items
@@ -154,7 +165,8 @@ export function findings(items, isOpen) {
       h('div.explanation', {},
         h('ul', {}, it.details.map((text) => h('li', {}, text))),
         it.omittedDetails > 0 && h('p.hint', {}, `${number(it.omittedDetails)} more are not shown.`),
-        it.remedy !== null && h('p', {}, h('strong', {}, 'What to do: '), it.remedy))));
+        it.remedy !== null && h('p', {}, h('strong', {}, 'What to do: '), it.remedy),
+        it.remedies.filter(({ command }) => command !== null && !it.remedy?.includes(command)).map(remedyLine))));
   }));
 }
 
@@ -177,11 +189,10 @@ export function briefFindings({ items }) {
  */
 export function summaryTab(mirror, overview, check) {
   const notices = mirror.notices.map((it) => h('li.finding', {}, badge('muted', it.kind), h('span', {}, `${it.item}: ${it.text}`)));
-  return [
+  return onRequest(mirror,
     mirror.nextSteps.length > 0 && card('Next steps', null, stepList(mirror.nextSteps)),
     h('section.card', {}, figures(mirror, overview, check), problems(mirror)),
     isActive(mirror) && card('Readiness', check.data && h('span.hint', {}, `Checked at ${time(check.data.checkedAtMs)}`),
       loaded(check, (it) => findings(it.items, true))),
-    notices.length > 0 && card('Notices', null, h('ul.findings.notices', {}, notices), more({ total: mirror.noticeCount, rows: notices })),
-  ];
+    notices.length > 0 && card('Notices', null, h('ul.findings.notices', {}, notices), more({ total: mirror.noticeCount, rows: notices })));
 }

@@ -1,11 +1,11 @@
 // The topics of a mirror and the partitions of a topic, problems first.
 
 import { actionButton } from './actions.js';
-import { mirrorPath } from './api.js';
+import { call, mirrorPath } from './api.js';
 import { h, redraw } from './dom.js';
 import { UNKNOWN, atLeast, capitalized, count, duration, number } from './format.js';
 import { use } from './poll.js';
-import { Pager, button, card, empty, loaded, stateBadges, table } from './widgets.js';
+import { Pager, button, card, empty, loaded, note, stateBadges, table } from './widgets.js';
 
 /** @type {Verb[]} */
 const SELECTION_ACTIONS = ['pause', 'resume', 'verify', 'drill', 'promote', 'failover'];
@@ -19,6 +19,24 @@ const LAG_COLUMNS = [
 /** @param {Topic | Partition} row */
 const reason = (row) => row.reason !== null && h(`div.reason.${row.health === 'failed' ? 'bad' : 'warn'}`, {}, capitalized(row.reason));
 
+/**
+ * The names of all search results, on every page.
+ * @param {string} mirror
+ * @param {string} search
+ */
+async function findAll(mirror, search) {
+  const pager = Object.assign(new Pager(1_000), { search });
+  const names = new Set();
+  for (let total = 1; pager.offset < total; pager.offset += pager.limit) {
+    /** @type {{data?: Rows<Topic>, error?: Error}} */
+    const { data, error } = await call('GET', `${mirrorPath(mirror, 'topics')}?${pager.query}`);
+    if (!data) return { names: [], error };
+    data.rows.forEach((row) => names.add(row.topic));
+    total = data.total;
+  }
+  return { names: [...names] };
+}
+
 /** @returns {import('./mirror.js').Tab} */
 export function topicsTab() {
   const pager = new Pager();
@@ -31,6 +49,14 @@ export function topicsTab() {
     };
     return h('input', { type: 'checkbox', 'aria-label': `Select ${topic}`, checked: selected.has(topic), onchange });
   };
+  /** @type {Error | undefined} */
+  let problem;
+  const selectAll = async (/** @type {string} */ mirror) => {
+    const { names, error } = await findAll(mirror, pager.search);
+    names.forEach((name) => selected.add(name));
+    problem = error;
+    redraw();
+  };
   const clear = () => {
     selected.clear();
     redraw();
@@ -38,7 +64,9 @@ export function topicsTab() {
   return ({ mirror }, overview) => {
     /** @type {import('./poll.js').Resource<Rows<Topic>>} */
     const topics = use(`${mirrorPath(mirror, 'topics')}?${pager.query}`, 2 * overview.refreshMs, `${overview.timeMs}`);
-    return card('Topics', pager.searchBox('Search names, states and reasons'),
+    const all = topics.data && button(`Select all ${number(topics.data.total)}`, () => void selectAll(mirror));
+    return card('Topics', [pager.searchBox('Search names, states and reasons'), all],
+      problem && note('bad', problem.message),
       loaded(topics, ({ total, rows }) => [
         rows.length === 0 ? empty('No topics found.') : table(rows, [
           ['', checkbox, 'select'],

@@ -3,15 +3,15 @@
 type Tone = 'good' | 'warn' | 'bad' | 'info' | 'muted';
 type Child = Node | string | number | false | null | undefined | Child[];
 type States = Record<string, number>;
-type Verb = 'create' | 'configure' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'restore' | 'undo' | 'promote' | 'failover' | 'failback';
-type FailbackOption = 'resumeMirroring' | 'reconcileTables' | 'copyConfigs' | 'copyAcls' | 'acceptRemoval';
+type Verb = 'create' | 'configure' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'restore' | 'undo' | 'promote' | 'failover' | 'salvage' | 'unfence' | 'failback';
+type FailbackOption = 'resumeMirroring' | 'reconcileTables' | 'deleteLostRecords' | 'copyNewTopics' | 'copyConfigs' | 'copyAcls' | 'acceptRemoval';
 type Situation = 'empty' | 'healthy' | 'needsAttention' | 'lagging' | 'paused' | 'stalled' | 'rejected' | 'credentialsUnusable'
   | 'partlyUnreachable' | 'sourceDown' | 'failedOver' | 'splitBrain' | 'failingBack' | 'failedBack';
 type CheckStatus = 'pass' | 'warn' | 'unknown' | 'fail';
 type Health = 'failed' | 'stalled' | 'paused' | 'changing' | 'ok' | 'failedOver';
 
 interface Rows<T> { total: number; rows: T[] }
-interface Session { user: string | null; clusterId: string; node: number; version: string }
+interface Session { user: string | null; clusterId: string; bootstrap: string; node: number; version: string }
 
 interface Lag {
   lagRecords: number | null;
@@ -22,8 +22,23 @@ interface Lag {
   throttledPartitions: number;
 }
 
-interface Verdict { situation: Situation; state: string; loss: string | null; advice: string; command: string | null; undo?: { topics: string[]; sinceMs: number | null } }
+interface AdvisedAction { kind: string; command: string; topics: string[] | null; options: string[] }
+interface Verdict { situation: Situation; diagnosis: string; state: string; loss: string | null; advice: string; action: AdvisedAction | null; undo?: { topics: string[]; sinceMs: number | null } }
 interface Config { key: string; value: string | null }
+interface Policy { consistent: boolean; fence: boolean }
+interface Remedy { cluster: string; text: string; command: string | null }
+
+interface Sample { timeMs: number; rpoMs: number | null; recordsPerSecond: number | null; status?: 'met' | 'missed' | 'unknown' | 'inactive' }
+interface Series { sinceMs: number; untilMs: number; samples: Sample[]; targetMs?: number | null; recorded?: boolean }
+
+interface ClusterStatus {
+  problem: string | null;
+  hasController: boolean;
+  partitions: number;
+  offline: number;
+  underReplicated: number;
+  brokers: { broker: number; address: string | null; rack: string | null; running: boolean; replicas: number; leaders: number }[];
+}
 
 interface Mirror extends Lag {
   mirror: string;
@@ -61,6 +76,7 @@ interface CheckItem {
   status: CheckStatus;
   summary: string;
   remedy: string | null;
+  remedies: Remedy[];
   details: string[];
   omittedDetails: number;
 }
@@ -187,6 +203,11 @@ interface Failback {
 interface ActionReport {
   verdict?: Verdict | null;
   nextSteps?: string[];
+  consistent?: boolean;
+  fence?: boolean;
+  fences?: Rows<{ topic: string; state: 'pending' | 'set' | 'impossible'; reason: string | null }>;
+  movesLogin?: boolean;
+  salvage?: { records: number; newRecords: number };
   failback?: Failback;
   restore?: Restore;
   undo?: Undo;
@@ -219,6 +240,10 @@ interface ActionRequest {
   sinceMs?: number;
   keepAfterMs?: number;
   consistent?: boolean;
+  fence?: boolean;
+  offsetGap?: number;
+  keepOffsets?: boolean;
+  abortTransactions?: boolean;
   force?: boolean;
 }
 

@@ -64,6 +64,16 @@ export const VERBS = {
     done: 'The topics have failed over and accept writes.',
     help: 'Stops mirroring at once and makes the topics writable here. It does not need the source. Records that have not been copied are lost.',
   },
+  salvage: {
+    label: 'Salvage',
+    done: 'The salvage is complete.',
+    help: 'Reads the records that the failover lost from the source, which must be back, and saves them. Nothing is replayed.',
+  },
+  unfence: {
+    label: 'Unfence',
+    done: 'The source accepts writes to these topics again.',
+    help: 'Allows writes at the source again, which a failback needs. Make sure that its old producers are stopped.',
+  },
   failback: {
     label: 'Fail back',
     done: 'The failback is complete.',

@@ -1,36 +1,42 @@
-// The verdict on a mirror, which the server words, and the actions that suit it.
+// The verdict on a mirror, which the server words.
 
 import { h } from './dom.js';
-import { note } from './widgets.js';
 
-/** @type {Record<Situation, {tone: Tone, actions: [Verb, string][]}>} */
-export const SITUATIONS = {
-  empty: { tone: 'muted', actions: [['add', 'primary']] },
-  healthy: { tone: 'good', actions: [['promote', 'primary'], ['failover', 'plain']] },
-  needsAttention: { tone: 'warn', actions: [['promote', 'plain'], ['failover', 'plain']] },
-  lagging: { tone: 'warn', actions: [['promote', 'primary'], ['failover', 'plain']] },
-  paused: { tone: 'warn', actions: [['promote', 'plain'], ['failover', 'plain']] },
-  stalled: { tone: 'bad', actions: [['promote', 'plain'], ['failover', 'plain']] },
-  rejected: { tone: 'bad', actions: [['configure', 'primary'], ['failover', 'plain']] },
-  credentialsUnusable: { tone: 'bad', actions: [['configure', 'primary'], ['failover', 'plain']] },
-  partlyUnreachable: { tone: 'bad', actions: [['failover', 'plain']] },
-  sourceDown: { tone: 'bad', actions: [['failover', 'danger']] },
-  failedOver: { tone: 'info', actions: [['failback', 'primary']] },
-  splitBrain: { tone: 'bad', actions: [['failback', 'plain']] },
-  failingBack: { tone: 'info', actions: [['failback', 'plain']] },
-  failedBack: { tone: 'warn', actions: [['failback', 'primary']] },
+/** @type {Record<Situation, Tone>} */
+const TONES = {
+  empty: 'muted',
+  healthy: 'good',
+  needsAttention: 'warn',
+  lagging: 'warn',
+  paused: 'warn',
+  stalled: 'bad',
+  rejected: 'bad',
+  credentialsUnusable: 'bad',
+  partlyUnreachable: 'bad',
+  sourceDown: 'bad',
+  failedOver: 'info',
+  splitBrain: 'bad',
+  failingBack: 'info',
+  failedBack: 'warn',
 };
+
+/** @param {Verdict} verdict */
+export const isDisaster = ({ action }) => action?.kind === 'failover';
+
+/** @param {Verdict} verdict */
+export const toneOf = (verdict) => (isDisaster(verdict) || ['noQuorum', 'notReady'].includes(verdict.diagnosis) ? 'bad' : TONES[verdict.situation]);
 
 /**
  * What would be lost, and what to do.
  * @param {Verdict} verdict
  */
-export function verdictDetails({ loss, advice, command }) {
-  return [loss !== null && h('p', {}, loss), h('p', {}, advice, command !== null && [' ', h('code', {}, command)])];
+export function verdictDetails(verdict) {
+  const { loss, advice, action } = verdict;
+  return [
+    loss !== null && h(isDisaster(verdict) ? 'strong' : 'p', {}, loss),
+    h('p', {}, advice, action && [' ', h('code', {}, action.command)]),
+  ];
 }
-
-/** @param {Verdict} verdict */
-export const verdictNote = (verdict) => note(SITUATIONS[verdict.situation].tone, h('strong', {}, verdict.state), verdictDetails(verdict));
 
 /** @param {string[]} steps */
 export const stepList = (steps) => h('ol.steps', {}, steps.map((text) => h('li', {}, text)));

@@ -32,6 +32,38 @@ export function note(tone, ...content) {
 }
 
 /**
+ * Any number of warnings in one note.
+ * @param {string[]} texts
+ */
+export const warnings = (texts) => texts.length > 0 && note('warn', texts.map((text) => h('p', {}, text)));
+
+/**
+ * Content that is shown on request.
+ * @param {string} label
+ * @param {Child[]} content
+ */
+export const disclosure = (label, ...content) => h('details.more', {}, h('summary', {}, label), h('div.stack', {}, content));
+
+/**
+ * @param {string} label
+ * @param {Child} buttons
+ */
+export const menu = (label, buttons) => h('details.menu', {}, h('summary', {}, label), h('div', {}, buttons));
+
+document.addEventListener('click', ({ target }) => {
+  for (const open of document.querySelectorAll('.menu[open]')) {
+    if (target !== open.firstChild) open.removeAttribute('open');
+  }
+});
+
+/**
+ * @param {string} label
+ * @param {Child} value
+ * @param {Child} detail
+ */
+export const tile = (label, value, detail) => h('div.tile', {}, h('dt', {}, label), h('dd.value', {}, value), h('dd.hint', {}, detail));
+
+/**
  * @param {string} label
  * @param {() => void} onclick
  * @param {string} [style]
