@@ -41,8 +41,8 @@ build() {
 collect_licenses() { # directory
   local name version license sources
   mkdir -p "$1"
-  cargo tree --locked --quiet -p tarn-cli --edges normal,no-proc-macro --prefix none --no-dedupe \
-    --format '{p} {l}' | grep -v '^tarn-' | LC_ALL=C sort -u > "$1/INDEX"
+  cargo tree --locked --quiet -p tarn-cli --edges normal,no-proc-macro --prefix none \
+    --format '{p} {l}' | sed '/^tarn-/d; s/ (\*)$//' | LC_ALL=C sort -u > "$1/INDEX"
   while read -r name version license; do
     name=$name-${version#v}
     sources=("${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name")

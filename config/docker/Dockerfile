@@ -8,12 +8,14 @@ FROM ${BASE}
 ARG VERSION=0.3.0
 
 # The user is created first, so that it has the fixed ID that volumes and Kubernetes need.
+# Another user, such as one that OpenShift assigns, must be able to enter the two directories.
 RUN --mount=type=bind,target=/packages \
     groupadd --gid 10001 tarn && \
     useradd --uid 10001 --gid tarn --home-dir /var/lib/tarn --shell /usr/sbin/nologin tarn && \
     apt-get update && \
     apt-get install -y --no-install-recommends ca-certificates libgssapi-krb5-2 \
         "/packages/tarn_${VERSION}_$(dpkg --print-architecture).deb" && \
+    chmod o+x /etc/tarn /var/lib/tarn && \
     rm -rf /var/lib/apt/lists/*
 
 USER 10001:10001

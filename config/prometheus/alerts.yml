@@ -284,8 +284,8 @@ groups:
           summary: >-
             {{ $value }} partitions have no leader
           description: >-
-            Restart a broker that was in the ISR. `kafka-topics.sh --describe
-            --unavailable-partitions` lists the partitions.
+            Restart a broker that was in the ISR. `tarn cluster status` shows the brokers that are
+            down, and `tarn topic describe` the replicas of a topic.
 
       - alert: TarnUnderMinIsrPartitions
         expr: tarn_under_min_isr_partitions > 0

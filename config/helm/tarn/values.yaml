@@ -23,7 +23,7 @@ image:
   pullSecrets: []
 
 # Broker configs. They override the chart's defaults, and a conflict with another value fails the
-# install. Do not put secrets here; see `env`.
+# install. Passwords and keys go to a Secret; to keep them out of your values too, see `env`.
 config:
   auto.create.topics.enable: false
   default.replication.factor: 3
@@ -121,7 +121,8 @@ resources:
   limits:
     memory: 2Gi
 
-# How long a pod delays its shutdown while another node is still catching up.
+# How long a pod delays its shutdown while another node is still catching up, or while the quorum
+# needs it because another controller is down.
 catchUpTimeoutSeconds: 300
 
 antiAffinity:
@@ -137,6 +138,23 @@ podMonitor:
   # Needs the Prometheus Operator. Without it, the pods have prometheus.io annotations.
   enabled: false
   labels: {}
+
+# The user, the group and the owner of the volumes. With auto, the platform assigns them, as
+# OpenShift requires.
+userId: 10001
+
+# Fields that replace or add to those of the chart's security contexts, for nodes and hooks.
+podSecurityContext: {}
+containerSecurityContext: {}
+
+# Further volumes of the nodes and their mounts, in Kubernetes' format: for example a shared claim
+# for a file:// archive, or a ConfigMap with krb5.conf.
+extraVolumes: []
+extraVolumeMounts: []
+
+# For nodes and hooks.
+podLabels: {}
+priorityClassName: ""
 
 clusterDomain: cluster.local
 podAnnotations: {}

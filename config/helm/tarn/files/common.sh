@@ -31,6 +31,14 @@ is_ready() { # index of a pod
   [[ $(get "$(host "$1")" /readyz) == HTTP/1.?\ 200* ]]
 }
 
+# Prints the index of the voter that is not ready, if there is exactly one. The quorum then needs
+# both others.
+only_missing_voter() {
+  local index missing=()
+  for ((index = 0; index < VOTERS; index++)); do is_ready "$index" || missing+=("$index"); done
+  [ "${#missing[@]}" = 1 ] && echo "${missing[0]}"
+}
+
 # Whether a hook has recorded that the nodes of this cluster were all ready once.
 has_formed() {
   [ "${FORMED_CLUSTER_ID:-}" = "$RELEASE_CLUSTER_ID" ]

@@ -6,7 +6,7 @@ if [ -n "${ADMIN_USER:-}" ]; then
   tarn user create "$ADMIN_USER" --password-file "$ADMIN_PASSWORD_FILE"
 fi
 
-mirrors=$(dirname "$0")/mirrors.yaml
+mirrors=/etc/tarn/values/mirrors.yaml
 if [ -e "$mirrors" ]; then
   tarn mirror apply "$mirrors"
 fi

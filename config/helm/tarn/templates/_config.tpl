@@ -77,12 +77,25 @@ console:
 {{ ternary . (toJson .) (kindIs "string" .) | replace "\\" "\\\\" | replace "\n" "\\n" }}
 {{- end -}}
 
+{{/* The entries of `config` that may contain a secret, as JSON. A reference alone does not. */}}
+{{- define "tarn.secretConfig" -}}
+{{- $secrets := dict -}}
+{{- range $key, $value := .Values.config -}}
+{{- $isSensitive := regexMatch "^[A-Za-z0-9._-]*(password|secret|secret\\.access\\.key|keystore\\.key|jaas\\.config)$" $key -}}
+{{- if and $isSensitive (not (regexMatch "^(\\$\\{[^}]*:[^}]*\\})?$" (toString $value))) -}}
+{{- $_ := set $secrets $key (include "tarn.propertyValue" $value) -}}
+{{- end -}}
+{{- end -}}
+{{ toJson $secrets }}
+{{- end -}}
+
 {{/* What all nodes have in common. start.sh adds the rest. */}}
 {{- define "tarn.properties" -}}
 {{- $all := include "tarn.defaultConfig" . | fromYaml -}}
 {{- range $configs := include "tarn.derivedConfig" . | fromYaml | values | concat (list .Values.config) -}}
 {{- range $key, $value := $configs }}{{ $_ := set $all $key $value }}{{ end -}}
 {{- end -}}
+{{- range include "tarn.secretConfig" . | fromJson | keys }}{{ $_ := unset $all . }}{{ end -}}
 {{- range $key, $value := $all }}
 {{ $key }}={{ include "tarn.propertyValue" $value }}
 {{- end }}

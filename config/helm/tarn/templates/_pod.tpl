@@ -1,16 +1,37 @@
 {{/* What the pods of the nodes and of the hooks have in common. */}}
 
+{{/* Takes (list YAML OVERRIDES). The fields of both, as JSON. */}}
+{{- define "tarn.overridden" -}}
+{{- $fields := first . | fromYaml -}}
+{{- range $key, $value := last . }}{{ $_ := set $fields $key $value }}{{ end -}}
+{{ toJson $fields }}
+{{- end -}}
+
+{{- define "tarn.podSecurity" -}}
+runAsNonRoot: true
+{{- if ne (toString .Values.userId) "auto" }}
+{{- range list "runAsUser" "runAsGroup" "fsGroup" }}
+{{ . }}: {{ $.Values.userId | default 10001 | int }}
+{{- end }}
+{{- end }}
+fsGroupChangePolicy: OnRootMismatch
+seccompProfile: {type: RuntimeDefault}
+{{- end -}}
+
+{{- define "tarn.containerSecurity" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: {drop: [ALL]}
+{{- end -}}
+
 {{- define "tarn.podSpec" -}}
 automountServiceAccountToken: false
 # A Service named "kafka" would otherwise add KAFKA_* variables.
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+securityContext: {{ include "tarn.overridden" (list (include "tarn.podSecurity" .) .Values.podSecurityContext) }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
 nodeSelector: {{ toJson .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
@@ -19,10 +40,7 @@ tolerations: {{ toJson .Values.tolerations }}
 {{- define "tarn.container" -}}
 image: {{ include "tarn.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+securityContext: {{ include "tarn.overridden" (list (include "tarn.containerSecurity" .) .Values.containerSecurityContext) }}
 {{- end -}}
 
 {{/* Takes (list $ KEY). A variable with an entry of the ConfigMap that the hooks leave. */}}

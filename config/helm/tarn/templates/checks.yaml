@@ -87,12 +87,15 @@
   {{- end -}}
 {{- end -}}
 
-{{- range $mirror, $fields := .Values.mirrors -}}
-  {{- range $key, $value := $fields.configs -}}
-    {{- $isSecret := and (regexMatch "\\.(password|secret|keystore\\.key)$" $key) (not (hasPrefix "${" (toString $value))) -}}
-    {{- if or $isSecret (regexMatch "(?i)(password|secret)\\s*=\\s*[\"']?[^\"'$\\s]" (toString $value)) -}}
-      {{- fail (printf "%s of mirror %s would put a secret in a ConfigMap; refer to one of mirrorSecrets" $key $mirror) -}}
-    {{- end -}}
+{{- range $label, $_ := .Values.podLabels -}}
+  {{- if hasKey (include "tarn.labels" $ | fromYaml) $label -}}
+    {{- fail (printf "podLabels cannot set %s, which the chart sets" $label) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- range .Values.extraVolumes -}}
+  {{- if regexMatch "^(data|config|tls|external-tls|mirror-[0-9]+)$" .name -}}
+    {{- fail (printf "extraVolumes cannot use the name %s, which the chart uses" .name) -}}
   {{- end -}}
 {{- end -}}
 

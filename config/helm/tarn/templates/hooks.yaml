@@ -1,9 +1,15 @@
+{{- /* A checksum that changes if an upgrade restarts the nodes. */}}
+{{- define "tarn.podTemplate" -}}
+{{ (include (print .Template.BasePath "/statefulset.yaml") . | fromYaml).spec.template | toJson | sha256sum }}
+{{- end }}
+
 {{- /* Takes a dict of root, script, events, weight and retries. A Job that runs files/SCRIPT.sh. */}}
 {{- define "tarn.job" -}}
 {{- $name := include "tarn.name" .root }}
 {{- $values := .root.Values }}
 {{- $configures := eq .script "configure" }}
 {{- $admin := and $configures ($values.admin).secretName }}
+{{- $mirrors := and $configures $values.mirrors }}
 {{- $port := include "tarn.adminPort" .root -}}
 apiVersion: batch/v1
 kind: Job
@@ -19,6 +25,7 @@ spec:
   template:
     metadata:
       labels: {{- include "tarn.hookSelector" .root | nindent 8 }}
+        {{- with $values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- include "tarn.podSpec" .root | nindent 6 }}
       {{- /* An account that the chart creates may not exist before the upgrade. */}}
@@ -45,6 +52,9 @@ spec:
             {{- end }}
             {{- include "tarn.formedVariable" (list .root "CLUSTER_ID") | nindent 12 }}
             {{- include "tarn.formedVariable" (list .root "REPLICAS") | nindent 12 }}
+            {{- include "tarn.formedVariable" (list .root "POD_TEMPLATE") | nindent 12 }}
+            - name: POD_TEMPLATE
+              value: {{ include "tarn.podTemplate" .root | quote }}
           resources:
             requests: {cpu: 100m, memory: 128Mi}
             limits: {cpu: "1", memory: 512Mi}
@@ -56,6 +66,9 @@ spec:
             {{- if $admin }}
             - {name: admin, mountPath: /etc/tarn/admin, readOnly: true}
             {{- end }}
+            {{- if $mirrors }}
+            - {name: values, mountPath: /etc/tarn/values, readOnly: true}
+            {{- end }}
             {{- if $configures }}{{ include "tarn.mirrorMounts" .root | indent 12 }}{{ end }}
       volumes:
         - {name: hooks, configMap: {name: {{ $name }}-hooks}}
@@ -64,6 +77,9 @@ spec:
         {{- end }}
         {{- with $admin }}
         - {name: admin, secret: {secretName: {{ quote . }}}}
+        {{- end }}
+        {{- if $mirrors }}
+        - {name: values, secret: {secretName: {{ $name }}-values}}
         {{- end }}
         {{- if $configures }}{{ include "tarn.mirrorVolumes" .root | indent 8 }}{{ end }}
 {{- end }}
@@ -84,9 +100,6 @@ data:
   {{- range list "brokers.sh" "drain.sh" "settle.sh" "configure.sh" }}
   {{ . }}: | {{- $.Files.Get (print "files/" .) | trim | nindent 4 }}
   {{- end }}
-  {{- with .Values.mirrors }}
-  mirrors.yaml: | {{- dict "mirrors" . | toYaml | nindent 4 }}
-  {{- end }}
 ---
 {{ include "tarn.job" (dict "root" . "script" "drain" "events" $before "weight" 1 "retries" 0) }}
 ---
@@ -104,6 +117,7 @@ metadata:
 data:
   CLUSTER_ID: {{ quote .Values.clusterId }}
   REPLICAS: {{ include "tarn.replicas" . | quote }}
+  POD_TEMPLATE: {{ include "tarn.podTemplate" . | quote }}
 {{- if or (.Values.admin).secretName .Values.mirrors }}
 ---
 {{ include "tarn.job" (dict "root" . "script" "configure" "events" $after "weight" 3 "retries" 3) }}

@@ -24,6 +24,11 @@
   value: {{ $host }}:{{ ternary (include "tarn.adminPort" .) 9094 (empty (include "tarn.env" (list . "TARN_COMMAND_CONFIG"))) }}
 - name: TARN_COMMAND_CONFIG
   value: /etc/tarn/config/admin.properties
+{{- range $key, $_ := include "tarn.secretConfig" . | fromJson }}
+- name: {{ include "tarn.variable" $key }}
+  valueFrom:
+    secretKeyRef: {name: {{ include "tarn.name" $ }}-values, key: {{ $key }}}
+{{- end }}
 {{- end }}
 
 {{- $name := include "tarn.name" . }}
@@ -37,7 +42,8 @@ metadata:
 spec:
   replicas: {{ include "tarn.replicas" . }}
   serviceName: {{ $name }}-nodes
-  # No node becomes ready without a second one. Updates still replace one pod at a time.
+  # No node becomes ready without a second one. An update replaces one pod at a time, but also
+  # while an earlier one is down, which drain.sh and await-replicas.sh guard against.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
@@ -45,8 +51,12 @@ spec:
   template:
     metadata:
       labels: {{- include "tarn.labels" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         checksum/config: {{ print (include "tarn.properties" .) (include "tarn.nodeSettings" .) | sha256sum | quote }}
+        {{- with include "tarn.secretConfig" . | fromJson }}
+        checksum/secrets: {{ print $.Values.clusterId (toJson .) | sha256sum | quote }}
+        {{- end }}
         {{- if not .Values.podMonitor.enabled }}
         prometheus.io/scrape: "true"
         prometheus.io/port: {{ quote $metrics.port }}
@@ -118,6 +128,7 @@ spec:
             - {name: external-tls, mountPath: /etc/tarn/external-tls, readOnly: true}
             {{- end }}
             {{- include "tarn.mirrorMounts" . | indent 12 }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
@@ -130,6 +141,7 @@ spec:
           secret: {secretName: {{ quote . }}}
         {{- end }}
         {{- include "tarn.mirrorVolumes" . | indent 8 }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata:
         name: data
