@@ -2,7 +2,7 @@
 # Installs the named test dependencies that are missing, if run as root with a known package manager.
 # Exits with 1 and names those that are still missing.
 #   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck
-#     dpkg-dev helm chromium kdc kube-apiserver seaweedfs haproxy socat
+#     dpkg-dev helm chromium kdc kube-apiserver seaweedfs haproxy socat mdbook cargo-deny
 set -uo pipefail
 wanted=("$@")
 
@@ -48,7 +48,7 @@ packages() { # package manager, thing: names of its packages
     dnf:kdc) echo krb5-server krb5-workstation ;;
     apt-get:prometheus) ;; # see unpack_prometheus
     apt-get:haproxy) apt-cache depends haproxy | awk '$1 == "Depends:" && $2 ~ /^lib/ { print $2 }' | xargs ;; # see unpack_haproxy
-    apt-get:helm|apt-get:kube-apiserver|*:seaweedfs) ;; # see install_from_conda
+    apt-get:helm|apt-get:kube-apiserver|*:cargo-deny|*:seaweedfs|*:mdbook) ;; # see install_from_conda
     dnf:prometheus) echo golang-github-prometheus ;;
     zypper:prometheus) echo golang-github-prometheus-prometheus ;;
     *) echo "$2" ;;
@@ -88,7 +88,9 @@ install_missing() {
   if [[ $manager = apt-get && $(missing) == *prometheus* ]]; then unpack_prometheus; fi
   if [[ $manager = apt-get && $(missing) == *haproxy* ]]; then unpack_haproxy; fi
   if [[ $manager = apt-get && $(missing) == *helm* ]]; then install_from_conda kubernetes-helm helm; fi
+  if [[ $(missing) == *cargo-deny* ]]; then install_from_conda cargo-deny cargo-deny; fi
   if [[ $(missing) == *seaweedfs* ]]; then install_from_conda seaweedfs weed; fi
+  if [[ $(missing) == *mdbook* ]]; then install_from_conda mdbook mdbook; fi
   if [[ $manager = apt-get && $(missing) == *kube-apiserver* ]]; then
     install_from_conda kubernetes-server kube-apiserver
     install_from_conda kubernetes-client kubectl

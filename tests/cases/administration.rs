@@ -1,8 +1,12 @@
 //! `tarn user`, `acl`, `topic`, `group` and `cluster`, against Tarn and against Apache Kafka.
 
+mod application;
+mod options;
 mod procedures;
 mod reassignment;
 mod resources;
+mod sessions;
+mod transcript;
 
 use std::path::PathBuf;
 use std::process::Command;

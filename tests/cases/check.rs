@@ -2,7 +2,9 @@
 
 mod configs;
 mod kafka;
+mod local_changes;
 mod nodes;
+pub(crate) mod remedies;
 mod standby;
 
 use std::collections::BTreeMap;
@@ -91,7 +93,10 @@ impl Report {
     /// The items that do not pass. Each must have a remedy.
     fn faults(&self) -> BTreeMap<&str, &str> {
         let faults = self.items().filter(|it| it["status"] != "pass");
-        let faults = faults.inspect(|it| assert!(it["remedy"].as_str() > Some(""), "{it}"));
+        let faults = faults.inspect(|item| {
+            assert!(item["remedy"].as_str() > Some(""), "{item}");
+            assert!(item["remedies"][0]["kind"].is_string(), "{item}");
+        });
         faults
             .map(|it| (it["id"].as_str().unwrap(), it["status"].as_str().unwrap()))
             .collect()

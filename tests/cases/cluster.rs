@@ -55,17 +55,17 @@ fn load(cluster: &TarnCluster, topic: &str, partitions: i32) -> Load {
 
 /// Waits until so many more records are acknowledged.
 fn await_more(load: &Load, count: usize) {
-    let goal = load.acknowledged() + count;
-    wait::until(
-        SETTLE_LIMIT,
-        &format!("{count} more acknowledgements"),
-        || {
-            let now = load.acknowledged();
-            (now >= goal)
-                .then_some(())
-                .ok_or_else(|| format!("{now} of {goal}\n{}", load.described()))
-        },
-    );
+    await_acknowledged(load, load.acknowledged() + count);
+}
+
+/// Waits until this many records are acknowledged in total.
+fn await_acknowledged(load: &Load, goal: usize) {
+    wait::until(SETTLE_LIMIT, "records are acknowledged", || {
+        let now = load.acknowledged();
+        (now >= goal)
+            .then_some(())
+            .ok_or_else(|| format!("{now} of {goal}\n{}", load.described()))
+    });
 }
 
 #[test]

@@ -45,6 +45,7 @@ mod round_trips;
 mod scale;
 mod security;
 mod server;
+mod setup;
 mod share_consumers;
 mod share_groups;
 mod source;

@@ -66,6 +66,7 @@ fn the_option_overrides_the_config_and_a_switchover_skips_nothing() {
     ]
     .map(|(topic, option)| json(&tarn, &format!("failover m {topic} {option} --yes")));
     assert_eq!(reports.each_ref().map(warns_of_reuse), [false, true, false]);
+    assert!(!reports[1]["loss"].to_string().contains("--offset-gap"));
     let row = &reports[0]["loss"]["partitions"][0];
     assert_eq!(
         [&row["localEnd"], &row["lost"], &row["offsetGap"]],

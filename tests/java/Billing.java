@@ -1,4 +1,4 @@
-// The applications of docs/runbook.md, which keep running while their bootstrap name moves.
+// The applications of the runbook case, which keep running while their bootstrap name moves.
 // The argument is a file of client properties. It runs until it is terminated or its standard input ends.
 
 import java.io.FileReader;

@@ -24,6 +24,11 @@ const START_LIMIT: Duration = Duration::from_secs(90);
 const STOP_LIMIT: Duration = Duration::from_secs(60);
 /// Heap of a measured node: the value in Kafka's own start script.
 const MEASURED_HEAP_MB: u32 = 1024;
+/// Saves CPU time in a virtual machine. Not for tools: a JVM prints a warning without huge pages.
+const FEWER_PAGE_FAULTS: [&str; 2] = [
+    "-XX:+UseTransparentHugePages",
+    "-XX:ArchiveRelocationMode=0",
+];
 /// A killed broker's ZooKeeper session must expire before the next one can register.
 const ZOOKEEPER_SESSION_MS: u32 = 2_000;
 /// It defaults to the session timeout, which is too short for a broker to start on a busy machine.
@@ -493,7 +498,11 @@ fn launch(
     delete_at_end: bool,
 ) -> Result<Process> {
     let mut command = match jvm {
-        Jvm::Fast => jars::java(version, 512, logging),
+        Jvm::Fast => {
+            let mut command = jars::java(version, 512, logging);
+            command.args(FEWER_PAGE_FAULTS);
+            command
+        }
         Jvm::Measured => {
             let mut command = jars::java_full(version, MEASURED_HEAP_MB, logging);
             command.arg(format!("-Xms{MEASURED_HEAP_MB}m"));

@@ -13,7 +13,7 @@ use rdkafka::client::ClientContext;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::message::{BorrowedMessage, DeliveryResult, Message};
-use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
+use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer};
 use rdkafka::{Offset, TopicPartitionList};
 
 use crate::history::{History, Record};
@@ -47,6 +47,8 @@ pub struct Plan {
     pub producers: u32,
     /// The number of the first producer: two loads on one topic must not have one in common.
     pub first_producer: u32,
+    /// Each producer stops after this many records.
+    pub records_max: u64,
     /// Values are filled up with blanks to this length.
     pub value_bytes: usize,
     /// Between two records of one producer.
@@ -69,6 +71,7 @@ impl Plan {
             partitions,
             producers: 2,
             first_producer: 0,
+            records_max: u64::MAX,
             value_bytes: 0,
             interval: Duration::from_millis(5),
             answer_limit: None,
@@ -222,6 +225,13 @@ impl Load {
     }
 }
 
+impl Drop for Load {
+    /// The clients of a failed case must not use CPU and descriptors during the later cases.
+    fn drop(&mut self) {
+        self.stopping.store(true, Ordering::Relaxed);
+    }
+}
+
 /// What is wrong with a history, in a few lines.
 fn judged(history: &History) -> String {
     let anomalies = history.anomalies();
@@ -302,13 +312,14 @@ fn produce(plan: &Plan, id: u32, seen: &Shared, stopping: &Arc<AtomicBool>) {
         config.set("debug", contexts);
         config.set_log_level(RDKafkaLogLevel::Debug);
     }
-    let producer: BaseProducer<Deliveries> = config
+    // A poll spins for its last millisecond, so one for each record would use most of a CPU.
+    let producer: ThreadedProducer<Deliveries> = config
         .set("enable.idempotence", "true")
         .create_with_context(Deliveries(Arc::clone(seen)))
         .expect("a producer");
     let mut sequence = 0;
     let mut due = Instant::now();
-    while !stopping.load(Ordering::Relaxed) {
+    while sequence < plan.records_max && !stopping.load(Ordering::Relaxed) {
         let value = Record {
             producer: id,
             sequence,
@@ -326,7 +337,6 @@ fn produce(plan: &Plan, id: u32, seen: &Shared, stopping: &Arc<AtomicBool>) {
         }
         sequence += 1;
         due += plan.interval;
-        producer.poll(due.saturating_duration_since(Instant::now()));
         thread::sleep(due.saturating_duration_since(Instant::now()));
     }
     if let Err(error) = producer.flush(FLUSH_LIMIT) {

@@ -299,6 +299,12 @@ impl Scratch {
         ))
     }
 
+    /// A new empty directory, in memory if there is room.
+    #[must_use]
+    pub fn in_memory(name: &str) -> Self {
+        Self(Some(tarn_model::scratch(name)))
+    }
+
     /// The folder.
     #[must_use]
     pub fn path(&self) -> &Path {

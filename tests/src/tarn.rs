@@ -393,7 +393,8 @@ pub fn run_under(dir: &Path, launcher: &[String]) {
 
 /// Starts a program with this limit of open files, soft and hard: a node raises the soft one.
 fn limited_to(nofile: u64) -> [String; 2] {
-    ["prlimit".into(), format!("--nofile={nofile}:{nofile}")]
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/limit-files.sh");
+    [script.into(), nofile.to_string()]
 }
 
 /// The limit of open files that the nodes of this run get (`TARN_TEST_NOFILE`); `None` leaves that

@@ -13,6 +13,7 @@ use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{librdkafka, wait};
 
+use super::transcript::Transcript;
 use super::{LIMIT, Shell, column, create_topic};
 
 fn secured() -> Settings {
@@ -24,6 +25,7 @@ fn secured() -> Settings {
         .set("listener.name.sasl.scram-sha-256.sasl.jaas.config", &module)
         .set("listener.name.sasl.scram-sha-512.sasl.jaas.config", &module)
         .set("authorizer.class.name", authorizer)
+        .set("share.coordinator.state.topic.num.partitions", "1")
         .set("super.users", "User:ANONYMOUS")
 }
 
@@ -35,6 +37,7 @@ fn users_acls_topics_and_groups_of_tarn() {
     users(&shell, &settings.bootstrap("SASL"));
     acls(&shell, tarn.port(), &settings.bootstrap("SASL"));
     topics_and_groups(&shell, tarn.port());
+    transcripts(&shell, &settings).play("tarn-only");
 }
 
 #[test]
@@ -44,12 +47,25 @@ fn users_and_acls_of_kafka() {
     let shell = Shell::new(kafka.bootstrap(), scratch.path());
     users(&shell, &settings.bootstrap("SASL"));
     acls(&shell, kafka.port(), &settings.bootstrap("SASL"));
+    transcripts(&shell, &settings).play("kafka-only");
 }
 
 #[test]
 fn topics_and_groups_of_kafka() {
     let (kafka, scratch) = (Kafka::shared(), Scratch::new("administration"));
     topics_and_groups(&Shell::new(kafka.bootstrap(), scratch.path()), kafka.port());
+}
+
+fn transcripts(shell: &Shell, settings: &Settings) -> Transcript {
+    let mut transcript = Transcript::new();
+    transcript
+        .set("CLUSTER", &shell.bootstrap)
+        .set("SASL", settings.bootstrap("SASL"));
+    transcript
+        .play("resources")
+        .play("share-group")
+        .play("access");
+    transcript
 }
 
 fn users(shell: &Shell, sasl: &str) {

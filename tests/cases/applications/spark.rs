@@ -81,7 +81,7 @@ fn spark_skips_reused_offsets_and_the_failover_warns_of_it() {
     let (report, read) = fail_over_with_lag(0);
     assert_eq!(read, Vec::from_iter(NEW.skip(LOST.len())));
     let warnings = report["loss"]["warnings"].to_string();
-    assert!(warnings.contains("--offset-gap"), "{report}");
+    assert!(warnings.contains("Rewind stored offsets"), "{report}");
 }
 
 /// Each number takes a transaction, whose marker a plain failback would leave out.

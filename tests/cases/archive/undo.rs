@@ -151,7 +151,7 @@ fn offered(at: &str, topics: &[&str]) -> String {
     wait::until(2 * SOON, "the status offers an undo", || {
         let status: Value = serde_json::from_str(&run(at, "status m --json").stdout).unwrap();
         let verdict = &status["mirrors"][0]["verdict"];
-        let command = verdict["command"]
+        let command = verdict["action"]["command"]
             .as_str()
             .filter(|_| verdict["undo"]["topics"] == json!(topics));
         command
@@ -403,6 +403,31 @@ fn after_a_failover_points_continue_and_an_undo_writes_to_tarn() {
     );
     assert_eq!(table(&empty.cluster(), topic), numbered("old", 0..100));
     tarn.check_healthy();
+}
+
+#[test]
+fn a_deletion_is_reported_from_the_first_copy_on_and_after_a_downtime() {
+    let source = &Kafka::shared().cluster();
+    let [before, at_once, while_down] = &["before", "at-once", "while-down"].map(unique);
+    for topic in [before, at_once, while_down] {
+        source.create_topic(topic, 1, json!({}));
+        write(source, topic, "old", 0..50);
+    }
+    // The mirror copies the whole batch, and then moves its own log start offset into it.
+    delete_records(source, before, 0, 25);
+    let mut tarn = mirror(Settings::default(), ARCHIVE, &[before, at_once, while_down]);
+    let at = &tarn.bootstrap();
+    next_point(at);
+    delete_records(source, at_once, 0, 25);
+    succeeds(at, &offered(at, &[at_once]));
+    assert_eq!(table(source, at_once), numbered("old", 0..50));
+
+    next_point(at);
+    tarn.stop();
+    delete_records(source, while_down, 0, -1);
+    tarn.restart();
+    succeeds(at, &offered(at, &[while_down]));
+    assert_eq!(values(source, while_down, ""), numbered("old", 0..50));
 }
 
 #[test]

@@ -142,6 +142,38 @@ fn compaction_that_only_the_destination_has_fails_the_check() {
     tool.expect("");
     set_config(&tarn, (2, "t"), "cleanup.policy", "compact");
     tool.expect_details("configs=fail", &[("configs", "only the latest record")]);
+    tool.follow("set-topic-config", "configs");
+    tool.expect("");
+    tool.ok("failover m --all --yes");
+    // A compacted topic rejects a record without a key.
+    tarn.cluster()
+        .produce("t", json!([{"value": "v"}]), json!({}));
+    assert_eq!(tarn.cluster().consume("t", 0, false).len(), 11);
+}
+
+#[test]
+fn a_configured_failover_that_cannot_work_fails_the_check() {
+    let source = Tarn::start_with(&SMALL);
+    create_aged(&source.cluster(), "t", json!({}), 0);
+    let untracked = [("mirror.transactions.tracking.enable", "false")];
+    let tarn = mirror(&source.cluster(), &source.bootstrap(), &[], &untracked);
+    let tool = Tool(tarn.bootstrap());
+    tool.ok("add m t --no-wait");
+    let verified = tool.run("verify m").stdout;
+    assert!(
+        !verified.contains("no difference in 1 partition; 0 batches"),
+        "{verified}"
+    );
+    tool.expect("");
+    tool.set("mirror.failover.consistent=true");
+    tool.set("mirror.failover.fence=true");
+    let report = tool.expect("consistent-point=fail fences=fail");
+    assert!(report.item("fences").to_string().contains("no authorizer"));
+    assert_ne!(tool.run("failover m --all --yes").code, 0);
+    tool.follow("track-transactions", "consistent-point");
+    tool.expect("fences=fail");
+    tool.ok("failover m --all --fence=false --yes");
+    assert_eq!(tarn.cluster().consume("t", 0, true).len(), 10);
 }
 
 #[test]
@@ -203,7 +235,7 @@ fn every_config_of_kafka_is_classified_and_raised_limits_are_reported() {
     tool.expect_details("configs=fail", &[("configs", timeout)]);
     tool.set("mirror.check.ignore.names=transaction.max.timeout.ms");
     tool.expect_details("configs=warn", &[("configs", carried)]);
-    set_config(&tarn, (4, ""), "log.retention.ms", "2592000000");
+    tool.follow("set-broker-config", "configs");
     tool.expect("");
 
     wait::until(SETTLE_LIMIT, "no topic config is left to remove", || {

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, UNIX_EPOCH};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tarn_tests::cluster::SETTLE_LIMIT;
 use tarn_tests::driver::Cluster;
 use tarn_tests::jars::KAFKA_CURRENT;
@@ -14,7 +14,9 @@ use tarn_tests::raw::RawClient;
 use tarn_tests::sasl::{PLAIN_MODULE, SCRAM_MODULE, set_scram_user};
 use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
+use tarn_tests::wait;
 
+use super::remedies::login;
 use super::{ANY_DISK, Tool};
 use crate::fixture::{assert_same_bytes, open_transactional, unique};
 use crate::security::AUTHORIZER;
@@ -31,6 +33,8 @@ struct World {
     here: RawClient,
     authority: Authority,
     identity: Identity,
+    /// The address of the listener USERS on Tarn.
+    users: String,
 }
 
 fn secured() -> Settings {
@@ -40,7 +44,7 @@ fn secured() -> Settings {
         .set("sasl.enabled.mechanisms", "SCRAM-SHA-512")
         .set("listener.name.users.scram-sha-512.sasl.jaas.config", jaas)
         .set("authorizer.class.name", AUTHORIZER)
-        .set("super.users", "User:ANONYMOUS")
+        .set("super.users", "User:ANONYMOUS;User:admin")
         .set("offsets.topic.num.partitions", 2)
         .set("transaction.state.log.num.partitions", 2)
 }
@@ -68,6 +72,7 @@ impl World {
             tarn,
             authority,
             identity,
+            users: settings.bootstrap("USERS"),
         };
         set_scram_user(world.kafka.port(), "mirror", PASSWORD);
         let needed = "read topic *,describe_configs topic *,describe group *,\
@@ -75,6 +80,7 @@ impl World {
         let needed = Vec::from_iter(needed.split(',').map(|it| format!("allow {it}")));
         grant(&mut world.at_source, "mirror", &needed);
         for port in [world.kafka.port(), world.tarn.port()] {
+            set_scram_user(port, "admin", PASSWORD);
             set_scram_user(port, "ann", PASSWORD);
             grant(&mut RawClient::connect(port).unwrap(), "ann", &ANN_ACLS);
         }
@@ -117,6 +123,10 @@ impl World {
     }
 }
 
+fn scram(user: &str) -> [(&'static str, String); 3] {
+    login("SCRAM-SHA-512", SCRAM_MODULE, user)
+}
+
 fn revoke(admin: &mut RawClient, user: &str) {
     call_until(
         admin,
@@ -139,6 +149,15 @@ fn each_planted_fault_changes_its_item_and_a_healthy_mirror_has_no_warning() {
     lag(&world);
     fences(&mut world);
     a_dead_source(&mut world);
+
+    // Bob has only the user and the ACLs that the remedies have created.
+    world.tool.ok("failover m orders --yes");
+    let users = Cluster {
+        bootstrap: world.users.clone(),
+    };
+    let bob = Value::from_iter(scram("bob"));
+    users.produce("orders", json!([{"value": "v", "partition": 0}]), bob);
+    assert_eq!(world.tarn.cluster().consume("orders", 0, true).len(), 11);
     world.tarn.check_healthy();
 }
 
@@ -149,7 +168,7 @@ fn healthy(world: &World) {
         &[("verify", "orders: 1 partition was never")],
     );
     assert_eq!(tool.run("check m --strict").code, 4);
-    tool.ok("verify m");
+    tool.follow("verify", "verify");
     assert_eq!(tool.check("").item("verify")["status"], "pass");
     let report = tool.expect("");
     assert_eq!(
@@ -211,7 +230,7 @@ fn missing_topics(world: &World) {
     tool.set("mirror.topics.include=taken");
     tool.expect_details("topics=fail", &[("topics", "taken: ")]);
     tool.set("mirror.topics.exclude=taken");
-    tool.expect("");
+    tool.expect_details("", &[("topics", "taken is in mirror.topics.exclude")]);
 
     // A paused topic does not get new partitions.
     tool.ok("pause m orders");
@@ -221,7 +240,7 @@ fn missing_topics(world: &World) {
         "partitions=warn topics=fail",
         &[("topics", "2 partitions at the source, 1 here")],
     );
-    tool.ok("resume m orders");
+    tool.follow("resume", "partitions");
     tool.expect("verify=warn");
     tool.ok("verify m");
     tool.expect("");
@@ -231,7 +250,16 @@ fn groups(world: &mut World) {
     let tool = &world.tool;
     tool.set("mirror.groups.include=app");
     tool.expect_details("groups=warn", &[("groups", "connect-sink does not match")]);
-    tool.ok("config m --unset mirror.groups.include");
+    let odd = "it's a, b.c";
+    world.commit(odd, "orders", 2);
+    tool.expect_details("groups=warn", &[("groups", odd)]);
+    tool.follow("include-groups", "groups");
+    let fetch = json!({"GroupId": odd, "Topics": [{"Name": "orders", "PartitionIndexes": [0]}]});
+    wait::until(SETTLE_LIMIT, "the group has its offset", || {
+        let response = call(&mut world.here, "OffsetFetch", 5, fetch.clone());
+        let offset = &response["Topics"][0]["Partitions"][0]["CommittedOffset"];
+        (offset == 2).then_some(()).ok_or(response.to_string())
+    });
     let join = json!({"GroupId": "app", "SessionTimeoutMs": 300_000, "ProtocolType": "consumer",
         "RebalanceTimeoutMs": 300_000, "Protocols": [{"Name": "range"}]});
     let member = call_until(&mut world.here, 0, "JoinGroup", 3, join)["MemberId"].clone();
@@ -261,7 +289,7 @@ fn principals(world: &mut World) {
     let report = tool.expect_details("credentials=fail acls=fail", &details);
     assert!(!report.0.to_string().contains("User:dan"));
     revoke(&mut world.at_source, "cat");
-    set_scram_user(world.tarn.port(), "bob", PASSWORD);
+    tool.follow("create-user", "credentials");
     tool.expect("acls=fail");
     // Other ACLs with the same effect will do.
     let acls = ["allow all topic orders", "allow write transaction b*"];
@@ -272,15 +300,23 @@ fn principals(world: &mut World) {
         "fences=fail acls=fail",
         &[("fences", "all writes to orders")],
     );
-    revoke(&mut world.here, "*");
-    grant(&mut world.at_source, "*", &["deny describe cluster"]);
+    tool.follow("delete-acl", "fences");
+    tool.expect("");
+    revoke(&mut world.here, "bob");
+    tool.set("mirror.acl.sync.enable=false");
+    tool.follow("create-acl", "acls");
+    tool.expect("");
+    let mut of_cluster = acls_of("mirror");
+    of_cluster["ResourceTypeFilter"] = json!(4);
+    let filters = json!({"Filters": [of_cluster]});
+    call_until(&mut world.at_source, 0, "DeleteAcls", 3, filters);
     let report = tool.expect("credentials=unknown acls=unknown fences=unknown");
     assert!(
         report.item("acls")["remedy"]
             .to_string()
             .contains("DESCRIBE")
     );
-    revoke(&mut world.at_source, "*");
+    tool.follow_as("grant-at-source", "acls", &scram("admin"));
     tool.expect("");
 }
 
@@ -323,7 +359,7 @@ fn a_difference(world: &World) {
     tool.expect_details("verify=fail", &[("verify", "orders: 1 partition differs")]);
     tool.ok("verify m --from 9");
     tool.expect("verify=fail");
-    tool.ok("verify m");
+    tool.follow("verify", "verify");
     tool.expect("");
 }
 
@@ -348,20 +384,23 @@ fn lag(world: &World) {
         "partitions=warn rpo=fail",
         &[("rpo", "slow-0 may be up to")],
     );
-    tool.ok("resume m slow");
+    tool.follow("resume", "rpo");
     tool.ok("config m --unset mirror.check.max.rpo.ms");
     tool.expect("");
 }
 
 fn fences(world: &mut World) {
     let tool = &world.tool;
-    grant(&mut world.at_source, "mirror", &["allow alter cluster"]);
+    tool.set("mirror.failover.fence=true");
+    tool.expect_details("fences=fail", &[("fences", "lacks ALTER")]);
+    tool.follow_as("grant-at-source", "fences", &scram("admin"));
+    tool.expect("");
     tool.ok("promote m slow --quiet-period 500ms --yes");
     tool.expect_details(
         "partitions=warn fences=warn",
         &[("fences", "slow: a failover or a promotion")],
     );
-    tool.ok("unfence m slow");
+    tool.ok("unfence m slow --yes");
     tool.expect_details("partitions=warn", &[("partitions", "slow has failed over")]);
 }
 
@@ -410,7 +449,10 @@ fn transactions_need_their_partners_and_a_consistent_point() {
     transaction(&["out", "audit"], 4);
     let partner = [("related-topics", "audit is tied to")];
     tool.expect_details("related-topics=fail", &partner);
-    world.add("audit");
+    tool.follow("add-topics", "related-topics");
+    world.tarn.await_caught_up(source, "audit", 1, SETTLE_LIMIT);
+    assert_eq!(world.tarn.cluster().consume("audit", 0, true).len(), 2);
+    tool.follow("verify", "verify");
     assert!(tool.expect("").item("consistent-point")["valueMs"].is_i64());
 
     tool.ok("pause m out");

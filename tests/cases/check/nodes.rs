@@ -9,12 +9,11 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::{http, wait};
 
 use super::{ANY_DISK, Tool};
-use crate::combined::upgrade::features;
 use crate::combined::upgrade::fixtures::{FOURTH, SECOND, open};
 use crate::fixture::three_transactions;
 use crate::security::acls::{call_until, create_topic};
 
-const SMALL: [(&str, &str); 3] = [
+pub(super) const SMALL: [(&str, &str); 3] = [
     ("offsets.topic.num.partitions", "2"),
     ("transaction.state.log.num.partitions", "2"),
     ("mirror.state.topic.num.partitions", "3"),
@@ -41,9 +40,14 @@ fn await_sample(ports: &[u16], sample: &str) -> i32 {
 
 #[test]
 fn the_check_and_its_metric_survive_the_loss_of_the_coordinator() {
-    let (source, ports) = (Tarn::start_with(&SMALL), [(); 3].map(|()| free_port()));
-    let topic = json!({"Topics": [{"Name": "t", "NumPartitions": 3, "ReplicationFactor": 1}]});
-    let mut at_source = RawClient::connect(source.port()).unwrap();
+    let ports = [(); 3].map(|()| free_port());
+    let small = Settings::default().with("", SMALL);
+    let mut sources = TarnCluster::start_as("black-box-cluster-src0", placements(3), |_, _| {
+        small.clone()
+    });
+    let source = sources.node(1);
+    let topic = json!({"Topics": [{"Name": "t", "NumPartitions": 3, "ReplicationFactor": 3}]});
+    let mut at_source = RawClient::connect_to(source.address()).unwrap();
     call_until(&mut at_source, 0, "CreateTopics", 7, topic);
     let mut nodes = TarnCluster::start_each(placements(3), |place, _| {
         let url = format!("http://127.0.0.1:{}", ports[place.id as usize - 1]);
@@ -60,10 +64,11 @@ fn the_check_and_its_metric_survive_the_loss_of_the_coordinator() {
     nodes
         .node(1)
         .create_mirror("m", &source.bootstrap(), &configs);
-    nodes.node(1).add_topics("m", "t");
+    let tools = [1, 2, 3].map(|id| Tool(nodes.node(id).bootstrap()));
+    tools[0].ok("add m t --replication-factor 1");
     // No command has run a check yet.
     let coordinator = await_sample(&ports, r#"tarn_mirror_ready{mirror="m"} 1"#);
-    let tools = [1, 2, 3].map(|id| Tool(nodes.node(id).bootstrap()));
+    tools[0].follow("add-replicas", "replication");
     tools.iter().for_each(|tool| drop(tool.expect("")));
     let [survivor, other] = [coordinator % 3 + 1, (coordinator + 1) % 3 + 1];
     let tool = &tools[survivor as usize - 1];
@@ -136,16 +141,21 @@ fn features_that_the_source_uses_must_be_enabled_after_an_upgrade() {
     ];
     tool.expect_details("features=fail", &details);
 
-    for upgrade in [
-        "",
-        " --feature transaction.version=2",
-        " --feature group.version=1",
-    ] {
-        assert_ne!(tool.check("").item("features")["status"], "pass");
-        assert_eq!(features(&tarn, &format!("upgrade{upgrade}")).code, 0);
-    }
+    tool.follow("finalize", "features");
+    tool.expect("features=fail");
+    tool.follow("enable-feature", "features");
     tool.expect("");
+    tarn.cluster().create_topic("own", 1, json!({}));
+    three_transactions(&tarn.cluster(), "own", "enabled-features");
+    undo_a_deletion(&source, &tarn);
+    tarn.check_healthy();
+}
 
+fn undo_a_deletion(source: &Tarn, tarn: &Tarn) {
+    let tool = Tool(tarn.bootstrap());
+    let mut client = RawClient::connect(source.port()).unwrap();
+    source.cluster().produce_many("used", 1, 10, 100, json!({}));
+    tarn.await_caught_up(&source.cluster(), "used", 1, SETTLE_LIMIT);
     call_until(
         &mut client,
         0,
@@ -161,7 +171,8 @@ fn features_that_the_source_uses_must_be_enabled_after_an_upgrade() {
             .map(|it| assert_eq!(it, "fail"))
             .ok_or(report.0.to_string())
     });
-    tarn.check_healthy();
+    tool.follow("undo", "partitions");
+    assert_eq!(source.cluster().consume("used", 0, true).len(), 10);
 }
 
 #[test]

@@ -194,11 +194,12 @@ fn a_standby_listener_closes_after_a_failback_to_tarn() {
     home.ok("promote back --all --yes --quiet-period 200ms");
     standby.tool.ok("add m a b --yes");
     standby.expect_item("fail", &["tarn cluster listener APPS auto"]);
-    assert_has(
-        &standby.set_mode("APPS", "auto").stdout,
-        "closed until all topics",
-    );
+    standby.tool.follow("set-listener-mode", "clients");
+    standby.expect_item("pass", &["closed until all topics"]);
     standby.expect_open(false);
+    standby.tool.ok("failover m --all --yes");
+    standby.expect_open(true);
+    standby.connect();
 }
 
 #[test]

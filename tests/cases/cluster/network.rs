@@ -1,18 +1,24 @@
 //! The network between nodes fails: it loses everything, one direction, or one of two peers, or
 //! comes and goes. Clients write on every side of it. Needs root and the program `ip`.
 
+use std::fs;
 use std::net::SocketAddr;
+use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use anyhow::ensure;
+use jiff::Timestamp;
 use serde_json::json;
-use tarn_tests::cluster::TarnCluster;
+use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster, partitions};
 use tarn_tests::load::{Load, Plan, assert_sound};
 use tarn_tests::network::Network;
-use tarn_tests::not_run;
 use tarn_tests::ports::placements_at;
+use tarn_tests::process::Scratch;
 use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::run_under;
+use tarn_tests::{not_run, wait};
 
 use super::kills::number_of;
 use super::{await_more, create};
@@ -21,7 +27,12 @@ use super::{await_more, create};
 const FAULTS: usize = 5;
 const PARTITIONS: i32 = 3;
 /// Without a word of a node for so long, its leaderships go to others.
-const SESSION_MS: &str = "2000";
+const SESSION: Duration = Duration::from_secs(2);
+/// As with the defaults, a controller that is cut off resigns before the sessions of the other
+/// brokers expire. It resigns after 1.5 fetch timeouts.
+const FETCH_TIMEOUT_MS: &str = "1000";
+/// The time from the end of a session until the metadata shows it.
+const FENCING_DELAY: Duration = Duration::from_millis(500);
 /// Longer than a session and an election.
 const FAULT_TIME: Duration = Duration::from_secs(8);
 /// A connection that takes longer is not made, and how long a flapping cable is in and out.
@@ -129,21 +140,78 @@ fn load_without(cluster: &TarnCluster, node: i32) -> Load {
     load
 }
 
+/// Starts three nodes whose data is in `memory`, where the writes of other cases delay no sync.
+fn start_cluster(network: &Network, memory: &Path) -> TarnCluster {
+    let session_ms = SESSION.as_millis().to_string();
+    let settings = [
+        ("broker.session.timeout.ms", session_ms.as_str()),
+        ("broker.heartbeat.interval.ms", "300"),
+        ("controller.quorum.fetch.timeout.ms", FETCH_TIMEOUT_MS),
+        ("replica.lag.time.max.ms", &session_ms),
+    ];
+    let places = placements_at(&network.addresses());
+    TarnCluster::start_at(places, &settings, |placement, dir| {
+        let data = memory.join(placement.id.to_string());
+        fs::create_dir(&data).unwrap();
+        symlink(data, dir.join("data")).unwrap();
+        run_under(dir, &network.launcher(placement.id));
+    })
+}
+
+/// Checks that every node reports every replica as in sync.
+fn check_in_sync(cluster: &mut TarnCluster) -> anyhow::Result<()> {
+    for id in cluster.ids() {
+        let address = cluster.node(id).address();
+        for topic in ["net", "without-1", "without-2", "without-3"] {
+            for partition in partitions(address, topic)? {
+                let is_in_sync = partition.isr_nodes.len() == partition.replica_nodes.len();
+                ensure!(is_in_sync, "{topic} on node {id}: {partition:?}");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the previous fault can have no further effect. A broker can be fenced up to a
+/// session timeout after the repair, and a node that was cut off reports outdated metadata.
+fn await_recovery(cluster: &mut TarnCluster) {
+    let mut since = Instant::now();
+    wait::until(SETTLE_LIMIT, "all replicas stay in sync", || {
+        let stable_for = since.elapsed();
+        if let Err(error) = check_in_sync(cluster) {
+            since = Instant::now();
+            return Err(format!("{error:#}"));
+        }
+        let is_stable = stable_for > SESSION + FENCING_DELAY;
+        is_stable
+            .then_some(())
+            .ok_or_else(|| format!("in sync for {stable_for:?}"))
+    });
+}
+
+/// The last brokers that each node fenced, for the message of a failure.
+fn fencings(cluster: &mut TarnCluster) -> String {
+    let mut report = format!("the time is {}", Timestamp::now());
+    for id in cluster.ids() {
+        let log = cluster.node(id).process().output();
+        let lines = log
+            .lines()
+            .filter(|line| line.contains("fencing the broker"));
+        for line in lines.rev().take(2) {
+            report.push_str(&format!("\nnode {id}: {line}"));
+        }
+    }
+    report
+}
+
 #[test(Sensitive)]
 fn faults_of_the_network_lose_nothing_and_leave_other_partitions_alone() {
     let network = match Network::make(3) {
         Ok(network) => network,
         Err(e) => return not_run::note(&format!("device: no network namespaces here: {e:#}")),
     };
-    let settings = [
-        ("broker.session.timeout.ms", SESSION_MS),
-        ("broker.heartbeat.interval.ms", "300"),
-        ("replica.lag.time.max.ms", SESSION_MS),
-    ];
-    let places = placements_at(&network.addresses());
-    let mut cluster = TarnCluster::start_at(places, &settings, |placement, dir| {
-        run_under(dir, &network.launcher(placement.id));
-    });
+    let memory = Scratch::in_memory("network");
+    let mut cluster = start_cluster(&network, memory.path());
     create(&cluster, "net", PARTITIONS, 3);
     let everywhere = Load::start(Plan {
         answer_limit: Some(ANSWER_LIMIT),
@@ -155,8 +223,8 @@ fn faults_of_the_network_lose_nothing_and_leave_other_partitions_alone() {
     let mut isolated = Vec::new();
     for round in 0..number_of("TARN_TEST_NETWORK_FAULTS", FAULTS) {
         // A partition that still suffers from the last fault says nothing about the next one.
-        for (id, load) in cluster.ids().zip(&without) {
-            cluster.await_in_sync(&format!("without-{id}"));
+        await_recovery(&mut cluster);
+        for load in &without {
             await_more(load, 10);
         }
         let fault = ROUNDS[round % ROUNDS.len()];
@@ -184,14 +252,19 @@ fn faults_of_the_network_lose_nothing_and_leave_other_partitions_alone() {
         cluster.await_in_sync("net");
         let silences = (0..PARTITIONS).map(|p| everywhere.longest_silence(p, since));
         let longest = silences.max().unwrap();
-        println!(
+        let outcome = format!(
             "fault {round}: node {host} {fault:?}, a partition took no writes for {longest:?}, one \
              without the node for {other:?}"
         );
-        assert!(longest < SILENCE_LIMIT);
+        println!("{outcome}");
+        assert!(longest < SILENCE_LIMIT, "{outcome}");
         // The active controller fences a node that it does not hear, whoever else does, and then
         // two replicas are not in sync any more.
-        assert!(fault == Fault::OnePeer || other < UNDISTURBED_LIMIT);
+        assert!(
+            fault == Fault::OnePeer || other < UNDISTURBED_LIMIT,
+            "{outcome}; {}",
+            fencings(&mut cluster)
+        );
         if let Some(mut load) = on_its_side {
             await_more(&load, 50);
             load.end();

@@ -9,7 +9,7 @@ use tarn_tests::load::{Load, Plan, assert_sound};
 use tarn_tests::process::Scratch;
 use tarn_tests::{tools, wait};
 
-use super::await_more;
+use super::{await_acknowledged, await_more};
 
 const TOOL: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
 const RECORD_BYTES: usize = 50_000;
@@ -42,11 +42,13 @@ fn a_partition_is_moved_at_the_rate_that_the_tool_asks_for() {
     );
     assert_eq!(output.code, 0, "{output:?}");
     let filler = Load::start(Plan {
+        producers: 1,
+        records_max: RECORDS as u64,
         value_bytes: RECORD_BYTES,
         members: 0,
         ..Plan::of(cluster.bootstrap(), "moved", 1)
     });
-    await_more(&filler, RECORDS);
+    await_acknowledged(&filler, RECORDS);
     assert_sound(&filler.stop());
     let load = Load::start(Plan {
         first_producer: 2,

@@ -225,8 +225,10 @@ impl Worker {
         consumer.assign(&inputs)?;
         let (mut values, mut offsets) = (Vec::new(), TopicPartitionList::new());
         while self.is_running() {
+            // A poll with a timeout spins for its last millisecond.
+            thread::sleep(Duration::from_millis(5));
             // The consumer recovers from its errors.
-            while let Some(Ok(message)) = consumer.poll(Duration::from_millis(5)) {
+            while let Some(Ok(message)) = consumer.poll(Duration::ZERO) {
                 let (topic, partition) = (message.topic(), message.partition());
                 let value = String::from_utf8_lossy(message.payload().unwrap_or_default());
                 values.push(format!("{topic}-{partition}@{} {value}", message.offset()));

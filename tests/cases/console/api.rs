@@ -11,7 +11,8 @@ use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::{http, librdkafka, wait};
 
-use crate::security::acls::create_topic;
+use crate::security::AUTHORIZER;
+use crate::security::acls::{create_topic, grant};
 
 const JSON: &str = "Host: localhost\r\nContent-Type: application/json";
 
@@ -101,7 +102,10 @@ fn commands_are_equivalent(console: &Console) {
     for mut request in [
         json!({"action": "pause", "topics": ["s.*"], "regex": true}),
         json!({"action": "failover", "all": true}),
-        json!({"action": "promote", "topics": ["t"], "force": true}),
+        json!({"action": "failover", "all": true, "consistent": false, "fence": false,
+            "offsetGap": 5}),
+        json!({"action": "promote", "topics": ["t"], "force": true, "fence": false,
+            "abortTransactions": true}),
         json!({"action": "drill", "all": true, "prefix": "-x."}),
     ] {
         request["mirror"] = json!("m");
@@ -118,6 +122,33 @@ fn commands_are_equivalent(console: &Console) {
         assert_eq!(
             report["topics"], plan["report"]["topics"]["rows"],
             "{arguments}"
+        );
+    }
+}
+
+/// Each of these fits in a request, but not its items multiplied with each other or their cost.
+fn large_requests_are_bounded(console: &Console) {
+    let keys = String::from_iter((0..35_000).map(|key| format!("{key}\n")));
+    let patterns = Vec::from_iter((0..2_000).map(|index| format!("(.{{99}}){{99}}{index}")));
+    for (mut request, expected) in [
+        (
+            json!({"action": "configure", "config": keys}),
+            "may be part of a value",
+        ),
+        (
+            json!({"action": "restore", "topics": ["t"], "timeMs": 1, "config": keys}),
+            "at most 128 topic configs",
+        ),
+        (
+            json!({"action": "pause", "topics": patterns, "regex": true}),
+            "compiled together",
+        ),
+    ] {
+        request["mirror"] = json!("m");
+        let error = console.post("plans", request).unwrap_err();
+        assert!(
+            error.contains(expected) && error.len() < 10_000,
+            "{error:.500}"
         );
     }
 }
@@ -144,6 +175,8 @@ fn requests_from_other_sites_and_bad_input_are_rejected() {
         ("GET /api/v1/mirrors/m/topics", JSON, 404),
         ("GET /api/v1/mirrors/m/topics?limit=-1", JSON, 400),
         ("GET /api/v1/mirrors/m/history?kind=other", JSON, 400),
+        ("GET /api/v1/mirrors/m/samples?rangeMs=-1", JSON, 400),
+        ("GET /api/v1/mirrors/m/report?format=pdf", JSON, 400),
         ("GET /../Cargo.toml", JSON, 404),
     ] {
         let body = if line == plans { create } else { "" };
@@ -176,6 +209,8 @@ fn requests_from_other_sites_and_bad_input_are_rejected() {
             r#""action":"create","all":"secret""#,
             "Invalid value at line 1",
         ),
+        (r#""action":"failover","offsetGap":-1"#, "between 0 and"),
+        (r#""action":"pause","fence":true"#, "does not take fence"),
         (r#""action":"configure""#, "a config to set or to delete"),
         (
             r#""action":"configure","password":"secret""#,
@@ -226,6 +261,7 @@ fn a_job_runs_once_needs_its_confirmation_and_rolls_back_at_a_shutdown() {
     console.run(json!({"action": "add", "topics": ["t", "slow"]}));
     console.until("mirrors/m/topics/t", r#""destinationOffset":1"#);
     commands_are_equivalent(&console);
+    large_requests_are_bounded(&console);
 
     let start = console.plan(json!({"action": "failover", "topics": ["t"], "consistent": true}));
     for wrong in [Value::Null, json!("M")] {
@@ -303,6 +339,48 @@ fn a_job_runs_once_needs_its_confirmation_and_rolls_back_at_a_shutdown() {
             .then_some(())
             .ok_or(history)
     });
+}
+
+#[test]
+fn a_failover_obeys_the_configs_and_is_followed_by_a_salvage_and_an_unfence() {
+    let source = Tarn::start_with(&[
+        ("offsets.topic.num.partitions", "1"),
+        ("authorizer.class.name", AUTHORIZER),
+        ("super.users", "User:ANONYMOUS"),
+    ]);
+    let (_tarn, console) = Console::start();
+    let mut at_source = RawClient::connect(source.port()).unwrap();
+    create_topic(&mut at_source, "t");
+    grant(&mut at_source, "shop", &["allow write topic t"]);
+    produce(&source, "t", &[b"copied"]);
+    let config = "mirror.failover.fence=true";
+    console.run(json!({"action": "create", "source": source.bootstrap(), "config": config}));
+    console.until("mirrors/m/source-topics", r#""rows":["t"]"#);
+    console.run(json!({"action": "add", "all": true}));
+    console.until("mirrors/m/topics/t", r#""destinationOffset":1"#);
+    console.until("mirrors/m/source-topics", r#""rows":[]"#);
+    console.run(json!({"action": "pause", "all": true}));
+    produce(&source, "t", &[b"lost"]);
+
+    let await_fence = |is_wanted: bool| {
+        wait::until(SETTLE_LIMIT, "the ACLs of the source", || {
+            let mut list = Command::new(program());
+            list.args(["acl", "list", "--json", "-b", &source.bootstrap()]);
+            let output = list.output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            let acls = String::from_utf8(output.stdout).unwrap().to_lowercase();
+            (acls.contains("deny") == is_wanted)
+                .then_some(())
+                .ok_or(acls)
+        });
+    };
+    console.run(json!({"action": "failover", "all": true}));
+    await_fence(true);
+    let job = console.run(json!({"action": "salvage", "all": true}));
+    assert_eq!(job["report"]["salvage"]["newRecords"], 1, "{job}");
+    console.until("mirrors", r#""kind":"unfence""#);
+    console.run(json!({"action": "unfence", "all": true}));
+    await_fence(false);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tarn_tests::cluster::SETTLE_LIMIT;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::ports::free_port;
 use tarn_tests::process::{self, Output, Process};
 use tarn_tests::settings::Settings;
 use tarn_tests::tarn::{Tarn, program};
@@ -39,7 +40,7 @@ const STEPS: [Step; 8] = [
         situation: "healthy",
         enter: Site::mirror,
         state: "Mirror m is up to date with its source.",
-        command: "promote m --all",
+        command: "",
         warns: true,
     },
     Step {
@@ -53,7 +54,7 @@ const STEPS: [Step; 8] = [
         situation: "lagging",
         enter: Site::fall_behind,
         state: "Mirror m has not caught up with its source.",
-        command: "promote m --all",
+        command: "",
         warns: true,
     },
     Step {
@@ -67,45 +68,45 @@ const STEPS: [Step; 8] = [
         situation: "failedOver",
         enter: Site::fail_over,
         state: "Mirror m has failed over, and its topics accept writes.",
-        command: "failback m --all",
+        command: "salvage m --all",
         warns: false,
     },
     Step {
         situation: "failingBack",
         enter: Site::begin_failback,
         state: "Mirror m is failing back to Kafka.",
-        command: "failback m --all",
+        command: "failback m --all --to-command-config FILE",
         warns: false,
     },
     Step {
         situation: "failedBack",
         enter: Site::fail_back,
         state: "Mirror m has failed back to Kafka.",
-        command: "failback m --all --resume-mirroring",
+        command: "failback m --all --resume-mirroring --to-command-config FILE",
         warns: false,
     },
     Step {
         situation: "healthy",
         enter: Site::fail_back,
         state: "Mirror m is up to date with its source.",
-        command: "promote m --all",
+        command: "",
         warns: true,
     },
 ];
 
-impl Site {
-    fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(program());
-        command
-            .args(["mirror", "--bootstrap-server", &self.tarn.bootstrap()])
-            .args(line.split(' '))
-            .env_remove("TARN_COMMAND_CONFIG")
-            .current_dir(self.tarn.dir());
-        command
-    }
+fn command(tarn: &Tarn, line: &str) -> Command {
+    let mut command = Command::new(program());
+    command
+        .args(["mirror", "--bootstrap-server", &tarn.bootstrap()])
+        .args(line.split(' '))
+        .env_remove("TARN_COMMAND_CONFIG")
+        .current_dir(tarn.dir());
+    command
+}
 
+impl Site {
     fn run(&self, line: &str) -> Output {
-        process::run(self.command(line), 2 * SETTLE_LIMIT).unwrap()
+        process::run(command(&self.tarn, line), 2 * SETTLE_LIMIT).unwrap()
     }
 
     #[track_caller]
@@ -119,11 +120,13 @@ impl Site {
         serde_json::from_str(&self.run(&format!("{line} --json")).stdout).unwrap()
     }
 
-    /// The command with which the verdict of the status ends.
+    /// The command with which the verdict of the status ends, if any.
     fn next_command(&self) -> String {
         let status = self.ok("status m");
         let verdict = status.split("\n\n").next().unwrap();
-        verdict.rsplit("tarn mirror ").next().unwrap().to_owned()
+        let advice = verdict.lines().last().unwrap();
+        let (_, command) = advice.split_once("tarn mirror ").unwrap_or_default();
+        command.to_owned()
     }
 
     fn write_credentials(&self, password: &str) {
@@ -202,10 +205,7 @@ impl Site {
         let result = self.ok(&format!("{} --yes", self.next_command()));
         let address = format!("bootstrap.servers={}", self.tarn.bootstrap());
         assert!(result.contains(&address), "{result}");
-        assert!(
-            result.ends_with("tarn mirror failback m --all\n"),
-            "{result}"
-        );
+        assert!(result.ends_with("tarn mirror status m\n"), "{result}");
         self.tarn.cluster().produce_many("t", 1, 5, 10, json!({}));
         self.ok("config m --unset mirror.throttled.rate");
     }
@@ -217,12 +217,10 @@ impl Site {
             let names_it = add.stderr.contains("tarn mirror failback m --all");
             names_it.then_some(()).ok_or(format!("{add:?}"))
         });
-        let line = format!(
-            "{} --to-command-config FILE --quiet-period 5s --yes",
-            self.next_command()
-        );
+        self.ok(&self.next_command());
+        let line = format!("{} --quiet-period 5s --yes", self.next_command());
         let log = self.tarn.dir().join("failback.log");
-        let failback = Process::spawn("failback", self.command(&line), &log).unwrap();
+        let failback = Process::spawn("failback", command(&self.tarn, &line), &log).unwrap();
         self.await_situation("failingBack");
         failback.freeze(true);
         self.failback = Some(failback);
@@ -233,9 +231,7 @@ impl Site {
             interrupted.kill();
         }
         let line = self.next_command();
-        self.ok(&format!(
-            "{line} --to-command-config FILE --quiet-period 0s --yes"
-        ));
+        self.ok(&format!("{line} --quiet-period 0s --yes"));
     }
 
     fn await_situation(&self, situation: &str) {
@@ -251,8 +247,11 @@ impl Site {
         let first = |text: String| text.split("\n\n").next().unwrap().to_owned();
         let worded = |verdict: &Value| {
             let text = |field: &str| verdict[field].as_str().unwrap_or_default().to_owned();
-            let [state, loss, advice, command] = ["state", "loss", "advice", "command"].map(text);
-            format!("{state}\n{loss}\n{advice} {command}")
+            let [state, loss, advice] = ["state", "loss", "advice"].map(text);
+            match verdict["action"]["command"].as_str() {
+                Some(command) => format!("{state}\n{loss}\n{advice} {command}"),
+                None => format!("{state}\n{loss}\n{advice}"),
+            }
         };
         let mut verdicts = Vec::new();
         for line in [
@@ -313,4 +312,35 @@ fn every_front_end_leads_with_the_same_verdict_and_its_commands_lead_there_and_b
     let kafka = site.kafka.cluster();
     site.tarn.await_caught_up(&kafka, "t", 1, SETTLE_LIMIT);
     assert_eq!(site.tarn.cluster().consume("t", 0, true).len(), 106);
+}
+
+#[test]
+fn a_failover_names_the_client_listeners_and_not_the_one_for_brokers() {
+    let settings = Settings::default()
+        .listener("INSIDE", "PLAINTEXT")
+        .listener("OUTSIDE", "PLAINTEXT")
+        .set("inter.broker.listener.name", "PLAINTEXT");
+    let tarn = Tarn::start_with(&settings.pairs());
+    let source = Tarn::start_with(&[("mirror.enable", "false")]);
+    source.cluster().create_topic("t", 1, json!({}));
+    tarn.create_mirror("m", &source.bootstrap(), &[]);
+    let run = |line: &str| process::run(command(&tarn, line), 2 * SETTLE_LIMIT).unwrap();
+    assert_eq!(run("add m t").code, 0);
+    let wrong = run(&format!(
+        "config m --set bootstrap.servers=127.0.0.1:{}",
+        free_port()
+    ));
+    let warning = format!("It responded at {}", source.bootstrap());
+    assert!(
+        wrong.code == 0 && wrong.stderr.contains(&warning),
+        "{wrong:?}"
+    );
+    for line in ["failover m --all --yes", "status m"] {
+        let text = run(line).stdout;
+        for name in ["INSIDE", "OUTSIDE"] {
+            let address = format!(":{} (listener {name})", settings.port(name));
+            assert!(text.contains(&address), "{text}");
+        }
+        assert!(!text.contains(&tarn.bootstrap()), "{text}");
+    }
 }

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::VERSION;
 use super::helm::{self, all_features, are_installed, chart, render};
 use super::objects::{Objects, find, items, port, selects, text};
+use super::{VERSION, repository};
 
 fn properties(objects: &Objects) -> Vec<&str> {
     let file = &objects.named("ConfigMap", "dr-tarn")["data"]["server.properties"];
@@ -126,6 +126,9 @@ fn pods_restart_only_for_values_that_they_read_at_startup() {
         return;
     }
     let default = render(&json!({}));
+    let checksum = |objects: &Objects| {
+        objects.named("ConfigMap", "dr-tarn-formed")["data"]["POD_TEMPLATE"].clone()
+    };
     for (values, restarts) in [
         (json!({"formatEmptyVolumes": false}), false),
         (json!({"formatEmptyVolumes": true}), false),
@@ -138,8 +141,11 @@ fn pods_restart_only_for_values_that_they_read_at_startup() {
         (json!({"rack": {"names": ["a", "b"]}}), true),
         (json!({"antiAffinity": {"required": false}}), true),
     ] {
-        let changes = render(&values).template() != default.template();
+        let objects = render(&values);
+        let changes = objects.template() != default.template();
         assert_eq!(changes, restarts, "{values}");
+        let hook_sees_change = checksum(&objects) != checksum(&default);
+        assert_eq!(hook_sees_change, restarts, "{values}");
     }
 }
 
@@ -171,12 +177,69 @@ fn the_chart_keeps_what_installed_releases_depend_on() {
     assert_eq!(find(variables, &own["name"]), Some(&own));
 }
 
+#[test]
+fn the_chart_adapts_its_pods_to_the_platform() {
+    if !are_installed(&["helm"]) {
+        return;
+    }
+    let volume = json!({"name": "archive", "persistentVolumeClaim": {"claimName": "shared"}});
+    let mount = json!({"name": "archive", "mountPath": "/archive"});
+    let mut values = all_features();
+    values["userId"] = json!("auto");
+    values["podSecurityContext"] = json!({"supplementalGroups": [1_000_680_000]});
+    values["containerSecurityContext"] = json!({"readOnlyRootFilesystem": false});
+    values["extraVolumes"] = json!([volume]);
+    values["extraVolumeMounts"] = json!([mount]);
+    let objects = render(&values);
+    let node = &objects.template()["spec"];
+    assert!(items(&node["volumes"]).contains(&volume));
+    assert!(items(&node["containers"][0]["volumeMounts"]).contains(&mount));
+    for owner in objects.all("Job").chain([objects.stateful_set()]) {
+        let pod = &owner["spec"]["template"];
+        assert_eq!(pod["metadata"]["labels"]["team"], "dr");
+        assert_eq!(pod["spec"]["priorityClassName"], "critical");
+        let without_ids = json!({
+            "runAsNonRoot": true,
+            "fsGroupChangePolicy": "OnRootMismatch",
+            "seccompProfile": {"type": "RuntimeDefault"},
+            "supplementalGroups": [1_000_680_000],
+        });
+        assert_eq!(pod["spec"]["securityContext"], without_ids);
+        let container = &pod["spec"]["containers"][0]["securityContext"];
+        assert_eq!(container["readOnlyRootFilesystem"], false);
+        assert_eq!(container["allowPrivilegeEscalation"], false);
+    }
+}
+
+#[test]
+fn the_chart_puts_credentials_only_in_a_secret() {
+    if !are_installed(&["helm"]) {
+        return;
+    }
+    let reference = std::fs::read_to_string(repository().join("docs/configuration.md")).unwrap();
+    let rows = reference.lines().filter(|row| row.contains("| password |"));
+    let mut keys = Vec::from_iter(rows.map(|row| row.split('`').nth(1).unwrap()));
+    keys.retain(|key| !key.contains("certificate"));
+    assert!(keys.contains(&"archive.s3.secret.access.key"), "{keys:?}");
+    let login = "Module required awsSecretAccessKey=\"hunter2\" password=\"hunter2\";";
+    let mut values = json!({"mirrors": {"prod": {"configs": {"sasl.jaas.config": login}}}});
+    for key in &keys {
+        values["config"][key] = json!("hunter2");
+    }
+    let objects = render(&values);
+    for object in &objects.0 {
+        let has_secret = object.to_string().contains("hunter2");
+        assert_eq!(has_secret, object["kind"] == "Secret", "{object}");
+    }
+    values["config"][keys[0]] = json!("rotated");
+    assert_ne!(render(&values).template(), objects.template());
+}
+
 #[track_caller]
 fn assert_rejected(values: &Value, named: &str) {
     let output = helm::run(&chart(), &["template", "dr"], values);
     let is_rejected = output.code != 0 && output.stderr.contains(named);
     assert!(is_rejected, "{values}: {}", output.stderr);
-    assert!(!output.stderr.contains("hunter2"));
 }
 
 #[test]
@@ -193,6 +256,7 @@ fn the_chart_rejects_mistyped_values() {
         (json!({"replicaCount": 5}), "replicaCount"),
         (json!({"clusterId": ""}), "clusterId"),
         (json!({"replicas": 2}), "replicas"),
+        (json!({"userId": 0}), "userId"),
         (json!({"acls": {"enabled": "false"}}), "enabled"),
         (json!({"storage": {"size": "100GB"}}), "size"),
         (json!({"mirrors": {"prod": {"topic": ["a"]}}}), "topic"),
@@ -211,7 +275,6 @@ fn the_chart_rejects_values_that_conflict() {
         return;
     }
     let variable = json!({"name": "KAFKA_NUM_PARTITIONS", "value": "2"});
-    let login = json!({"sasl.jaas.config": "Module required username=\"a\" password=\"hunter2\";"});
     for (values, named) in [
         (
             json!({"external": {"standbyMirror": "m"}}),
@@ -235,9 +298,10 @@ fn the_chart_rejects_values_that_conflict() {
         ),
         (json!({"config": {"metrics.listener": ""}}), "the probes"),
         (
-            json!({"mirrors": {"prod": {"configs": login}}}),
-            "mirrorSecrets",
+            json!({"podLabels": {"app.kubernetes.io/name": "other"}}),
+            "podLabels",
         ),
+        (json!({"extraVolumes": [{"name": "data"}]}), "extraVolumes"),
     ] {
         assert_rejected(&values, named);
     }

@@ -4,11 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use tarn_tests::not_run;
 use tarn_tests::process::{self, Output, Scratch};
 
-use super::objects::Objects;
+use super::objects::{Objects, text};
 use super::{LIMIT, repository, succeed, yaml_documents};
 
 pub(super) const NAMESPACE: &str = "recovery";
@@ -69,7 +70,14 @@ pub(super) fn run(chart: &Path, arguments: &[&str], values: &Value) -> Output {
 pub(super) fn render_chart(chart: &Path, values: &Value) -> Objects {
     let output = run(chart, &["template", "dr"], values);
     assert_eq!(output.code, 0, "{output:?}");
-    Objects(yaml_documents(&output.stdout))
+    let mut objects = yaml_documents(&output.stdout);
+    for secret in objects.iter_mut().filter(|it| it["kind"] == "Secret") {
+        for value in secret["data"].as_object_mut().unwrap().values_mut() {
+            let decoded = BASE64_STANDARD.decode(text(value)).unwrap();
+            *value = json!(String::from_utf8(decoded).unwrap());
+        }
+    }
+    Objects(objects)
 }
 
 pub(super) fn render(values: &Value) -> Objects {
@@ -94,6 +102,8 @@ pub(super) fn all_features() -> Value {
         "console": {"enabled": true},
         "rack": {"podLabel": "topology.kubernetes.io/zone"},
         "serviceAccount": {"create": true, "annotations": {"example.com/role": "mirror"}},
+        "podLabels": {"team": "dr"},
+        "priorityClassName": "critical",
         "mirrorSecrets": ["prod"],
         "mirrors": {"prod": {"source": "kafka:9092", "topics": ["orders"]}},
         "config": {"metrics.listener": "https://:9405"},

@@ -69,6 +69,7 @@ pub(super) fn image() -> Option<Machine> {
         machine.as_root(&format!("{program}{}", dockerfile(program)));
     }
     install_deb(&machine);
+    machine.as_root(&format!("chmod {}", dockerfile("chmod ")));
     Some(machine)
 }
 

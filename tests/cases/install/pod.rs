@@ -65,12 +65,16 @@ impl Pod {
                 &metadata["labels"][label.trim_end_matches("']")]
             }
             None => {
-                let entry = &from["configMapKeyRef"];
+                let (kind, entry) = match from.get("secretKeyRef") {
+                    Some(entry) => ("Secret", entry),
+                    None => ("ConfigMap", &from["configMapKeyRef"]),
+                };
+                let key = text(&entry["key"]);
                 let name = text(&entry["name"]);
                 if entry["optional"] == true {
-                    objects.get("ConfigMap", name)?;
+                    objects.get(kind, name)?["data"].get(key)?;
                 }
-                &objects.named("ConfigMap", name)["data"][text(&entry["key"])]
+                &objects.named(kind, name)["data"][key]
             }
         };
         Some(text(value).to_owned())
@@ -187,6 +191,10 @@ impl Pod {
     /// Deletes the pod and its volume claim.
     pub(super) fn delete_with_claim(&mut self) {
         self.delete();
+        self.erase_volume();
+    }
+
+    pub(super) fn erase_volume(&self) {
         self.machine.as_root("rm -r /var/lib/tarn/data");
     }
 

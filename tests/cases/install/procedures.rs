@@ -14,7 +14,7 @@ use tarn_tests::ports::free_port;
 use tarn_tests::process::{self, Scratch};
 use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
-use tarn_tests::{cluster, jars, wait};
+use tarn_tests::{cluster, jars, sasl, wait};
 
 use super::clients::{Application, await_readable};
 use super::helm::{all_features, first_chart, render, render_chart};
@@ -63,7 +63,7 @@ fn await_mirrored(release: &Release, count: usize) -> BTreeSet<String> {
     })
 }
 
-/// The hook waits for missing replicas, but not for a node that is down. Pod 2 must be down.
+/// The hook waits for missing replicas, and for a voter that is down. Pod 2 must be down.
 fn check_pre_stop_hook(release: &Release) {
     wait::until(LIMIT, "a partition is under-replicated", || {
         let scrape = |index: usize| release.pods[index].get("livenessProbe", Some("/metrics"));
@@ -76,10 +76,19 @@ fn check_pre_stop_hook(release: &Release) {
     });
     let (pod, mut hook) = (&release.pods[0], release.pods[0].pre_stop());
     let run = |hook: &[&str]| process::run(pod.command(hook), LIMIT).unwrap();
-    assert_eq!(run(&hook).code, 0);
+    hook[2] = "1";
+    assert!(run(&hook).stderr.contains("Another voter is still down"));
     hook.pop();
-    hook[2] = "2";
     assert!(run(&hook).stderr.contains("still under-replicated"));
+}
+
+/// With pod 0 down, only an upgrade that restarts no pod may begin.
+fn check_pre_upgrade_hook(release: &mut Release, values: &Value) {
+    let mut changed = values.clone();
+    changed["image"] = json!({"tag": "next"});
+    let log = release.upgrade(&render(&changed)).unwrap_err();
+    assert!(log.contains("dr-tarn-0 is not ready"), "{log}");
+    release.run_hooks(&render(values), "pre-upgrade").unwrap();
 }
 
 /// Waits until the external listener is open on so many of the first two pods.
@@ -103,9 +112,13 @@ fn three_pods_keep_serving_and_mirroring_through_a_rolling_restart() {
     source.cluster().create_topic("orders", 3, json!({}));
     let mut values = json!({
         "tls": {"secretName": "nodes"}, "mirrorSecrets": ["prod"], "mirrors": {"prod": mirror},
-        "config": {"auto.create.topics.enable": true, "num.partitions": 3},
+        "config": {
+            "auto.create.topics.enable": true, "num.partitions": 3,
+            "sasl.enabled.mechanisms": "PLAIN",
+            "listener.name.external.plain.sasl.jaas.config": format!(r#"{PLAIN} user_a="b\"c";"#),
+        },
         "external": {
-            "enabled": true, "protocol": "SSL", "host": "dr-{index}.example.com",
+            "enabled": true, "protocol": "SASL_PLAINTEXT", "host": "dr-{index}.example.com",
             "standbyMirror": "prod",
         },
     });
@@ -129,6 +142,8 @@ fn three_pods_keep_serving_and_mirroring_through_a_rolling_restart() {
         producer.await_progress();
         if index == 2 {
             check_pre_stop_hook(&release);
+        } else if index == 0 {
+            check_pre_upgrade_hook(&mut release, &values);
         }
         release.schedule(index);
         release.await_ready(index);
@@ -151,6 +166,8 @@ fn three_pods_keep_serving_and_mirroring_through_a_rolling_restart() {
     await_listening(&release, 0);
     release.pods[0].exec("tarn mirror failover prod --all --yes --timeout 150s");
     await_listening(&release, 2);
+    let mut client = RawClient::connect_to((release.pods[0].address, 9097).into()).unwrap();
+    sasl::plain(&mut client, "a", "b\"c").unwrap();
 }
 
 #[test]
@@ -158,9 +175,11 @@ fn two_empty_volumes_do_not_form_a_new_cluster() {
     let Some(mut release) = namespace() else {
         return;
     };
-    release.install(&render(&json!({})));
+    // As on OpenShift, the image does not know the user.
+    release.install(&render(&json!({"userId": 1_000_680_000})));
     release.pods[1].delete_with_claim();
-    release.pods[2].delete_with_claim();
+    release.pods[2].process.take().unwrap().kill();
+    release.pods[2].erase_volume();
     release.schedule(2);
     release.pods[2].await_unformatted();
 

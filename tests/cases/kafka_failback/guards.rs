@@ -12,6 +12,7 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
 
 use super::*;
+use crate::archive::undo::{self, DAY_MS};
 use crate::fixture::{leave_open, mirrored, sample_topic};
 use crate::security::acls::{PASSWORD, grant, guarded};
 
@@ -39,6 +40,28 @@ pub(super) fn member(bootstrap: &str, group: &str, topic: &str) -> BaseConsumer 
         (count > 0).then_some(()).ok_or("none yet".into())
     });
     consumer
+}
+
+#[test]
+fn a_late_abort_on_tarn_does_not_make_the_applications_on_kafka_stop() {
+    let kafka = Kafka::shared();
+    let target = kafka.cluster();
+    let (tarn, topic) = failed_over(kafka);
+    let dr = tarn.cluster();
+    failback(&tarn, "--all");
+    leave_open(&dr, &topic, &topic, 1);
+    dr.call("txn_abort", json!({"name": topic}));
+    dr.call("producer_close", json!({"name": topic}));
+    await_end(&dr, &topic, 22);
+
+    let application = unique("application");
+    leave_open(&target, &topic, &application, 1);
+    failback(&tarn, "--all --resume-mirroring");
+    target.call("txn_commit", json!({"name": application}));
+    target.call("producer_close", json!({"name": application}));
+    await_end(&target, &topic, 22);
+    tarn.await_caught_up(&target, &topic, 1, SOON);
+    assert_eq!(read(&dr, &topic, 0, true).len(), 21);
 }
 
 #[test]
@@ -288,4 +311,71 @@ fn the_documented_permissions_are_enough() {
     );
     await_output(&format!("{line} --resume-mirroring"), 0, "Mirroring again");
     assert_eq!(kafka.cluster().end_offset(&topic, 0), 20);
+}
+
+#[test]
+fn lost_records_are_deleted_only_while_tarn_or_a_salvage_has_everything() {
+    const DELETING: &str = "--all --delete-lost-records";
+    let kafka = Kafka::shared();
+    let target = kafka.cluster();
+    // Offset 1 has expired, but the rest of its segment has not.
+    let topic = sample_topic(kafka, "guarded", 1, 1);
+    undo::set(&target, &topic, "retention.ms", 7 * DAY_MS);
+    undo::write_at(&target, &topic, "old", 1..2, undo::now_ms() - 8 * DAY_MS);
+    undo::write(&target, &topic, "new", 2..10);
+    let tarn = mirrored(kafka, &[(&topic, 1)]);
+    run(&tarn, "failover m --all --yes");
+    let dr = tarn.cluster();
+    dr.produce_many(&topic, 1, 10, 20, json!({}));
+    target.produce_many(&topic, 1, 5, 30, json!({}));
+    rejected(
+        &tarn,
+        &format!("{DELETING} --keep-offsets"),
+        1,
+        "it keeps its offsets",
+    );
+    dr.call("delete_records", json!({"topic": topic, "before": 2}));
+    rejected(
+        &tarn,
+        DELETING,
+        1,
+        "older records than Tarn, below offset 2",
+    );
+    target.call("delete_records", json!({"topic": topic, "before": 1}));
+
+    // Tarn does not know this group.
+    commit(&target, &topic, (&topic, 0), 15);
+    let consumer = member(&kafka.bootstrap(), &topic, &topic);
+    let plan = failback(&tarn, &format!("{DELETING} --dry-run"));
+    assert_eq!(plan["activeOnKafka"], json!([topic]));
+    assert_eq!(plan["partitions"][0]["replacement"]["lostRecords"], 5);
+    assert_eq!(run(&tarn, "truncated list")["truncations"], json!([]));
+    assert_eq!(target.end_offset(&topic, 0), 15);
+    drop(consumer);
+
+    // The open transaction stops the first run after its copy. Then the salvage is lost.
+    leave_open(&dr, &topic, &topic, 1);
+    let mut first = start_failback(&tarn, DELETING);
+    await_end(&target, &topic, 33);
+    wait::until(SOON * 3, "the transaction is named", || {
+        let output = first.output();
+        output
+            .contains(&format!("(transactional id {topic:?})"))
+            .then_some(())
+            .ok_or(output)
+    });
+    first.kill();
+    dr.call("txn_abort", json!({"name": topic}));
+    dr.call("producer_close", json!({"name": topic}));
+    run(&tarn, "truncated delete m --all --salvaged --yes");
+    run(&tarn, "config m --set mirror.cut.max.bytes=1");
+    rejected(&tarn, "--all", 1, "mirror.cut.max.bytes");
+    assert_eq!(read(&target, &topic, 0, true).len(), 14 + 18);
+
+    run(&tarn, "config m --unset mirror.cut.max.bytes");
+    failback(&tarn, "--all");
+    let [copy, original] = [&target, &dr].map(|cluster| read(cluster, &topic, 0, true));
+    assert_eq!(content(&copy, 0), content(&original, 0));
+    assert_eq!(committed(&target, &topic, (&topic, 0)), 15 + 8);
+    assert_eq!(run(&tarn, "salvage m --all")["records"], 5);
 }

@@ -4,7 +4,16 @@ use tarn_tests::kafka::Kafka;
 
 use super::guards::{failed_over, member};
 use super::*;
-use crate::fixture::sample_topic;
+use crate::fixture::{leave_open, mirrored, sample_topic};
+
+/// The group that is named after the topic must have an offset in it.
+fn delete_with_offsets(target: &Cluster, topic: &str) {
+    target.call("delete_topic", json!({"topic": topic}));
+    wait::until(SOON, "Kafka has deleted the topic's offsets", || {
+        let offset = committed(target, topic, (topic, 0));
+        (offset < 0).then_some(()).ok_or(offset.to_string())
+    });
+}
 
 fn await_events(tarn: &Tarn, kind: &str, words: &str) -> String {
     wait::until(SOON * 2, words, || {
@@ -51,6 +60,12 @@ fn a_failback_is_in_the_status_and_the_history_and_is_no_split_brain() {
     let mut second = start_failback(&tarn, &topic);
     assert_eq!(first.wait(SOON).unwrap().code(), Some(2));
     assert!(first.output().contains("a later run has taken over"));
+    let stop = "Stop the applications on Tarn";
+    assert!(run(&tarn, "status m").to_string().contains(stop));
+    wait::until(SOON * 2, stop, || {
+        let output = second.output();
+        output.contains(stop).then_some(()).ok_or(output)
+    });
     drop(consumer);
     assert!(second.wait(SOON).unwrap().success(), "{}", second.output());
     await_events(&tarn, "failback", "copy verified by User:ANONYMOUS");
@@ -114,4 +129,71 @@ fn a_group_passes_the_records_that_only_kafka_has_even_if_tarn_has_deleted_what_
     failback(&tarn, "--all --resume-mirroring");
     tarn.await_caught_up(&target, &topic, 1, SOON);
     assert_eq!(read(&dr, &topic, 0, false), read(&target, &topic, 0, false));
+}
+
+#[test]
+fn markers_at_the_source_are_no_split_brain() {
+    let kafka = Kafka::shared();
+    let target = kafka.cluster();
+    let (tarn, written) = failed_over(kafka);
+    let marked = sample_topic(kafka, "marked", 1, 1);
+    leave_open(&target, &marked, &marked, 1);
+    mirror_and_fail_over(&target, &tarn, &marked, 1);
+    await_events(&tarn, "loss", &written);
+    await_events(&tarn, "loss", &marked);
+    target.call("txn_abort", json!({"name": marked}));
+    target.call("producer_close", json!({"name": marked}));
+    await_end(&target, &marked, 3);
+    target.produce_many(&written, 1, 1, 10, json!({}));
+    let split = await_events(&tarn, "split-brain", &written);
+    assert!(!split.contains(&marked), "{split}");
+
+    target.produce_many(&marked, 1, 1, 10, json!({}));
+    let split = await_events(&tarn, "split-brain", &marked);
+    assert!(!split.contains("at least 2"), "{split}");
+}
+
+#[test]
+fn skipped_records_are_announced_before_the_copy_with_the_way_to_an_exact_one() {
+    let kafka = Kafka::shared();
+    let target = kafka.cluster();
+    let (tarn, topic) = failed_over(kafka);
+    let dr = tarn.cluster();
+    let first = (topic.as_str(), 0);
+    let [idle, informed] = ["idle", "informed"].map(unique);
+    target.produce_many(&topic, 1, 5, 30, json!({}));
+    commit(&dr, &topic, first, 15);
+    commit(&dr, &idle, first, 10);
+    commit(&dr, &informed, first, 15);
+    commit(&target, &informed, first, 15);
+    let plan = failback(&tarn, "--all --dry-run");
+    assert_eq!(plan["skippingGroups"], json!([topic]));
+    let copy = command(&tarn.bootstrap(), &failback_line("--all"));
+    let output = process::run(copy, SOON * 6).unwrap();
+    let (before, _) = output.stderr.split_once("records copied").unwrap();
+    for text in [before, &output.stdout] {
+        assert!(text.contains("For an exact copy of Tarn"), "{output:?}");
+    }
+
+    delete_with_offsets(&target, &topic);
+    assert_eq!(failback(&tarn, "--all")["skippingGroups"], json!([]));
+    assert_eq!(read(&target, &topic, 0, true), read(&dr, &topic, 0, true));
+    assert_eq!(committed(&target, &topic, first), 15);
+}
+
+#[test]
+fn an_offset_gap_does_not_rewind_the_groups_of_a_rebuilt_topic() {
+    let kafka = Kafka::shared();
+    let target = kafka.cluster();
+    let topic = sample_topic(kafka, "rebuilt", 1, 10);
+    let tarn = mirrored(kafka, &[(&topic, 1)]);
+    let dr = tarn.cluster();
+    let first = (topic.as_str(), 0);
+    run(&tarn, "failover m --all --offset-gap 1000 --yes");
+    dr.call("delete_records", json!({"topic": topic, "before": 2}));
+    commit(&dr, &topic, first, 5);
+    commit(&target, &topic, first, 5);
+    delete_with_offsets(&target, &topic);
+    failback(&tarn, "--all");
+    assert_eq!(committed(&target, &topic, first), 3);
 }

@@ -147,7 +147,7 @@ fn exactly_the_lost_records_are_saved_and_outlast_a_restart_and_a_failback() {
     });
     let plan = command(&tarn.bootstrap(), &failback_line("--all --dry-run"));
     let plan = process::run(plan, SOON).unwrap();
-    assert!(plan.stdout.contains("tarn mirror salvage"), "{plan:?}");
+    assert!(plan.stdout.contains("that Tarn does not"), "{plan:?}");
     failback(&tarn, "--all");
     kafka.produce_many(&topic, 3, 9, 10, json!({}));
     assert_eq!(run(&tarn, SALVAGE)["newRecords"], 0);
@@ -271,6 +271,20 @@ fn a_source_that_truncates_compacts_or_mirrors_back_is_reported() {
     write(2, "lost");
     assert_eq!(run(&tarn, SALVAGE)["records"], 2);
 
+    let mut list = std::process::Command::new(tarn_tests::tarn::program());
+    list.args(["mirror", "truncated", "list", "-b", &dr.bootstrap]);
+    let listed = tarn_tests::process::run(list, tarn_tests::cluster::SETTLE_LIMIT).unwrap();
+    assert!(listed.stdout.contains(" (salvaged)\n"), "{listed:?}");
+    incomplete(
+        &dr,
+        "truncated export m --to-topic absent",
+        1,
+        "tarn topic create absent",
+    );
+
+    source.process().freeze(true);
+    incomplete(&dr, "salvage m t --timeout 3s", 2, "no response within 3");
+    source.process().freeze(false);
     source.stop();
     incomplete(&dr, "salvage m t --timeout 1s", 2, "cannot read the source");
     std::fs::remove_dir_all(&data).unwrap();

@@ -1,11 +1,11 @@
-//! `docs/runbook.md`: a shell runs each command as it is written, and it prints
-//! what the page shows, but for times, sizes and ids. `TARN_TEST_RUNBOOK=write` puts what the
-//! commands print into the page.
+//! The recovery guides as one story. A shell runs each command of `runbook/transcript.txt`, which
+//! must print what the file shows, except for times, sizes and ids. `TARN_TEST_RUNBOOK=write`
+//! records the output instead.
 
 mod applications;
 mod mistakes;
+mod transcript;
 
-use std::path::Path;
 use std::process::Command;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -24,6 +24,9 @@ use tarn_tests::{librdkafka, wait};
 
 use self::applications::{Applications, await_no_members};
 use self::mistakes::Mistakes;
+use self::transcript::Step;
+use crate::archive::succeeds;
+use crate::archive::undo::read;
 
 const LIMIT: Duration = Duration::from_secs(120);
 /// A command with one of these changes nothing, so it is repeated until things have settled.
@@ -34,33 +37,22 @@ const ONLY_LOOKS: [&str; 7] = [
     "mirror history",
     "truncated list",
     "/metrics",
-    "--list",
+    "group list",
 ];
-/// Kafka's scripts, each with its class.
-const SCRIPTS: [(&str, &str); 3] = [
-    (
-        "kafka-console-consumer.sh",
-        "org.apache.kafka.tools.consumer.ConsoleConsumer",
-    ),
-    (
-        "kafka-consumer-groups.sh",
-        "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
-    ),
-    ("kafka-configs.sh", "kafka.admin.ConfigCommand"),
-];
+const CONSOLE_CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 /// The bootstrap name has one port, so Tarn has a listener with Kafka's port at this address.
 const DR_HOST: &str = "127.0.0.2";
 const OUTPUTS: [&str; 2] = ["invoices", "ledger"];
 
-/// The clusters of the page.
+/// The clusters of the transcript.
 struct Site {
     applications: Option<Applications>,
     mistakes: Option<Mistakes>,
     kafka: Kafka,
     dr: Tarn,
     home: Tarn,
-    /// Each address of the page, and the one that it has here.
-    addresses: [(&'static str, String); 7],
+    /// Each address of the transcript, and the one that it has here.
+    addresses: [(&'static str, String); 8],
     /// The `export` commands so far, which every later shell repeats.
     exports: String,
     scratch: Scratch,
@@ -90,6 +82,7 @@ impl Site {
             ("home:9094", home.bootstrap()),
             ("dr:9404", metrics),
             ("events.test:9092", format!("events.test:{}", kafka.port())),
+            ("192.0.2.2:9092", format!("{DR_HOST}:{}", kafka.port())),
             ("192.0.2.1 ", "127.0.0.1 ".into()),
             ("192.0.2.2 ", format!("{DR_HOST} ")),
         ];
@@ -105,7 +98,7 @@ impl Site {
         }
     }
 
-    /// What the page says to happen between two commands.
+    /// Carries out an event of the transcript.
     fn happen(&mut self, what: &str) {
         let (kafka, dr, home) = (self.kafka.cluster(), self.dr.cluster(), self.home.cluster());
         match what {
@@ -121,6 +114,18 @@ impl Site {
                 commit(&kafka, "billing", 1, 1000);
             }
             "offsets are synced" => await_offset(&dr, "billing", "orders", 990),
+            "payments fail over" => {
+                self.dr.await_caught_up(&kafka, "payments", 1, LIMIT);
+                succeeds(
+                    &dr.bootstrap,
+                    "failover prod payments --consistent=false --yes",
+                );
+            }
+            "a write on Tarn" => produce(&dr, "payments", 0, 5000..5001),
+            "payments are mirrored" => {
+                self.dr.await_caught_up(&kafka, "payments", 1, LIMIT);
+                assert_eq!(read(&dr, "payments"), read(&kafka, "payments"));
+            }
             "the shop runs" => self.mistakes = Some(Mistakes::start(kafka)),
             "four mistakes" => self.mistakes.as_mut().expect("the shop").make(&self.dr),
             "the shop reads everything" => self.mistakes.take().expect("the shop").finish(&self.dr),
@@ -147,7 +152,7 @@ impl Site {
                 produce(&dr, "payments", 0, 1000..1002);
                 produce(&home, "payments", 0, 2000..2500);
             }
-            other => panic!("the page has a step that this case does not know: {other}"),
+            other => panic!("the transcript has a step that this case does not know: {other}"),
         }
     }
 
@@ -177,12 +182,10 @@ impl Site {
     fn shell(&self, command: &str) -> Command {
         let dir = self.scratch.path();
         let mut script = String::from("exec 2>&1; PATH=$PWD:$PATH; export no_proxy='*'\n");
-        for (name, class) in SCRIPTS {
-            let java = jars::java(KAFKA_CURRENT, 256, &Logging::write(dir, "OFF"));
-            let words = [java.get_program()].into_iter().chain(java.get_args());
-            let java: String = words.map(|word| format!("'{}' ", word.display())).collect();
-            script += &format!("{name}() {{ exec {java} {class} \"$@\"; }}\n");
-        }
+        let java = jars::java(KAFKA_CURRENT, 256, &Logging::write(dir, "OFF"));
+        let words = [java.get_program()].into_iter().chain(java.get_args());
+        let java: String = words.map(|word| format!("'{}' ", word.display())).collect();
+        script += &format!("kafka-console-consumer.sh() {{ {java} {CONSOLE_CONSUMER} \"$@\"; }}\n");
         let addresses = self.addresses.iter();
         script += &addresses.fold(self.exports.clone() + command, |text, it| {
             text.replace(it.0, &it.1)
@@ -201,7 +204,7 @@ impl Site {
         }
         let only_looks = ONLY_LOOKS.iter().any(|it| command.contains(it));
         if only_looks && shown.is_none() {
-            // There is nothing to compare with yet; whoever writes the page reads the result.
+            // There is nothing to compare with yet; whoever records it reads the result.
             thread::sleep(Duration::from_secs(6));
         }
         let command = &self
@@ -219,7 +222,7 @@ impl Site {
                 let output = process::run(self.shell(command), LIMIT).unwrap();
                 let addresses = self.addresses.iter();
                 let printed = addresses.fold(output.stdout, |text, it| text.replace(&it.1, it.0));
-                let code = i32::from(printed.starts_with("Error: "));
+                let code = i32::from(printed.lines().any(|line| line.starts_with("Error: ")));
                 match output.code == code && shown.is_none_or(|it| steady(it) == steady(&printed)) {
                     true => Ok(printed
                         .trim()
@@ -238,7 +241,7 @@ impl Site {
 }
 
 fn produce(cluster: &Cluster, topic: &str, partition: i32, numbers: std::ops::Range<u32>) {
-    // The page shows the size of a cut, which depends on where batches end.
+    // The transcript shows the size of a cut, which depends on where batches end.
     let one_each = numbers.len() < 10;
     let record = |n| json!({"partition": partition, "value": format!("{topic} {n}")});
     let records: Vec<_> = numbers.map(record).collect();
@@ -300,41 +303,36 @@ fn steady(output: &str) -> Vec<String> {
 
 #[test]
 fn the_commands_of_the_runbook_print_what_it_shows() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbook.md");
-    let page = fs::read_to_string(&path).unwrap();
     let writes = env::var("TARN_TEST_RUNBOOK").is_ok_and(|it| it == "write");
-    let (mut site, mut written) = (Site::start(), String::new());
-    let mut lines = page.split_inclusive('\n').peekable();
-    while let Some(line) = lines.next() {
-        if let Some(what) = line.strip_prefix("<!-- meanwhile: ") {
-            site.happen(what.trim_end_matches(" -->\n"));
-        }
-        let Some(mut command) = line.strip_prefix("$ ").map(String::from) else {
-            written += line;
-            continue;
+    let mut site = Site::start();
+    let mut recorded = String::new();
+    for step in transcript::steps() {
+        let text = match step {
+            Step::Event(event) => {
+                site.happen(&event);
+                format!("@ {event}\n")
+            }
+            Step::Command { command, output } => {
+                let printed = site.run(&command, (!writes).then_some(&output));
+                format!("$ {command}{printed}")
+            }
         };
-        while command.ends_with("\\\n") || (line.contains("<<END") && !command.ends_with("\nEND\n"))
-        {
-            command += lines.next().expect("the rest of the command");
-        }
-        let is_output = |it: &&str| !it.starts_with("$ ") && !it.starts_with("```");
-        let shown: String = std::iter::from_fn(|| lines.next_if(is_output)).collect();
-        let step = format!(
-            "$ {command}{}",
-            site.run(&command, (!writes).then_some(&shown))
-        );
-        print!("{step}");
-        written += &step;
+        print!("{text}");
+        recorded += &text;
     }
     if writes {
-        fs::write(path, written).unwrap();
+        fs::write(transcript::path(), recorded).unwrap();
     }
-    // Kafka has what only it had, and then what was written on Tarn.
+    // Orders 1000 to 1002 were billed on both clusters, and Kafka has only the bills from Tarn.
     let kafka = site.kafka.cluster();
     assert_eq!(numbers(&kafka, "orders"), Vec::from_iter(0..1010));
     for topic in OUTPUTS {
-        let billed = (990..1003).chain(1000..1010);
-        assert_eq!(numbers(&kafka, topic), Vec::from_iter(billed), "{topic}");
+        assert_eq!(numbers(&kafka, topic), Vec::from_iter(990..1010), "{topic}");
     }
     await_offset(&kafka, "billing", "orders", 1010);
+}
+
+#[test]
+fn the_transcript_has_the_commands_of_the_guides() {
+    transcript::assert_covers_the_guides();
 }

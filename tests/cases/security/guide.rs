@@ -12,9 +12,7 @@ use tarn_tests::process::{self, Process, Scratch};
 use tarn_tests::tarn::program;
 
 const LIMIT: Duration = Duration::from_secs(300);
-const TOOLS: [(&str, &str); 4] = [
-    ("kafka-configs.sh", "kafka.admin.ConfigCommand"),
-    ("kafka-acls.sh", "org.apache.kafka.tools.AclCommand"),
+const TOOLS: [(&str, &str); 2] = [
     (
         "kafka-console-producer.sh",
         "org.apache.kafka.tools.ConsoleProducer",
@@ -25,19 +23,30 @@ const TOOLS: [(&str, &str); 4] = [
     ),
 ];
 
-/// The shell blocks under each heading, with free ports in the place of the page's.
-fn scripts<const N: usize>(headings: [&str; N]) -> [String; N] {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/mirror-security.md");
-    let free = |page: String, port| page.replace(port, &format!(":{}", free_port()));
-    let page = [":9092", ":9093", ":9094", ":9095"]
-        .into_iter()
-        .fold(fs::read_to_string(page).unwrap(), free);
-    headings.map(|heading| {
-        let (_, section) = page.split_once(&format!("# {heading}\n")).unwrap();
-        let (section, _) = section.split_once("\n#").unwrap();
-        let blocks = section.split("```sh\n").skip(1);
-        blocks.map(|it| it.split_once("```").unwrap().0).collect()
-    })
+const EXPORT: &str =
+    "export TARN_BOOTSTRAP_SERVER=localhost:9094 TARN_COMMAND_CONFIG=admin.properties";
+/// Continues the page, with its variable and its file.
+const MIRROR: &str = "
+    echo hello | kafka-console-producer.sh $KAFKA --topic orders
+    tarn mirror create main --source kafka:9092 --config-file mirror.properties
+    tarn mirror add main orders";
+const DRILL_AND_FAILOVER: &str = "
+    copy='--bootstrap-server localhost:9094 --command-config admin.properties'
+    tarn mirror drill create main orders
+    kafka-console-consumer.sh $copy --topic drill.orders --from-beginning --max-messages 1
+    tarn mirror drill delete main --yes
+    tarn mirror failover main orders --yes
+    echo again | kafka-console-producer.sh $copy --topic orders";
+
+/// The page's code blocks in one language.
+fn documented(language: &str) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/mirror-security.md");
+    let page = fs::read_to_string(path).unwrap();
+    let start = format!("```{language}\n");
+    let blocks = page.split(&start).skip(1);
+    blocks
+        .map(|rest| rest.split_once("```").unwrap().0)
+        .collect()
 }
 
 /// A shell in `dir` that has the programs of the document.
@@ -61,37 +70,45 @@ fn the_commands_of_the_document_secure_a_broker_and_a_mirror() {
     fs::create_dir(dir.join("bin")).unwrap();
     let tarn = program().canonicalize().unwrap();
     std::os::unix::fs::symlink(tarn, dir.join("bin/tarn")).unwrap();
-    let (mut servers, mut pending) = (Vec::new(), String::new());
+    let ports = [":9092", ":9093", ":9094", ":9095"].map(|port| (port, free_port()));
     let run = |script: &str| {
-        let output = process::run(shell(dir, script), LIMIT).unwrap();
+        let mut script = format!("{EXPORT}\n{script}")
+            .replace("kafka:", "localhost:")
+            .replace("/etc/tarn", dir.to_str().unwrap());
+        for (documented, free) in ports {
+            script = script.replace(documented, &format!(":{free}"));
+        }
+        let output = process::run(shell(dir, &script), LIMIT).unwrap();
         assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
         output.stdout
     };
-    let [setup, failover] = scripts(["A complete example", "Drill and failover"]);
-    for line in setup.split_inclusive('\n') {
-        // What runs in the background belongs to the case, so that it ends with it.
-        let background = line.strip_suffix(" &\n");
-        let Some((server, _log)) = background.and_then(|it| it.split_once(" > ")) else {
-            pending += line;
-            continue;
-        };
-        run(&std::mem::take(&mut pending));
-        let log = dir.join(format!("{}.log", servers.len()));
-        servers.push(Process::spawn(server, shell(dir, &format!("exec {server}")), &log).unwrap());
+    run(include_str!("guide.sh"));
+    run(&format!(
+        "echo '{}' >> copy.properties",
+        documented("properties")
+    ));
+    let servers = ["main", "copy"].map(|name| {
+        let server = shell(dir, &format!("exec tarn server --config {name}.properties"));
+        Process::spawn(name, server, &dir.join(format!("{name}.log"))).unwrap()
+    });
+    for server in &servers {
+        tarn_tests::wait::until(LIMIT, "the broker starts", || {
+            let has_started = server.output().contains("started");
+            has_started.then_some(()).ok_or_else(|| server.tail(20))
+        });
     }
-    run(&pending);
+    run(&(documented("sh") + MIRROR));
     let copy_has = |value: &str| {
         let log = fs::read(dir.join("copy/orders-0/00000000000000000000.log"));
         log.is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(value))
     };
-    let export = failover.lines().next().unwrap();
     tarn_tests::wait::until(LIMIT, "the record is copied", || {
-        let status = run(&format!("{export}\ntarn mirror status main --json"));
+        let status = run("tarn mirror status main --json");
         let status: Value = serde_json::from_str(&status).unwrap();
         let copied = status["mirrors"][0]["lagRecords"] == 0 && copy_has("hello");
         copied.then_some(()).ok_or_else(|| servers[1].tail(20))
     });
-    let printed = run(&failover);
+    let printed = run(DRILL_AND_FAILOVER);
     assert!(printed.lines().any(|line| line == "hello"), "{printed}");
     assert!(copy_has("again"), "{printed}");
 }

@@ -58,10 +58,10 @@ fn a_file_is_checked_whole_shown_as_a_diff_and_applied_once() {
         "sensitive": true});
     let mirror = json!({"mirror": "m", "create": false, "configs": [secret], "topics": [],
         "skipped": [], "applied": true});
-    assert_eq!(
-        json(tarn, APPLY),
-        json!({"dryRun": false, "hasChanges": false, "mirrors": [mirror], "unlistedMirrors": []})
-    );
+    let again = json(tarn, APPLY);
+    let expected = json!({"dryRun": false, "hasChanges": false, "mirrors": [mirror], "effects": [],
+        "unlistedMirrors": [], "cluster": again["cluster"]});
+    assert_eq!(again, expected);
 
     // The mirror `a` comes first, and is not created because `m` has an error.
     let file = format!(

@@ -181,6 +181,10 @@ impl<'a> Cluster<'a> {
         leader.filter(|id| *id > 0).ok_or("no leader".into())
     }
 
+    pub(crate) fn finalize_format(&self, level: i16) -> Result {
+        self.client().finalize_format(level).map_err(text)
+    }
+
     /// Runs the mirror tool, whatever its exit code.
     pub(crate) fn run_tool(&self, mirror: &str, arguments: &str) -> Result<Output> {
         let bootstrap = self.layout.bootstrap(self.client().brokers.into_iter());

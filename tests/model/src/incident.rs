@@ -3,6 +3,8 @@
 //! Cluster A has mirroring disabled and stands in for Apache Kafka. Cluster B mirrors it. A
 //! [`Plan`] is generated from a seed or written as a script; both get the same checks.
 
+mod advice;
+mod audit;
 mod claims;
 mod commands;
 mod failures;
@@ -21,7 +23,7 @@ use std::time::Duration;
 
 pub use claims::Claim;
 pub use faults::{Arrival, Faults, Interruption, KILLED, Link, TOOL, Unsynced};
-pub use plan::{Command, Direction, Nodes, Partial, Plan, Shape, Step, Tour};
+pub use plan::{Audit, Command, Direction, Nodes, Partial, Plan, Shape, Step, Story, Tour};
 
 use crate::requests::Result;
 use crate::state::Side;
@@ -37,6 +39,9 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     for step in plan.steps.iter().chain(&[Step::Heal]) {
         world.note(&format!("{step:?}"));
         apply(&mut world, *step)?;
+        if matches!(step, Step::DeleteLost) {
+            break;
+        }
         world.check_nothing_is_truncated()?;
         world.check_standby(*step)?;
     }
@@ -72,6 +77,9 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::Run(command) => world.run(command)?,
         Step::FailOverBlind => world.fail_over_blind()?,
         Step::Salvage => world.salvage()?,
+        Step::DeleteLost => world.delete_lost()?,
+        Step::Follow(story) => world.follow_advice(story)?,
+        Step::Audit(audit) => world.audit(audit)?,
         Step::Tour(tour) => world.tour(tour)?,
         Step::ExpectStaleLeader(side) => world.expect_stale_leader(side)?,
     }

@@ -5,6 +5,7 @@
 //! run. See `docs/testing.md`.
 #![cfg(target_os = "linux")]
 
+mod advice;
 mod archive;
 mod cases;
 mod child;
@@ -14,6 +15,7 @@ mod host;
 mod kept_offsets;
 mod network;
 mod process;
+mod report;
 mod round_trips;
 mod s3;
 mod salvage;

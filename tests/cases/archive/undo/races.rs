@@ -8,6 +8,7 @@ use tarn_tests::ports::free_port;
 use tarn_wire::ApiKey;
 
 use super::*;
+use crate::subcommands::shell;
 
 struct Trap {
     api: ApiKey,
@@ -103,6 +104,14 @@ fn a_newer_value_survives_a_kill_before_its_repair_and_the_cleaner() {
     let _read_back = held(&read_back, &run);
     run.kill();
     assert_eq!(table(source, "table"), numbered("old", 0..3));
+    let await_notice = |is_expected: bool| {
+        wait::until(2 * SOON, "the status follows the pause", || {
+            let status = shell(&tarn, "$TARN mirror status m").stdout;
+            let is_shown = status.contains("Topic table: an undo has paused compaction");
+            (is_shown == is_expected).then_some(()).ok_or(status)
+        });
+    };
+    await_notice(true);
 
     // These records close the segments.
     for topic in ["table", "control"] {
@@ -116,6 +125,7 @@ fn a_newer_value_survives_a_kill_before_its_repair_and_the_cleaner() {
     assert_eq!(table(source, "table"), ["old 0", "new 1", "old 2", "new 3"]);
     assert_eq!(configs_now(), configs_before);
     assert!(report.contains("about 3 keys"), "{report}");
+    await_notice(false);
 }
 
 #[test]

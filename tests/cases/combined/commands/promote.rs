@@ -201,12 +201,7 @@ fn a_fence_is_shown_lifted_by_an_add_and_named_by_a_delete() {
     };
     promote(&tarn, "--topic t", 0, &["1 of 1 topic(s) fenced"]);
     await_produce_error(DENIED);
-    run(
-        &tarn,
-        "--describe",
-        0,
-        &["--promote --lift-fence --topic t"],
-    );
+    run(&tarn, "--describe", 0, &["tarn mirror unfence m t"]);
     tarn.add_topics("m", "t");
     await_produce_error(0);
     await_output(&tarn, "--describe", |text| !text.contains("fence"));
@@ -214,17 +209,9 @@ fn a_fence_is_shown_lifted_by_an_add_and_named_by_a_delete() {
     promote(&tarn, "--topic t", 0, &["1 of 1 topic(s) fenced"]);
     let text = run(&tarn, "--delete", 0, &["still fenced"]);
     await_produce_error(DENIED);
-    let (_, command) = text.trim().split_once("kafka-acls.sh ").unwrap();
-    let command = command
-        .replace("SOURCE", &source.tarn.bootstrap())
-        .replace('\'', "")
-        + " --force";
-    let words: Vec<_> = command.split(' ').collect();
-    check(
-        &tarn_tests::tools::run("org.apache.kafka.tools.AclCommand", &words),
-        0,
-        &[],
-    );
+    let (_, command) = text.trim().split_once("lift the fence: ").unwrap();
+    let command = command.replace("SOURCE", &source.tarn.bootstrap());
+    crate::check::remedies::follow("delete-fence", &command, &tarn.bootstrap(), "");
     await_produce_error(0);
 }
 

@@ -1,5 +1,5 @@
-//! The clients of `java/Billing.java`. They know only a bootstrap name, which the page's commands
-//! define in a hosts file.
+//! The clients of `java/Billing.java`. They know only a bootstrap name, which the transcript
+//! defines in a hosts file.
 
 use std::path::Path;
 

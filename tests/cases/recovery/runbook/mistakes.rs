@@ -1,4 +1,4 @@
-//! The four mistakes that the page undoes, the producer that runs meanwhile, and the application
+//! The four mistakes of docs/mistakes.md, the producer that runs meanwhile, and the application
 //! that must have every record afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,9 +25,9 @@ const TOPICS: [&str; 4] = ["audit", "clicks", "visits", "prices"];
 /// The status suggests a time up to six seconds before a deletion, which needs a point.
 const UNTIL_THE_MISTAKES: Duration = Duration::from_secs(9);
 
-/// The offsets in an output depend on the producer.
+/// The offsets in an output depend on the producer. A cluster id is replaced whole.
 pub(super) fn without_numbers(output: &str) -> String {
-    Regex::new(r"\d+")
+    Regex::new(r" [\w-]{22} |\d+")
         .unwrap()
         .replace_all(output, "N")
         .into_owned()

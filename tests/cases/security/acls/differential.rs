@@ -287,6 +287,8 @@ impl Side {
                 None if NAMES.contains(&text) || text.starts_with("User:") => {
                     path += &format!("{text}/")
                 }
+                // One random id in 4,096 begins like the name of an internal topic.
+                None if fields.get("TopicId").is_some_and(|id| id == text) => continue,
                 // Which internal topics exist depends on the features of a broker.
                 None if text.starts_with("__") && text != "__cluster_metadata" => return,
                 None => continue,

@@ -346,13 +346,21 @@ fn no_side_door_lets_a_mirror_do_what_its_user_may_not() {
 fn history_and_loss_need_describe_and_only_brokers_write_them() {
     let mut world = World::new();
     world.grant(&["allow alter mirror m", "allow all topic team-a"]);
-    for api in ["ReadMirrorHistory", "DescribeMirrorLoss"] {
+    for api in [
+        "ReadMirrorHistory",
+        "ReadMirrorTimeline",
+        "DescribeMirrorLoss",
+    ] {
         assert_eq!(
             world.code(api, json!({"MirrorName": "hidden"})),
             APRIL_DENIED
         );
     }
-    for api in ["WriteMirrorRecords", "ReadMirrorSourceEnds"] {
+    for api in [
+        "WriteMirrorRecords",
+        "ReadMirrorSourceEnds",
+        "SampleMirrors",
+    ] {
         assert_eq!(world.code(api, json!({})), CLUSTER_DENIED);
     }
     assert_eq!(
@@ -380,6 +388,11 @@ fn a_check_needs_describe_and_hides_the_names_that_its_caller_may_not_describe()
         assert_eq!(world.code("CheckMirror", check(mirror)), APRIL_DENIED);
     }
     world.grant(&["allow describe mirror m", "allow describe topic team-b"]);
+    let report = world.tool("ann", "mirror report m");
+    assert!(
+        report.stdout.contains("takes no restore points"),
+        "{report:?}"
+    );
     let as_broker = json!({"MirrorName": "m", "LocalOnly": true});
     assert_eq!(world.code("CheckMirror", as_broker), CLUSTER_DENIED);
     let item = |response: &Value, id: &str| {
@@ -500,17 +513,10 @@ fn a_user_fails_over_her_own_topics_and_no_others() {
     assert!(!run("--describe --config").contains("team"));
 }
 
-/// The commands of docs/acls.md.
+/// The same permissions by `kafka-acls.sh` and `tarn mirror-acls`, then as in docs/acls.md.
 #[test]
 fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
     let world = World::new();
-    let page = include_str!("../../../../docs/acls.md").replace(" \\\n  ", " ");
-    let documented = |start: &str| {
-        let line = page
-            .lines()
-            .find_map(|line| line.trim().strip_prefix(start));
-        line.unwrap_or_else(|| panic!("not on the page: {start}"))
-    };
     let login = world.login("super");
     let kafka_acls = |line: &str| {
         let arguments: Vec<&str> = line
@@ -521,7 +527,8 @@ fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
         assert_eq!(output.code, 0, "{line}: {output:?}");
         output.stdout
     };
-    let of_mirror = documented("tarn mirror-acls $ADMIN --add ");
+    let of_mirror = "--allow-principal User:ann --cluster-mirror m \
+                     --operation Alter --operation DescribeConfigs";
     let mirror_acls = |user, verb| world.tool(user, &format!("mirror-acls --{verb} {of_mirror}"));
     let add = |topic: &str| world.tool("ann", &format!("mirrors --add --mirror m --topic {topic}"));
 
@@ -536,7 +543,8 @@ fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
             .contains("needs ALTER on CLUSTER_MIRROR \"m\"")
     );
     assert_eq!(mirror_acls("super", "add").code, 0);
-    let of_topics = documented("kafka-acls.sh $ADMIN --add ");
+    let of_topics = "--allow-principal User:ann --topic team- --resource-pattern-type prefixed \
+                     --operation Read --operation AlterConfigs";
     kafka_acls(&format!("--add {of_topics}"));
     assert_eq!(add("team-a").code, 0);
 
@@ -569,4 +577,11 @@ fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
         [0, 1]
     );
     assert_eq!(world.tool("super", "mirror-acls --list").stdout, "");
+
+    let page = include_str!("../../../../docs/acls.md");
+    for command in page.lines().filter_map(|line| line.strip_prefix("tarn ")) {
+        let output = world.tool("super", command);
+        assert_eq!(output.code, 0, "{command}: {output:?}");
+    }
+    assert_eq!(add("team-b").code, 0);
 }

@@ -35,6 +35,10 @@ pub enum Claim {
     Standby,
     /// A salvage returns exactly the committed records that the destination lacks.
     Salvage,
+    /// A report has every miss, and counts no time as met that was not measured.
+    Report,
+    /// The verdict names the trouble, and its advice resolves it.
+    Advice,
 }
 
 impl Claim {

@@ -103,7 +103,9 @@ impl World<'_> {
 
     fn attempt(&mut self, command: Command, timeout: &str) -> Result<Outcome> {
         self.host.interrupt(self.interruption.take());
-        let outcome = self.execute(&self.command_line(command), timeout)?;
+        let line = self.advised_line.clone();
+        let line = line.unwrap_or_else(|| self.command_line(command));
+        let outcome = self.execute(&line, timeout)?;
         let requests = self.host.interrupt(None);
         let code = outcome.code;
         self.note(&format!(

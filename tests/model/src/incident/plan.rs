@@ -132,8 +132,47 @@ pub enum Step {
     FailOverBlind,
     /// Fails over during random writes, salvages under faults, and fails back. It must be last.
     Salvage,
+    /// The same failover, and an interrupted failback that deletes the lost records. It ends the
+    /// run, because the ledgers cannot follow the new offsets.
+    DeleteLost,
     /// Runs the commands of a mirror's whole life, and logs their times. It must be the only step.
     Tour(Tour),
+    /// Checks `tarn mirror report` during these events.
+    Audit(Audit),
+    /// Does what the verdicts advise. It must be last.
+    Follow(Story),
+}
+
+/// The troubles of a [`Step::Follow`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Story {
+    /// A pause, and wrong configs of the mirror.
+    Mistakes,
+    /// Topics are missing, deleted, or in the way.
+    Unready,
+    /// The destination loses a link, and then its quorum.
+    BrokenStandby,
+    /// One of three source brokers remains, with a part of each transaction.
+    HalfDeadSource,
+    /// That broker is lost too. The source returns, and accepts a write.
+    DeadSource,
+    /// A compacted topic fails back three times. The mirror must be empty.
+    Tables,
+}
+
+/// The events of a [`Step::Audit`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Audit {
+    /// The source, all nodes and single nodes are lost.
+    Outages,
+    /// The source cannot replicate what it has accepted.
+    StalledSource,
+    /// The clock jumps back, and then over four months.
+    Months,
+    /// The mirror is deleted and created again.
+    Recreation,
+    /// The destination starts from the directory `data`, at format level 4, without the mirror.
+    Upgrade,
 }
 
 /// The size and the distances of a [`Step::Tour`].

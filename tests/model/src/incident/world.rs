@@ -92,6 +92,8 @@ pub(super) struct World<'a> {
     /// A command has truncated records on purpose.
     pub(super) has_truncated: bool,
     pub(super) interruption: Option<(Interruption, usize)>,
+    /// Replaces the line of the next command.
+    pub(super) advised_line: Option<String>,
     /// Record ids rise in the order of their writes.
     pub(super) last_id: u32,
     /// The last id before the destination took over.
@@ -164,6 +166,7 @@ impl<'a> World<'a> {
             is_disconnected: false,
             has_truncated: false,
             interruption: None,
+            advised_line: None,
             last_id: 0,
             takeover_id: 0,
             acknowledged: Vec::new(),
@@ -213,7 +216,7 @@ impl<'a> World<'a> {
         )
     }
 
-    fn create_topic(&self, side: Side, topic: &str, partitions: usize) -> Result {
+    pub(super) fn create_topic(&self, side: Side, topic: &str, partitions: usize) -> Result {
         let request = Admin::CreateTopic(topic.into(), partitions, &[]);
         self.available(side, "create a topic", |cluster| cluster.admin(&request))
     }

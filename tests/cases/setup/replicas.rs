@@ -1,0 +1,82 @@
+//! A source with three replicas and `min.insync.replicas=2`, on one node and on three.
+
+use serde_json::Value;
+use tarn_tests::cluster::TarnCluster;
+use tarn_tests::ports::placements;
+use tarn_tests::settings::Settings;
+use tarn_tests::tarn::Tarn;
+
+use crate::subcommands::shell;
+
+const SETTINGS: [(&str, &str); 5] = [
+    ("min.insync.replicas", "1"),
+    ("offsets.topic.num.partitions", "2"),
+    ("mirror.state.topic.num.partitions", "2"),
+    ("mirror.check.min.disk.free.percent", "0"),
+    ("archive.local.min.free.percent", "0"),
+];
+const APPLY: &str = "mirror apply prod.yaml";
+const CHECK: &str = "mirror check prod --strict --wait 80s";
+
+#[track_caller]
+fn exits(node: &Tarn, code: i32, line: &str) -> String {
+    let output = shell(node, &format!("$TARN {line}"));
+    assert_eq!(output.code, code, "{line}: {output:?}");
+    output.stdout
+}
+
+#[test]
+fn a_setup_predicts_what_a_strict_check_says_about_replicas() {
+    let mut sources = TarnCluster::start_as("black-box-cluster-src0", placements(3), |_, _| {
+        Settings::default()
+            .set("mirror.enable", false)
+            .set("min.insync.replicas", 2)
+    });
+    let source = sources.node(1);
+    exits(
+        source,
+        0,
+        "topic create own --replication-factor 3 --set min.insync.replicas=2",
+    );
+    exits(source, 0, "topic create inherits --replication-factor 3");
+    let setup = format!("mirror setup prod --source {}", source.bootstrap());
+    on_one_node(&setup);
+
+    let mut nodes = TarnCluster::start(&SETTINGS);
+    let node = nodes.node(1);
+    let printed = exits(node, 0, &setup);
+    assert!(!printed.contains("will fail"), "{printed}");
+    exits(node, 0, APPLY);
+    exits(node, 0, CHECK);
+    for topic in ["own", "inherits"] {
+        let configs = exits(node, 0, &format!("topic config {topic}"));
+        let is_synced = |line: &str| {
+            line.split_whitespace()
+                .eq([topic, "min.insync.replicas", "2"])
+        };
+        assert!(configs.lines().any(is_synced), "{configs}");
+    }
+}
+
+fn on_one_node(setup: &str) {
+    let node = &Tarn::start_with(&SETTINGS);
+    let printed = exits(node, 0, setup);
+    assert!(printed.contains("3 nodes") && printed.contains("uncomment mirror.check.ignore.items"));
+    assert!(!printed.contains("min.insync.replicas"), "{printed}");
+    let accept = "sed 's/# mirror.check.ignore.items/mirror.check.ignore.items/' prod.yaml >1.yaml";
+    assert_eq!(shell(node, accept).code, 0);
+    exits(node, 0, "mirror apply 1.yaml");
+    exits(node, 0, CHECK);
+
+    exits(node, 0, APPLY);
+    let text = exits(node, 4, "mirror check prod --strict");
+    let (verdict, items) = text.split_once("\n\n").unwrap();
+    assert!(verdict.contains("fails its check: replication."), "{text}");
+    assert!(verdict.contains("mirror.check.ignore.items"), "{text}");
+    assert!(items.starts_with("Mirror prod is not ready"), "{text}");
+    assert!(!text.contains("min.insync.replicas"), "{text}");
+    let json = exits(node, 4, "mirror check prod --strict --json");
+    let report: Value = serde_json::from_str(&json).unwrap();
+    assert_eq!(report["status"], "warn");
+    assert_eq!(report["verdict"]["situation"], "healthy");
+}

@@ -1,0 +1,369 @@
+//! Brings a mirror into each state, does what its verdict advises, and judges the records.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::claims::Claim;
+use super::commands::rows;
+use super::plan::{Command, Direction, Nodes, Partial, Story};
+use super::records::{ACKS_ALL, append};
+use super::world::{PROBE_TOPIC, Phase, World};
+use crate::cluster::text;
+use crate::requests::{Admin, MIRROR, Result, TOPIC};
+use crate::state::Side::{self, A, B};
+
+const TIMEOUT: &str = "60s";
+const TABLE: &str = "table";
+/// The check requires a mirror of this topic.
+const SCHEMAS: &str = "_schemas";
+const NOT_READY: i32 = 4;
+const WRONG_CREDENTIALS: &str = r#"security.protocol=SASL_PLAINTEXT
+sasl.mechanism=PLAIN
+sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+  username="a" password="b";
+"#;
+
+impl World<'_> {
+    pub(super) fn follow_advice(&mut self, story: Story) -> Result {
+        match story {
+            Story::Mistakes => self.mistakes(),
+            Story::Unready => self.unready(),
+            Story::BrokenStandby => self.broken_standby(),
+            Story::HalfDeadSource => self.half_dead_source(),
+            Story::DeadSource => self.dead_source(),
+            Story::Tables => self.tables(),
+        }
+    }
+
+    fn await_verdict(&self, diagnosis: &str) -> Result<Value> {
+        let verdict = self.eventually(Claim::Advice, B, &format!("be {diagnosis}"), |_| {
+            let mut status = self.execute(&format!("status {MIRROR}"), TIMEOUT)?.json;
+            match status["mirrors"][0]["verdict"]["diagnosis"] == diagnosis {
+                true => Ok(status["mirrors"][0]["verdict"].take()),
+                false => Err(status.to_string()),
+            }
+        })?;
+        self.note(&format!("  it is \"{diagnosis}\": {verdict}"));
+        Ok(verdict)
+    }
+
+    fn await_no_action(&self, diagnosis: &str) -> Result {
+        let verdict = self.await_verdict(diagnosis)?;
+        Claim::Advice.require(verdict["action"].is_null(), verdict)
+    }
+
+    /// The advised command, confirmed and with its placeholder replaced.
+    fn advised(&self, diagnosis: &str) -> Result<String> {
+        let action = &self.await_verdict(diagnosis)?["action"];
+        let command = action["command"].as_str().unwrap_or_default();
+        let line = command.strip_prefix("tarn mirror ");
+        let line = line.ok_or(Claim::Advice.violated(format!("{diagnosis} has no command")))?;
+        let line = line.replace("FILE", &self.dir.join("FILE").display().to_string());
+        Ok(match action["kind"].as_str() {
+            Some("failover" | "failback" | "undo") => line + " --yes",
+            _ => line,
+        })
+    }
+
+    fn expect_exit(&self, line: &str, code: i32) -> Result<Value> {
+        let outcome = self.execute(line, TIMEOUT)?;
+        let detail = format_args!("{line} exits with {}: {}", outcome.code, outcome.json);
+        Claim::Advice.require(outcome.code == code, detail)?;
+        Ok(outcome.json)
+    }
+
+    fn follow(&self, diagnosis: &str) -> Result<Value> {
+        self.expect_exit(&self.advised(diagnosis)?, 0)
+    }
+
+    /// The advised command must keep the claims of `command`.
+    fn follow_as(&mut self, diagnosis: &str, command: Command) -> Result {
+        self.run_as(self.advised(diagnosis)?, command)
+    }
+
+    fn run_as(&mut self, line: String, command: Command) -> Result {
+        self.advised_line = Some(line);
+        self.run(command)?;
+        self.advised_line = None;
+        Ok(())
+    }
+
+    fn configure(&self, change: &str) -> Result<Value> {
+        self.expect_exit(&format!("config {MIRROR} {change} --yes"), 0)
+    }
+
+    fn expect_protected(&mut self) -> Result {
+        self.write()?;
+        self.catch_up()?;
+        self.await_no_action("healthy")
+    }
+
+    /// Writes a record that the ledgers do not know.
+    fn put(&mut self, side: Side, topic: &str, key: u32) -> Result {
+        let mut batch = self.next_batch(0, ACKS_ALL);
+        batch.topic = topic.into();
+        batch.records[0].key = key;
+        self.available(side, "accept a write", |cluster| append(cluster, &batch))?;
+        Ok(())
+    }
+
+    fn values(&self, side: Side, topic: &str) -> Result<BTreeMap<u32, u32>> {
+        let logs = self.available(side, "serve a table", |cluster| cluster.consume(topic))?;
+        let mut values = BTreeMap::new();
+        for (_, record) in &logs[0].records {
+            match record.tombstone {
+                true => values.remove(&record.key),
+                false => values.insert(record.key, record.id),
+            };
+        }
+        Ok(values)
+    }
+
+    fn expect_values(&self, side: Side, topic: &str, expected: &BTreeMap<u32, u32>) -> Result {
+        self.eventually(Claim::Advice, side, "have the expected values", |_| {
+            let found = self.values(side, topic)?;
+            let is_equal = found == *expected;
+            is_equal
+                .then_some(())
+                .ok_or(format!("{found:?}, not {expected:?}"))
+        })
+    }
+
+    fn expect_mirrored(&mut self, topic: &str) -> Result {
+        self.put(A, topic, 0)?;
+        self.expect_values(B, topic, &self.values(A, topic)?)?;
+        self.await_no_action("healthy")
+    }
+
+    fn mistakes(&mut self) -> Result {
+        self.run(Command::Pause)?;
+        self.follow_as("paused", Command::Resume)?;
+        self.expect_protected()?;
+
+        let closed_port = self[B].cluster.standby_address(self[B].affected);
+        self.configure(&format!("--set bootstrap.servers={closed_port}"))?;
+        self.host.sleep(Duration::from_secs(10));
+        self.follow("wrongAddress")?;
+        self.expect_protected()?;
+
+        let other_cluster = self[B].bootstrap();
+        self.configure(&format!("--set bootstrap.servers={other_cluster}"))?;
+        self.follow("wrongAddress")?;
+        self.follow("failed")?;
+        self.expect_protected()?;
+
+        let file = self.dir.join("FILE");
+        fs::write(&file, WRONG_CREDENTIALS).map_err(text)?;
+        self.configure(&format!("--config-file {}", file.display()))?;
+        fs::write(&file, "security.protocol=PLAINTEXT").map_err(text)?;
+        self.follow("badCredentials")?;
+        self.expect_protected()?;
+
+        self.configure("--set mirror.throttled.rate=500")?;
+        for _ in 0..3 {
+            self.fill(50)?;
+        }
+        self.await_no_action("lagging")?;
+        self.expect_protected()
+    }
+
+    fn unready(&mut self) -> Result {
+        let check = format!("check {MIRROR}");
+        self.create_topic(A, SCHEMAS, 1)?;
+        self.expect_exit(&check, NOT_READY)?;
+        let report = self.expect_exit(&self.advised("notReady")?, NOT_READY)?;
+        let verdict = &report["verdict"];
+        let preview = self.expect_exit(&format!("promote {MIRROR} --all --dry-run"), 0)?;
+        let is_explained = verdict["failingItems"] == json!(["related-topics"])
+            && verdict["state"].to_string().contains(SCHEMAS)
+            && !verdict.to_string().contains("promote")
+            && preview["verdict"] == *verdict;
+        Claim::Advice.require(is_explained, format_args!("{verdict} and {preview}"))?;
+        let advice = verdict["advice"].as_str().unwrap_or_default();
+        self.expect_exit(advice.rsplit("tarn mirror ").next().unwrap_or(advice), 0)?;
+        self.await_report(&check, |_| true)?;
+        self.expect_mirrored(SCHEMAS)?;
+
+        let before = self.values(A, SCHEMAS)?;
+        self.has_truncated = true;
+        self[A].cluster.delete_topic(SCHEMAS)?;
+        self.follow("deletion")?;
+        self.expect_values(A, SCHEMAS, &before)?;
+        self.expect_mirrored(SCHEMAS)?;
+
+        // A local topic is in the way of an included one.
+        self.await_writable()?;
+        self.create_topic(A, PROBE_TOPIC, 1)?;
+        self.configure(&format!("--set mirror.topics.include={PROBE_TOPIC}"))?;
+        self.await_no_action("problems")?;
+        self[B].cluster.delete_topic(PROBE_TOPIC)?;
+        self.expect_mirrored(PROBE_TOPIC)
+    }
+
+    fn broken_standby(&mut self) -> Result {
+        self.disconnect(Nodes::All, Nodes::Affected, Direction::Both);
+        self.await_no_action("partlyUnreachable")?;
+        self.repair()?;
+        self.expect_protected()?;
+
+        self.enter(B, Partial::NoQuorum)?;
+        self.await_no_action("noQuorum")?;
+        let preview = self.execute(&self.command_line(Command::PreviewFailover), TIMEOUT)?;
+        let diagnosis = &preview.json["verdict"]["diagnosis"];
+        Claim::Advice.require(diagnosis == "noQuorum", &preview.json)?;
+        self.repair()?;
+        self.expect_protected()
+    }
+
+    /// Commits transactions of which the mirror gets only some partitions.
+    fn tear_transactions(&mut self) -> Result {
+        self.commit()?;
+        self.expect_protected()?;
+        self.disconnect(Nodes::Others, Nodes::All, Direction::Both);
+        for _ in 0..3 {
+            self.transact();
+        }
+        self.host.sleep(Duration::from_secs(1));
+        Ok(())
+    }
+
+    /// The status and the preview have one figure, transactions stay whole, and the rest is saved.
+    fn follow_failover(&mut self, diagnosis: &str) -> Result {
+        let lost = self.await_verdict(diagnosis)?["lostOffsets"].take();
+        let line = self.advised(diagnosis)?.replace("--yes", "--dry-run");
+        let preview = self.expect_exit(&line, 0)?;
+        let is_one_figure = preview["consistency"]["truncatedOffsets"].as_i64() > Some(0)
+            && preview["verdict"]["lostOffsets"] == lost
+            && preview["loss"]["lostAtLeast"] == lost;
+        Claim::Advice.require(is_one_figure, format_args!("{lost} and {preview}"))?;
+        let mut line = self.advised(diagnosis)?;
+        if preview["warnings"].to_string().contains("add --fence") {
+            line += " --fence";
+        }
+        self.run_as(line, Command::ConsistentFailover)?;
+
+        let source = self.final_logs(A)?;
+        let copy = self.final_logs(B)?;
+        let only_at_source = source.iter().zip(&copy).map(|(source, copy)| {
+            let records = source.records.iter();
+            records
+                .filter(|record| !copy.records.contains(record))
+                .count()
+        });
+        self.follow_salvage("unsalvaged", only_at_source.sum())
+    }
+
+    fn follow_salvage(&self, diagnosis: &str, records: usize) -> Result {
+        let report = self.follow(diagnosis)?;
+        Claim::Salvage.require(report["newRecords"] == records, report)
+    }
+
+    fn half_dead_source(&mut self) -> Result {
+        // Only a topic with an ACL can be fenced.
+        let grant = Admin::SetAcl(0, true);
+        for side in Side::BOTH {
+            self.available(side, "create an ACL", |cluster| cluster.admin(&grant))?;
+        }
+        self.tear_transactions()?;
+        self.enter(A, Partial::NoQuorum)?;
+        self.follow_failover("sourceDegraded")?;
+        self.follow("fenced")?;
+        self.commit()?;
+        self.follow_as("failedOver", Command::Failback)?;
+        self.follow_as("failedBack", Command::FailbackAndResume)?;
+        self.await_no_action("healthy")
+    }
+
+    fn dead_source(&mut self) -> Result {
+        self.tear_transactions()?;
+        self.disconnect(Nodes::All, Nodes::All, Direction::Both);
+        let check = self.execute(&self.advised("stalled")?, TIMEOUT)?.json;
+        let source = &check["items"][0];
+        Claim::Advice.require(
+            source["id"] == "source" && source["status"] == "warn",
+            &check,
+        )?;
+        self.await_verdict("sourceDown")?;
+
+        let began = self.host.now();
+        let promote = self[B]
+            .cluster
+            .mirror(&format!("promote {MIRROR} --all --yes"))?;
+        let is_early = promote.code == 2 && self.host.now() - began < Duration::from_secs(60);
+        Claim::Advice.require(is_early, format_args!("{promote:?}"))?;
+
+        self.follow_failover("sourceDown")?;
+        // The source's first response after the failover is the baseline of a split brain.
+        self.await_report(&format!("history {MIRROR} --kind loss"), |history| {
+            !rows(&history["events"]).is_empty()
+        })?;
+        self.put(A, TOPIC, 0)?;
+        self.follow_salvage("splitBrain", 1)?;
+        self.await_verdict("failedOver").map(drop)
+    }
+
+    fn expect_salvage_hint(&self, is_expected: bool) -> Result {
+        let plan = self[B]
+            .cluster
+            .mirror(&format!("failback {MIRROR} --all --dry-run"))?;
+        let has_hint = plan.stdout.contains("tarn mirror salvage");
+        Claim::Advice.require(
+            plan.code == 0 && has_hint == is_expected,
+            format_args!("{plan:?}"),
+        )
+    }
+
+    /// Fails over with a key that only the source has, and returns the application's table.
+    fn diverge(&mut self) -> Result<BTreeMap<u32, u32>> {
+        self.expect_mirrored(TABLE)?;
+        self.expect_exit(&format!("pause {MIRROR} --all"), 0)?;
+        self.put(A, TABLE, 0)?;
+        self.expect_exit(&format!("failover {MIRROR} --all --yes"), 0)?;
+        self.put(B, TABLE, 1)?;
+        self.expect_salvage_hint(true)?;
+        self.follow_salvage("unsalvaged", 1)?;
+        self.expect_salvage_hint(false)?;
+        self.values(B, TABLE)
+    }
+
+    fn tables(&mut self) -> Result {
+        self.has_truncated = true;
+        let create = Admin::CreateTopic(TABLE.into(), 1, &[("cleanup.policy", "compact")]);
+        self.available(A, "create a topic", |cluster| cluster.admin(&create))?;
+        self.follow("empty")?;
+
+        let table = self.diverge()?;
+        let line = self.advised("failedOver")? + " --reconcile-tables --deadline 1s";
+        self.expect_exit(&line, 2)?;
+        self.follow("failingBack")?;
+        self.expect_values(A, TABLE, &table)?;
+        let repeated = self.expect_exit(&format!("failover {MIRROR} --all --yes"), 0)?;
+        let steps = repeated["nextSteps"].to_string();
+        let is_safe = steps.contains("--resume-mirroring") && !steps.contains("old source");
+        Claim::Advice.require(is_safe, steps)?;
+        self.follow("failedBack")?;
+
+        let table = self.diverge()?;
+        let slow = self.advised("failedOver")? + " --quiet-period 32s";
+        let output = self[B].cluster.mirror(&slow)?;
+        let has_progress = output.code == 0 && output.stderr.contains("\nProgress: ");
+        Claim::Advice.require(has_progress, format_args!("{output:?}"))?;
+        self.follow("tablesDiffer")?;
+        self.expect_values(A, TABLE, &table)?;
+        self.follow("failedBack")?;
+
+        let table = self.diverge()?;
+        self[A].cluster.delete_topic(TABLE)?;
+        self.follow("failedOver")?;
+        self.await_no_action("rebuilt")?;
+        self.expect_values(A, TABLE, &table)?;
+        self[B].cluster.delete_topic(TABLE)?;
+        self.expect_exit(&format!("add {MIRROR} {TABLE}"), 0)?;
+        self.follow("failedBack")?;
+        self.phase = Phase::Mirroring;
+        self.expect_mirrored(TABLE)
+    }
+}
