@@ -3,11 +3,12 @@
 //!
 //! Here: length of files and functions, the `//!` head of every file, words that mean unfinished,
 //! paths of somebody's machine. In the modules: width, crates, public modules, references,
-//! signatures, invariants, tables.
+//! signatures, invariants, tables, the manual.
 
 mod crates;
 mod cycles;
 mod invariants;
+mod manual;
 mod modules;
 mod references;
 mod signatures;
@@ -131,6 +132,9 @@ const CHECKS: &[fn(&Repository, &mut Violations)] = &[
     tables::check_protocol,
     tables::check_mirror_protocol,
     tables::check_limits,
+    manual::check_book,
+    manual::check_length,
+    manual::check_published_links,
 ];
 
 /// Prints every violation and fails if there is one.

@@ -1,0 +1,194 @@
+//! The manual stays short, lists every page in its summary, and keeps the pages that releases name.
+
+use super::{File, Repository, Violations, pattern};
+
+const SUMMARY: &str = "docs/SUMMARY.md";
+/// The summary's guides and concepts come before this heading.
+const REFERENCE_HEADING: &str = "\n# Reference\n";
+const GUIDE_WORDS_MAX: usize = 25_000;
+const EMERGENCY_PAGE: &str = "docs/emergency.md";
+const EMERGENCY_WORDS_MAX: usize = 400;
+const README: &str = "README.md";
+const README_LINES_MAX: usize = 110;
+
+/// The pages that alerts, messages and packaged configs name, each with a subject that their
+/// readers look for. Never remove a row: installed copies outlive a release.
+const PUBLISHED_LINKS: &[(&str, &str)] = &[
+    ("docs/configuration.md", "## Broker configs"),
+    ("docs/install.md", "form a cluster"),
+    ("docs/limits.md", "connections"),
+    ("docs/metrics.md", "## Alerts"),
+    ("docs/metrics.md", "TLS"),
+    ("docs/mirror-security.md", "## TLS and SCRAM"),
+    ("docs/mirror-security.md", "## Syncing ACLs"),
+    ("docs/moving-clients.md", "HAProxy"),
+    ("docs/security.md", "ACL sync"),
+    ("docs/security.md", "config.providers"),
+];
+
+/// The paths of the pages that a part of the summary lists.
+fn listed_pages(summary: &str) -> Vec<String> {
+    pattern(r"\]\((\S+\.md)\)")
+        .captures_iter(summary)
+        .map(|link| format!("docs/{}", &link[1]))
+        .collect()
+}
+
+fn text_of<'a>(repository: &'a Repository, name: &str) -> &'a str {
+    repository.file(name).map_or("", |file| &file.text)
+}
+
+/// Finds pages that the book omits, and what only the repository's host can show.
+pub(super) fn check_book(repository: &Repository, violations: &mut Violations) {
+    let listed = listed_pages(text_of(repository, SUMMARY));
+    let is_page = |file: &&File| file.name.starts_with("docs/") && file.name != SUMMARY;
+    for page in repository.files.iter().filter(is_page) {
+        if !listed.contains(&page.name) {
+            violations.add(&page.name, format!("is not in {SUMMARY}"));
+        }
+        if page.text.contains("](../") {
+            violations.add(&page.name, "links to a file outside the book");
+        }
+        if page.text.contains("```mermaid") {
+            violations.add(&page.name, "has a diagram that mdBook cannot draw");
+        }
+    }
+}
+
+/// Counts words as `wc -w` does, so commands and table markup count too.
+pub(super) fn check_length(repository: &Repository, violations: &mut Violations) {
+    let words = |name: &str| text_of(repository, name).split_whitespace().count();
+    let mut limit = |name: &str, count: usize, max: usize, unit: &str| {
+        if count > max {
+            violations.add(name, format!("has {count} {unit}, {max} are allowed"));
+        }
+    };
+    let summary = text_of(repository, SUMMARY);
+    let guides = summary.split(REFERENCE_HEADING).next().unwrap_or(summary);
+    let guide_words = listed_pages(guides).iter().map(|page| words(page)).sum();
+    limit(
+        SUMMARY,
+        guide_words,
+        GUIDE_WORDS_MAX,
+        "words of guides and concepts",
+    );
+    limit(
+        EMERGENCY_PAGE,
+        words(EMERGENCY_PAGE),
+        EMERGENCY_WORDS_MAX,
+        "words",
+    );
+    let readme_lines = text_of(repository, README).lines().count();
+    limit(README, readme_lines, README_LINES_MAX, "lines");
+}
+
+/// Finds published links that lead nowhere, and new ones that are not listed yet.
+pub(super) fn check_published_links(repository: &Repository, violations: &mut Violations) {
+    for (page, subject) in PUBLISHED_LINKS {
+        if !text_of(repository, page).contains(subject) {
+            violations.add(
+                page,
+                format!("lacks \"{subject}\", for which a release names it"),
+            );
+        }
+    }
+    // Tests read pages through `../docs`.
+    let link = pattern(r#"(?:[\s("]|tarn/)(docs/[\w-]+\.md)"#);
+    for file in repository.files.iter().filter(|file| is_shipped(file)) {
+        let lines = super::without_unit_tests(&file.text)
+            .lines()
+            .map(str::trim_start);
+        let shown = lines.filter(|line| !line.starts_with("//") && !line.starts_with("#["));
+        for found in shown.flat_map(|line| link.captures_iter(line)) {
+            let page = &found[1];
+            if !PUBLISHED_LINKS.iter().any(|(listed, _)| *listed == page) {
+                violations.add(
+                    &file.name,
+                    format!("names {page}: add it to PUBLISHED_LINKS"),
+                );
+            }
+        }
+    }
+}
+
+fn is_shipped(file: &File) -> bool {
+    let is_product = file.name.starts_with("crates/") && !file.name.starts_with("crates/xtask/");
+    (is_product && file.is_rust()) || file.name.starts_with("config/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tidy::violations_of;
+
+    const CONTENTS: (&str, &str) = (
+        SUMMARY,
+        "# Guides\n- [E](emergency.md)\n# Concepts\n- [A](a.md)\n# Reference\n- [B](b.md)\n",
+    );
+
+    #[test]
+    fn every_page_is_in_the_book_and_works_there() {
+        let files = [
+            CONTENTS,
+            ("docs/a.md", "[config](../config)"),
+            ("docs/b.md", "```mermaid"),
+            ("docs/c.md", "[a](a.md)"),
+        ];
+        assert_eq!(
+            violations_of(check_book, &files),
+            [
+                "docs/a.md: links to a file outside the book",
+                "docs/b.md: has a diagram that mdBook cannot draw",
+                "docs/c.md: is not in docs/SUMMARY.md",
+            ]
+        );
+    }
+
+    #[test]
+    fn one_word_or_line_too_many_is_found() {
+        let found = |excess: usize| {
+            let emergency = "word ".repeat(EMERGENCY_WORDS_MAX + excess);
+            let page = "word ".repeat(GUIDE_WORDS_MAX - EMERGENCY_WORDS_MAX);
+            let readme = "\n".repeat(README_LINES_MAX + excess);
+            let files = [
+                CONTENTS,
+                (EMERGENCY_PAGE, &emergency),
+                ("docs/a.md", &page),
+                ("docs/b.md", &page),
+                (README, &readme),
+            ];
+            violations_of(check_length, &files)
+        };
+        assert_eq!(found(0), [""; 0]);
+        assert_eq!(
+            found(1),
+            [
+                "README.md: has 111 lines, 110 are allowed",
+                "docs/SUMMARY.md: has 25001 words of guides and concepts, 25000 are allowed",
+                "docs/emergency.md: has 401 words, 400 are allowed",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_published_link_is_listed_and_keeps_its_subject() {
+        let subjects = String::from_iter(PUBLISHED_LINKS.iter().map(|(_, subject)| *subject));
+        let mut files = vec![
+            ("docs/install.md", "# Installing"),
+            ("config/alerts.yml", "# See docs/a.md and docs/limits.md."),
+            (
+                "crates/a/src/b.rs",
+                "//! See docs/b.md.\nwarn(\"see docs/c.md\");",
+            ),
+        ];
+        files.extend(PUBLISHED_LINKS.iter().map(|(page, _)| (*page, &*subjects)));
+        assert_eq!(
+            violations_of(check_published_links, &files),
+            [
+                "config/alerts.yml: names docs/a.md: add it to PUBLISHED_LINKS",
+                "crates/a/src/b.rs: names docs/c.md: add it to PUBLISHED_LINKS",
+                "docs/install.md: lacks \"form a cluster\", for which a release names it",
+            ]
+        );
+    }
+}
