@@ -13,6 +13,8 @@ set -euo pipefail
 cache=${TARN_KAFKA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tarn/kafka}
 all=(4.3.1 3.9.1 4.4.0 2.8.2 2.1.1 shell-4.3.1 mirrormaker-4.3.1 streams-4.3.1 applications-4.3.1 flink-2.2.1)
 attempts_max=3
+# Maven exits before optimizing its code would pay.
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}"
 
 dependency() { # group artifact version [classifier]
   printf '    <dependency><groupId>%s</groupId><artifactId>%s</artifactId><version>%s</version>%s</dependency>\n' \

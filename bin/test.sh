@@ -5,7 +5,7 @@
 #   bin/test.sh crates [FILTER]  crate tests only
 #   bin/test.sh unit [FILTER]    unit tests and simulations, without Java, Kafka or librdkafka
 #   bin/test.sh remaining        the black-box cases that are not core cases
-#   bin/test.sh lint             rustfmt, clippy, shellcheck, eslint, tsc and tidy
+#   bin/test.sh lint             rustfmt, clippy, shellcheck, eslint, tsc, cargo-deny, mdbook and tidy
 #   bin/test.sh full             all of the above, then those of the next line
 #   bin/test.sh portable | memcheck | gates | storm [--long] | rolling-upgrade
 #   bin/test.sh soak [FILTER]    the long forms listed in tests/soak.txt
@@ -80,6 +80,20 @@ build() {
   install -D "$target/debug/tarn" "$TARN_BIN" || exit 1
 }
 
+# Downloads wait for the network, so the build runs beside them.
+prepare_and_build() {
+  required "install dependencies" tests/install.sh cc make
+  download > "$work/downloads" 2>&1 &
+  local downloads=$!
+  build
+  phase "wait for the downloads" wait "$downloads" || { cat "$work/downloads"; finish; }
+}
+
+download() {
+  tests/install.sh openssl curl jdk maven && bin/fetch-kafka.sh || return 1
+  [ "${CI:-}" != true ] || install_clients
+}
+
 build_release() { required "release build" cargo build --release -q -p tarn-cli -p tarn-gates; }
 
 # The logs of a failed case are long, so `finish` repeats the start of each panic message.
@@ -144,12 +158,19 @@ lint() {
     required "install rustfmt and clippy" rustup component add rustfmt clippy
   phase rustfmt cargo fmt --check
   phase clippy "${clippy[@]}"
-  phase shellcheck shellcheck .cargo/rustc.sh .ci/run bin/test.sh tests/install.sh bench/recovery.sh
+  phase shellcheck shellcheck .cargo/rustc.sh .ci/run bin/test.sh tests/install.sh \
+    tests/limit-files.sh bench/recovery.sh
   phase "shellcheck of the packaging" shellcheck bin/package.sh config/debian/p* \
     config/helm/tarn/files/*.sh tests/cases/install/root.sh
   phase "console scripts" lint_console
+  phase dependencies lint_dependencies
+  phase manual build_manual
   phase tidy tidy
 }
+
+build_manual() { tests/install.sh mdbook && shellcheck bin/book.sh && bin/book.sh; }
+
+lint_dependencies() { tests/install.sh cargo-deny && cargo-deny --locked check licenses bans sources; }
 
 lint_console() {
   local tools=tests/console/node_modules/.bin
@@ -238,7 +259,7 @@ soak() { # filter
 command -v cargo >/dev/null || { echo "The tests need Rust. Install it with rustup." >&2; exit 1; }
 case $#:${1:-} in
   0: | 1:)
-    prepare; build
+    prepare_and_build
     phase "core cases" selected_cases "$core"
     crate_tests ;;
   1:remaining)
