@@ -3,8 +3,11 @@
 //! the same server. Also where the nodes of one cluster are.
 
 use std::collections::HashSet;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Mutex;
+
+use socket2::{Domain, Socket, Type};
 
 const FIRST: u16 = 15_000;
 const COUNT: u16 = 15_000;
@@ -30,9 +33,7 @@ pub fn free_port() -> u16 {
     for _ in 0..COUNT {
         let port = FIRST + *next;
         *next = (*next + 1) % COUNT;
-        if !taken.contains(&port)
-            && TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], port))).is_ok()
-        {
+        if !taken.contains(&port) && probe(port).is_ok() {
             taken.insert(port);
             return port;
         }
@@ -41,6 +42,14 @@ pub fn free_port() -> u16 {
         "no free loopback port between {FIRST} and {}",
         FIRST + COUNT
     );
+}
+
+/// Binds without listening. A process that another thread is starting holds a copy of the socket
+/// until its `exec`, and the copy of a listener would block the port's real server.
+fn probe(port: u16) -> io::Result<()> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&on_loopback(port).into())
 }
 
 /// The address of a loopback port.

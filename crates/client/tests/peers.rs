@@ -7,6 +7,7 @@ use tarn_client::{
     BrokerNode, ClientError, Cluster, ClusterOptions, Connection, ConnectionOptions, HostPort,
     MetadataTopics, Peer,
 };
+use tarn_transport::ReservedPorts;
 use tarn_types::NodeId;
 use tarn_wire::Str;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -48,10 +49,8 @@ async fn listener(answer: &'static [u8], keep: bool) -> u16 {
 
 #[tokio::test]
 async fn a_closed_port_is_named_with_its_address() {
-    let port = {
-        let bound = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        bound.local_addr().unwrap().port()
-    };
+    let closed = ReservedPorts::new(1).unwrap();
+    let port = closed.addresses()[0].port();
     let error = Connection::open(peer(port), options()).await.unwrap_err();
     let text = error.to_string();
     assert_eq!(

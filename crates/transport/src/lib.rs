@@ -20,6 +20,7 @@ mod error;
 mod file;
 mod halves;
 mod listener;
+mod reserved_ports;
 mod session;
 mod transport;
 
@@ -27,5 +28,6 @@ pub use error::TlsError;
 pub use file::FileSender;
 pub use halves::{ReadHalf, WriteHalf};
 pub use listener::{Incoming, Listener};
+pub use reserved_ports::ReservedPorts;
 pub use session::RECORD_BYTES_MAX;
 pub use transport::{SocketOptions, TlsTarget, Transport};

@@ -4,13 +4,13 @@
 //! Not here: what the cluster is used for.
 
 use std::fmt::Display;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
 use tarn_console::Console;
 use tarn_server::storage::{self, FirstVoters};
 use tarn_server::{Config, Server};
+use tarn_transport::ReservedPorts;
 
 use crate::CliError;
 
@@ -28,13 +28,6 @@ fn failed(what: &str, e: impl Display) -> CliError {
     CliError::failed(format!("cannot start the embedded {what}: {e}"))
 }
 
-/// A port that nothing listens on now.
-fn free_port() -> std::io::Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
-        .local_addr()?
-        .port())
-}
-
 /// Where a node listens: for clients, and for the metadata quorum.
 struct Ports {
     clients: u16,
@@ -48,16 +41,14 @@ impl Cluster {
             .prefix(&format!("tarn-demo-{name}-"))
             .tempdir()
             .map_err(|e| failed(name, e))?;
-        let ports = || -> std::io::Result<Ports> {
-            Ok(Ports {
-                clients: free_port()?,
-                quorum: free_port()?,
+        let reserved = ReservedPorts::new(2 * usize::from(nodes)).map_err(|e| failed(name, e))?;
+        let pairs = reserved.addresses().chunks_exact(2);
+        let ports: Vec<Ports> = pairs
+            .map(|pair| Ports {
+                clients: pair[0].port(),
+                quorum: pair[1].port(),
             })
-        };
-        let ports: Vec<Ports> = (0..nodes)
-            .map(|_| ports())
-            .collect::<Result<_, _>>()
-            .map_err(|e| failed(name, e))?;
+            .collect();
         let voters = (1..).zip(&ports);
         let voters: Vec<String> = voters
             .map(|(id, ports)| format!("{id}@127.0.0.1:{}", ports.quorum))

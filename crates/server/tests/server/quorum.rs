@@ -1,13 +1,14 @@
 //! Guards: three nodes that are controllers only elect over their listeners, and the quorum is
 //! described as Kafka's tools expect it.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::support::Client;
 use tarn_server::storage::{self, FirstVoters};
 use tarn_server::{Config, Server};
+use tarn_transport::ReservedPorts;
 use tarn_wire::ErrorCode;
 use tarn_wire::messages::describe_quorum_request::{PartitionData, TopicData};
 use tarn_wire::messages::{
@@ -34,13 +35,6 @@ fn config(dir: &Path, id: i32, addresses: &[SocketAddr]) -> Config {
         ("log.dirs", dir.join(id.to_string()).to_str().unwrap()),
     ])
     .unwrap()
-}
-
-/// Free ports; all are taken before any is given back.
-fn addresses() -> Vec<SocketAddr> {
-    let bind = |_| std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let listeners: Vec<_> = (0..3).map(bind).collect();
-    listeners.iter().map(|l| l.local_addr().unwrap()).collect()
 }
 
 async fn describe(address: SocketAddr) -> DescribeQuorumResponse {
@@ -79,14 +73,15 @@ async fn leader(addresses: &[SocketAddr], running: &[usize]) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn three_controllers_elect_are_described_and_survive_the_loss_of_one() {
     let dir = tempfile::tempdir().unwrap();
-    let addresses = addresses();
+    let ports = ReservedPorts::new(3).unwrap();
+    let addresses = ports.addresses();
     let mut servers = Vec::new();
     for id in 1..=3 {
-        let config = config(dir.path(), id, &addresses);
+        let config = config(dir.path(), id, addresses);
         storage::format(&config, CLUSTER, &FirstVoters::Configured, false).unwrap();
         servers.push(Some(Server::start(config).await.unwrap()));
     }
-    let first = leader(&addresses, &[0, 1, 2]).await;
+    let first = leader(addresses, &[0, 1, 2]).await;
     let others: Vec<usize> = (0..3).filter(|at| *at != first).collect();
 
     let described = describe(addresses[first]).await;
@@ -119,7 +114,7 @@ async fn three_controllers_elect_are_described_and_survive_the_loss_of_one() {
     }
 
     drop(servers[first].take());
-    let second = leader(&addresses, &others).await;
+    let second = leader(addresses, &others).await;
     assert_ne!(second, first);
     for server in servers.into_iter().flatten() {
         server.shutdown().await;
@@ -129,7 +124,8 @@ async fn three_controllers_elect_are_described_and_survive_the_loss_of_one() {
 #[tokio::test]
 async fn a_quorum_of_several_formats_nothing_by_itself() {
     let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path(), 1, &addresses());
+    let ports = ReservedPorts::new(3).unwrap();
+    let config = config(dir.path(), 1, ports.addresses());
     let error = Server::start(config).await.unwrap_err().to_string();
     assert!(
         error.contains("tarn storage format --cluster-id"),

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tarn_controller::{ApiError, Controller, Settings, Subscription, Voter};
 use tarn_metadata::Record;
+use tarn_transport::ReservedPorts;
 use tarn_types::NodeId;
 use tarn_wire::messages::api_versions_response::ApiVersion;
 use tarn_wire::messages::*;
@@ -35,6 +36,7 @@ struct Running {
 pub struct Quorum {
     dirs: BTreeMap<i32, tempfile::TempDir>,
     addresses: BTreeMap<i32, SocketAddr>,
+    _ports: ReservedPorts,
     running: BTreeMap<i32, Running>,
     /// Changes the settings of a node before it starts.
     pub change: Arc<dyn Fn(&mut Settings) + Send + Sync>,
@@ -48,22 +50,16 @@ impl Quorum {
 
     /// Three nodes that run, with changed settings.
     pub async fn start_with(change: impl Fn(&mut Settings) + Send + Sync + 'static) -> Quorum {
+        let ports = ReservedPorts::new(3).unwrap();
         let mut quorum = Quorum {
             dirs: BTreeMap::new(),
-            addresses: BTreeMap::new(),
+            addresses: (1..).zip(ports.addresses().iter().copied()).collect(),
+            _ports: ports,
             running: BTreeMap::new(),
             change: Arc::new(change),
         };
-        // All ports are taken before any is given back.
-        let mut listeners = Vec::new();
         for id in 1..=3 {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-            quorum.addresses.insert(id, listener.local_addr().unwrap());
             quorum.dirs.insert(id, tempfile::tempdir().unwrap());
-            listeners.push(listener);
-        }
-        drop(listeners);
-        for id in 1..=3 {
             quorum.revive(id).await;
         }
         quorum
