@@ -13,7 +13,7 @@ use tarn_mirror_model::archive::undo_since_ms;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
-use tarn_replica::{ArchiveBaseline, Partition};
+use tarn_replica::Partition;
 use tarn_tiering::manifest_id;
 use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::Uuid;
@@ -87,14 +87,9 @@ struct Seen {
 }
 
 impl Seen {
-    fn of_baseline(baseline: ArchiveBaseline, now: TimeMs) -> Seen {
-        let mut seen = Seen {
-            start_offset: baseline.start_offset,
-            ..Seen::default()
-        };
-        seen.retention_ms.update(baseline.retention_ms, now);
-        seen.retention_bytes.update(baseline.retention_bytes, now);
-        seen
+    fn update_retention(&mut self, retention_ms: i64, retention_bytes: i64, now: TimeMs) {
+        self.retention_ms.update(retention_ms, now);
+        self.retention_bytes.update(retention_bytes, now);
     }
 }
 
@@ -116,18 +111,30 @@ impl Watch {
             let start_offset = partition.log().log_start_offset();
             let baseline = partition.archive_baseline();
             let previous = samples.get(&key).copied();
-            let previous = previous.unwrap_or_else(|| Seen::of_baseline(baseline, now));
+            let is_first_sample = previous.is_none();
+            let previous = previous.unwrap_or(Seen {
+                start_offset: baseline.start_offset,
+                ..Seen::default()
+            });
             let mut seen = Seen {
                 start_offset,
                 is_leader: partition.is_leader(),
                 ..previous
             };
-            seen.retention_ms.update(config.retention_ms, now);
-            seen.retention_bytes.update(config.retention_bytes, now);
+            // An unknown retention is unlimited here, so the real one would pass for a lowered one.
+            let is_retention_known = !partition.membership().is_some_and(|member| {
+                retention::is_unknown(&archive.broker.image(), &member.mirror, partition.topic())
+            });
+            if is_retention_known {
+                if is_first_sample {
+                    seen.update_retention(baseline.retention_ms, baseline.retention_bytes, now);
+                }
+                seen.update_retention(config.retention_ms, config.retention_bytes, now);
+            }
             self.0.insert(key, seen);
             let deleted = previous.start_offset.max(baseline.start_offset)..start_offset;
             // The next leader may have taken its sample while it was still a follower.
-            if !deleted.is_empty() && (seen.is_leader || previous.is_leader) {
+            if is_retention_known && !deleted.is_empty() && (seen.is_leader || previous.is_leader) {
                 archive.judge(&partition, deleted, seen).await;
             }
         }
@@ -202,7 +209,6 @@ impl Archive {
         let size = partition.log().total_bytes() as f64 + lag.unwrap_or(0) as f64;
         let expected = Patterns::prepared(self.broker.config(&name.mirror).expected_deletions());
         if size >= seen.retention_bytes.threshold()
-            || retention::is_unknown(&self.broker.image(), &name.mirror, &name.topic)
             || expected.await.is_ok_and(|it| it.matches(&name.topic))
         {
             return;

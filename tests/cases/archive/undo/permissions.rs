@@ -133,3 +133,53 @@ fn the_documented_permissions_allow_each_undo() {
     );
     tarn.check_healthy();
 }
+
+/// The source is a Tarn, which starts quickly.
+#[test]
+fn a_retention_that_becomes_readable_was_not_lowered() {
+    let settings = guarded(&["ann"]);
+    let server = Tarn::start_with(&settings.pairs());
+    let source = &server.cluster();
+    let admin = &mut RawClient::connect(server.port()).unwrap();
+    let permissions = [
+        "allow read topic t-*",
+        "allow describe_configs topic t-readable",
+    ];
+    grant(admin, "ann", &permissions);
+    let tarn = Tarn::start_with(&quick(Settings::default()).pairs());
+    let at = &tarn.bootstrap();
+    let login = format!("{PLAIN_MODULE} required username=\"ann\" password=\"{PASSWORD}\";");
+    let properties = [
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.jaas.config", &login),
+    ];
+    tarn.create_mirror("m", &settings.bootstrap("USERS"), &properties);
+    succeeds(at, &format!("config m {REFRESH} {ARCHIVE}"));
+    let topics = ["t-expired", "t-mistake", "t-readable"];
+    let [expired, mistake, readable] = topics;
+    let retention_ms = DAY_MS.to_string();
+    for topic in topics {
+        source.create_topic(topic, 1, json!({"retention.ms": retention_ms}));
+        write(source, topic, "new", 0..1);
+        write_at(source, topic, "old", 1..2, now_ms() - 2 * DAY_MS);
+        write(source, topic, "new", 2..3);
+        // The first record has kept the retention from deleting the second.
+        delete_records(source, topic, 0, 1);
+        tarn.add_topics("m", topic);
+        tarn.await_caught_up(source, topic, 1, SOON);
+    }
+    next_point(at);
+    // This notice shows that the archive has sampled the logs.
+    delete_records(source, readable, 0, -1);
+    offered(at, &[readable]);
+
+    grant(admin, "ann", &["allow describe_configs topic t-*"]);
+    for topic in [expired, mistake] {
+        await_config(&tarn.cluster(), topic, "retention.ms", &retention_ms);
+    }
+    delete_records(source, expired, 0, 2);
+    await_start(&tarn.cluster(), expired, 0, 2);
+    delete_records(source, mistake, 0, -1);
+    offered(at, &[mistake, readable]);
+}
