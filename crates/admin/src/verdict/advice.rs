@@ -223,8 +223,8 @@ impl Facts<'_> {
         let action = self.on_topics(ActionKind::Failover, &self.topics());
         let is_consistent = self.advises_consistent();
         let action = match (self.is_consistent_by_default, is_consistent) {
-            (false, true) => action.with("--consistent"),
-            (true, false) => action.with("--consistent=false"),
+            (Some(false) | None, true) => action.with("--consistent"),
+            (Some(true), false) => action.with("--consistent=false"),
             _ => action,
         };
         let risk = match &self.point {
@@ -286,8 +286,16 @@ impl Facts<'_> {
     }
 
     fn fail_back(&self) -> Advice {
+        // Neither choice can be corrected once the failback has run.
+        let Some(deletes_lost) = self.advises_deleting_lost() else {
+            return Advice::say(format!(
+                "{} A broker has not reported what decides the options of a failback. Run the \
+                 status again before you return to Kafka.",
+                self.move_applications()
+            ));
+        };
         let action = self.on_topics(ActionKind::Failback, &self.failed_over_topics());
-        if !self.advises_deleting_lost() {
+        if !deletes_lost {
             return self.while_failed_over("To return to Kafka:", self.for_source(action));
         }
         self.while_failed_over(
@@ -297,13 +305,16 @@ impl Facts<'_> {
     }
 
     fn while_failed_over(&self, later: &str, action: AdvisedAction) -> Advice {
+        Advice::run(format!("{} {later}", self.move_applications()), action)
+    }
+
+    fn move_applications(&self) -> String {
         let whose = match self.situation.is_after_failover() {
             true => "",
             false => " of the failed-over topics",
         };
         let address = &self.clients.address;
-        let text = format!("Point the applications{whose} at {address}. {later}");
-        Advice::run(text, action)
+        format!("Point the applications{whose} at {address}.")
     }
 
     /// The command for the topics with this notice, with those of `options` that their run had.

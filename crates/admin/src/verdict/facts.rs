@@ -63,8 +63,8 @@ pub(super) struct Facts<'a> {
     pub point: Option<Consistency>,
     /// Of the failover that is previewed, or else of the one that is advised.
     pub cost: Option<FailoverCost>,
-    /// `mirror.failover.consistent`.
-    pub is_consistent_by_default: bool,
+    /// `mirror.failover.consistent`, or `None` if reading it has failed.
+    pub is_consistent_by_default: Option<bool>,
     /// Whether a client of the source needs TLS or SASL.
     pub is_source_secured: bool,
     /// Of the topics that have failed over.
@@ -84,7 +84,7 @@ impl<'a> Facts<'a> {
             check: None,
             point: None,
             cost: None,
-            is_consistent_by_default: false,
+            is_consistent_by_default: Some(false),
             is_source_secured: false,
             recorded_loss: Loss::default(),
             clients: ClientAccess::default(),
@@ -153,13 +153,17 @@ impl<'a> Facts<'a> {
 
     /// Whether the failback should delete lost records. A mirror that fails over consistently has
     /// applications that must not see them. A gap or a prepared transaction shows one that stores
-    /// offsets, all of which would change.
-    pub(super) fn advises_deleting_lost(&self) -> bool {
+    /// offsets, all of which would change. `None` if a fact that decides it is missing.
+    pub(super) fn advises_deleting_lost(&self) -> Option<bool> {
+        if !self.is_consistent_by_default? {
+            return Some(false);
+        }
         let rows = || self.recorded_loss.partitions();
         let may_have_lost =
             rows().any(|row| row.lost != Some(0) || !row.exact || row.open_transactions > Some(0));
         let stores_offsets = rows().any(|row| row.offset_gap > 0 || row.prepared_transactions > 0);
-        self.is_consistent_by_default && may_have_lost && !stores_offsets
+        let is_known = self.recorded_loss.has_every_failover();
+        is_known.then_some(may_have_lost && !stores_offsets)
     }
 
     /// Topics with this notice that one command can continue. Those with differences come first.
@@ -204,15 +208,16 @@ impl<'a> Facts<'a> {
 
     /// Whether the advised failover is a consistent one.
     pub(super) fn advises_consistent(&self) -> bool {
+        let is_configured = self.is_consistent_by_default == Some(true);
         let Some(point) = &self.point else {
-            return self.is_consistent_by_default;
+            return is_configured;
         };
         let differs_from_plain = point.torn_count > Some(0)
             || point.unmatched_commits > 0
             || point.truncated_offsets > 0;
         // A source that is partly up can deliver half of a transaction at any moment.
         let may_differ_later = self.situation != Situation::SourceDown;
-        point.available && (self.is_consistent_by_default || differs_from_plain || may_differ_later)
+        point.available && (is_configured || differs_from_plain || may_differ_later)
     }
 
     /// `None` if nothing is reported as lost, or if something else must be done first.

@@ -12,8 +12,10 @@ use crate::describe::Description;
 use crate::error::AdminError;
 use crate::retry::POLL;
 
-/// How long a verdict waits for one fact. It then advises without it.
+/// How long a verdict waits for one fact.
 const FACT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The same for the cost of a failover, which the lag can replace.
+const COST_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long the source gets to respond at a new address.
 const ADDRESS_WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -80,7 +82,7 @@ impl Admin {
                 facts.is_consistent_by_default,
             ) = tokio::join!(
                 self.client_access(mirror, false),
-                self.recorded_loss(mirror, &failed_over),
+                self.recorded_loss(mirror, &failed_over, FACT_WAIT_MAX),
                 self.is_source_secured(mirror),
                 self.is_consistent_by_default(mirror),
             );
@@ -101,9 +103,9 @@ impl Admin {
         !protocol.trim().eq_ignore_ascii_case("PLAINTEXT")
     }
 
-    async fn is_consistent_by_default(&self, mirror: &str) -> bool {
+    async fn is_consistent_by_default(&self, mirror: &str) -> Option<bool> {
         let policy = timeout(FACT_WAIT_MAX, self.policy(mirror)).await;
-        matches!(policy, Ok(Ok(policy)) if policy.consistent)
+        Some(policy.ok()?.ok()?.consistent)
     }
 
     async fn plan_advised_failover(&self, facts: &mut Facts<'_>) {
@@ -111,7 +113,7 @@ impl Admin {
         let topics = names(facts.active_topics());
         let (is_consistent_by_default, mut loss) = tokio::join!(
             self.is_consistent_by_default(mirror),
-            self.recorded_loss(mirror, &topics),
+            self.recorded_loss(mirror, &topics, COST_WAIT_MAX),
         );
         facts.is_consistent_by_default = is_consistent_by_default;
         // It waits for the source, and would hold up the other responses on its connection.

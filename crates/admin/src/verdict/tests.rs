@@ -173,11 +173,13 @@ fn a_stall_names_its_cause_if_there_is_only_one() {
 fn the_advised_failover_follows_its_plan_and_the_configs() {
     let rows = [faulty(ConnectFault::NoResponse)];
     for (by_default, available, torn, options) in [
-        (false, true, 0, ""),
-        (false, true, 3, "--consistent"),
-        (false, false, 3, ""),
-        (true, true, 3, ""),
-        (true, false, 3, "--consistent=false"),
+        (Some(false), true, 0, ""),
+        (Some(false), true, 3, "--consistent"),
+        (Some(false), false, 3, ""),
+        (Some(true), true, 3, ""),
+        (Some(true), false, 3, "--consistent=false"),
+        (None, true, 3, "--consistent"),
+        (None, false, 3, ""),
     ] {
         let mut facts = Facts::new("m", &rows, &[]);
         facts.is_consistent_by_default = by_default;
@@ -213,6 +215,7 @@ fn a_fence_ends_the_split_brain() {
 
 fn failed_over_partition(lost: i64, offset_gap: i32) -> MirrorLossPartition {
     MirrorLossPartition {
+        state: MirrorState::Stopped.name().into(),
         local_end: 5,
         source_end: 5 + lost,
         failed_over_at_ms: TIME_MS,
@@ -300,7 +303,7 @@ fn deleting_lost_records_is_advised_only_for_transactions_without_stored_offsets
             ..failed_over_partition(lost, gap)
         };
         let mut facts = Facts::new("m", &rows, &[]);
-        facts.is_consistent_by_default = is_consistent;
+        facts.is_consistent_by_default = Some(is_consistent);
         facts.recorded_loss = loss_of("a", partition);
         let verdict = MirrorVerdict::of(&facts);
         assert_eq!(
@@ -309,5 +312,46 @@ fn deleting_lost_records_is_advised_only_for_transactions_without_stored_offsets
         );
         let released = released::command(&facts, facts.situation);
         assert_eq!(released.unwrap(), "tarn mirror failback m --all");
+    }
+}
+
+#[test]
+fn no_failback_is_advised_while_a_fact_that_decides_its_options_is_missing() {
+    let rows = [row("a", MirrorState::Stopped)];
+    let without_failover = |partition_index| MirrorLossPartition {
+        partition_index,
+        failed_over_at_ms: -1,
+        ..failed_over_partition(3, 0)
+    };
+    let with_second_partition = |partitions| {
+        let mut loss = exact_loss("a", 3, 0);
+        loss.add(DescribeMirrorLossResponse {
+            topics: vec![MirrorLossTopic {
+                name: "a".into(),
+                partition_count: 2,
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
+        });
+        loss
+    };
+    let added_later = with_second_partition(vec![without_failover(1)]);
+    for (is_consistent, loss, is_advised) in [
+        (Some(true), exact_loss("a", 3, 0), true),
+        (Some(true), added_later, true),
+        (Some(false), Loss::default(), true),
+        (None, exact_loss("a", 3, 0), false),
+        (Some(true), Loss::default(), false),
+        (Some(true), with_second_partition(Vec::new()), false),
+        (Some(true), loss_of("a", without_failover(0)), false),
+    ] {
+        let mut facts = Facts::new("m", &rows, &[]);
+        facts.is_consistent_by_default = is_consistent;
+        facts.recorded_loss = loss;
+        let verdict = MirrorVerdict::of(&facts);
+        assert_eq!(verdict.action.is_some(), is_advised, "{verdict}");
+        assert!(verdict.advice.starts_with("Point the applications"));
+        assert!(verdict.released_command.is_some());
     }
 }
