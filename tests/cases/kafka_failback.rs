@@ -5,6 +5,7 @@ mod incomplete;
 mod kills;
 mod logs;
 mod offsets;
+mod replacement;
 mod round_trip;
 mod runs;
 mod salvage;

@@ -17,18 +17,19 @@ fn failed_over(kafka: &Kafka, configs: Value) -> (Tarn, String) {
     (tarn, topic)
 }
 
+pub(super) fn crash_and_truncate(kafka: &mut Kafka, topic: &str, end: i64) {
+    kafka.kill();
+    let dir = kafka.partition_dir(topic, 0);
+    let mut kept = segments::batches(&dir).unwrap();
+    kept.retain(|it| it.base_offset < end);
+    let bytes = Vec::from_iter(kept.into_iter().flat_map(|it| it.bytes));
+    std::fs::write(dir.join("00000000000000000000.log"), bytes).unwrap();
+    kafka.restart();
+}
+
 /// Kafka crashes and loses the end of its log: first mirrored records, then copied ones.
 pub(super) fn kafka_loses_records(kafka: &mut Kafka, tarn: &Tarn) {
     let (topic, target, dr) = (unique("lost"), kafka.cluster(), tarn.cluster());
-    let crash = |kafka: &mut Kafka, end: i64| {
-        kafka.kill();
-        let dir = kafka.partition_dir(&topic, 0);
-        let mut kept = segments::batches(&dir).unwrap();
-        kept.retain(|it| it.base_offset < end);
-        let bytes = Vec::from_iter(kept.into_iter().flat_map(|it| it.bytes));
-        std::fs::write(dir.join("00000000000000000000.log"), bytes).unwrap();
-        kafka.restart();
-    };
     target.create_topic(&topic, 1, json!({}));
     for size in [10, 11] {
         target.produce_many(&topic, 1, 10, size, json!({}));
@@ -37,7 +38,7 @@ pub(super) fn kafka_loses_records(kafka: &mut Kafka, tarn: &Tarn) {
     dr.produce_many(&topic, 1, 3, 12, json!({}));
     commit(&target, &topic, (&topic, 0), 20);
     commit(&dr, &topic, (&topic, 0), 15);
-    crash(kafka, 10);
+    crash_and_truncate(kafka, &topic, 10);
     let assert_whole = || {
         assert_eq!(failback(tarn, &topic)["partitions"][0]["startOffset"], 10);
         assert_eq!(read(&target, &topic, 0, false), read(&dr, &topic, 0, false));
@@ -49,7 +50,7 @@ pub(super) fn kafka_loses_records(kafka: &mut Kafka, tarn: &Tarn) {
     if is_full() {
         dr.produce_many(&topic, 1, 5, 13, json!({}));
         assert_whole();
-        crash(kafka, 23);
+        crash_and_truncate(kafka, &topic, 23);
         assert_whole();
     }
     failback(tarn, &format!("{topic} --resume-mirroring"));
@@ -205,7 +206,17 @@ fn memory_does_not_grow_with_partitions_or_records() {
         tarn.cluster()
             .produce_many(&topic, spread, records / 2, 1_000, props);
     }
-    let (mut running, mut peak) = (start_failback(&tarn, "--all --quiet-period 2s"), 0);
+    let mut running = start_failback(&tarn, "--all --quiet-period 2s");
+    let peak = peak_memory_kib(&mut running);
+    let output = running.output();
+    println!("peak {peak} KiB\n{output}");
+    assert!(output.contains(&format!("Copied and verified {records} records")));
+    assert!((1..128 << 10).contains(&peak));
+}
+
+/// Waits until the command has ended.
+pub(super) fn peak_memory_kib(running: &mut Process) -> u64 {
+    let mut peak = 0;
     // The peak can be read only while the process runs.
     let status = format!("/proc/{}/status", running.id());
     wait::until(SOON * 10, "the command ends", || {
@@ -219,8 +230,5 @@ fn memory_does_not_grow_with_partitions_or_records() {
             .map(drop)
             .ok_or("it runs".into())
     });
-    let output = running.output();
-    println!("peak {peak} KiB\n{output}");
-    assert!(output.contains(&format!("Copied and verified {records} records")));
-    assert!((1..128 << 10).contains(&peak));
+    peak
 }

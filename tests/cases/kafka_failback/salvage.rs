@@ -22,7 +22,7 @@ fn incomplete(tarn: &Cluster, line: &str, code: i32, words: &str) -> Value {
 }
 
 /// The exported offsets of a partition, other than the resent ones.
-fn exported(tarn: &Cluster, topic: &str, partition: i32) -> Vec<i64> {
+pub(super) fn exported(tarn: &Cluster, topic: &str, partition: i32) -> Vec<i64> {
     let line = format!("truncated export m {topic} --salvaged");
     let output = process::run(command(&tarn.bootstrap, &line), SOON * 6).unwrap();
     assert_eq!(output.code, 0, "{}", output.stderr);
@@ -37,7 +37,7 @@ fn exported(tarn: &Cluster, topic: &str, partition: i32) -> Vec<i64> {
 }
 
 /// Returns once Kafka has the marker.
-fn end_transaction(kafka: &Cluster, topic: &str, name: &str, operation: &str) {
+pub(super) fn end_transaction(kafka: &Cluster, topic: &str, name: &str, operation: &str) {
     let end = kafka.end_offset(topic, 0);
     kafka.call(operation, json!({"name": name}));
     kafka.call("producer_close", json!({"name": name}));
