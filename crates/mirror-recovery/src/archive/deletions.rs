@@ -86,13 +86,6 @@ struct Seen {
     retention_bytes: Highest,
 }
 
-impl Seen {
-    fn update_retention(&mut self, retention_ms: i64, retention_bytes: i64, now: TimeMs) {
-        self.retention_ms.update(retention_ms, now);
-        self.retention_bytes.update(retention_bytes, now);
-    }
-}
-
 /// What is known of the archived partitions on this broker.
 #[derive(Default)]
 pub(super) struct Watch(BTreeMap<TopicIdPartition, Seen>);
@@ -127,9 +120,11 @@ impl Watch {
             });
             if is_retention_known {
                 if is_first_sample {
-                    seen.update_retention(baseline.retention_ms, baseline.retention_bytes, now);
+                    seen.retention_ms.update(baseline.retention_ms, now);
+                    seen.retention_bytes.update(baseline.retention_bytes, now);
                 }
-                seen.update_retention(config.retention_ms, config.retention_bytes, now);
+                seen.retention_ms.update(config.retention_ms, now);
+                seen.retention_bytes.update(config.retention_bytes, now);
             }
             self.0.insert(key, seen);
             let deleted = previous.start_offset.max(baseline.start_offset)..start_offset;
