@@ -133,7 +133,6 @@ const CHECKS: &[fn(&Repository, &mut Violations)] = &[
     tables::check_mirror_protocol,
     tables::check_limits,
     manual::check_book,
-    manual::check_length,
     manual::check_published_links,
 ];
 

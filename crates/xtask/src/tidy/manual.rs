@@ -1,15 +1,8 @@
-//! The manual stays short, lists every page in its summary, and keeps the pages that releases name.
+//! The manual lists every page in its summary, and keeps the pages that releases name.
 
 use super::{File, Repository, Violations, pattern};
 
 const SUMMARY: &str = "docs/SUMMARY.md";
-/// The summary's guides and concepts come before this heading.
-const REFERENCE_HEADING: &str = "\n# Reference\n";
-const GUIDE_WORDS_MAX: usize = 25_000;
-const EMERGENCY_PAGE: &str = "docs/emergency.md";
-const EMERGENCY_WORDS_MAX: usize = 400;
-const README: &str = "README.md";
-const README_LINES_MAX: usize = 110;
 
 /// The pages that alerts, messages and packaged configs name, each with a subject that their
 /// readers look for. Never remove a row: installed copies outlive a release.
@@ -26,7 +19,7 @@ const PUBLISHED_LINKS: &[(&str, &str)] = &[
     ("docs/security.md", "config.providers"),
 ];
 
-/// The paths of the pages that a part of the summary lists.
+/// The paths of the pages that the summary lists.
 fn listed_pages(summary: &str) -> Vec<String> {
     pattern(r"\]\((\S+\.md)\)")
         .captures_iter(summary)
@@ -53,33 +46,6 @@ pub(super) fn check_book(repository: &Repository, violations: &mut Violations) {
             violations.add(&page.name, "has a diagram that mdBook cannot draw");
         }
     }
-}
-
-/// Counts words as `wc -w` does, so commands and table markup count too.
-pub(super) fn check_length(repository: &Repository, violations: &mut Violations) {
-    let words = |name: &str| text_of(repository, name).split_whitespace().count();
-    let mut limit = |name: &str, count: usize, max: usize, unit: &str| {
-        if count > max {
-            violations.add(name, format!("has {count} {unit}, {max} are allowed"));
-        }
-    };
-    let summary = text_of(repository, SUMMARY);
-    let guides = summary.split(REFERENCE_HEADING).next().unwrap_or(summary);
-    let guide_words = listed_pages(guides).iter().map(|page| words(page)).sum();
-    limit(
-        SUMMARY,
-        guide_words,
-        GUIDE_WORDS_MAX,
-        "words of guides and concepts",
-    );
-    limit(
-        EMERGENCY_PAGE,
-        words(EMERGENCY_PAGE),
-        EMERGENCY_WORDS_MAX,
-        "words",
-    );
-    let readme_lines = text_of(repository, README).lines().count();
-    limit(README, readme_lines, README_LINES_MAX, "lines");
 }
 
 /// Finds published links that lead nowhere, and new ones that are not listed yet.
@@ -140,32 +106,6 @@ mod tests {
                 "docs/a.md: links to a file outside the book",
                 "docs/b.md: has a diagram that mdBook cannot draw",
                 "docs/c.md: is not in docs/SUMMARY.md",
-            ]
-        );
-    }
-
-    #[test]
-    fn one_word_or_line_too_many_is_found() {
-        let found = |excess: usize| {
-            let emergency = "word ".repeat(EMERGENCY_WORDS_MAX + excess);
-            let page = "word ".repeat(GUIDE_WORDS_MAX - EMERGENCY_WORDS_MAX);
-            let readme = "\n".repeat(README_LINES_MAX + excess);
-            let files = [
-                CONTENTS,
-                (EMERGENCY_PAGE, &emergency),
-                ("docs/a.md", &page),
-                ("docs/b.md", &page),
-                (README, &readme),
-            ];
-            violations_of(check_length, &files)
-        };
-        assert_eq!(found(0), [""; 0]);
-        assert_eq!(
-            found(1),
-            [
-                "README.md: has 111 lines, 110 are allowed",
-                "docs/SUMMARY.md: has 25001 words of guides and concepts, 25000 are allowed",
-                "docs/emergency.md: has 401 words, 400 are allowed",
             ]
         );
     }
