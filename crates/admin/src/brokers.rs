@@ -22,9 +22,12 @@ pub(crate) use self::transactions::OPEN_TRANSACTION_REMEDY;
 use crate::error::AdminError;
 use crate::overlap::overlap;
 
+/// The result of a request or of a workflow.
 pub(crate) type Result<T> = std::result::Result<T, AdminError>;
+/// A topic name and a partition index.
 pub(crate) type Key = PartitionKey;
 
+/// A partition as messages name it, such as `orders-0`.
 pub(crate) fn label((topic, partition): &Key) -> String {
     format!("{topic}-{partition}")
 }
@@ -37,6 +40,7 @@ pub(crate) struct Retry {
 }
 
 impl Retry {
+    /// The time limit begins with the first error.
     pub(crate) fn new(limit: Duration) -> Retry {
         Retry {
             limit,
@@ -62,17 +66,23 @@ impl Retry {
     }
 }
 
+/// What the metadata says about a topic.
 pub(crate) struct TopicInfo {
     /// Zero if the cluster has no topic IDs.
     pub(crate) id: Uuid,
+    /// The number of partitions.
     pub(crate) partitions: i32,
+    /// The replication factor of the first partition.
     pub(crate) replicas: usize,
 }
 
+/// The connections to one cluster, and the leaders of the selected topics.
 pub(crate) struct Brokers {
     /// What messages call it, such as `Tarn` or `Kafka`.
     pub(crate) name: &'static str,
+    /// The connections.
     pub(crate) cluster: Cluster,
+    /// How long a failing request is retried.
     pub(crate) retry_limit: Duration,
     topics: Vec<Str>,
     leaders: Arc<Mutex<BTreeMap<Key, NodeId>>>,
@@ -83,6 +93,7 @@ pub(crate) struct Brokers {
 }
 
 impl Brokers {
+    /// No leader is known until the metadata of `topics` has been read.
     pub(crate) fn new(
         name: &'static str,
         cluster: Cluster,
@@ -152,10 +163,12 @@ impl Brokers {
         result.map_err(|error| self.rejected(&error, &format!("{action} {}", label(key))))
     }
 
+    /// The retriable error for a response that lacks a requested partition.
     pub(crate) fn omitted(&self, key: &Key) -> AdminError {
         AdminError::Retriable(format!("{} did not report {}", self.name, label(key)))
     }
 
+    /// Repeats `step` after a retriable error, with fresh leaders, until the retry limit.
     pub(crate) async fn retrying<T, F: Future<Output = Result<T>>>(
         &self,
         step: impl Fn() -> F,
@@ -185,6 +198,7 @@ impl Brokers {
         self.retrying(|| self.metadata()).await
     }
 
+    /// As [`Brokers::topics`], without a retry. It also updates the leaders.
     pub(crate) async fn metadata(&self) -> Result<BTreeMap<Str, TopicInfo>> {
         let names = MetadataTopics::Names(self.topics.clone());
         let response = self.cluster.confirmed_metadata(&names).await?;
@@ -213,6 +227,7 @@ impl Brokers {
         Ok(topics)
     }
 
+    /// Sends a request to the controller, without a retry.
     pub(crate) async fn call_controller<R: Request>(&self, request: &R) -> Result<R::Response> {
         Ok(self.cluster.controller().await?.call(request).await?)
     }
@@ -232,6 +247,7 @@ impl Brokers {
         Ok(handle)
     }
 
+    /// The last known leader. A partition without a leader is a retriable error.
     pub(crate) fn leader(&self, key: &Key) -> Result<NodeId> {
         let leader = self.leaders.lock().get(key).and_then(|it| it.known());
         leader.ok_or_else(|| {
@@ -260,6 +276,7 @@ impl Brokers {
         self.retrying(|| self.list_offsets(keys, bound)).await
     }
 
+    /// As [`Brokers::offsets`], without a retry.
     pub(crate) async fn list_offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
         let leaders = self.by_leader(keys.to_vec(), |key| key)?;
         let responses = overlap(leaders.into_iter().map(|(leader, keys)| async move {

@@ -3,6 +3,7 @@
 
 mod contact;
 mod own_requests;
+mod parts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -161,6 +161,7 @@ impl AdminError {
         }
     }
 
+    /// Whether a retry may succeed.
     pub(crate) fn is_retriable(&self) -> bool {
         self.kind() == ErrorKind::Unavailable
     }
@@ -170,6 +171,7 @@ impl AdminError {
         AdminError::Retriable(self.to_string())
     }
 
+    /// An [`AdminError::Failed`] with the text of `cause`.
     pub(crate) fn failed(cause: impl std::fmt::Display) -> AdminError {
         AdminError::Failed(cause.to_string())
     }

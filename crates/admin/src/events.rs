@@ -70,6 +70,7 @@ impl Events {
         self.send(Event::Warning(text.into()));
     }
 
+    /// Passes an event to the callback.
     pub(crate) fn send(&self, event: Event) {
         (self.0)(event);
     }
@@ -104,6 +105,7 @@ impl Progress {
         });
     }
 
+    /// Reports what the step is waiting for.
     pub(crate) fn detail(&self, text: impl Into<String>) {
         self.update(|state| state.detail = text.into());
     }

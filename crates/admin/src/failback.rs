@@ -50,8 +50,8 @@ use tarn_wire::Str;
 
 use self::checkpoint::Checkpoint;
 use self::follow::Follow;
-pub use self::plan::Failback;
 use self::plan::Transfer;
+pub use self::plan::{Failback, plan};
 pub use self::report::{
     FailbackReport, GroupOutcome, GroupTranslation, PaddingPlan, PartitionFailback,
     PartitionOffsets, PartitionReplacement, StateItem, StateKind,
@@ -264,7 +264,7 @@ impl Failback<'_> {
 
     fn completed(&self, phase: Phase, began: Instant) {
         let report = phase.report(began.elapsed());
-        self.admin.events.send(Event::Phase(report));
+        self.admin.events().send(Event::Phase(report));
     }
 
     async fn resume(
@@ -287,7 +287,7 @@ impl Failback<'_> {
             topics: &copy.topics,
             lanes: &copy.lanes,
             groups: &copy.groups,
-            events: &self.admin.events,
+            events: self.admin.events(),
             quiet_period: self.options.quiet_period,
             planned_ends: self.planned_ends.as_ref(),
             surveyed_at: copy.surveyed_at,

@@ -5,17 +5,26 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i16)]
 pub(crate) enum StoredOption {
+    /// `--reconcile-tables`.
     ReconcileTables = 1,
+    /// `--copy-new-topics`.
     CopyNewTopics = 2,
+    /// `--copy-configs`.
     CopyConfigs = 4,
+    /// `--copy-acls`.
     CopyAcls = 8,
+    /// `--accept-removal`.
     AcceptRemoval = 16,
+    /// `--resume-mirroring`.
     ResumeMirroring = 32,
+    /// `--to-bootstrap-server`. The address is not stored.
     OtherAddress = 64,
+    /// `--delete-lost-records`.
     DeleteLostRecords = 128,
 }
 
 impl StoredOption {
+    /// All options, in the order in which commands list them.
     pub(crate) const ALL: [StoredOption; 8] = [
         Self::DeleteLostRecords,
         Self::ReconcileTables,
@@ -45,9 +54,13 @@ impl StoredOption {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i16)]
 pub(crate) enum Difference {
+    /// Keys of compacted topics have different values.
     Tables = 1,
+    /// Topics that were created on Tarn were not copied.
     Topics = 2,
+    /// Topic configs differ.
     Configs = 4,
+    /// ACLs differ.
     Acls = 8,
     /// Kafka has new topics in place of the mirrored ones.
     TopicIds = 16,
@@ -56,7 +69,9 @@ pub(crate) enum Difference {
 /// The options of a topic's latest run, and what the latest finished one has left.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct FailbackMarks {
+    /// A set of [`StoredOption`] bits.
     pub(crate) options: i16,
+    /// A set of [`Difference`] bits.
     pub(crate) differences: i16,
 }
 

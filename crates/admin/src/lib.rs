@@ -27,6 +27,7 @@ mod error_codes;
 mod events;
 pub mod failback;
 mod failback_marks;
+mod failback_state;
 mod findings;
 mod format;
 mod groups;
@@ -95,6 +96,7 @@ pub use topic_results::TopicResult;
 pub use topics::{Selection, Topics};
 pub use truncated::{
     ExportReport, ExportTarget, PlannedTruncation, Truncation, TruncationPreview, Truncations,
+    export_truncated,
 };
 pub use verdict::{ActionKind, AdvisedAction, Diagnosis, MirrorVerdict, Situation, UndoOffer};
 pub use verify::{VerifyOptions, VerifyStart};
@@ -117,7 +119,7 @@ fn workflows_are_send(
         admin.promote(promotion, cancellation).await?;
         admin.verify("", topics, &VerifyOptions::default()).await?;
         admin.history("", query).await?;
-        admin.export_truncated(list, target).await?;
+        export_truncated(admin, list, target).await?;
         let mut drill = admin.drill("", "");
         drill
             .create(&drill.plan(topics).await?, false, cancellation)

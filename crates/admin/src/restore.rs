@@ -57,7 +57,9 @@ pub struct RestoreOptions {
 /// Where the logs of a restore with `since_ms` end.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogEnd {
+    /// At the consistent point.
     ConsistentPoint,
+    /// At the high watermarks, which can be beyond the consistent point.
     HighWatermark,
     /// Where they did when the topic was deleted, after the point.
     Deletion,
@@ -102,11 +104,13 @@ pub struct RestorePlan {
     pub warnings: Vec<String>,
     #[serde(skip)]
     request: MirrorArchiveRequest,
+    /// The logs to build, under the names of their original topics.
     #[serde(skip)]
     pub(crate) logs: Vec<RestoredPartition>,
     /// The topics as they are in the point.
     #[serde(skip)]
     pub(crate) originals: Vec<ArchiveTopic>,
+    /// The groups with their offsets at the point.
     #[serde(skip)]
     pub(crate) offsets: Vec<DrillGroup>,
     #[serde(skip)]

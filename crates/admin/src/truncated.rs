@@ -13,7 +13,7 @@ use tarn_types::NodeId;
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
 use tarn_wire::{Str, Uuid, messages as m};
 
-pub use self::export::{ExportReport, ExportTarget};
+pub use self::export::{ExportReport, ExportTarget, export_truncated};
 pub use self::preview::{PlannedTruncation, TruncationPreview};
 use crate::client::Admin;
 use crate::error::AdminError;

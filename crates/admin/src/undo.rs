@@ -59,76 +59,75 @@ pub struct Undo<'a> {
     report: UndoReport,
 }
 
-impl Admin {
-    /// Announces an undo of no topics, which only a broker of an earlier release does not know.
-    async fn supports_undo(&self, mirror: &str) -> bool {
-        match self.call_own(&request(mirror, ArchiveAction::Undone)).await {
-            Err(AdminError::Unsupported(_)) => false,
-            Err(error) => !error.is_unknown_action(),
-            Ok(_) => true,
-        }
+/// Announces an undo of no topics, which only a broker of an earlier release does not know.
+async fn supports_undo(admin: &Admin, mirror: &str) -> bool {
+    let request = request(mirror, ArchiveAction::Undone);
+    match admin.call_own(&request).await {
+        Err(AdminError::Unsupported(_)) => false,
+        Err(error) => !error.is_unknown_action(),
+        Ok(_) => true,
     }
+}
 
-    /// Finds what the topics have lost, and checks that it can be returned. Changes no topic.
-    pub async fn plan_undo(
-        &self,
-        mirror: &str,
-        topics: &Topics,
-        options: UndoOptions,
-    ) -> Result<Undo<'_>> {
-        if !self.is_tarn() || !self.supports_undo(mirror).await {
-            return Err(AdminError::Unsupported("an undo"));
-        }
-        let row = self.list(Some(mirror)).await?.remove(0);
-        let description = self.describe(Some(mirror)).await?;
-        let retry_limit = options.retry_limit;
-        let tarn =
-            |names| Brokers::new("Tarn", self.cluster.with_leader_view(), names, retry_limit);
-        let group = Str::from(format!("{UNDO_GROUP_PREFIX}{mirror}"));
-        let stored = tarn(Vec::new()).committed(&group).await?;
-        let selection = selection::select(self, mirror, topics, &description, &stored).await?;
-        let names = &selection.names;
-        let mut report = UndoReport::default();
-        let target = if !matches!(selection.standing, Standing::Mirrored) {
-            report.target = self.client_address();
-            tarn(names.clone())
-        } else {
-            report.target = options
-                .bootstrap
-                .clone()
-                .unwrap_or_else(|| row.source_bootstrap.clone());
-            let cluster = target::connect(&report.target, &options, &row).await?;
-            Brokers::new("the source", cluster, names.clone(), retry_limit)
-        };
-        let with_staging = names
-            .iter()
-            .flat_map(|name| [name.clone(), staging_name(name)]);
-        let context = Context {
-            admin: self,
-            mirror: mirror.into(),
-            options,
-            tarn: tarn(with_staging.collect()),
-            target,
-            group,
-            stored,
-        };
-        let config = MirrorConfig::new(self.mirror_config(mirror).await?);
-        let mut survey = Survey::new(&context, &description, &selection).await?;
-        let mut found = survey.run().await?;
-        let mut readers = Readers::new(Groups::new(&config, names.clone())?);
-        survey.add_readers(&mut found, &mut readers).await?;
-        report.warnings = [found.warnings, description.unreachable_brokers].concat();
-        report.unchanged.extend(names.iter().map(Str::to_string));
-        let undo = Undo {
-            context,
-            config,
-            topics: found.topics,
-            restore: found.restore,
-            readers,
-            report,
-        };
-        undo.checked().await
+/// Finds what the topics have lost, and checks that it can be returned. Changes no topic.
+pub async fn plan<'a>(
+    admin: &'a Admin,
+    mirror: &str,
+    topics: &Topics,
+    options: UndoOptions,
+) -> Result<Undo<'a>> {
+    if !admin.is_tarn() || !supports_undo(admin, mirror).await {
+        return Err(AdminError::Unsupported("an undo"));
     }
+    let row = admin.list(Some(mirror)).await?.remove(0);
+    let description = admin.describe(Some(mirror)).await?;
+    let retry_limit = options.retry_limit;
+    let cluster = admin.cluster();
+    let tarn = |names| Brokers::new("Tarn", cluster.with_leader_view(), names, retry_limit);
+    let group = Str::from(format!("{UNDO_GROUP_PREFIX}{mirror}"));
+    let stored = tarn(Vec::new()).committed(&group).await?;
+    let selection = selection::select(admin, mirror, topics, &description, &stored).await?;
+    let names = &selection.names;
+    let mut report = UndoReport::default();
+    let target = if !matches!(selection.standing, Standing::Mirrored) {
+        report.target = admin.client_address();
+        tarn(names.clone())
+    } else {
+        report.target = options
+            .bootstrap
+            .clone()
+            .unwrap_or_else(|| row.source_bootstrap.clone());
+        let cluster = target::connect(&report.target, &options, &row).await?;
+        Brokers::new("the source", cluster, names.clone(), retry_limit)
+    };
+    let with_staging = names
+        .iter()
+        .flat_map(|name| [name.clone(), staging_name(name)]);
+    let context = Context {
+        admin,
+        mirror: mirror.into(),
+        options,
+        tarn: tarn(with_staging.collect()),
+        target,
+        group,
+        stored,
+    };
+    let config = MirrorConfig::new(admin.mirror_config(mirror).await?);
+    let mut survey = Survey::new(&context, &description, &selection).await?;
+    let mut found = survey.run().await?;
+    let mut readers = Readers::new(Groups::new(&config, names.clone())?);
+    survey.add_readers(&mut found, &mut readers).await?;
+    report.warnings = [found.warnings, description.unreachable_brokers].concat();
+    report.unchanged.extend(names.iter().map(Str::to_string));
+    let undo = Undo {
+        context,
+        config,
+        topics: found.topics,
+        restore: found.restore,
+        readers,
+        report,
+    };
+    undo.checked().await
 }
 
 impl Undo<'_> {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tarn_admin::failback::{
-    FailbackOptions, FailbackReport, INCOMPLETE_STANDBY, PartitionFailback, StateItem, StateKind,
+    self, FailbackOptions, FailbackReport, INCOMPLETE_STANDBY, PartitionFailback, StateItem,
+    StateKind,
 };
 use tarn_admin::{AdminError, Cancellation, Events, Topics};
 use tarn_security::Credentials;
@@ -74,7 +75,7 @@ impl Failbacks {
         let preview = self.on_own_thread(async move || {
             let survey = async {
                 let admin = own.client.connect(events).await?;
-                let failback = admin.plan_failback(&own.mirror, &own.topics, own.options);
+                let failback = failback::plan(&admin, &own.mirror, &own.topics, own.options);
                 let report = failback.await?.report().await;
                 Ok((report, admin.verdict(&own.mirror).await.ok()))
             };
@@ -149,7 +150,7 @@ impl FailbackPlan {
         let own = self.clone();
         let run = self.node.on_own_thread(async move || {
             let admin = own.client.connect(events).await?;
-            let plan = admin.plan_failback(&own.mirror, &own.topics, own.options);
+            let plan = failback::plan(&admin, &own.mirror, &own.topics, own.options);
             let mut failback = cancellation.unless_aborted(plan).await?;
             let outcome = failback.run(&cancellation).await;
             Ok::<_, AdminError>((failback.report().await, outcome))

@@ -1,7 +1,7 @@
 //! Previews and runs an undo on this node, with the restrictions and the limits of a failback.
 
 use serde_json::{Value, json};
-use tarn_admin::undo::{UndoOptions, UndoReport, UndoScope};
+use tarn_admin::undo::{self, UndoOptions, UndoReport, UndoScope};
 use tarn_admin::{AdminError, Cancellation, Events, Topics};
 
 use crate::action::ActionRequest;
@@ -82,9 +82,7 @@ impl UndoPlan {
         let preview = node.on_own_thread(async move || {
             let survey = Box::pin(async {
                 let admin = own.client.connect(events).await?;
-                let undo = admin
-                    .plan_undo(&own.mirror, &own.topics, own.options)
-                    .await?;
+                let undo = undo::plan(&admin, &own.mirror, &own.topics, own.options).await?;
                 Ok(undo.report())
             });
             let late = "The preview takes too long for the console. Use tarn mirror undo";
@@ -106,7 +104,7 @@ impl UndoPlan {
         let own = self.clone();
         let run = self.node.on_own_thread(async move || {
             let admin = own.client.connect(events).await?;
-            let plan = Box::pin(admin.plan_undo(&own.mirror, &own.topics, own.options));
+            let plan = Box::pin(undo::plan(&admin, &own.mirror, &own.topics, own.options));
             let mut undo = cancellation.unless_aborted(plan).await?;
             let outcome = undo.run(&cancellation).await;
             Ok::<_, AdminError>((undo.report(), outcome))

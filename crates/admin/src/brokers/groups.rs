@@ -16,12 +16,16 @@ pub(crate) type Offsets = BTreeMap<Key, (i64, Str)>;
 /// Partitions in one commit, which must fit one batch of the offsets topic.
 const COMMIT_PARTITIONS_MAX: usize = 200;
 
+/// A group as ListGroups reports it.
 pub(crate) struct Group {
+    /// The group ID.
     pub(crate) id: Str,
     pub(crate) state: String,
     /// The type, in lower case.
     pub(crate) kind: String,
+    /// Whether its state is neither `Empty` nor `Dead`.
     pub(crate) has_members: bool,
+    /// Whether it is a share group.
     pub(crate) is_share_group: bool,
 }
 
@@ -131,6 +135,7 @@ impl Brokers {
         })
     }
 
+    /// Deletes the committed offsets of `keys`. A group that does not exist is no error.
     pub(crate) async fn delete_offsets(&self, group: &Str, keys: &[Key]) -> Result<()> {
         for keys in keys.chunks(COMMIT_PARTITIONS_MAX) {
             self.retrying(|| self.send_delete(group, keys)).await?;

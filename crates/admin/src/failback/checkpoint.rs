@@ -3,38 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tarn_mirror_model::failback::{
-    CHECKPOINT_GROUP_PREFIX, COPYING_PRODUCERS, RECONCILING_PRODUCERS,
-};
+use tarn_mirror_model::failback::{COPYING_PRODUCERS, RECONCILING_PRODUCERS};
 use tarn_wire::{Str, Uuid};
 
 use super::alignment::Alignment;
 use super::kafka_offset::KafkaOffset;
 use super::slots::Slots;
-use crate::brokers::{Brokers, Key, Result};
 
 /// With more, a checkpoint would exceed the default of `offset.metadata.max.bytes`.
 pub(super) const TRANSLATIONS_MAX: usize = 256;
-
-pub(super) fn group_of(mirror: &str) -> Str {
-    format!("{CHECKPOINT_GROUP_PREFIX}{mirror}").into()
-}
-
-/// The offsets on Kafka from which no record is lost, for the partitions that have returned.
-pub(crate) async fn returned_offsets(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, i64>> {
-    let checkpoints = Checkpoint::parse_all(tarn.committed(&group_of(mirror)).await?);
-    let returned = |(key, state): (Key, Checkpoint)| {
-        let offset = match state.replacement {
-            // A salvage need not read the copy of the whole log.
-            Some(replacement) if state.kafka_only.records == 0 => {
-                state.returned_at?.min(replacement.old_end)
-            }
-            _ => state.returned_at?,
-        };
-        Some((key, offset.get()))
-    };
-    Ok(checkpoints.into_iter().filter_map(returned).collect())
-}
 
 /// A new producer ID for the records that reconcile a table.
 pub(super) fn reconciling_producer_id() -> i64 {
@@ -313,6 +290,7 @@ impl Checkpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failback_state::returned_offset;
 
     /// As a release stores it: 10 records from offset 100 on, copied to offset 120.
     const STORED: &str = r#"{"target":1,"failedOverAtMs":2,"producerId":3,"sequence":10,
@@ -366,6 +344,24 @@ mod tests {
             old_end: on_kafka(120),
             complete_from: 0,
             bytes: 0,
+        }
+    }
+
+    #[test]
+    fn a_salvage_reads_where_the_lost_records_end() {
+        for (returned_at, replacement, later_records, expected) in [
+            (None, None, 0, None),
+            (None, Some(replacement()), 0, None),
+            (Some(130), None, 0, Some(130)),
+            (Some(130), Some(replacement()), 0, Some(120)),
+            (Some(130), Some(replacement()), 1, Some(130)),
+        ] {
+            let mut state = stored();
+            state.returned_at = returned_at.map(on_kafka);
+            state.replacement = replacement;
+            state.kafka_only.records = later_records;
+            let (_, metadata) = state.to_commit();
+            assert_eq!(returned_offset(&metadata), expected, "{metadata}");
         }
     }
 

@@ -17,7 +17,9 @@ use tarn_wire::Str;
 use super::batches::{Outgoing, pack};
 use super::checkpoint::Position;
 use super::fence::Fence;
+use super::markers::write_markers;
 use super::partition::{Partition, SCAN_BYTES};
+use super::records;
 use crate::brokers::{Brokers, Key, Offsets, Result, Retry, label};
 use crate::error::AdminError;
 use crate::overlap::overlap;
@@ -80,7 +82,7 @@ impl Copier<'_> {
                 offset: log.partition.state.kafka_next.get(),
                 max_bytes: SCAN_BYTES,
             }));
-            let mut response = BTreeMap::from_iter(self.kafka.fetch(&reads).await?);
+            let mut response = BTreeMap::from_iter(records::fetch(self.kafka, &reads).await?);
             let mut jobs = Vec::new();
             for (index, log) in unread.iter_mut().enumerate() {
                 let Some(fetched) = response.remove(&index) else {
@@ -222,7 +224,7 @@ impl Copier<'_> {
             self.store(&attempts).await?;
         }
         self.fence.confirm(&topics_of(&request)).await?;
-        self.kafka.write_markers(request).await?;
+        write_markers(self.kafka, request).await?;
         self.read_back(select(partitions, |index, _| offsets.contains_key(&index)))
             .await?;
         for (index, end, attempt) in expected {
@@ -246,7 +248,7 @@ impl Copier<'_> {
             max_bytes: partition.rules.fetch_bytes(),
         }));
         let mut work = Vec::new();
-        for (index, mut fetched) in self.tarn.fetch(&reads).await? {
+        for (index, mut fetched) in records::fetch(self.tarn, &reads).await? {
             let from = reads[index].offset;
             let partition = &mut partitions[index];
             partition.hide_mirrored(&mut fetched.batches);
@@ -281,7 +283,7 @@ impl Copier<'_> {
     /// Sends one batch to each partition on Kafka, unless the run is fenced. Does not retry.
     pub(super) async fn produce(&self, batches: &BTreeMap<Key, Bytes>) -> Result<()> {
         self.fence.confirm(&topics_of(batches)).await?;
-        self.kafka.produce(batches).await
+        records::produce(self.kafka, batches).await
     }
 
     /// Stores checkpoints on Tarn, unless the run is fenced.

@@ -66,7 +66,7 @@ impl Fence {
             response => response?,
         };
         if response.lacks_alter {
-            admin.events.warn(format!(
+            admin.events().warn(format!(
                 "Without ALTER on mirror {mirror}, this run copies but is not recorded as \
                  finished: Kafka's new records count as a split brain, and standby listeners stay \
                  open. To record it, repeat the command with that permission"

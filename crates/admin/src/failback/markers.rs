@@ -28,54 +28,55 @@ pub(super) fn marker_of(batch: &Batch) -> std::result::Result<Option<Marker>, Re
     }))
 }
 
-impl Brokers {
-    /// Does not retry. Kafka reports one result for all markers of a producer, so only its log
-    /// shows which of them it has appended.
-    pub(super) async fn write_markers(&self, markers: BTreeMap<Key, Vec<Marker>>) -> Result<()> {
-        let mut requests = Vec::new();
-        for (leader, markers) in self.by_leader(markers, |(key, _)| key)? {
-            requests.push(self.write_markers_at(leader, request(&markers)));
-        }
-        join_all(requests).await.into_iter().collect()
+/// Does not retry. Kafka reports one result for all markers of a producer, so only its log
+/// shows which of them it has appended.
+pub(super) async fn write_markers(
+    kafka: &Brokers,
+    markers: BTreeMap<Key, Vec<Marker>>,
+) -> Result<()> {
+    let mut requests = Vec::new();
+    for (leader, markers) in kafka.by_leader(markers, |(key, _)| key)? {
+        requests.push(write_markers_at(kafka, leader, request(&markers)));
     }
+    join_all(requests).await.into_iter().collect()
+}
 
-    async fn write_markers_at(
-        &self,
-        leader: NodeId,
-        request: WriteTxnMarkersRequest,
-    ) -> Result<()> {
-        let broker = self.cluster.broker(leader).await?;
-        for (key, code) in results(broker.call(&request).await?) {
-            let result = self.check(code.0, None, || format!("pad {}", label(&key)));
-            match code {
-                // The markers of another attempt have arrived first.
-                ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::TRANSACTION_COORDINATOR_FENCED => {
-                    result.map_err(AdminError::into_retriable)?;
-                }
-                _ => result?,
+async fn write_markers_at(
+    kafka: &Brokers,
+    leader: NodeId,
+    request: WriteTxnMarkersRequest,
+) -> Result<()> {
+    let broker = kafka.cluster.broker(leader).await?;
+    for (key, code) in results(broker.call(&request).await?) {
+        let result = kafka.check(code.0, None, || format!("pad {}", label(&key)));
+        match code {
+            // The markers of another attempt have arrived first.
+            ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::TRANSACTION_COORDINATOR_FENCED => {
+                result.map_err(AdminError::into_retriable)?;
             }
+            _ => result?,
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    /// Fails unless Kafka accepts markers from this principal. It sends one for a partition that
-    /// cannot exist, because the response to an empty request has no error code.
-    pub(super) async fn check_markers_allowed(&self, topic: &Str) -> Result<()> {
-        let markers = Slots::default().markers(0, KafkaOffset::default(), 1);
-        let request = request(&[((topic.clone(), i32::MAX), markers)]);
-        let send = || async { Ok(results(self.cluster.call_any(&request).await?)) };
-        let reason = match self.retrying(send).await.as_deref() {
-            Ok([(_, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)]) => return Ok(()),
-            Ok([(_, code), ..]) => code.name().to_string(),
-            Ok([]) => "its response is empty".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        Err(AdminError::Precondition(format!(
-            "Offsets cannot be kept, because Kafka does not accept WriteTxnMarkers: {reason}. The \
-             principal needs ALTER on the cluster, or CLUSTER_ACTION before Kafka 3.8. A \
-             managed service may not offer this API; then use --keep-offsets=false"
-        )))
-    }
+/// Fails unless Kafka accepts markers from this principal. It sends one for a partition that
+/// cannot exist, because the response to an empty request has no error code.
+pub(super) async fn check_markers_allowed(kafka: &Brokers, topic: &Str) -> Result<()> {
+    let markers = Slots::default().markers(0, KafkaOffset::default(), 1);
+    let request = request(&[((topic.clone(), i32::MAX), markers)]);
+    let send = || async { Ok(results(kafka.cluster.call_any(&request).await?)) };
+    let reason = match kafka.retrying(send).await.as_deref() {
+        Ok([(_, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)]) => return Ok(()),
+        Ok([(_, code), ..]) => code.name().to_string(),
+        Ok([]) => "its response is empty".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(AdminError::Precondition(format!(
+        "Offsets cannot be kept, because Kafka does not accept WriteTxnMarkers: {reason}. The \
+         principal needs ALTER on the cluster, or CLUSTER_ACTION before Kafka 3.8. A \
+         managed service may not offer this API; then use --keep-offsets=false"
+    )))
 }
 
 fn request(partitions: &[(Key, Vec<Marker>)]) -> WriteTxnMarkersRequest {

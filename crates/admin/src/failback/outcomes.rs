@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::batches::Batch;
 use super::partition::{OtherWriter, Partition};
-use super::records::Fetched;
+use super::records::{self, Fetched};
 use super::spanning::TransactionOutcome::{Aborted, Committed, Open, Removed};
 use super::spanning::{Origin, Spanning, SpanningTransaction};
 use crate::brokers::{Brokers, Key, Result};
@@ -137,7 +137,7 @@ pub(super) async fn survey(
 
 /// Drops the batches, because many partitions hold this result at the same time.
 async fn transactions_at(brokers: &Brokers, key: &Key, offset: i64) -> Result<Fetched> {
-    let mut fetched = brokers.read(key, offset, 1).await?;
+    let mut fetched = records::read(brokers, key, offset, 1).await?;
     fetched.batches = Vec::new();
     Ok(fetched)
 }

@@ -10,7 +10,7 @@ use super::kafka_offset::KafkaOffset;
 use super::markers::marker_of;
 use super::outcomes::Recorded;
 use super::padding::Padding;
-use super::records::{Fetched, batch_at};
+use super::records::{self, Fetched, batch_at};
 use super::spanning::{Placement, Spanning};
 use crate::brokers::{Brokers, Key, Result, label};
 use crate::error::AdminError;
@@ -188,8 +188,7 @@ impl Partition {
         let Some((distance, (_, copy_end))) = distance.zip(self.state.copy) else {
             return Ok(false);
         };
-        let earlier = kafka
-            .read(&self.key, (copy_end - distance).get(), 1)
+        let earlier = records::read(kafka, &self.key, (copy_end - distance).get(), 1)
             .await?
             .batches;
         let Some(earlier) = earlier.first() else {
@@ -240,7 +239,9 @@ impl Partition {
         let mut offset = self.state.next.offset;
         let mut first_offset = i64::MAX;
         loop {
-            let mut batches = tarn.read(&self.key, offset, SCAN_BYTES).await?.batches;
+            let mut batches = records::read(tarn, &self.key, offset, SCAN_BYTES)
+                .await?
+                .batches;
             self.hide_mirrored(&mut batches);
             for batch in batches.iter().filter(|it| it.is_visible) {
                 for record in batch.records().map_err(|e| self.unreadable(e))? {
@@ -280,7 +281,7 @@ impl Partition {
             return Ok(());
         }
         while state.next.offset < self.end {
-            let fetched = tarn.read(&self.key, state.next.offset, SCAN_BYTES).await?;
+            let fetched = records::read(tarn, &self.key, state.next.offset, SCAN_BYTES).await?;
             let has_records = fetched.batches.iter().any(|batch| batch.is_visible);
             match fetched.batches.last() {
                 Some(last) if !has_records => state.next = last.end(),
@@ -299,7 +300,7 @@ impl Partition {
     ) -> Result<i64> {
         let (mut first, mut offset) = (range.start, range.start);
         while offset < range.end {
-            let fetched = brokers.read(&self.key, offset, SCAN_BYTES).await?;
+            let fetched = records::read(brokers, &self.key, offset, SCAN_BYTES).await?;
             for batch in &fetched.batches {
                 if batch.header.base_offset < range.end {
                     visit(batch).map_err(|e| self.unreadable(e))?;
@@ -325,7 +326,7 @@ impl Partition {
     pub(super) async fn first_new_offset(&self, tarn: &Brokers) -> Result<i64> {
         let mut offset = self.state.start;
         loop {
-            let fetched = tarn.read(&self.key, offset, SCAN_BYTES).await?;
+            let fetched = records::read(tarn, &self.key, offset, SCAN_BYTES).await?;
             // A copy that starts below the failover offset has records before the gap.
             let skipped = match self.gap.start == self.state.start {
                 true => self.gap.end - self.gap.start,
@@ -357,7 +358,7 @@ impl Partition {
     pub(super) async fn oldest_new_timestamp(&self, tarn: &Brokers) -> Result<Option<i64>> {
         let mut offset = self.spanning.origin;
         loop {
-            let mut fetched = tarn.read(&self.key, offset, SCAN_BYTES).await?;
+            let mut fetched = records::read(tarn, &self.key, offset, SCAN_BYTES).await?;
             self.hide_mirrored(&mut fetched.batches);
             if let Some(first) = fetched.batches.iter().find(|batch| batch.is_visible) {
                 return Ok(Some(first.header.max_timestamp));

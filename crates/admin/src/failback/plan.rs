@@ -14,12 +14,13 @@ use tarn_wire::Str;
 
 use super::FailbackOptions;
 use super::acls::AclDifferences;
-use super::checkpoint::{self, Checkpoint};
+use super::checkpoint::Checkpoint;
 use super::fence::Fence;
 use super::follow::PlannedEnds;
 use super::groups::Groups;
 use super::keeping;
 use super::lanes::Lanes;
+use super::markers::check_markers_allowed;
 use super::partition::{OtherWriter, Partition};
 use super::replace::Replace;
 use super::report::{FailbackReport, PaddingPlan};
@@ -31,6 +32,7 @@ use crate::brokers::{Brokers, Key, OPEN_TRANSACTION_REMEDY, Result, Retry, label
 use crate::client::Admin;
 use crate::describe::{MirrorRow, PartitionRow};
 use crate::error::AdminError;
+use crate::failback_state::checkpoint_group;
 use crate::topics::Topics;
 
 /// A failback that is planned, and has changed nothing until it runs.
@@ -66,97 +68,95 @@ pub(super) struct Transfer {
     pub(super) surveyed_at: Instant,
 }
 
-impl Admin {
-    /// Compares the topics that have failed over with Kafka. Changes nothing.
-    pub async fn plan_failback(
-        &self,
-        mirror: &str,
-        topics: &Topics,
-        options: FailbackOptions,
-    ) -> Result<Failback<'_>> {
-        if !self.is_tarn() {
-            return Err(AdminError::Unsupported("a failback"));
-        }
-        let row = self.list(Some(mirror)).await?.remove(0);
-        let tarn = Brokers::new(
-            "Tarn",
-            self.cluster.with_leader_view(),
-            vec![],
-            options.retry_limit,
-        );
-        tarn.retrying(|| self.check_listeners_for_failback(mirror))
-            .await?;
-        let fence = Fence::plan(self, &tarn, mirror, options.keep_offsets).await?;
-        let (rows, has_new_topics) = self.select(mirror, topics, &fence, &options).await?;
-        let mut report = FailbackReport {
-            mirror: mirror.to_owned(),
-            target: (options.bootstrap.clone()).unwrap_or_else(|| row.source_bootstrap.clone()),
-            is_resumption_requested: options.resume_mirroring,
-            is_deletion_requested: options.delete_lost_records,
-            ..FailbackReport::default()
-        };
-        let removed = rows.iter().filter(|it| it.is_removed());
-        report.topics = Vec::from_iter(BTreeSet::from_iter(removed.map(|it| it.topic.clone())));
-        let mut resuming = checkpoints(&tarn, mirror).await?;
-        resuming.retain(|_, it| it.is_resuming);
-        let may_have_consent = !resuming.is_empty();
-        let mut resumed = BTreeSet::new();
-        for rows in rows.chunk_by(|a, b| a.topic == b.topic) {
-            let (row, name) = (&rows[0], Str::from(&rows[0].topic));
-            let is_marked = resuming
-                .range((name.clone(), 0)..=(name.clone(), i32::MAX))
-                .next();
-            if is_marked.is_some() && row.desired_state == Some(MirrorState::Mirroring) {
-                report.resuming.push(row.topic.clone());
-                resumed.insert(name);
-            } else if !row.is_removed() {
-                report.unchanged.push(row.topic.clone());
-            }
-        }
-        resuming.retain(|key, _| resumed.contains(&key.0));
-        let mut failback = Failback {
-            admin: self,
-            mirror: row,
-            planned_ends: PlannedEnds::list(&tarn, &rows).await,
-            options,
-            tarn,
-            fence: Arc::new(fence),
-            report,
-            resuming,
-            may_have_consent,
-            copy: None,
-        };
-        if !failback.report.topics.is_empty() || has_new_topics {
-            let kafka = failback.plan_topics(topics).await?;
-            if !failback.report.topics.is_empty() {
-                failback.plan_copy(kafka).await?;
-            }
-        }
-        Ok(failback)
+/// Compares the topics that have failed over with Kafka. Changes nothing.
+pub async fn plan<'a>(
+    admin: &'a Admin,
+    mirror: &str,
+    topics: &Topics,
+    options: FailbackOptions,
+) -> Result<Failback<'a>> {
+    if !admin.is_tarn() {
+        return Err(AdminError::Unsupported("a failback"));
     }
+    let row = admin.list(Some(mirror)).await?.remove(0);
+    let tarn = Brokers::new(
+        "Tarn",
+        admin.cluster().with_leader_view(),
+        vec![],
+        options.retry_limit,
+    );
+    tarn.retrying(|| admin.check_listeners_for_failback(mirror))
+        .await?;
+    let fence = Fence::plan(admin, &tarn, mirror, options.keep_offsets).await?;
+    let (rows, has_new_topics) = select(admin, mirror, topics, &fence, &options).await?;
+    let mut report = FailbackReport {
+        mirror: mirror.to_owned(),
+        target: (options.bootstrap.clone()).unwrap_or_else(|| row.source_bootstrap.clone()),
+        is_resumption_requested: options.resume_mirroring,
+        is_deletion_requested: options.delete_lost_records,
+        ..FailbackReport::default()
+    };
+    let removed = rows.iter().filter(|it| it.is_removed());
+    report.topics = Vec::from_iter(BTreeSet::from_iter(removed.map(|it| it.topic.clone())));
+    let mut resuming = checkpoints(&tarn, mirror).await?;
+    resuming.retain(|_, it| it.is_resuming);
+    let may_have_consent = !resuming.is_empty();
+    let mut resumed = BTreeSet::new();
+    for rows in rows.chunk_by(|a, b| a.topic == b.topic) {
+        let (row, name) = (&rows[0], Str::from(&rows[0].topic));
+        let is_marked = resuming
+            .range((name.clone(), 0)..=(name.clone(), i32::MAX))
+            .next();
+        if is_marked.is_some() && row.desired_state == Some(MirrorState::Mirroring) {
+            report.resuming.push(row.topic.clone());
+            resumed.insert(name);
+        } else if !row.is_removed() {
+            report.unchanged.push(row.topic.clone());
+        }
+    }
+    resuming.retain(|key, _| resumed.contains(&key.0));
+    let mut failback = Failback {
+        admin,
+        mirror: row,
+        planned_ends: PlannedEnds::list(&tarn, &rows).await,
+        options,
+        tarn,
+        fence: Arc::new(fence),
+        report,
+        resuming,
+        may_have_consent,
+        copy: None,
+    };
+    if !failback.report.topics.is_empty() || has_new_topics {
+        let kafka = failback.plan_topics(topics).await?;
+        if !failback.report.topics.is_empty() {
+            failback.plan_copy(kafka).await?;
+        }
+    }
+    Ok(failback)
+}
 
-    /// The partitions of the selected mirror topics, and whether other topics are selected too.
-    async fn select(
-        &self,
-        mirror: &str,
-        topics: &Topics,
-        fence: &Fence,
-        options: &FailbackOptions,
-    ) -> Result<(Vec<PartitionRow>, bool)> {
-        if !options.copy_new_topics {
-            return Ok((self.partitions_of(mirror, topics).await?, false));
-        }
-        if !fence.is_supported() {
-            return Err(AdminError::Unsupported("--copy-new-topics"));
-        }
-        let mut rows = self.describe(Some(mirror)).await?.rows;
-        let members = rows.iter().map(|row| row.topic.as_str());
-        let known = members.chain(fence.unmirrored_topics());
-        let chosen = topics.choose(known, &self.events)?;
-        rows.retain(|row| chosen.contains(&row.topic));
-        let mut unmirrored = fence.unmirrored_topics();
-        Ok((rows, unmirrored.any(|name| chosen.contains(name))))
+/// The partitions of the selected mirror topics, and whether other topics are selected too.
+async fn select(
+    admin: &Admin,
+    mirror: &str,
+    topics: &Topics,
+    fence: &Fence,
+    options: &FailbackOptions,
+) -> Result<(Vec<PartitionRow>, bool)> {
+    if !options.copy_new_topics {
+        return Ok((admin.partitions_of(mirror, topics).await?, false));
     }
+    if !fence.is_supported() {
+        return Err(AdminError::Unsupported("--copy-new-topics"));
+    }
+    let mut rows = admin.describe(Some(mirror)).await?.rows;
+    let members = rows.iter().map(|row| row.topic.as_str());
+    let known = members.chain(fence.unmirrored_topics());
+    let chosen = topics.choose(known, admin.events())?;
+    rows.retain(|row| chosen.contains(&row.topic));
+    let mut unmirrored = fence.unmirrored_topics();
+    Ok((rows, unmirrored.any(|name| chosen.contains(name))))
 }
 
 /// Adds the owner of the partition's open transaction, if it has one, and the remedy.
@@ -187,7 +187,7 @@ fn check_format(known: &Known, option: &str) -> Result<()> {
 }
 
 pub(super) async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, Checkpoint>> {
-    let offsets = tarn.committed(&checkpoint::group_of(mirror)).await?;
+    let offsets = tarn.committed(&checkpoint_group(mirror)).await?;
     Ok(Checkpoint::parse_all(offsets))
 }
 
@@ -263,7 +263,7 @@ impl Failback<'_> {
             self.report.rebuilt.extend(list(topic.is_new));
             self.report.created.extend(list(topic.lacks_partitions()));
             if !topic.rules.keeps_timestamps {
-                self.admin.events.warn(format!(
+                self.admin.events().warn(format!(
                     "{name} has message.timestamp.type=LogAppendTime, so Kafka replaces the \
                      timestamps of the copied records"
                 ));
@@ -303,7 +303,7 @@ impl Failback<'_> {
             .await
         {
             Ok(groups) => self.report.skipping_groups = groups,
-            Err(error) => self.admin.events.warn(format!(
+            Err(error) => self.admin.events().warn(format!(
                 "groups may skip the records that only Kafka has: {error}"
             )),
         }
@@ -394,7 +394,7 @@ impl Failback<'_> {
         if is_finished && !lanes.is_behind().await {
             return Ok(());
         }
-        kafka.check_markers_allowed(topics[0]).await
+        check_markers_allowed(kafka, topics[0]).await
     }
 
     async fn plan_padding(
@@ -436,7 +436,7 @@ impl Failback<'_> {
         .await?;
         let exists = |it: &Partition| it.key.1 < known.topics[&it.key.0].kafka_partitions;
         let (present, absent): (Vec<_>, Vec<_>) = all.into_iter().partition(exists);
-        let group = checkpoint::group_of(&self.mirror.mirror);
+        let group = checkpoint_group(&self.mirror.mirror);
         let lanes = Lanes::new(present, &self.tarn, kafka, &group, &self.fence);
         let restore = lanes.each(|mut lane| {
             let known = known.clone();

@@ -25,6 +25,7 @@ use super::groups;
 use super::kafka_offset::KafkaOffset;
 use super::lanes::{Lane, Lanes};
 use super::partition::{Partition, SCAN_BYTES};
+use super::records;
 use super::salvage::{ProblemKind, SalvageOptions};
 use super::survey::is_on_kafka;
 use crate::brokers::{Brokers, Key, Offsets, Result, label};
@@ -288,7 +289,7 @@ async fn skip_expired(
     let now = TimeMs(now_ms());
     let mut offset = offsets.start;
     while offset < offsets.end {
-        let fetched = kafka.read(key, offset, SCAN_BYTES).await?;
+        let fetched = records::read(kafka, key, offset, SCAN_BYTES).await?;
         let removable = fetched.batches.iter().take_while(|batch| {
             !batch.is_visible || is_expired(batch.header.max_timestamp, retention_ms, now)
         });

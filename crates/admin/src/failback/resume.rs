@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::subject;
 
-use super::checkpoint::{self, Checkpoint};
+use super::checkpoint::Checkpoint;
 use crate::action::{Action, TopicChange};
 use crate::brokers::{Brokers, Key, Result, label};
 use crate::client::{Admin, ConfigChange};
 use crate::error::AdminError;
 use crate::events::Cancellation;
+use crate::failback_state::checkpoint_group;
 use crate::topics::Topics;
 
 const CONSENT: &str = "mirror.allow.full.truncation";
@@ -44,7 +45,7 @@ impl Resume<'_> {
         let added = self.add_with_consent(&names, verified, cancellation).await;
         let withdrawn = cancellation.unless_abandoned(self.withdraw_consent()).await;
         if withdrawn.is_err() {
-            self.admin.events.warn(format!(
+            self.admin.events().warn(format!(
                 "{CONSENT} may still be set on mirror {}. Run the command again",
                 self.mirror
             ));
@@ -52,9 +53,9 @@ impl Resume<'_> {
         added.and(withdrawn)?;
         let finish = async {
             let late = self.tarn.retrying(|| self.late(&names, verified)).await?;
-            late.iter().for_each(|it| self.admin.events.warn(it));
+            late.iter().for_each(|it| self.admin.events().warn(it));
             let keys = Vec::from_iter(verified.keys().cloned());
-            let group = checkpoint::group_of(self.mirror);
+            let group = checkpoint_group(self.mirror);
             self.tarn.delete_offsets(&group, &keys).await?;
             Ok(late)
         };
@@ -188,7 +189,7 @@ impl Resume<'_> {
             Err(error) if unseen.clone().any(|it| it.1.records > 0) => {
                 return Err(error.into_retriable());
             }
-            Err(error) if unseen.next().is_some() => self.admin.events.warn(format!(
+            Err(error) if unseen.next().is_some() => self.admin.events().warn(format!(
                 "{error}. If it led a partition during this command, run tarn mirror truncated \
                  list {} when it is back",
                 self.mirror

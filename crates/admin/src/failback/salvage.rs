@@ -16,11 +16,11 @@ use tarn_wire::messages::salvage_mirror_topics_request::{SalvageLimit, SavedSalv
 use tarn_wire::messages::salvage_mirror_topics_response::SalvagedPartition;
 use tarn_wire::messages::{FailbackMirrorTopicsRequest, SalvageMirrorTopicsRequest};
 
-use super::checkpoint::returned_offsets;
 use crate::brokers::{Brokers, OPEN_TRANSACTION_REMEDY, Result, Retry};
 use crate::client::Admin;
 use crate::error::AdminError;
 use crate::events::Progress;
+use crate::failback_state::returned_offsets;
 use crate::overlap::overlap;
 use crate::topics::Topics;
 use crate::truncated::{Truncation, Truncations};

@@ -15,6 +15,7 @@ use super::copier::{Copier, select};
 use super::key_table::{Differences, Extent, KeyTable, Side};
 use super::lanes::Lane;
 use super::partition::{Partition, SCAN_BYTES};
+use super::records;
 use crate::brokers::{Brokers, Result, label};
 use crate::error::AdminError;
 use crate::key_slices::KEYS_MAX;
@@ -155,7 +156,7 @@ async fn has_later_writes(partition: &Partition, kafka: &Brokers) -> Result<bool
     };
     let mut offset = state.kafka_next.get();
     loop {
-        let fetched = kafka.read(&partition.key, offset, SCAN_BYTES).await?;
+        let fetched = records::read(kafka, &partition.key, offset, SCAN_BYTES).await?;
         if fetched.deleted_to.is_some() || fetched.batches.iter().any(is_foreign) {
             return Ok(true);
         }
@@ -253,8 +254,7 @@ impl Writer<'_> {
         let (copier, partition) = (self.copier, self.partition);
         let mut from = 0;
         while let Some(&offset) = offsets.range(from..).next() {
-            let batches = source
-                .read(&partition.key, offset, SCAN_BYTES)
+            let batches = records::read(source, &partition.key, offset, SCAN_BYTES)
                 .await?
                 .batches;
             from = batches

@@ -134,53 +134,51 @@ struct Export<'a, 'b> {
     report: ExportReport,
 }
 
-impl Admin {
-    /// Exports the listed records. What cannot be read is skipped: see [`Truncations::outcome`].
-    pub async fn export_truncated(
-        &self,
-        list: &mut Truncations,
-        target: ExportTarget<'_>,
-    ) -> Result<ExportReport, AdminError> {
-        let sink = match target {
-            ExportTarget::JsonLines(out) => Sink::Lines(out),
-            ExportTarget::Topic { topic, cluster } => {
-                let cluster = cluster.unwrap_or_else(|| self.cluster.clone());
-                Sink::Producer(Producer::open(cluster, topic.into()).await?.into())
-            }
-        };
-        let mut export = Export {
-            sink,
-            problems: &mut list.problems,
-            seen: Seen::default(),
-            report: ExportReport::default(),
-        };
-        let progress = self.events.progress("bytes");
-        let total: i64 = list.truncations.iter().map(|it| it.bytes).sum();
-        let mut done = 0;
-        let mut unread = list.truncations.as_slice();
-        let mut pages = VecDeque::new();
-        let same_partition =
-            |a: &Truncation, b: &Truncation| (a.topic_id, a.partition) == (b.topic_id, b.partition);
-        for of_partition in Vec::from_iter(list.truncations.chunk_by(same_partition)) {
-            export.seen = Seen::default();
-            for (index, saved) in of_partition.iter().enumerate() {
-                export.seen.begin(saved, &of_partition[index + 1..]);
-                let show = |position: i64| progress.of(total as u64).set((done + position) as u64);
-                if pages.is_empty() {
-                    pages.extend(first_pages(self, unread).await?);
-                    unread = &unread[pages.len()..];
-                }
-                export
-                    .truncation(self, saved, pages.pop_front().flatten(), show)
-                    .await?;
-                done += saved.bytes;
-            }
+/// Exports the listed records. What cannot be read is skipped: see [`Truncations::outcome`].
+pub async fn export_truncated(
+    admin: &Admin,
+    list: &mut Truncations,
+    target: ExportTarget<'_>,
+) -> Result<ExportReport, AdminError> {
+    let sink = match target {
+        ExportTarget::JsonLines(out) => Sink::Lines(out),
+        ExportTarget::Topic { topic, cluster } => {
+            let cluster = cluster.unwrap_or_else(|| admin.cluster().clone());
+            Sink::Producer(Producer::open(cluster, topic.into()).await?.into())
         }
-        if let Sink::Producer(producer) = &export.sink {
-            export.report.exported = producer.produced;
+    };
+    let mut export = Export {
+        sink,
+        problems: &mut list.problems,
+        seen: Seen::default(),
+        report: ExportReport::default(),
+    };
+    let progress = admin.events().progress("bytes");
+    let total: i64 = list.truncations.iter().map(|it| it.bytes).sum();
+    let mut done = 0;
+    let mut unread = list.truncations.as_slice();
+    let mut pages = VecDeque::new();
+    let same_partition =
+        |a: &Truncation, b: &Truncation| (a.topic_id, a.partition) == (b.topic_id, b.partition);
+    for of_partition in Vec::from_iter(list.truncations.chunk_by(same_partition)) {
+        export.seen = Seen::default();
+        for (index, saved) in of_partition.iter().enumerate() {
+            export.seen.begin(saved, &of_partition[index + 1..]);
+            let show = |position: i64| progress.of(total as u64).set((done + position) as u64);
+            if pages.is_empty() {
+                pages.extend(first_pages(admin, unread).await?);
+                unread = &unread[pages.len()..];
+            }
+            export
+                .truncation(admin, saved, pages.pop_front().flatten(), show)
+                .await?;
+            done += saved.bytes;
         }
-        Ok(export.report)
     }
+    if let Sink::Producer(producer) = &export.sink {
+        export.report.exported = producer.produced;
+    }
+    Ok(export.report)
 }
 
 async fn read_page(admin: &Admin, broker: i32, saved: &Truncation, position: i64) -> Page {

@@ -16,6 +16,7 @@ use super::context::{Context, TopicUndo, staging_name};
 use super::reader::{Deleted, Reader};
 use crate::brokers::{Brokers, Key, Result};
 use crate::error::AdminError;
+use crate::failback::records;
 
 /// The votes are among so many offsets at the end of the first partition.
 const VOTES_MAX: i64 = 64;
@@ -79,7 +80,7 @@ pub(super) async fn decide(
         return Ok(outcome);
     }
     let batches = BTreeMap::from([(key.clone(), marker(Some(vote.key(staging_id).as_bytes()))?)]);
-    tarn.retrying(|| tarn.produce(&batches)).await?;
+    tarn.retrying(|| records::produce(tarn, &batches)).await?;
     first_vote(tarn, &key, staging_id)
         .await?
         .ok_or_else(|| overtaken(topic))

@@ -93,7 +93,7 @@ pub(super) async fn run(
             }
         }
     }
-    let progress = &context.admin.events.progress("partitions returned");
+    let progress = &context.admin.events().progress("partitions returned");
     progress.of(jobs.len() as u64).set(0);
     let done = &AtomicU64::new(0);
     let jobs = &Mutex::new(jobs);

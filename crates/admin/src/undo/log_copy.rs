@@ -21,6 +21,7 @@ use crate::brokers::{Brokers, Key, Result, Retry, label};
 use crate::error::AdminError;
 use crate::failback::batches::{Batch, Digest, TopicRules, pack, pack_selected};
 use crate::failback::checkpoint::{Intent, Position};
+use crate::failback::records;
 
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 
@@ -84,7 +85,7 @@ impl LogCopy<'_> {
         };
         for batch in packed.map_err(|error| unreadable(&staging, error))? {
             let request = BTreeMap::from([(self.key.clone(), batch.bytes)]);
-            self.target.produce(&request).await?;
+            records::produce(self.target, &request).await?;
             self.read_back(Some(batch.intent)).await?;
             if self.state.next != batch.intent.end.offset {
                 return Err(AdminError::Retriable(format!(

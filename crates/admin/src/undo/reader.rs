@@ -8,6 +8,7 @@ use tarn_records::{Record, RecordsError};
 use crate::brokers::{Brokers, Key, Result, Retry, label};
 use crate::error::AdminError;
 use crate::failback::batches::{self, Batch};
+use crate::failback::records;
 
 const FETCH_BYTES: i32 = 768 << 10;
 
@@ -55,7 +56,7 @@ impl<'a> Reader<'a> {
         let mut retry = Retry::new(self.brokers.retry_limit);
         while !self.unread.is_empty() {
             let offset = self.unread.start;
-            let mut fetched = self.brokers.read(self.key, offset, FETCH_BYTES).await?;
+            let mut fetched = records::read(self.brokers, self.key, offset, FETCH_BYTES).await?;
             if let Some(last) = fetched.batches.last() {
                 self.unread.start = last.header.next_offset();
                 fetched

@@ -62,7 +62,7 @@ pub(super) async fn select(
     }
     let chosen = topics.choose(
         known.iter().chain(deleted.keys()).map(String::as_str),
-        &admin.events,
+        admin.events(),
     )?;
     deleted.retain(|name, _| chosen.contains(name));
     let removed = description

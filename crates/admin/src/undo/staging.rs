@@ -20,6 +20,7 @@ use crate::brokers::{Brokers, Result, Retry, label};
 use crate::error::AdminError;
 use crate::events::{Cancellation, Event, Events};
 use crate::failback::configs;
+use crate::failback::records;
 use crate::overlap::overlap;
 use crate::restore::RestorePlan;
 use crate::topics::Topics;
@@ -172,13 +173,12 @@ async fn create(
         };
         topic.task.staging_id = Some(id.ok_or(AdminError::Unsupported("an undo"))?.0);
     }
-    let mut admin = context.admin.through(context.admin.cluster.clone());
-    let events = admin.events.clone();
-    admin.events = Events::new(move |event| {
+    let events = context.admin.events().clone();
+    let admin = context.admin.with_events(Events::new(move |event| {
         if !matches!(event, Event::Phase(_)) {
             events.send(event);
         }
-    });
+    }));
     if !snapshots.is_empty() {
         admin
             .drill(&context.mirror, STAGING_PREFIX)
@@ -226,9 +226,7 @@ async fn seal(context: &Context<'_>, topic: &TopicUndo) -> Result<()> {
     );
     // A snapshot rejects a record without a key until its leader has seen the staging configs.
     let attempt = || async {
-        context
-            .tarn
-            .produce(&batches)
+        records::produce(&context.tarn, &batches)
             .await
             .map_err(|error| match error {
                 AdminError::Rejected {
@@ -258,9 +256,7 @@ async fn check(context: &Context<'_>, topic: &TopicUndo, ends: &[i64]) -> Result
         }
         if matches!(topic.task.mistake, Mistake::Deletion { .. }) && !context.options.force {
             // The staging topic ends with an abort marker for each open transaction.
-            let aborted = context
-                .tarn
-                .read(&staged[index], ends[index], 1)
+            let aborted = records::read(&context.tarn, &staged[index], ends[index], 1)
                 .await?
                 .aborted;
             if aborted

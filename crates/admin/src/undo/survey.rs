@@ -25,6 +25,7 @@ use crate::brokers::{Key, Result, TopicInfo, label};
 use crate::describe::Description;
 use crate::error::AdminError;
 use crate::failback::configs::{self, TopicConfigs};
+use crate::failback::records;
 use crate::health::Health;
 use crate::restore::{LogEnd, RestoreOptions, RestorePlan};
 use crate::topics::Topics;
@@ -327,7 +328,7 @@ impl<'a> Survey<'a> {
         let ends = tarn.replicated_ends(&keys).await?;
         let mut logs = Vec::new();
         for ((key, start), end) in keys.iter().zip(starts).zip(ends) {
-            let sample = tarn.read(key, start, SAMPLE_BYTES).await?.batches;
+            let sample = records::read(tarn, key, start, SAMPLE_BYTES).await?.batches;
             let sampled_bytes: usize = sample.iter().map(|batch| batch.bytes.len()).sum();
             let sampled_offsets = sample
                 .last()

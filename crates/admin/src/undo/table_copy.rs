@@ -15,6 +15,7 @@ use super::reader::{Deleted, Reader, unreadable};
 use crate::brokers::{Brokers, Key, Result, label};
 use crate::error::AdminError;
 use crate::failback::batches::{Batch, Producer, TopicRules, pack_selected};
+use crate::failback::records;
 use crate::key_slices::{KEYS_MAX, KeySlices};
 use crate::overlap::overlap;
 
@@ -171,7 +172,7 @@ impl TableCopy<'_> {
         let before = self.state.records;
         let request = BTreeMap::from([(self.key.clone(), batch.bytes)]);
         self.target
-            .retrying(|| self.target.produce(&request))
+            .retrying(|| records::produce(self.target, &request))
             .await?;
         self.producer.1 = batch.intent.next_sequence(self.producer.1);
         self.catch_up().await?;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
-use tarn_admin::failback::FailbackOptions;
+use tarn_admin::failback::{self, FailbackOptions};
 
 use super::arguments::Target;
 use super::session::Session;
@@ -129,7 +129,7 @@ impl Session<'_> {
             max_padding: (it.max_padding).unwrap_or(FailbackOptions::default().max_padding),
         };
         let topics = it.target.topics()?;
-        let mut failback = self.admin.plan_failback(mirror, &topics, options).await?;
+        let mut failback = failback::plan(&self.admin, mirror, &topics, options).await?;
         let plan = failback.report().await;
         let verdict = self.step(self.admin.verdict(mirror)).await.ok();
         self.console.record(json!({"verdict": verdict}));

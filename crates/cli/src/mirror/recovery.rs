@@ -5,7 +5,9 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 
 use serde_json::json;
-use tarn_admin::{ErrorKind, ExportTarget, HistoryQuery, Truncations, VerifyOptions};
+use tarn_admin::{
+    ErrorKind, ExportTarget, HistoryQuery, Truncations, VerifyOptions, export_truncated,
+};
 use tarn_mirror_model::words::count;
 
 use super::arguments::{
@@ -222,7 +224,8 @@ impl Session<'_> {
             },
             None => ExportTarget::JsonLines(&mut out),
         };
-        let report = within(self.timeout, self.admin.export_truncated(&mut list, target)).await?;
+        let export = export_truncated(&self.admin, &mut list, target);
+        let report = within(self.timeout, export).await?;
         console.record(&list);
         let (records, left_out) = (count(report.exported, "record"), report.left_out);
         let mut text = match (&it.to_topic, &it.output) {

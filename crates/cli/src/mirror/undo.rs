@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tarn_admin::undo::{UndoOptions, UndoScope};
+use tarn_admin::undo::{self, UndoOptions, UndoScope};
 
 use super::arguments::Target;
 use super::session::Session;
@@ -78,10 +78,8 @@ impl Session<'_> {
             accept_removal: arguments.accept_removal,
             force: arguments.force,
         };
-        let mut undo = self
-            .admin
-            .plan_undo(mirror, &arguments.target.topics()?, options)
-            .await?;
+        let topics = arguments.target.topics()?;
+        let mut undo = undo::plan(&self.admin, mirror, &topics, options).await?;
         let plan = undo.report();
         for warning in &plan.warnings {
             self.admin.events().warn(warning);

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 use tarn_admin::Admin;
-use tarn_admin::failback::FailbackOptions;
+use tarn_admin::failback::{self, FailbackOptions};
 
 use super::options::Options;
 use crate::render::{self, Layout};
@@ -27,7 +27,7 @@ pub(super) async fn run(options: &Options, admin: &Admin, mirror: &str) -> Resul
         ..default
     };
     let topics = options.selected();
-    let mut failback = admin.plan_failback(mirror, &topics, settings).await?;
+    let mut failback = failback::plan(admin, mirror, &topics, settings).await?;
     let outcome = match options.dry_run {
         true => Ok(()),
         false => {

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::json;
 use tarn_admin::{
     Admin, AdminError, DEFAULT_DRILL_PREFIX, EVENT_KINDS, ExportTarget, HistoryQuery,
-    PromoteOptions, Truncations, comma_list,
+    PromoteOptions, Truncations, comma_list, export_truncated,
 };
 
 use super::options::Options;
@@ -170,9 +170,7 @@ fn check_cut(options: &Options, action: &str) -> Result<(), CliError> {
 async fn export(options: &Options, admin: &Admin, list: &mut Truncations) -> Result<(), CliError> {
     let Some(topic) = options.own.value("to-topic") else {
         let mut out = BufWriter::new(io::stdout());
-        admin
-            .export_truncated(list, ExportTarget::JsonLines(&mut out))
-            .await?;
+        export_truncated(admin, list, ExportTarget::JsonLines(&mut out)).await?;
         return Ok(());
     };
     let config = options.own.value("to-command-config").map(Path::new);
@@ -184,7 +182,7 @@ async fn export(options: &Options, admin: &Admin, list: &mut Truncations) -> Res
         topic,
         cluster: cluster.transpose()?,
     };
-    let report = admin.export_truncated(list, target).await?;
+    let report = export_truncated(admin, list, target).await?;
     let (produced, left_out) = (report.exported, report.left_out);
     match options.json {
         true => println!("{:#}", json!({"produced": produced, "leftOut": left_out})),
