@@ -124,7 +124,7 @@ impl Archive {
 }
 
 /// A request for one action on the archive of a mirror.
-pub(crate) fn request(mirror: &str, action: ArchiveAction) -> MirrorArchiveRequest {
+pub fn request(mirror: &str, action: ArchiveAction) -> MirrorArchiveRequest {
     MirrorArchiveRequest {
         mirror_name: mirror.into(),
         action: action as i8,

@@ -17,23 +17,23 @@ use tarn_client::{
 use tarn_types::NodeId;
 use tarn_wire::{ErrorCode, Request, Str, Uuid};
 
-pub(crate) use self::groups::{Group, Offsets};
-pub(crate) use self::transactions::OPEN_TRANSACTION_REMEDY;
+pub use self::groups::{Group, Offsets};
+pub use self::transactions::OPEN_TRANSACTION_REMEDY;
 use crate::error::AdminError;
 use crate::overlap::overlap;
 
 /// The result of a request or of a workflow.
-pub(crate) type Result<T> = std::result::Result<T, AdminError>;
+pub type Result<T> = std::result::Result<T, AdminError>;
 /// A topic name and a partition index.
-pub(crate) type Key = PartitionKey;
+pub type Key = PartitionKey;
 
 /// A partition as messages name it, such as `orders-0`.
-pub(crate) fn label((topic, partition): &Key) -> String {
+pub fn label((topic, partition): &Key) -> String {
     format!("{topic}-{partition}")
 }
 
 /// Limits how long one step is retried.
-pub(crate) struct Retry {
+pub struct Retry {
     limit: Duration,
     failing_since: Option<Instant>,
     backoff: Backoff,
@@ -41,7 +41,7 @@ pub(crate) struct Retry {
 
 impl Retry {
     /// The time limit begins with the first error.
-    pub(crate) fn new(limit: Duration) -> Retry {
+    pub fn new(limit: Duration) -> Retry {
         Retry {
             limit,
             failing_since: None,
@@ -50,7 +50,7 @@ impl Retry {
     }
 
     /// Waits before the next attempt, or returns `error` if there is none.
-    pub(crate) async fn after(&mut self, error: AdminError) -> Result<()> {
+    pub async fn after(&mut self, error: AdminError) -> Result<()> {
         let is_retriable = match &error {
             AdminError::Client(error) => {
                 error.is_connectivity() || error.code().is_some_and(ErrorCode::is_retriable)
@@ -67,23 +67,23 @@ impl Retry {
 }
 
 /// What the metadata says about a topic.
-pub(crate) struct TopicInfo {
+pub struct TopicInfo {
     /// Zero if the cluster has no topic IDs.
-    pub(crate) id: Uuid,
+    pub id: Uuid,
     /// The number of partitions.
-    pub(crate) partitions: i32,
+    pub partitions: i32,
     /// The replication factor of the first partition.
-    pub(crate) replicas: usize,
+    pub replicas: usize,
 }
 
 /// The connections to one cluster, and the leaders of the selected topics.
-pub(crate) struct Brokers {
+pub struct Brokers {
     /// What messages call it, such as `Tarn` or `Kafka`.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// The connections.
-    pub(crate) cluster: Cluster,
+    pub cluster: Cluster,
     /// How long a failing request is retried.
-    pub(crate) retry_limit: Duration,
+    pub retry_limit: Duration,
     topics: Vec<Str>,
     leaders: Arc<Mutex<BTreeMap<Key, NodeId>>>,
     /// By group.
@@ -94,7 +94,7 @@ pub(crate) struct Brokers {
 
 impl Brokers {
     /// No leader is known until the metadata of `topics` has been read.
-    pub(crate) fn new(
+    pub fn new(
         name: &'static str,
         cluster: Cluster,
         topics: Vec<Str>,
@@ -114,7 +114,7 @@ impl Brokers {
 
     /// The same cluster through new connections. A broker serves one request of a connection at a
     /// time.
-    pub(crate) fn with_own_connections(&self) -> Brokers {
+    pub fn with_own_connections(&self) -> Brokers {
         let mut options = self.cluster.options().clone();
         let view = self.cluster.view();
         options.cluster_id = view.cluster_id;
@@ -129,7 +129,7 @@ impl Brokers {
     }
 
     /// Turns an error code into an error about `what`, such as `read orders-0`.
-    pub(crate) fn check(
+    pub fn check(
         &self,
         code: i16,
         text: Option<&Str>,
@@ -153,23 +153,18 @@ impl Brokers {
     }
 
     /// Takes the result for `key` out of a response. `action` precedes the partition in an error.
-    pub(crate) fn take<T>(
-        &self,
-        results: &mut PerPartition<T>,
-        key: &Key,
-        action: &str,
-    ) -> Result<T> {
+    pub fn take<T>(&self, results: &mut PerPartition<T>, key: &Key, action: &str) -> Result<T> {
         let result = results.remove(key).ok_or_else(|| self.omitted(key))?;
         result.map_err(|error| self.rejected(&error, &format!("{action} {}", label(key))))
     }
 
     /// The retriable error for a response that lacks a requested partition.
-    pub(crate) fn omitted(&self, key: &Key) -> AdminError {
+    pub fn omitted(&self, key: &Key) -> AdminError {
         AdminError::Retriable(format!("{} did not report {}", self.name, label(key)))
     }
 
     /// Repeats `step` after a retriable error, with fresh leaders, until the retry limit.
-    pub(crate) async fn retrying<T, F: Future<Output = Result<T>>>(
+    pub async fn retrying<T, F: Future<Output = Result<T>>>(
         &self,
         step: impl Fn() -> F,
     ) -> Result<T> {
@@ -184,7 +179,7 @@ impl Brokers {
     }
 
     /// Finds the leaders again. If that fails, so does the next request.
-    pub(crate) async fn refresh(&self) {
+    pub async fn refresh(&self) {
         self.coordinators.lock().clear();
         // Concurrent requests fail together, and need only one refresh.
         match self.refreshing.try_lock() {
@@ -194,12 +189,12 @@ impl Brokers {
     }
 
     /// The topics that exist.
-    pub(crate) async fn topics(&self) -> Result<BTreeMap<Str, TopicInfo>> {
+    pub async fn topics(&self) -> Result<BTreeMap<Str, TopicInfo>> {
         self.retrying(|| self.metadata()).await
     }
 
     /// As [`Brokers::topics`], without a retry. It also updates the leaders.
-    pub(crate) async fn metadata(&self) -> Result<BTreeMap<Str, TopicInfo>> {
+    pub async fn metadata(&self) -> Result<BTreeMap<Str, TopicInfo>> {
         let names = MetadataTopics::Names(self.topics.clone());
         let response = self.cluster.confirmed_metadata(&names).await?;
         if response.brokers.is_empty() {
@@ -228,7 +223,7 @@ impl Brokers {
     }
 
     /// Sends a request to the controller, without a retry.
-    pub(crate) async fn call_controller<R: Request>(&self, request: &R) -> Result<R::Response> {
+    pub async fn call_controller<R: Request>(&self, request: &R) -> Result<R::Response> {
         Ok(self.cluster.controller().await?.call(request).await?)
     }
 
@@ -248,7 +243,7 @@ impl Brokers {
     }
 
     /// The last known leader. A partition without a leader is a retriable error.
-    pub(crate) fn leader(&self, key: &Key) -> Result<NodeId> {
+    pub fn leader(&self, key: &Key) -> Result<NodeId> {
         let leader = self.leaders.lock().get(key).and_then(|it| it.known());
         leader.ok_or_else(|| {
             AdminError::Retriable(format!("{} has no leader on {}", label(key), self.name))
@@ -256,7 +251,7 @@ impl Brokers {
     }
 
     /// Groups `items` by the leader of their partition.
-    pub(crate) fn by_leader<T>(
+    pub fn by_leader<T>(
         &self,
         items: impl IntoIterator<Item = T>,
         key: impl Fn(&T) -> &Key,
@@ -272,12 +267,12 @@ impl Brokers {
     }
 
     /// One offset for each key, in their order. The keys must be distinct.
-    pub(crate) async fn offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
+    pub async fn offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
         self.retrying(|| self.list_offsets(keys, bound)).await
     }
 
     /// As [`Brokers::offsets`], without a retry.
-    pub(crate) async fn list_offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
+    pub async fn list_offsets(&self, keys: &[Key], bound: Bound) -> Result<Vec<i64>> {
         let leaders = self.by_leader(keys.to_vec(), |key| key)?;
         let responses = overlap(leaders.into_iter().map(|(leader, keys)| async move {
             let broker = self.cluster.broker(leader).await?;
@@ -289,7 +284,7 @@ impl Brokers {
     }
 
     /// For each leader epoch, the latest one at or below it and its end offset, if there is one.
-    pub(crate) async fn epoch_ends(
+    pub async fn epoch_ends(
         &self,
         epochs: &BTreeMap<Key, i32>,
     ) -> Result<BTreeMap<Key, (i32, i64)>> {

@@ -210,23 +210,9 @@ impl Admin {
         }
     }
 
-    /// A client of the same cluster, through the connections of `cluster`.
-    pub(crate) fn through(&self, cluster: Cluster) -> Admin {
-        Admin {
-            events: self.events.clone(),
-            cluster,
-            ..*self
-        }
-    }
-
     /// Whether the brokers are Tarn, rather than the KIP-1279 prototype.
     pub fn is_tarn(&self) -> bool {
         self.implementation == Implementation::Tarn
-    }
-
-    /// The callback that receives this client's events.
-    pub fn events(&self) -> &Events {
-        &self.events
     }
 
     /// The revision of error codes and bodies.
@@ -281,7 +267,7 @@ impl Admin {
     }
 
     /// The brokers that are alive now.
-    pub(crate) async fn brokers(&self) -> Result<Vec<NodeId>, AdminError> {
+    pub async fn brokers(&self) -> Result<Vec<NodeId>, AdminError> {
         self.cluster.metadata(&MetadataTopics::None).await?;
         Ok(self.cluster.view().brokers.into_keys().collect())
     }
@@ -304,7 +290,7 @@ impl Admin {
     }
 
     /// The partitions of the selected topics. Selecting nothing is an error.
-    pub(crate) async fn partitions_of(
+    pub async fn partitions_of(
         &self,
         mirror: &str,
         topics: &Topics,
@@ -418,10 +404,7 @@ impl Admin {
     }
 
     /// The keys that are set for the mirror, without values that the cluster does not disclose.
-    pub(crate) async fn mirror_config(
-        &self,
-        mirror: &str,
-    ) -> Result<Vec<(String, String)>, AdminError> {
+    pub async fn mirror_config(&self, mirror: &str) -> Result<Vec<(String, String)>, AdminError> {
         let configs = self
             .configs(MIRROR_RESOURCE, mirror, None, MirrorDefaults::Omit)
             .await?;
@@ -454,7 +437,7 @@ impl Admin {
     }
 
     /// As [`Admin::mirror_config_value`], by the metadata that one broker has replayed.
-    pub(crate) async fn mirror_config_at(
+    pub async fn mirror_config_at(
         &self,
         broker: NodeId,
         mirror: &str,

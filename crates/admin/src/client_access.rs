@@ -153,10 +153,7 @@ impl Admin {
     }
 
     /// Fails if the end of a failback would close the listener that this client uses.
-    pub(crate) async fn check_listeners_for_failback(
-        &self,
-        mirror: &str,
-    ) -> Result<(), AdminError> {
+    pub async fn check_listeners_for_failback(&self, mirror: &str) -> Result<(), AdminError> {
         for listener in self.describe_listeners(mirror).await?.standby_listeners {
             if listener.is_in_use && listener.mode != StandbyMode::Open.name() {
                 return Err(AdminError::Precondition(format!(
@@ -170,7 +167,7 @@ impl Admin {
     }
 
     /// Warns of each listener that a failback has left open.
-    pub(crate) async fn warn_of_open_listeners(&self, mirror: &str) {
+    pub async fn warn_of_open_listeners(&self, mirror: &str) {
         let listeners = self.listeners_after(mirror, StandbyPhase::Open, CLOSING_WAIT_MAX);
         for DescribedStandbyListener {
             name, text, phase, ..

@@ -100,7 +100,7 @@ impl From<response::ApplicationEffects> for ApplicationEffects {
 }
 
 /// The first few `names` as a list, followed by the number of the others.
-pub(crate) fn some_of(names: &[String]) -> String {
+pub fn some_of(names: &[String]) -> String {
     match names.split_at_checked(NAMED_MAX) {
         Some((named, more @ [_, ..])) => format!("{} and {} more", named.join(", "), more.len()),
         _ => names.join(", "),

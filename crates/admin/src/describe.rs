@@ -239,7 +239,7 @@ impl PartitionRow {
     }
 
     /// Whether the topic has failed over, or is doing so.
-    pub(crate) fn is_removed(&self) -> bool {
+    pub fn is_removed(&self) -> bool {
         self.desired_state == Some(MirrorState::Stopped)
     }
 }

@@ -206,11 +206,7 @@ impl Drill<'_> {
     }
 
     /// Creates only the topics, next to any others under the prefix. Their IDs follow from `id`.
-    pub(crate) async fn snapshot(
-        &mut self,
-        id: Uuid,
-        topics: &BTreeSet<Str>,
-    ) -> Result<(), AdminError> {
+    pub async fn snapshot(&mut self, id: Uuid, topics: &BTreeSet<Str>) -> Result<(), AdminError> {
         self.id = id;
         self.make_topics(topics).await
     }

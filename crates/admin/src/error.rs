@@ -162,23 +162,23 @@ impl AdminError {
     }
 
     /// Whether a retry may succeed.
-    pub(crate) fn is_retriable(&self) -> bool {
+    pub fn is_retriable(&self) -> bool {
         self.kind() == ErrorKind::Unavailable
     }
 
     /// For steps that are retried whatever their error is.
-    pub(crate) fn into_retriable(self) -> AdminError {
+    pub fn into_retriable(self) -> AdminError {
         AdminError::Retriable(self.to_string())
     }
 
     /// An [`AdminError::Failed`] with the text of `cause`.
-    pub(crate) fn failed(cause: impl std::fmt::Display) -> AdminError {
+    pub fn failed(cause: impl std::fmt::Display) -> AdminError {
         AdminError::Failed(cause.to_string())
     }
 
     /// Whether a broker of an earlier release rejected a promote or drill action that it does not
     /// know. There is no error code for that.
-    pub(crate) fn is_unknown_action(&self) -> bool {
+    pub fn is_unknown_action(&self) -> bool {
         let AdminError::Rejected { message, .. } = self else {
             return false;
         };

@@ -71,7 +71,7 @@ impl Events {
     }
 
     /// Passes an event to the callback.
-    pub(crate) fn send(&self, event: Event) {
+    pub fn send(&self, event: Event) {
         (self.0)(event);
     }
 }
@@ -84,7 +84,7 @@ pub struct Progress {
 
 impl Progress {
     /// For a step whose operator must act on its progress.
-    pub(crate) fn logged(self) -> Progress {
+    pub fn logged(self) -> Progress {
         self.state.lock().is_logged = true;
         self
     }
@@ -106,7 +106,7 @@ impl Progress {
     }
 
     /// Reports what the step is waiting for.
-    pub(crate) fn detail(&self, text: impl Into<String>) {
+    pub fn detail(&self, text: impl Into<String>) {
         self.update(|state| state.detail = text.into());
     }
 

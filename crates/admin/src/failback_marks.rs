@@ -4,7 +4,7 @@
 /// An option of `tarn mirror failback`, with its bit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i16)]
-pub(crate) enum StoredOption {
+pub enum StoredOption {
     /// `--reconcile-tables`.
     ReconcileTables = 1,
     /// `--copy-new-topics`.
@@ -25,7 +25,7 @@ pub(crate) enum StoredOption {
 
 impl StoredOption {
     /// All options, in the order in which commands list them.
-    pub(crate) const ALL: [StoredOption; 8] = [
+    pub const ALL: [StoredOption; 8] = [
         Self::DeleteLostRecords,
         Self::ReconcileTables,
         Self::CopyNewTopics,
@@ -53,7 +53,7 @@ impl StoredOption {
 /// What differs between the clusters after a failback, with its bit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i16)]
-pub(crate) enum Difference {
+pub enum Difference {
     /// Keys of compacted topics have different values.
     Tables = 1,
     /// Topics that were created on Tarn were not copied.
@@ -68,11 +68,11 @@ pub(crate) enum Difference {
 
 /// The options of a topic's latest run, and what the latest finished one has left.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct FailbackMarks {
+pub struct FailbackMarks {
     /// A set of [`StoredOption`] bits.
-    pub(crate) options: i16,
+    pub options: i16,
     /// A set of [`Difference`] bits.
-    pub(crate) differences: i16,
+    pub differences: i16,
 }
 
 impl FailbackMarks {

@@ -1,15 +1,20 @@
 //! What Tarn stores about failbacks, as far as other commands read or change it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
-use tarn_mirror_model::failback::CHECKPOINT_GROUP_PREFIX;
+use tarn_metadata::failback::FailbackPhase;
+use tarn_mirror_model::failback::{CHECKPOINT_GROUP_PREFIX, FailbackAction};
 use tarn_wire::Str;
+use tarn_wire::messages::FailbackMirrorTopicsRequest;
 
 use crate::brokers::{Brokers, Key, Result};
+use crate::client::Admin;
+use crate::error::AdminError;
+use crate::topics::Topics;
 
 /// The group whose committed offsets hold the checkpoints of a mirror's failback.
-pub(crate) fn checkpoint_group(mirror: &str) -> Str {
+pub fn checkpoint_group(mirror: &str) -> Str {
     format!("{CHECKPOINT_GROUP_PREFIX}{mirror}").into()
 }
 
@@ -35,7 +40,7 @@ struct Replacement {
 
 /// The offset on Kafka from which no record is lost, according to a stored checkpoint. `None` if
 /// the checkpoint is invalid or its copy is not complete.
-pub(crate) fn returned_offset(checkpoint: &str) -> Option<i64> {
+pub fn returned_offset(checkpoint: &str) -> Option<i64> {
     let checkpoint: Checkpoint = serde_json::from_str(checkpoint).ok()?;
     let returned_at = checkpoint.returned_at?;
     match checkpoint.replacement {
@@ -56,4 +61,46 @@ pub(crate) async fn returned_offsets(tarn: &Brokers, mirror: &str) -> Result<BTr
         }
     }
     Ok(offsets)
+}
+
+impl Admin {
+    /// Whether the failback of one of these sorted `topics` is known to have begun.
+    pub(crate) async fn has_failback(&self, mirror: &str, topics: &[String]) -> bool {
+        let request = FailbackMirrorTopicsRequest {
+            mirror_name: mirror.into(),
+            action: FailbackAction::Describe as i8,
+            ..Default::default()
+        };
+        let response = self.call_own(&request).await.unwrap_or_default();
+        response.topics.iter().any(|topic| {
+            topic.phase != FailbackPhase::NotBegun as i8
+                && topics.binary_search(&topic.name.to_string()).is_ok()
+        })
+    }
+
+    /// The selected topics that have failed over, which [`Admin::release_failback`] can release.
+    pub async fn releasable_topics(&self, mirror: &str, topics: &Topics) -> Result<Vec<String>> {
+        let rows = self.partitions_of(mirror, topics).await?;
+        let failed_over = rows.into_iter().filter(|row| row.is_removed());
+        Ok(Vec::from_iter(BTreeSet::from_iter(
+            failed_over.map(|row| row.topic),
+        )))
+    }
+
+    /// Declares that no failback of these topics is pending. That stops a running one, and their
+    /// tombstones expire as usual.
+    pub async fn release_failback(&self, mirror: &str, topics: &[String]) -> Result<()> {
+        let request = FailbackMirrorTopicsRequest {
+            mirror_name: mirror.into(),
+            action: FailbackAction::Release as i8,
+            topics: topics.iter().map(Str::from).collect(),
+            ..Default::default()
+        };
+        match self.call_own(&request).await?.fenced_because {
+            None => Ok(()),
+            Some(reason) => Err(AdminError::Precondition(format!(
+                "Nothing was released, because {reason}"
+            ))),
+        }
+    }
 }

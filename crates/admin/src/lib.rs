@@ -1,6 +1,7 @@
 //! The mirror workflows of an operator, as a library: status, topic changes, loss reports, verify,
 //! promote, drills, restores, history and truncated records. [`administration`] has the workflows
-//! that any Kafka cluster supports.
+//! that any Kafka cluster supports. Those that copy records to a live cluster are in the crate
+//! `tarn-copy-back`, which sends its requests through [`brokers`].
 //!
 //! [`Admin`] is a client of one destination cluster. Its methods return serializable reports and
 //! send progress to an [`Events`] callback; those that must clean up take a [`Cancellation`]. The
@@ -10,9 +11,9 @@ mod action;
 pub mod administration;
 mod applications;
 pub mod apply;
-mod archive;
+pub mod archive;
 pub mod audit;
-mod brokers;
+pub mod brokers;
 mod change;
 pub mod check;
 mod client;
@@ -25,20 +26,19 @@ pub mod effects;
 mod error;
 mod error_codes;
 mod events;
-pub mod failback;
-mod failback_marks;
-mod failback_state;
+pub mod failback_marks;
+pub mod failback_state;
 mod findings;
 mod format;
+mod format_level;
 mod groups;
 mod health;
 mod history;
-mod key_slices;
 mod lag;
 mod late_fence;
 mod loss;
 mod mirrors;
-mod overlap;
+pub mod overlap;
 mod patterns;
 mod phases;
 mod plan;
@@ -48,13 +48,13 @@ mod promote;
 mod prototype;
 mod restore;
 mod retry;
+pub mod salvage;
 pub mod setup;
 mod status;
 mod throughput;
 mod topic_results;
 mod topics;
 mod truncated;
-pub mod undo;
 pub mod units;
 mod verdict;
 mod verify;
@@ -65,16 +65,18 @@ pub use action::{Action, TopicChange};
 pub use archive::{Archive, ArchivedTopic, BrokerUsage, BucketUsage};
 pub use client::{Admin, ConfigChange, cluster_client, with_contact_check};
 pub use client_access::ClientAccess;
-pub use consistent::{ApplicationEffects, Consistency, TornTransaction, TruncatedPartition};
+pub use consistent::{
+    ApplicationEffects, Consistency, TornTransaction, TruncatedPartition, some_of,
+};
 pub use describe::{
     ConfigRow, Description, MirrorRow, NoticeRow, PartitionRow, TarnFields, Throttle,
 };
 pub use drill::{DEFAULT_DRILL_PREFIX, Drill, DrillTopic};
 pub use error::{AdminError, ErrorKind};
 pub use events::{Cancellation, Event, Events, Progress, ProgressUpdate};
-pub use failback::salvage;
 pub use findings::finding_lines;
 pub use format::{point_time, span, utc, utc_ms};
+pub use format_level::format_level;
 pub use groups::{GroupOffset, GroupOffsets, MirrorGroups};
 pub use health::Health;
 pub use history::{EVENT_KINDS, History, HistoryEvent, HistoryQuery, RecordedLoss};
@@ -88,16 +90,14 @@ pub use plan::{BeforeChange, ChangePlan, ChangeReport, Limits, TopicFailure};
 pub use policy::{FailoverOverrides, Policy};
 pub use problems::Problem;
 pub use promote::{PromoteOptions, PromotePlan};
-pub use restore::{DEFAULT_RESTORE_PREFIX, PlannedPartition, RestoreOptions, RestorePlan};
+pub use restore::{DEFAULT_RESTORE_PREFIX, LogEnd, PlannedPartition, RestoreOptions, RestorePlan};
+pub use retry::POLL;
 pub use status::{MirrorStatus, PartitionStatus, StateCounts, Status, TopicStatus};
 pub use tarn_mirror_model::state::MirrorState;
 pub use throughput::{LagTrend, Throughput};
 pub use topic_results::TopicResult;
 pub use topics::{Selection, Topics};
-pub use truncated::{
-    ExportReport, ExportTarget, PlannedTruncation, Truncation, TruncationPreview, Truncations,
-    export_truncated,
-};
+pub use truncated::{PlannedTruncation, Truncation, TruncationPreview, Truncations};
 pub use verdict::{ActionKind, AdvisedAction, Diagnosis, MirrorVerdict, Situation, UndoOffer};
 pub use verify::{VerifyOptions, VerifyStart};
 pub use verify_report::{Verdict, VerifyReport};
@@ -107,9 +107,7 @@ pub use verify_report::{Verdict, VerifyReport};
 fn workflows_are_send(
     admin: &Admin,
     (change, promotion): (&ChangePlan, &PromotePlan),
-    list: &mut Truncations,
     query: &HistoryQuery,
-    target: ExportTarget<'_>,
 ) -> impl Send {
     async move {
         let (topics, cancellation) = (&Topics::All, &Cancellation::default());
@@ -119,7 +117,6 @@ fn workflows_are_send(
         admin.promote(promotion, cancellation).await?;
         admin.verify("", topics, &VerifyOptions::default()).await?;
         admin.history("", query).await?;
-        export_truncated(admin, list, target).await?;
         let mut drill = admin.drill("", "");
         drill
             .create(&drill.plan(topics).await?, false, cancellation)

@@ -118,7 +118,7 @@ impl Admin {
     }
 
     /// The current report for these topics, with a generous wait for the source.
-    pub(crate) async fn current_loss(&self, mirror: &str, topics: &[String]) -> Loss {
+    pub async fn current_loss(&self, mirror: &str, topics: &[String]) -> Loss {
         let request = request(mirror, topics, PREVIEW_WAIT.as_millis() as i32);
         let (until, mut loss) = (Instant::now() + 2 * PREVIEW_WAIT, Loss::default());
         let problems = gather(self, &request, until, &mut loss).await;

@@ -10,14 +10,12 @@ use tarn_types::BoxFuture;
 use crate::error::AdminError;
 
 /// The jobs that run at a time.
-pub(crate) const OVERLAP_MAX: usize = 256;
+pub const OVERLAP_MAX: usize = 256;
 
 type Job<'a, T> = BoxFuture<'a, Result<T, AdminError>>;
 
 /// Returns the results in the order of `jobs`. The first error in that order ends all jobs.
-pub(crate) fn overlap<'a, T, F>(
-    jobs: impl IntoIterator<Item = F, IntoIter: Send + 'a>,
-) -> Job<'a, Vec<T>>
+pub fn overlap<'a, T, F>(jobs: impl IntoIterator<Item = F, IntoIter: Send + 'a>) -> Job<'a, Vec<T>>
 where
     T: Send + 'a,
     F: Future<Output = Result<T, AdminError>> + Send + 'a,

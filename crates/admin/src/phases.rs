@@ -134,7 +134,7 @@ pub struct PhaseReport {
 
 impl Phase {
     /// The report of this phase, `elapsed` after the start of its workflow.
-    pub(crate) fn report(self, elapsed: Duration) -> PhaseReport {
+    pub fn report(self, elapsed: Duration) -> PhaseReport {
         let phase = match self {
             Phase::Begin { .. } => "begin",
             Phase::CatchUp { .. } => "catch-up",

@@ -56,7 +56,7 @@ pub struct RestoreOptions {
 
 /// Where the logs of a restore with `since_ms` end.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogEnd {
+pub enum LogEnd {
     /// At the consistent point.
     ConsistentPoint,
     /// At the high watermarks, which can be beyond the consistent point.
@@ -106,13 +106,13 @@ pub struct RestorePlan {
     request: MirrorArchiveRequest,
     /// The logs to build, under the names of their original topics.
     #[serde(skip)]
-    pub(crate) logs: Vec<RestoredPartition>,
+    pub logs: Vec<RestoredPartition>,
     /// The topics as they are in the point.
     #[serde(skip)]
-    pub(crate) originals: Vec<ArchiveTopic>,
+    pub originals: Vec<ArchiveTopic>,
     /// The groups with their offsets at the point.
     #[serde(skip)]
-    pub(crate) offsets: Vec<DrillGroup>,
+    pub offsets: Vec<DrillGroup>,
     #[serde(skip)]
     force: bool,
 }
@@ -172,7 +172,7 @@ impl RestorePlan {
     }
 
     /// The ID that the copy of `topic` gets.
-    pub(crate) fn copy_id(&self, topic: &Str) -> Option<Uuid> {
+    pub fn copy_id(&self, topic: &Str) -> Option<Uuid> {
         let original = self
             .originals
             .iter()
@@ -200,7 +200,7 @@ impl RestorePlan {
     }
 
     /// Limits the plan to `topics`, without their groups and under another prefix.
-    pub(crate) fn narrow(&mut self, topics: &BTreeSet<Str>, prefix: &str) {
+    pub fn narrow(&mut self, topics: &BTreeSet<Str>, prefix: &str) {
         self.request.prefix = prefix.into();
         self.request.topics.retain(|topic| topics.contains(topic));
         self.topics = Vec::from_iter(topics.iter().map(|topic| format!("{prefix}{topic}")));
@@ -268,7 +268,7 @@ impl Admin {
     }
 
     /// As [`Admin::plan_restore`]. An undo needs the logs beyond the consistent point too.
-    pub(crate) async fn plan_logs(
+    pub async fn plan_logs(
         &self,
         mirror: &str,
         topics: &Topics,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::error::AdminError;
 
 /// The pause between two attempts or polls.
-pub(crate) const POLL: Duration = Duration::from_millis(200);
+pub const POLL: Duration = Duration::from_millis(200);
 
 /// Runs `step` until it succeeds or finds a difference. After `limit`, returns its last error.
 pub(crate) async fn retry_for<T, F: Future<Output = Result<T, AdminError>>>(

@@ -1,9 +1,7 @@
 //! The records that brokers saved before they truncated a log. The protocol calls one such set a
 //! cut. It stays on the broker that made it, so all brokers are asked.
 
-mod export;
 mod preview;
-mod produce;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +11,6 @@ use tarn_types::NodeId;
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
 use tarn_wire::{Str, Uuid, messages as m};
 
-pub use self::export::{ExportReport, ExportTarget, export_truncated};
 pub use self::preview::{PlannedTruncation, TruncationPreview};
 use crate::client::Admin;
 use crate::error::AdminError;
@@ -96,7 +93,7 @@ pub struct Truncations {
     pub truncations: Vec<Truncation>,
     /// What could not be listed, exported or deleted.
     #[serde(skip)]
-    problems: Vec<String>,
+    pub problems: Vec<String>,
 }
 
 impl Truncations {

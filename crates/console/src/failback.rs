@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tarn_admin::failback::{
+use tarn_admin::{AdminError, Cancellation, Events, Topics};
+use tarn_copy_back::failback::{
     self, FailbackOptions, FailbackReport, INCOMPLETE_STANDBY, PartitionFailback, StateItem,
     StateKind,
 };
-use tarn_admin::{AdminError, Cancellation, Events, Topics};
 use tarn_security::Credentials;
 use tokio::sync::Semaphore;
 

@@ -1,8 +1,8 @@
 //! Previews and runs an undo on this node, with the restrictions and the limits of a failback.
 
 use serde_json::{Value, json};
-use tarn_admin::undo::{self, UndoOptions, UndoReport, UndoScope};
 use tarn_admin::{AdminError, Cancellation, Events, Topics};
+use tarn_copy_back::undo::{self, UndoOptions, UndoReport, UndoScope};
 
 use crate::action::ActionRequest;
 use crate::client::Client;

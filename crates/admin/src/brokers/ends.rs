@@ -10,7 +10,7 @@ use crate::error::AdminError;
 
 impl Brokers {
     /// One end for each key, in their order. The keys must be distinct.
-    pub(crate) async fn ends(&self, keys: &[Key]) -> Result<Vec<PartitionEnd>> {
+    pub async fn ends(&self, keys: &[Key]) -> Result<Vec<PartitionEnd>> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
@@ -18,7 +18,7 @@ impl Brokers {
     }
 
     /// The high watermarks, once they cover everything that the leaders have appended by now.
-    pub(crate) async fn replicated_ends(&self, keys: &[Key]) -> Result<Vec<i64>> {
+    pub async fn replicated_ends(&self, keys: &[Key]) -> Result<Vec<i64>> {
         let first = self.ends(keys).await?;
         let mut latest = first.clone();
         let mut retry = Retry::new(self.retry_limit);
@@ -41,7 +41,7 @@ impl Brokers {
     }
 
     /// As [`Brokers::ends`], without a retry.
-    pub(crate) async fn list_ends(&self, keys: &[Key]) -> Result<Vec<PartitionEnd>> {
+    pub async fn list_ends(&self, keys: &[Key]) -> Result<Vec<PartitionEnd>> {
         let mut names = Vec::from_iter(keys.iter().map(|(topic, _)| topic.clone()));
         names.sort();
         names.dedup();

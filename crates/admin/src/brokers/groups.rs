@@ -11,27 +11,27 @@ use super::{Brokers, Key, Result};
 use crate::overlap::overlap;
 
 /// Committed offsets with their metadata.
-pub(crate) type Offsets = BTreeMap<Key, (i64, Str)>;
+pub type Offsets = BTreeMap<Key, (i64, Str)>;
 
 /// Partitions in one commit, which must fit one batch of the offsets topic.
 const COMMIT_PARTITIONS_MAX: usize = 200;
 
 /// A group as ListGroups reports it.
-pub(crate) struct Group {
+pub struct Group {
     /// The group ID.
-    pub(crate) id: Str,
+    pub id: Str,
     pub(crate) state: String,
     /// The type, in lower case.
     pub(crate) kind: String,
     /// Whether its state is neither `Empty` nor `Dead`.
-    pub(crate) has_members: bool,
+    pub has_members: bool,
     /// Whether it is a share group.
-    pub(crate) is_share_group: bool,
+    pub is_share_group: bool,
 }
 
 impl Brokers {
     /// The groups that the principal may describe, sorted.
-    pub(crate) async fn groups(&self) -> Result<Vec<Group>> {
+    pub async fn groups(&self) -> Result<Vec<Group>> {
         self.retrying(|| self.list_groups()).await
     }
 
@@ -60,7 +60,7 @@ impl Brokers {
     }
 
     /// All offsets of a group. Waits for transactions that are committing some.
-    pub(crate) async fn committed(&self, group: &Str) -> Result<Offsets> {
+    pub async fn committed(&self, group: &Str) -> Result<Offsets> {
         self.retrying(|| self.fetch_offsets(group)).await
     }
 
@@ -70,7 +70,7 @@ impl Brokers {
     }
 
     /// The start offsets of a share group.
-    pub(crate) async fn share_offsets(&self, group: &Str) -> Result<Offsets> {
+    pub async fn share_offsets(&self, group: &Str) -> Result<Offsets> {
         self.retrying(|| self.fetch_share_offsets(group)).await
     }
 
@@ -101,12 +101,7 @@ impl Brokers {
     }
 
     /// Commits as a client that is not a member, which fails if the group has members.
-    pub(crate) async fn commit(
-        &self,
-        group: &Str,
-        offsets: &Offsets,
-        retention: Retention,
-    ) -> Result<()> {
+    pub async fn commit(&self, group: &Str, offsets: &Offsets, retention: Retention) -> Result<()> {
         let commits = Vec::from_iter(offsets.iter().map(|(key, (offset, metadata))| Commit {
             key: key.clone(),
             offset: *offset,
@@ -136,7 +131,7 @@ impl Brokers {
     }
 
     /// Deletes the committed offsets of `keys`. A group that does not exist is no error.
-    pub(crate) async fn delete_offsets(&self, group: &Str, keys: &[Key]) -> Result<()> {
+    pub async fn delete_offsets(&self, group: &Str, keys: &[Key]) -> Result<()> {
         for keys in keys.chunks(COMMIT_PARTITIONS_MAX) {
             self.retrying(|| self.send_delete(group, keys)).await?;
         }

@@ -102,11 +102,7 @@ fn lacks_batch(read: &Read, data: &Fetched) -> bool {
 
 impl Brokers {
     /// One fetch, without a retry. Only the first read is sure to get a batch.
-    pub(crate) async fn fetch_at(
-        &self,
-        leader: NodeId,
-        reads: &[Read],
-    ) -> Result<PerPartition<Fetched>> {
+    pub async fn fetch_at(&self, leader: NodeId, reads: &[Read]) -> Result<PerPartition<Fetched>> {
         let options = FetchOptions {
             read_committed: true,
             ..FetchOptions::new(FETCH_BYTES)
@@ -128,7 +124,7 @@ impl Brokers {
     }
 
     /// As [`Brokers::fetch_at`] for one partition, but it may return more than was requested.
-    pub(crate) async fn fetch_shared(&self, read: &Read) -> Result<PerPartition<Fetched>> {
+    pub async fn fetch_shared(&self, read: &Read) -> Result<PerPartition<Fetched>> {
         let mut received = self.reads.add(read, self.leader(&read.key)?);
         loop {
             let mut limit = tokio::select! {

@@ -8,14 +8,14 @@ use tarn_wire::messages::{DescribeProducersRequest, ListTransactionsRequest};
 use super::{Brokers, Key, Result, label};
 
 /// What to do about an open transaction that blocks a salvage or a failback.
-pub(crate) const OPEN_TRANSACTION_REMEDY: &str = "\
+pub const OPEN_TRANSACTION_REMEDY: &str = "\
 The source aborts the transaction of a stopped producer after its transaction.timeout.ms.
 Do not abort a transaction that stays open: it may be committed in its other partitions. To find
 its outcome and complete it: tarn topic transactions TOPIC -b SOURCE [--command-config FILE]";
 
 impl Brokers {
     /// The producers that have an open transaction, the oldest first.
-    pub(crate) async fn open_producers(&self, key: &Key) -> Result<Vec<ProducerState>> {
+    pub async fn open_producers(&self, key: &Key) -> Result<Vec<ProducerState>> {
         let request = DescribeProducersRequest {
             topics: vec![TopicRequest {
                 name: key.0.clone(),
@@ -42,10 +42,7 @@ impl Brokers {
     }
 
     /// `None` if the transactional id has expired, may not be described, or has no coordinator.
-    pub(crate) async fn transaction_of(
-        &self,
-        producer_id: i64,
-    ) -> Result<Option<TransactionState>> {
+    pub async fn transaction_of(&self, producer_id: i64) -> Result<Option<TransactionState>> {
         let request = ListTransactionsRequest {
             producer_id_filters: vec![producer_id],
             ..Default::default()

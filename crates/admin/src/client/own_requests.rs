@@ -21,7 +21,7 @@ where
 
 impl Admin {
     /// Sends a request that only Tarn has to any broker. A top-level error code is an error.
-    pub(crate) async fn call_own<R>(&self, request: &R) -> Result<R::Response, AdminError>
+    pub async fn call_own<R>(&self, request: &R) -> Result<R::Response, AdminError>
     where
         R: Request<Response: Outcome>,
     {
@@ -30,7 +30,7 @@ impl Admin {
     }
 
     /// As [`Admin::call_own`], to this broker.
-    pub(crate) async fn call_own_at<R>(
+    pub async fn call_own_at<R>(
         &self,
         broker: NodeId,
         request: &R,

@@ -11,6 +11,20 @@ impl Admin {
         &self.cluster
     }
 
+    /// The callback that receives this client's events.
+    pub fn events(&self) -> &Events {
+        &self.events
+    }
+
+    /// A client of the same cluster, through the connections of `cluster`.
+    pub fn through(&self, cluster: Cluster) -> Admin {
+        Admin {
+            events: self.events.clone(),
+            cluster,
+            ..*self
+        }
+    }
+
     /// A client with the same connections, whose events go to another callback.
     pub fn with_events(&self, events: Events) -> Admin {
         Admin {

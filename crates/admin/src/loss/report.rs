@@ -76,7 +76,7 @@ pub struct PartitionLoss {
     pub open_transactions: Option<i64>,
     /// The transactions that were open at the failover, as far as it has recorded them.
     #[serde(skip)]
-    pub(crate) spanning_transactions: Vec<SpanningTransaction>,
+    pub spanning_transactions: Vec<SpanningTransaction>,
     /// The number of groups that have consumed lost records.
     pub groups_ahead: Option<i64>,
     /// Some of these groups.

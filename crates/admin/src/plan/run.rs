@@ -122,7 +122,7 @@ impl Admin {
     }
 
     /// Any change but a consistent failover.
-    pub(crate) async fn apply(&self, plan: &ChangePlan, wait: Option<Duration>) -> ChangeReport {
+    pub async fn apply(&self, plan: &ChangePlan, wait: Option<Duration>) -> ChangeReport {
         let (change, expected) = (&plan.change, &plan.expected);
         let mut report = ChangeReport {
             unchanged: expected.unchanged.clone(),

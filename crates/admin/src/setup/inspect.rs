@@ -21,7 +21,7 @@ use crate::administration::ClusterAdmin;
 use crate::brokers::{Brokers, Result};
 use crate::client::Admin;
 use crate::error::AdminError;
-use crate::failback::format_level;
+use crate::format_level::format_level;
 use crate::overlap::overlap;
 
 /// A name that only an ACL for all names covers. A broker hides what a user may not describe, so

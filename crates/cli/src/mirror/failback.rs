@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
-use tarn_admin::failback::{self, FailbackOptions};
+use tarn_copy_back::failback::{self, FailbackOptions};
 
 use super::arguments::Target;
 use super::session::Session;

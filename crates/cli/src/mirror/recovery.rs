@@ -5,9 +5,8 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 
 use serde_json::json;
-use tarn_admin::{
-    ErrorKind, ExportTarget, HistoryQuery, Truncations, VerifyOptions, export_truncated,
-};
+use tarn_admin::{ErrorKind, HistoryQuery, Truncations, VerifyOptions};
+use tarn_copy_back::export::{ExportTarget, export_truncated};
 use tarn_mirror_model::words::count;
 
 use super::arguments::{

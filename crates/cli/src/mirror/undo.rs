@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tarn_admin::undo::{self, UndoOptions, UndoScope};
+use tarn_copy_back::undo::{self, UndoOptions, UndoScope};
 
 use super::arguments::Target;
 use super::session::Session;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 use tarn_admin::Admin;
-use tarn_admin::failback::{self, FailbackOptions};
+use tarn_copy_back::failback::{self, FailbackOptions};
 
 use super::options::Options;
 use crate::render::{self, Layout};

@@ -5,9 +5,10 @@ use std::path::Path;
 
 use serde_json::json;
 use tarn_admin::{
-    Admin, AdminError, DEFAULT_DRILL_PREFIX, EVENT_KINDS, ExportTarget, HistoryQuery,
-    PromoteOptions, Truncations, comma_list, export_truncated,
+    Admin, AdminError, DEFAULT_DRILL_PREFIX, EVENT_KINDS, HistoryQuery, PromoteOptions,
+    Truncations, comma_list,
 };
+use tarn_copy_back::export::{ExportTarget, export_truncated};
 
 use super::options::Options;
 use super::query_selected;

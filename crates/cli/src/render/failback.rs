@@ -1,7 +1,7 @@
 //! The report of `failback` as text.
 
 use tarn_admin::MirrorVerdict;
-use tarn_admin::failback::{
+use tarn_copy_back::failback::{
     FailbackReport, GroupOutcome, GroupTranslation, INCOMPLETE_STANDBY, PartitionFailback,
     StateItem, StateKind,
 };

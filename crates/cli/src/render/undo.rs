@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use tarn_admin::undo::{GroupEffect, UndoReport, UndonePartition};
+use tarn_copy_back::undo::{GroupEffect, UndoReport, UndonePartition};
 use tarn_mirror_model::words::count;
 
 use super::table::{Layout, number};

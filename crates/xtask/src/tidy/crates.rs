@@ -25,6 +25,7 @@ const LAYERS: &[&[&str]] = &[
     &["mirror-recovery"],
     &["mirror"],
     &["admin", "server"],
+    &["copy-back"],
     &["console"],
     &["cli"],
 ];

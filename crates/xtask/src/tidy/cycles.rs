@@ -1,11 +1,12 @@
-//! The top-level modules of the mirror crates, `admin` and `log` import each other without cycles.
+//! The top-level modules of the mirror crates, `admin`, `copy-back` and `log` import each other
+//! without cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Repository, Violations, pattern};
 
 /// The beginnings of the names of the crates that are checked.
-const CRATES: &[&str] = &["mirror", "admin", "log"];
+const CRATES: &[&str] = &["mirror", "admin", "copy-back", "log"];
 
 /// The modules that each top-level module of a crate imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;

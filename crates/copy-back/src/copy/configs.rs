@@ -1,0 +1,330 @@
+//! The effective topic configs of both clusters: how they differ, and the requests that read them
+//! and set them on Kafka.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_admin::AdminError;
+use tarn_admin::brokers::{Brokers, Result};
+use tarn_admin::overlap::overlap;
+use tarn_mirror_model::config::comparison::{Difference, Effect, EffectiveConfigs, compare_topic};
+use tarn_mirror_model::config::exclusions::{Exclusions, is_tiering_config};
+use tarn_wire::Str;
+use tarn_wire::messages as m;
+
+const TOPIC_RESOURCE: i8 = 2;
+/// The `config_source` of a config that is set on the topic.
+const SET_ON_TOPIC: i8 = 1;
+/// Topics in one DescribeConfigs request.
+const DESCRIBED_AT_ONCE: usize = 200;
+/// Topics in the requests that are in flight.
+const DESCRIBED_IN_FLIGHT: usize = 2_000;
+/// Prefixes of topic configs that only make sense on the cluster where they are set.
+const LOCAL_CONFIGS: [&str; 7] = [
+    "mirror.",
+    "tarn.",
+    "leader.replication.",
+    "follower.replication.",
+    "min.insync.replicas",
+    "message.downconversion.enable",
+    "message.format.version",
+];
+
+/// Whether a topic config only makes sense on the cluster where it is set.
+pub(crate) fn is_local(name: &str) -> bool {
+    is_tiering_config(name) || LOCAL_CONFIGS.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// The effective configs of one topic.
+#[derive(Clone, Default)]
+pub(crate) struct TopicConfigs {
+    values: BTreeMap<Str, Str>,
+    set_on_topic: BTreeSet<Str>,
+}
+
+impl TopicConfigs {
+    pub(crate) fn insert(&mut self, name: &Str, value: &Str, is_set_on_topic: bool) {
+        if is_set_on_topic {
+            self.set_on_topic.insert(name.detach());
+        }
+        self.values.insert(name.detach(), value.detach());
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(Str::as_str)
+    }
+
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.set_on_topic.contains(name)
+    }
+
+    pub(crate) fn has_policy(&self, policy: &str) -> bool {
+        let policies = self.get("cleanup.policy").unwrap_or_default();
+        policies.split(',').any(|listed| listed.trim() == policy)
+    }
+
+    /// The configs that are set on the topic.
+    pub(crate) fn overrides(&self) -> Vec<(Str, Str)> {
+        let names = self.set_on_topic.iter();
+        Vec::from_iter(names.map(|name| (name.clone(), self.values[name].clone())))
+    }
+
+    fn effective(&self) -> EffectiveConfigs {
+        let values = self.values.iter();
+        values
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .collect()
+    }
+
+    fn portable(&self) -> impl Iterator<Item = (&Str, &Str)> {
+        self.values.iter().filter(move |(name, _)| !is_local(name))
+    }
+}
+
+/// A config of Tarn's topic that Kafka's topic does not have.
+pub(crate) struct ConfigDifference {
+    pub(crate) name: Str,
+    /// Tarn's effective value; `None` if this Kafka does not have the config.
+    pub(crate) settable: Option<Str>,
+    pub(crate) sentence: String,
+}
+
+fn is_loss(effect: Effect) -> bool {
+    effect.removes_records() || effect == Effect::DropsTombstonesEarlier
+}
+
+/// The differences with which Kafka removes records that Tarn would keep.
+pub(crate) fn removals(tarn: &TopicConfigs, kafka: &TopicConfigs) -> Vec<Difference> {
+    let mut differences = compare_topic(&tarn.effective(), &kafka.effective());
+    differences.retain(|difference| difference.effect.removes_records());
+    differences
+}
+
+/// The configs that somebody has set on either topic, or whose defaults lose data on Kafka. One
+/// that is set only on Kafka and that the mirror never copies is not a difference.
+pub(crate) fn differences(
+    tarn: &TopicConfigs,
+    kafka: &TopicConfigs,
+    exclusions: &Exclusions,
+) -> Vec<ConfigDifference> {
+    let on_kafka = kafka.effective();
+    let effects = compare_topic(&tarn.effective(), &on_kafka);
+    let mut differences = Vec::new();
+    for (name, value) in tarn.portable() {
+        let effect = effects.iter().find(|effect| effect.name == name.as_str());
+        let matters = tarn.set_on_topic.contains(name)
+            || (kafka.set_on_topic.contains(name) && exclusions.reason(name, &[]).is_none())
+            || effect.is_some_and(|difference| is_loss(difference.effect));
+        let other = on_kafka.get(name);
+        if !matters || other.is_some_and(|other| is_same_value(value, other)) {
+            continue;
+        }
+        let sentence = match (effect, other) {
+            (Some(effect), _) => effect.display("Tarn", "Kafka").to_string(),
+            (None, Some(other)) => format!("{name} is {value} on Tarn and {other} on Kafka"),
+            (None, None) => format!("{name} is {value} on Tarn, and Kafka has no such config"),
+        };
+        differences.push(ConfigDifference {
+            name: name.clone(),
+            settable: kafka.get(name).map(|_| value.clone()),
+            sentence,
+        });
+    }
+    differences
+}
+
+fn is_same_value(one: &str, other: &str) -> bool {
+    if let (Ok(one), Ok(other)) = (one.trim().parse::<i64>(), other.trim().parse::<i64>()) {
+        return one == other;
+    }
+    if let (Ok(one), Ok(other)) = (one.trim().parse::<f64>(), other.trim().parse::<f64>()) {
+        return one == other;
+    }
+    let items =
+        |list: &str| BTreeSet::from_iter(list.split(',').map(|it| it.trim().to_lowercase()));
+    items(one) == items(other)
+}
+
+/// The configs of a topic that is created on Kafka, given Kafka's `defaults` if they are known.
+/// It gets the configs that are set on Tarn's topic, and Tarn's effective value wherever Kafka's
+/// default would remove or reject records.
+pub(crate) fn for_creation(tarn: &TopicConfigs, defaults: Option<TopicConfigs>) -> TopicConfigs {
+    let are_defaults_known = defaults.is_some();
+    let mut kafka = defaults.unwrap_or_default();
+    for (name, value) in tarn.portable() {
+        let is_supported = !are_defaults_known || kafka.get(name).is_some();
+        if tarn.set_on_topic.contains(name) && is_supported {
+            kafka.insert(name, value, true);
+        }
+    }
+    // The first round can set a cleanup policy under which another default takes effect.
+    for _ in 0..2 {
+        for difference in compare_topic(&tarn.effective(), &kafka.effective()) {
+            let rejects = difference.effect == Effect::RejectsWrites;
+            let is_harmful =
+                is_loss(difference.effect) || (rejects && kafka.get(difference.name).is_some());
+            if let Some((name, value)) = tarn.values.get_key_value(difference.name)
+                && is_harmful
+            {
+                kafka.insert(name, value, true);
+            }
+        }
+    }
+    kafka
+}
+
+pub(crate) async fn read(
+    brokers: &Brokers,
+    topics: Vec<Str>,
+) -> Result<BTreeMap<Str, TopicConfigs>> {
+    let mut found = BTreeMap::new();
+    for topics in topics.chunks(DESCRIBED_IN_FLIGHT) {
+        let requests = topics.chunks(DESCRIBED_AT_ONCE);
+        let described =
+            overlap(requests.map(|topics| brokers.retrying(move || describe(brokers, topics))));
+        found.extend(described.await?.into_iter().flatten());
+    }
+    Ok(found)
+}
+
+async fn describe(brokers: &Brokers, topics: &[Str]) -> Result<BTreeMap<Str, TopicConfigs>> {
+    let resource = |name: &Str| m::describe_configs_request::DescribeConfigsResource {
+        resource_type: TOPIC_RESOURCE,
+        resource_name: name.clone(),
+        configuration_keys: None,
+        ..Default::default()
+    };
+    let request = m::DescribeConfigsRequest {
+        resources: topics.iter().map(resource).collect(),
+        ..Default::default()
+    };
+    let mut found = BTreeMap::new();
+    for result in brokers.cluster.call_any(&request).await?.results {
+        let what = || format!("read the configs of {}", result.resource_name);
+        brokers.check(result.error_code, result.error_message.as_ref(), what)?;
+        let mut configs = TopicConfigs::default();
+        for config in result.configs {
+            if let Some(value) = &config.value {
+                configs.insert(&config.name, value, config.config_source == SET_ON_TOPIC);
+            }
+        }
+        found.insert(result.resource_name.detach(), configs);
+    }
+    Ok(found)
+}
+
+/// Sets Tarn's values on Kafka's topic, or only has Kafka validate that.
+pub(crate) async fn set(
+    kafka: &Brokers,
+    topic: &Str,
+    differences: &[ConfigDifference],
+    validate_only: bool,
+) -> Result<()> {
+    let settable = differences
+        .iter()
+        .filter(|difference| difference.settable.is_some());
+    let changes = settable.map(|difference| (difference.name.clone(), difference.settable.clone()));
+    alter(kafka, topic, changes.collect(), validate_only).await
+}
+
+/// Sets the configs that have a value, and deletes the others.
+pub(crate) async fn alter(
+    kafka: &Brokers,
+    topic: &Str,
+    changes: Vec<(Str, Option<Str>)>,
+    validate_only: bool,
+) -> Result<()> {
+    use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    let configs = Vec::from_iter(changes.into_iter().map(|(name, value)| AlterableConfig {
+        name,
+        config_operation: if value.is_some() { SET } else { DELETE },
+        value,
+        ..Default::default()
+    }));
+    let request = m::IncrementalAlterConfigsRequest {
+        resources: vec![AlterConfigsResource {
+            resource_type: TOPIC_RESOURCE,
+            resource_name: topic.clone(),
+            configs,
+            ..Default::default()
+        }],
+        validate_only,
+        ..Default::default()
+    };
+    let send = || async {
+        let responses = kafka.cluster.call_any(&request).await?.responses;
+        let omitted = || AdminError::Retriable(format!("Kafka did not report topic {topic}"));
+        let response = responses.first().ok_or_else(omitted)?;
+        let what = || format!("set the configs of {topic}");
+        kafka.check(response.error_code, response.error_message.as_ref(), what)
+    };
+    kafka.retrying(send).await
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_mirror_model::config::MirrorConfig;
+
+    use super::*;
+
+    const DEFAULTS: &str = "cleanup.policy=delete retention.ms=604800000 retention.bytes=-1 \
+        max.message.bytes=1000 segment.bytes=9000 segment.ms=5 delete.retention.ms=7 \
+        min.compaction.lag.ms=0 message.timestamp.type=CreateTime min.insync.replicas=1 \
+        message.timestamp.after.max.ms=9 message.timestamp.before.max.ms=9";
+
+    /// A name that starts with `!` is set on the topic.
+    fn configs(changes: &str) -> TopicConfigs {
+        let mut configs = TopicConfigs::default();
+        for entry in DEFAULTS
+            .split_whitespace()
+            .chain(changes.split_whitespace())
+        {
+            let (name, value) = entry.split_once('=').unwrap();
+            let is_set = name.starts_with('!');
+            configs.insert(&name.trim_start_matches('!').into(), &value.into(), is_set);
+        }
+        configs
+    }
+
+    fn overrides(configs: &TopicConfigs) -> String {
+        let entries = configs.overrides().into_iter();
+        Vec::from_iter(entries.map(|(name, value)| format!("{name}={value}"))).join(" ")
+    }
+
+    #[test]
+    fn a_created_topic_keeps_and_accepts_what_tarns_does() {
+        let tarn = configs("retention.ms=-1 max.message.bytes=2000 !segment.ms=6 !unknown=1");
+        for defaults in ["", "cleanup.policy=compact"] {
+            let created = for_creation(&tarn, Some(configs(defaults)));
+            let expected = "max.message.bytes=2000 retention.ms=-1 segment.ms=6";
+            assert!(overrides(&created).ends_with(expected), "{defaults}");
+            assert_eq!(removals(&tarn, &created), []);
+        }
+        assert_eq!(removals(&tarn, &for_creation(&tarn, None)), []);
+        let longer = Some(configs("retention.ms=-1"));
+        assert_eq!(overrides(&for_creation(&configs(""), longer)), "");
+    }
+
+    #[test]
+    fn only_deliberate_and_harmful_differences_are_reported() {
+        let config = MirrorConfig::new([("mirror.topic.properties.exclude", "segment.bytes")]);
+        let exclusions = Exclusions::of(&config).unwrap();
+        let names = |tarn, kafka| {
+            let found = differences(&configs(tarn), &configs(kafka), &exclusions);
+            Vec::from_iter(found.into_iter().map(|it| it.name.to_string()))
+        };
+        let harmless = "segment.ms=6 !segment.bytes=9999 !cleanup.policy=delete,compact";
+        let local = "!min.insync.replicas=2 !cleanup.policy=compact,delete";
+        assert_eq!(names(local, harmless), [""; 0]);
+        let tiered = "!remote.storage.enable=true !local.retention.ms=1";
+        assert_eq!(names(tiered, "remote.storage.enable=false"), [""; 0]);
+        assert_eq!(
+            overrides(&for_creation(&configs(tiered), Some(configs("")))),
+            ""
+        );
+        assert_eq!(names("!segment.ms=6", ""), ["segment.ms"]);
+        assert_eq!(names("", "!segment.ms=6"), ["segment.ms"]);
+        assert_eq!(names("retention.ms=-1", ""), ["retention.ms"]);
+    }
+}

@@ -1,0 +1,81 @@
+//! Reads the offsets of the applications' groups, and commits offsets for a group without members.
+
+use tarn_admin::AdminError;
+use tarn_admin::brokers::{Brokers, Group, Key, Offsets, Result};
+use tarn_admin::overlap::overlap;
+use tarn_client::Retention;
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::failback::is_checkpoint_group;
+use tarn_wire::{ErrorCode, Str};
+
+/// The groups that the mirror syncs, on the topics of the failback.
+pub(crate) struct Groups {
+    include: Patterns,
+    exclude: Patterns,
+    /// Sorted.
+    pub(crate) topics: Vec<Str>,
+}
+
+impl Groups {
+    pub(crate) fn new(config: &MirrorConfig, topics: Vec<Str>) -> Result<Groups> {
+        let (include, exclude) = config.group_lists();
+        Ok(Groups {
+            include: Patterns::new(&include).map_err(AdminError::failed)?,
+            exclude: Patterns::new(&exclude).map_err(AdminError::failed)?,
+            topics,
+        })
+    }
+
+    /// The `wanted` groups that have offsets on Tarn.
+    pub(crate) async fn read(
+        &self,
+        tarn: &Brokers,
+        wanted: &(dyn Fn(&Group) -> bool + Sync),
+    ) -> Result<Vec<(Group, Offsets)>> {
+        let is_wanted = |group: &Group| {
+            let is_synced = self.include.matches(&group.id) && !self.exclude.matches(&group.id);
+            is_synced && wanted(group)
+        };
+        read(tarn, &is_wanted, &|key| {
+            self.topics.binary_search(&key.0).is_ok()
+        })
+        .await
+    }
+}
+
+/// The `wanted` groups of applications that have offsets in `selected` partitions.
+pub(crate) async fn read(
+    brokers: &Brokers,
+    wanted: &(dyn Fn(&Group) -> bool + Sync),
+    selected: &(dyn Fn(&Key) -> bool + Sync),
+) -> Result<Vec<(Group, Offsets)>> {
+    let mut groups = brokers.groups().await?;
+    groups.retain(|group| !is_checkpoint_group(&group.id) && wanted(group));
+    let found = overlap(groups.into_iter().map(|group| async move {
+        let mut offsets = match group.is_share_group {
+            true => brokers.share_offsets(&group.id).await?,
+            false => brokers.committed(&group.id).await?,
+        };
+        offsets.retain(|key, _| selected(key));
+        Ok((group, offsets))
+    }));
+    let mut found = found.await?;
+    found.retain(|(_, offsets)| !offsets.is_empty());
+    Ok(found)
+}
+
+/// Returns false if the group has members.
+pub(crate) async fn commit_unless_active(
+    kafka: &Brokers,
+    group: &Str,
+    offsets: &Offsets,
+) -> Result<bool> {
+    match kafka.commit(group, offsets, Retention::Default).await {
+        Err(AdminError::Rejected {
+            code: ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::REBALANCE_IN_PROGRESS,
+            ..
+        }) => Ok(false),
+        outcome => outcome.map(|()| true),
+    }
+}

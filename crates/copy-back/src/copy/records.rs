@@ -1,0 +1,157 @@
+//! Fetches and produces, with the errors of a failback.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tarn_admin::AdminError;
+use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_admin::overlap::overlap;
+use tarn_client::{Bound, PerPartition, Read};
+use tarn_mirror_model::task::join_all;
+use tarn_records::BatchHeader;
+use tarn_types::NodeId;
+use tarn_wire::ErrorCode;
+
+use super::batches::{self, Batch};
+
+#[derive(Default)]
+pub(crate) struct Fetched {
+    pub(crate) batches: Vec<Batch>,
+    /// The producer ID and the first offset of the aborted transactions that overlap the batches.
+    pub(crate) aborted: Vec<(i64, i64)>,
+    pub(crate) last_stable: i64,
+    pub(crate) high_watermark: i64,
+    /// The log start offset, if the requested offset is below it. Nothing else is set then.
+    pub(crate) deleted_to: Option<i64>,
+}
+
+/// One read_committed fetch from the leader of the first read. Returns a result for each read
+/// that this broker leads, with its index. Only the first is sure to get a batch.
+pub(crate) async fn fetch(brokers: &Brokers, reads: &[Read]) -> Result<Vec<(usize, Fetched)>> {
+    brokers.retrying(|| fetch_once(brokers, reads)).await
+}
+
+/// As [`fetch`], for one partition. Concurrent calls share their requests.
+pub(crate) async fn read(
+    brokers: &Brokers,
+    key: &Key,
+    offset: i64,
+    max_bytes: i32,
+) -> Result<Fetched> {
+    let read = Read {
+        key: key.clone(),
+        offset,
+        max_bytes,
+    };
+    let attempt = || async { fetched(brokers, &read, brokers.fetch_shared(&read).await?).await };
+    brokers.retrying(attempt).await
+}
+
+async fn fetch_once(brokers: &Brokers, reads: &[Read]) -> Result<Vec<(usize, Fetched)>> {
+    let Some(first) = reads.first() else {
+        return Ok(Vec::new());
+    };
+    let leader = brokers.leader(&first.key)?;
+    let mut led = Vec::from_iter(0..reads.len());
+    led.retain(|index| {
+        brokers
+            .leader(&reads[*index].key)
+            .is_ok_and(|it| it == leader)
+    });
+    let asked = Vec::from_iter(led.iter().map(|index| reads[*index].clone()));
+    let mut response = brokers.fetch_at(leader, &asked).await?;
+    let results = overlap(asked.iter().map(|read| {
+        fetched(
+            brokers,
+            read,
+            PerPartition::from_iter(response.remove_entry(&read.key)),
+        )
+    }));
+    let results = results.await?;
+    Ok(led.into_iter().zip(results).collect())
+}
+
+async fn fetched(
+    brokers: &Brokers,
+    read: &Read,
+    mut response: PerPartition<tarn_client::Fetched>,
+) -> Result<Fetched> {
+    let (name, partition, offset) = (brokers.name, label(&read.key), read.offset);
+    if let Some(Err(error)) = response.get(&read.key)
+        && error.code == ErrorCode::OFFSET_OUT_OF_RANGE
+    {
+        let keys = std::slice::from_ref(&read.key);
+        let log_start = brokers.list_offsets(keys, Bound::LogStart).await?[0];
+        if offset >= log_start {
+            return Err(AdminError::Differs(format!(
+                "{name} has lost records: {partition} ends before offset {offset}. Run the \
+                 command again"
+            )));
+        }
+        return Ok(Fetched {
+            deleted_to: Some(log_start),
+            ..Fetched::default()
+        });
+    }
+    let data = brokers.take(&mut response, &read.key, "read")?;
+    let mut batches = batches::parse(&data.records, &data.aborted).map_err(|error| {
+        AdminError::Failed(format!("Cannot read {partition} on {name}: {error}"))
+    })?;
+    batches.retain(|it| it.header.next_offset() > offset);
+    Ok(Fetched {
+        batches,
+        aborted: data.aborted,
+        last_stable: data.last_stable_offset,
+        high_watermark: data.high_watermark,
+        deleted_to: None,
+    })
+}
+
+/// Sends one batch to each partition with acks=all. Does not retry.
+pub(crate) async fn produce(brokers: &Brokers, batches: &BTreeMap<Key, Bytes>) -> Result<()> {
+    let mut requests = Vec::new();
+    for (leader, batches) in brokers.by_leader(batches.clone(), |(key, _)| key)? {
+        requests.push(produce_at(brokers, leader, batches));
+    }
+    join_all(requests).await.into_iter().collect()
+}
+
+async fn produce_at(brokers: &Brokers, leader: NodeId, batches: Vec<(Key, Bytes)>) -> Result<()> {
+    let broker = brokers.cluster.broker(leader).await?;
+    let mut results = broker.produce(&batches).await?;
+    for (key, _) in &batches {
+        brokers
+            .take(&mut results, key, "produce to")
+            .map_err(explain)?;
+    }
+    Ok(())
+}
+
+/// The header of the batch that spans `offset`, unless it was deleted or is not stable.
+/// `bytes` is its expected size.
+pub(crate) async fn batch_at(
+    brokers: &Brokers,
+    key: &Key,
+    offset: i64,
+    bytes: i32,
+) -> Result<Option<BatchHeader>> {
+    let batches = read(brokers, key, offset, bytes).await?.batches;
+    let first = batches.first().map(|it| it.header);
+    Ok(first.filter(|it| it.base_offset <= offset))
+}
+
+fn explain(error: AdminError) -> AdminError {
+    let AdminError::Rejected { code, .. } = error else {
+        return error;
+    };
+    let remedy = match code {
+        // A request of an earlier run has arrived first. Reading back finds its records.
+        ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
+            return error.into_retriable();
+        }
+        ErrorCode::MESSAGE_TOO_LARGE => "Raise max.message.bytes of the topic",
+        ErrorCode::INVALID_TIMESTAMP => "Raise the topic's message.timestamp.*.max.ms limits",
+        _ => return error,
+    };
+    AdminError::Precondition(format!("{error}\n{remedy} and run the command again"))
+}

@@ -1,0 +1,348 @@
+//! The Kafka cluster of a failback: its identity, and its topics compared with Tarn's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tarn_admin::brokers::{Brokers, Key, Result, TopicInfo};
+use tarn_admin::overlap::overlap;
+use tarn_admin::{AdminError, MirrorRow, cluster_client};
+use tarn_client::{Cluster, ClusterOptions, LeaderView, MetadataTopics};
+use tarn_mirror_model::config::comparison::Difference;
+use tarn_mirror_model::config::exclusions::Exclusions;
+use tarn_security::ClientSecurity;
+use tarn_types::LeaderEpoch;
+use tarn_wire::messages as m;
+use tarn_wire::{ApiKey, ErrorCode, Str, Uuid};
+
+use super::batches::TopicRules;
+use super::configs::{self, ConfigDifference, TopicConfigs};
+
+/// How long the mirror's source may take to show that it still exists.
+const SOURCE_PROBE_LIMIT: Duration = Duration::from_secs(3);
+/// Kafka withholds a response that exceeds ten seconds of a consumer's quota, and cannot split a
+/// batch. This leaves room for what the consumer has read before.
+const QUOTA_SECONDS_PER_BATCH: f64 = 2.0;
+
+/// Connects to Kafka. Every later connection must lead to the same cluster.
+pub(crate) async fn connect(
+    bootstrap: &str,
+    security: &ClientSecurity,
+    allowed_addresses: &[String],
+    mirror: &MirrorRow,
+) -> Result<Cluster> {
+    let client = |bootstrap| {
+        Result::Ok(Cluster::new(ClusterOptions {
+            allowed_addresses: allowed_addresses.to_vec(),
+            ..cluster_client(bootstrap, security)?.options().clone()
+        }))
+    };
+    let probe = client(bootstrap).map_err(|_| {
+        let message = format!("Invalid --to-bootstrap-server: '{bootstrap}' is not HOST:PORT");
+        AdminError::InvalidArgument(message)
+    })?;
+    let unreachable = |error| {
+        AdminError::Retriable(format!(
+            "Cannot reach Kafka at {bootstrap}: {error}\nThis connection uses the TLS and SASL \
+             settings of --to-command-config, not those of the mirror"
+        ))
+    };
+    let broker = probe.any().await.map_err(unreachable)?;
+    if broker
+        .versions()
+        .has_tarn_api(ApiKey::DESCRIBE_MIRROR_GROUPS)
+    {
+        return Err(AdminError::Precondition(format!(
+            "The cluster at {bootstrap} is Tarn, not Apache Kafka. To fail back to another Tarn \
+             cluster, create a reverse mirror there, which keeps the offsets"
+        )));
+    }
+    let found = cluster_id(&probe).await.map_err(unreachable)?;
+    let expected = mirror.source_cluster_id.as_str();
+    if found.as_deref() != Some(expected) && bootstrap != mirror.source_bootstrap {
+        let source = client(&mirror.source_bootstrap)?;
+        let id = tokio::time::timeout(SOURCE_PROBE_LIMIT, cluster_id(&source)).await;
+        if matches!(id, Ok(Ok(Some(id))) if id.as_str() == expected) {
+            return Err(AdminError::Precondition(format!(
+                "The cluster at {bootstrap} is not the source of mirror {}, which is running at \
+                 {} with cluster ID {expected}",
+                mirror.mirror, mirror.source_bootstrap
+            )));
+        }
+    }
+    let cluster = Cluster::new(ClusterOptions {
+        cluster_id: found,
+        leaders: Some(LeaderView::default()),
+        ..probe.options().clone()
+    });
+    // A connection to a bootstrap address could not be reused for requests to that broker.
+    for node in probe.view().brokers.into_values() {
+        cluster.learn_node(node);
+    }
+    Ok(cluster)
+}
+
+async fn cluster_id(cluster: &Cluster) -> tarn_client::Result<Option<Str>> {
+    cluster.metadata(&MetadataTopics::None).await?;
+    Ok(cluster.view().cluster_id)
+}
+
+/// The largest batch that every consumer can read under its quota. `None` if Kafka has no such
+/// quota, or does not show its quotas to this principal.
+pub(crate) async fn bytes_within_quotas(kafka: &Brokers) -> Option<usize> {
+    let request = m::DescribeClientQuotasRequest::default();
+    let entries = kafka.cluster.call_any(&request).await.ok()?.entries?;
+    let quotas = entries.iter().flat_map(|entry| &entry.values);
+    let rates = quotas.filter(|quota| quota.key == "consumer_byte_rate");
+    let sizes = rates.map(|rate| (rate.value * QUOTA_SECONDS_PER_BATCH) as usize);
+    sizes.min()
+}
+
+pub(crate) struct Topic {
+    pub(crate) partitions: i32,
+    replicas: usize,
+    /// The configs to create it with.
+    configs: Vec<(Str, Str)>,
+    /// 0 if Kafka does not have the topic.
+    pub(crate) kafka_partitions: i32,
+    /// The ID on Kafka if the topic is new there, and otherwise on Tarn.
+    pub(crate) id: Uuid,
+    /// Kafka does not have the topic that was mirrored, so the whole log is copied.
+    pub(crate) is_new: bool,
+    pub(crate) rules: TopicRules,
+    pub(crate) differences: Vec<ConfigDifference>,
+    /// The differences with which Kafka removes records that Tarn would keep.
+    pub(crate) removals: Vec<Difference>,
+    pub(crate) kafka_retention_ms: Option<i64>,
+}
+
+impl Topic {
+    pub(crate) fn lacks_partitions(&self) -> bool {
+        self.kafka_partitions < self.partitions
+    }
+
+    pub(crate) fn has_settable_configs(&self) -> bool {
+        let mut differences = self.differences.iter();
+        differences.any(|difference| difference.settable.is_some())
+    }
+}
+
+pub(crate) type TargetTopics = BTreeMap<Str, Topic>;
+
+/// What a comparison needs besides the two clusters.
+pub(crate) struct Comparison {
+    /// Whether Kafka is the cluster that was mirrored.
+    pub(crate) is_same_cluster: bool,
+    /// The topics that are in no mirror.
+    pub(crate) new_topics: BTreeSet<Str>,
+    pub(crate) exclusions: Exclusions,
+    pub(crate) merged_bytes_max: Option<usize>,
+}
+
+pub(crate) async fn compare(
+    tarn: &Brokers,
+    kafka: &Brokers,
+    comparison: &Comparison,
+) -> Result<TargetTopics> {
+    let here = tarn.topics().await?;
+    let local = configs::read(tarn, here.keys().cloned().collect()).await?;
+    compare_with(here, local, kafka, comparison).await
+}
+
+/// As [`compare`], given Tarn's topics and their configs.
+pub(crate) async fn compare_with(
+    here: BTreeMap<Str, TopicInfo>,
+    mut local: BTreeMap<Str, TopicConfigs>,
+    kafka: &Brokers,
+    comparison: &Comparison,
+) -> Result<TargetTopics> {
+    let mut there = kafka.retrying(|| existing(kafka, &here)).await?;
+    let mut remote = configs::read(kafka, there.topics.keys().cloned().collect()).await?;
+    let mut topics = TargetTopics::new();
+    for (name, info) in here {
+        let omitted = || AdminError::Retriable(format!("The configs of {name} were not reported"));
+        let on_kafka = there.topics.get(&name);
+        let local = local.remove(&name).ok_or_else(omitted)?;
+        let remote = match on_kafka {
+            Some(_) => remote.remove(&name).ok_or_else(omitted)?,
+            None => configs::for_creation(&local, there.defaults.remove(&name)),
+        };
+        let is_same = on_kafka.is_some_and(|it| it.id == info.id || it.id.is_zero());
+        let was_mirrored = comparison.is_same_cluster && !comparison.new_topics.contains(&name);
+        let is_new = !(is_same && was_mirrored);
+        let topic = Topic {
+            partitions: info.partitions,
+            replicas: info.replicas,
+            configs: remote.overrides(),
+            kafka_partitions: on_kafka.map_or(0, |it| it.partitions),
+            id: on_kafka.filter(|_| is_new).map_or(info.id, |it| it.id),
+            is_new,
+            rules: rules(&local, &remote, comparison.merged_bytes_max),
+            differences: configs::differences(&local, &remote, &comparison.exclusions),
+            removals: configs::removals(&local, &remote),
+            kafka_retention_ms: remote.get("retention.ms").and_then(|ms| ms.parse().ok()),
+        };
+        topics.insert(name, topic);
+    }
+    Ok(topics)
+}
+
+/// Finds Kafka's leaders again, and rejects those below the `epochs` that were mirrored. With a
+/// deposed leader, Kafka would seem to have lost records, and they would be copied twice.
+pub(crate) async fn confirm_leaders(
+    kafka: &Brokers,
+    topics: &TargetTopics,
+    epochs: Vec<(&Key, i32)>,
+) -> Result<()> {
+    for ((name, partition), epoch) in epochs {
+        if let Some(leaders) = &kafka.cluster.options().leaders
+            && let Some(topic) = topics.get(name).filter(|topic| !topic.is_new)
+        {
+            leaders.remember(name, topic.id, *partition, LeaderEpoch(epoch));
+        }
+    }
+    kafka.topics().await.map(drop)
+}
+
+struct KafkaTopics {
+    topics: BTreeMap<Str, TopicInfo>,
+    /// The configs that a missing topic would get, if Kafka reports them.
+    defaults: BTreeMap<Str, TopicConfigs>,
+}
+
+/// Kafka's topics. A broker's metadata can lag, so the controller must confirm a missing one.
+async fn existing(kafka: &Brokers, wanted: &BTreeMap<Str, TopicInfo>) -> Result<KafkaTopics> {
+    let mut found = KafkaTopics {
+        topics: kafka.metadata().await?,
+        defaults: BTreeMap::new(),
+    };
+    let missing = wanted.keys().filter(|it| !found.topics.contains_key(*it));
+    let topics = missing.map(|name| m::create_topics_request::CreatableTopic {
+        name: name.clone(),
+        num_partitions: 1,
+        replication_factor: -1,
+        ..Default::default()
+    });
+    let request = m::CreateTopicsRequest {
+        topics: topics.collect(),
+        validate_only: true,
+        ..Default::default()
+    };
+    if request.topics.is_empty() {
+        return Ok(found);
+    }
+    for it in kafka.call_controller(&request).await?.topics {
+        let code = ErrorCode(it.error_code);
+        if code == ErrorCode::TOPIC_ALREADY_EXISTS || code.is_retriable() {
+            let error = format!("Kafka does not list topic {} yet", it.name);
+            return Err(AdminError::Retriable(error));
+        }
+        if code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
+            kafka.check(code.0, None, || format!("create topic {}", it.name))?;
+        }
+        for config in it.configs.iter().flatten() {
+            if let Some(value) = &config.value {
+                let defaults = found.defaults.entry(it.name.detach()).or_default();
+                defaults.insert(&config.name, value, false);
+            }
+        }
+    }
+    Ok(found)
+}
+
+pub(crate) fn rules(
+    tarn: &TopicConfigs,
+    kafka: &TopicConfigs,
+    merged_bytes_max: Option<usize>,
+) -> TopicRules {
+    let limits = ["max.message.bytes", "segment.bytes"].into_iter();
+    let limit = limits.filter_map(|key| kafka.get(key)?.parse().ok()).min();
+    let compacts = |configs: &TopicConfigs| configs.get("cleanup.policy") != Some("delete");
+
+    TopicRules {
+        max_batch_bytes: limit.unwrap_or(1_000_000),
+        merged_bytes_max,
+        keeps_timestamps: kafka.get("message.timestamp.type") != Some("LogAppendTime"),
+        keeps_compression: kafka.get("compression.type") == Some("producer"),
+        is_compacted: compacts(tarn) || compacts(kafka),
+        is_table: tarn.has_policy("compact"),
+        keeps_offsets: false,
+    }
+}
+
+/// Creates the topics and the partitions that Kafka lacks.
+pub(crate) async fn create_missing(kafka: &Brokers, topics: &TargetTopics) -> Result<()> {
+    let lacking = topics.iter().filter(|(_, topic)| topic.lacks_partitions());
+    let created = overlap(lacking.map(|(name, topic)| async move {
+        match topic.kafka_partitions {
+            0 => kafka.retrying(|| create(kafka, name, topic)).await,
+            _ => kafka.retrying(|| grow(kafka, name, topic)).await,
+        }
+    }));
+    created.await.map(drop)
+}
+
+/// Sets Tarn's values on Kafka's topics, or only has Kafka validate that.
+pub(crate) async fn set_configs(
+    kafka: &Brokers,
+    topics: &TargetTopics,
+    validate_only: bool,
+) -> Result<()> {
+    let differing = topics
+        .iter()
+        .filter(|(_, topic)| topic.has_settable_configs());
+    let set = overlap(
+        differing.map(|(name, topic)| configs::set(kafka, name, &topic.differences, validate_only)),
+    );
+    set.await.map(drop)
+}
+
+async fn create(kafka: &Brokers, name: &Str, topic: &Topic) -> Result<()> {
+    use m::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+    let config = |(name, value): &(Str, Str)| CreatableTopicConfig {
+        name: name.clone(),
+        value: Some(value.clone()),
+        ..Default::default()
+    };
+    let request = m::CreateTopicsRequest {
+        topics: vec![CreatableTopic {
+            name: name.clone(),
+            num_partitions: topic.partitions,
+            // A standby with one replica says nothing about what the primary should have.
+            replication_factor: match topic.replicas {
+                0 | 1 => -1,
+                replicas => replicas.min(kafka.cluster.view().brokers.len()) as i16,
+            },
+            configs: topic.configs.iter().map(config).collect(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    for it in kafka.call_controller(&request).await?.topics {
+        if it.error_code != ErrorCode::TOPIC_ALREADY_EXISTS.0 {
+            let what = || format!("create topic {name}");
+            kafka.check(it.error_code, it.error_message.as_ref(), what)?;
+        }
+    }
+    Ok(())
+}
+
+async fn grow(kafka: &Brokers, name: &Str, topic: &Topic) -> Result<()> {
+    let request = m::CreatePartitionsRequest {
+        topics: vec![m::create_partitions_request::CreatePartitionsTopic {
+            name: name.clone(),
+            count: topic.partitions,
+            assignments: None,
+            ..Default::default()
+        }],
+        timeout_ms: 30_000,
+        ..Default::default()
+    };
+    for it in kafka.call_controller(&request).await?.results {
+        // An earlier attempt has added them.
+        if it.error_code != ErrorCode::INVALID_PARTITIONS.0 {
+            let what = || format!("add partitions to {name}");
+            kafka.check(it.error_code, it.error_message.as_ref(), what)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,381 @@
+//! Reads saved records page by page, and writes them as JSON lines or produces them to a topic.
+
+mod produce;
+
+use std::collections::{HashSet, VecDeque};
+use std::io::Write;
+use std::ops::Range;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use serde::Serialize;
+use serde_json::{Value, json};
+use tarn_admin::overlap::{OVERLAP_MAX, overlap};
+use tarn_admin::{Admin, AdminError, Truncation, Truncations};
+use tarn_client::Cluster;
+use tarn_records::{
+    BatchHeader, BatchView, ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, Record, RecordsError,
+    parse_control_record,
+};
+use tarn_types::NodeId;
+use tarn_wire::messages as m;
+
+use self::produce::Producer;
+
+/// The total size of the truncations whose first pages are requested together.
+const READ_AHEAD_BYTES: i64 = 8 << 20;
+
+type Page = Result<m::ReadMirrorCutResponse, AdminError>;
+
+/// The transaction status of a batch, in the order of its numbers in ReadMirrorCut.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Status {
+    Plain,
+    Committed,
+    Aborted,
+    Open,
+    Marker,
+    Resent,
+    Unknown,
+}
+
+impl Status {
+    fn of(batch: &m::read_mirror_cut_response::CutBatch) -> Status {
+        use Status::*;
+        let known = [Plain, Committed, Aborted, Open, Marker, Resent];
+        known.get(batch.status as usize).copied().unwrap_or(Unknown)
+    }
+}
+
+/// Where exported records go.
+pub enum ExportTarget<'a> {
+    /// One JSON object for each record, including aborted ones and markers.
+    JsonLines(&'a mut (dyn Write + Send)),
+    /// The plain and committed records are produced, at least once.
+    Topic {
+        /// An existing topic.
+        topic: &'a str,
+        /// Its cluster; `None` for the destination.
+        cluster: Option<Cluster>,
+    },
+}
+
+/// The result of an export.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ExportReport {
+    /// Records that were written or produced.
+    pub exported: usize,
+    /// Records of aborted or open transactions that were not produced.
+    pub left_out: usize,
+    /// Salvaged records that were not produced, because their producers have sent them again.
+    pub resent: usize,
+}
+
+enum Sink<'a> {
+    Lines(&'a mut (dyn Write + Send)),
+    Producer(Box<Producer>),
+}
+
+/// The exported batches of a partition that a later truncation may have too. Two successive leaders
+/// may each have saved a batch, and a salvage repeats what a consistent failover has truncated.
+#[derive(Default)]
+struct Seen {
+    /// The offsets that the current truncation shares with later ones.
+    overlaps: Vec<Range<i64>>,
+    /// A salvaged batch has its final status, so it stands for all: `None`.
+    batches: HashSet<(i64, i32, u32, Option<Status>)>,
+    /// The offset, epoch and timestamp of salvaged records whose batch was rewritten by compaction.
+    compacted: HashSet<(i64, i32, i64)>,
+}
+
+impl Seen {
+    fn begin(&mut self, saved: &Truncation, later: &[Truncation]) {
+        let overlaps = later.iter().map(|other| {
+            saved.first_offset.max(other.first_offset)..saved.end_offset.min(other.end_offset)
+        });
+        self.overlaps = overlaps.filter(|range| !range.is_empty()).collect();
+    }
+
+    /// Removes the `records` of a batch that have been exported.
+    fn retain_new(
+        &mut self,
+        saved: &Truncation,
+        header: &BatchHeader,
+        status: Status,
+        records: &mut Vec<Record>,
+    ) {
+        let batch = |status| (header.base_offset, header.leader_epoch, header.crc, status);
+        if self.batches.contains(&batch(None)) || self.batches.contains(&batch(Some(status))) {
+            return records.clear();
+        }
+        let identity = |record: &Record| (record.offset, header.leader_epoch, record.timestamp);
+        records.retain(|record| !self.compacted.contains(&identity(record)));
+        let last = header.last_offset();
+        if !self.overlaps.iter().any(|range| range.contains(&last)) {
+            return;
+        }
+        let is_whole = records.len() as i64 > i64::from(header.last_offset_delta);
+        if !saved.salvaged {
+            self.batches.insert(batch(Some(status)));
+        } else if is_whole && !header.has_delete_horizon() {
+            self.batches.insert(batch(None));
+        } else {
+            self.compacted.extend(records.iter().map(identity));
+        }
+    }
+}
+
+struct Export<'a, 'b> {
+    sink: Sink<'a>,
+    problems: &'b mut Vec<String>,
+    seen: Seen,
+    report: ExportReport,
+}
+
+/// Exports the listed records. What cannot be read is skipped: see [`Truncations::outcome`].
+pub async fn export_truncated(
+    admin: &Admin,
+    list: &mut Truncations,
+    target: ExportTarget<'_>,
+) -> Result<ExportReport, AdminError> {
+    let sink = match target {
+        ExportTarget::JsonLines(out) => Sink::Lines(out),
+        ExportTarget::Topic { topic, cluster } => {
+            let cluster = cluster.unwrap_or_else(|| admin.cluster().clone());
+            Sink::Producer(Producer::open(cluster, topic.into()).await?.into())
+        }
+    };
+    let mut export = Export {
+        sink,
+        problems: &mut list.problems,
+        seen: Seen::default(),
+        report: ExportReport::default(),
+    };
+    let progress = admin.events().progress("bytes");
+    let total: i64 = list.truncations.iter().map(|it| it.bytes).sum();
+    let mut done = 0;
+    let mut unread = list.truncations.as_slice();
+    let mut pages = VecDeque::new();
+    let same_partition =
+        |a: &Truncation, b: &Truncation| (a.topic_id, a.partition) == (b.topic_id, b.partition);
+    for of_partition in Vec::from_iter(list.truncations.chunk_by(same_partition)) {
+        export.seen = Seen::default();
+        for (index, saved) in of_partition.iter().enumerate() {
+            export.seen.begin(saved, &of_partition[index + 1..]);
+            let show = |position: i64| progress.of(total as u64).set((done + position) as u64);
+            if pages.is_empty() {
+                pages.extend(first_pages(admin, unread).await?);
+                unread = &unread[pages.len()..];
+            }
+            export
+                .truncation(admin, saved, pages.pop_front().flatten(), show)
+                .await?;
+            done += saved.bytes;
+        }
+    }
+    if let Sink::Producer(producer) = &export.sink {
+        export.report.exported = producer.produced;
+    }
+    Ok(export.report)
+}
+
+async fn read_page(admin: &Admin, broker: i32, saved: &Truncation, position: i64) -> Page {
+    let request = m::ReadMirrorCutRequest {
+        cut_id: saved.id.as_str().into(),
+        position,
+        ..Default::default()
+    };
+    admin.call_own_at(NodeId(broker), &request).await
+}
+
+/// The first pages of the next truncations, at least of one, each from its first broker.
+async fn first_pages(admin: &Admin, next: &[Truncation]) -> Result<Vec<Option<Page>>, AdminError> {
+    let mut bytes = 0;
+    let fitting = next.iter().take(OVERLAP_MAX).take_while(move |saved| {
+        let has_room = bytes < READ_AHEAD_BYTES;
+        bytes = bytes.saturating_add(saved.bytes);
+        has_room
+    });
+    let pages = overlap(fitting.map(|saved| async move {
+        Ok(match saved.brokers.first() {
+            Some(broker) => Some(read_page(admin, *broker, saved, 0).await),
+            None => None,
+        })
+    }));
+    pages.await
+}
+
+impl Export<'_, '_> {
+    /// A read error is recorded as a problem and the export continues. A write error ends it.
+    async fn truncation(
+        &mut self,
+        admin: &Admin,
+        saved: &Truncation,
+        mut first_page: Option<Page>,
+        show: impl Fn(i64),
+    ) -> Result<(), AdminError> {
+        let mut position = 0;
+        let (id, mut brokers) = (&saved.id, saved.brokers.as_slice());
+        while let [broker, others @ ..] = brokers {
+            show(position);
+            let page = match first_page.take() {
+                Some(page) => page,
+                None => read_page(admin, *broker, saved, position).await,
+            };
+            let page = match page {
+                Ok(page) if !others.is_empty() && !page.batches.iter().all(is_intact) => {
+                    brokers = others;
+                    continue;
+                }
+                Ok(page) => page,
+                Err(e) => {
+                    let last = others
+                        .is_empty()
+                        .then(|| format!("Truncation {id} is incomplete: {e}"));
+                    self.problems.extend(last);
+                    brokers = others;
+                    continue;
+                }
+            };
+            for batch in &page.batches {
+                let status = Status::of(batch);
+                match decode(&batch.batch) {
+                    Ok((header, records)) => self.batch(saved, &header, status, records).await?,
+                    Err(e) => self
+                        .problems
+                        .push(format!("Truncation {id} has a corrupt batch: {e}")),
+                }
+            }
+            if page.next_position <= position {
+                break;
+            }
+            position = page.next_position;
+        }
+        match &mut self.sink {
+            Sink::Producer(producer) => producer.flush(saved).await,
+            Sink::Lines(_) => Ok(()),
+        }
+    }
+
+    async fn batch(
+        &mut self,
+        saved: &Truncation,
+        header: &BatchHeader,
+        status: Status,
+        mut records: Vec<Record>,
+    ) -> Result<(), AdminError> {
+        // A log can start inside a batch; what lies before its start was deleted.
+        records.retain(|record| record.offset >= saved.first_offset);
+        self.seen.retain_new(saved, header, status, &mut records);
+        match (&mut self.sink, status) {
+            (Sink::Producer(producer), Status::Plain | Status::Committed) => {
+                for record in records {
+                    producer.send(saved, header, record).await?;
+                }
+            }
+            (Sink::Producer(_), Status::Marker) => {}
+            (Sink::Producer(_), Status::Resent) => self.report.resent += records.len(),
+            (Sink::Producer(_), _) => self.report.left_out += records.len(),
+            (Sink::Lines(out), _) => {
+                self.report.exported += records.len();
+                let mut lines = records.iter().map(|it| line(saved, header, status, it));
+                lines
+                    .try_for_each(|line| writeln!(out, "{line}"))
+                    .and_then(|()| out.flush())
+                    .map_err(|e| AdminError::failed(format!("The export is incomplete: {e}")))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_intact(kept: &m::read_mirror_cut_response::CutBatch) -> bool {
+    BatchView::first(&kept.batch).is_ok_and(|batch| batch.check_crc().is_ok())
+}
+
+fn decode(batch: &[u8]) -> Result<(BatchHeader, Vec<Record>), RecordsError> {
+    let batch = BatchView::first(batch)?;
+    batch.check_crc()?;
+    let records: Result<_, _> = batch.records(DECOMPRESSED_BYTES_MAX_DEFAULT)?.collect();
+    Ok((batch.header, records?))
+}
+
+fn line(saved: &Truncation, header: &BatchHeader, status: Status, record: &Record) -> Value {
+    let mut line = json!({
+        "cut": saved.id.as_str(),
+        "topic": saved.topic.as_str(),
+        "partition": saved.partition,
+        "offset": record.offset,
+        "timestamp": record.timestamp,
+        "leaderEpoch": header.leader_epoch,
+        "producerId": header.has_producer_id().then_some(header.producer_id),
+        "status": status,
+    });
+    if header.is_control() {
+        line["marker"] = json!(match parse_control_record(record).map(|it| it.kind) {
+            Ok(ControlType::Commit) => "commit",
+            Ok(ControlType::Abort) => "abort",
+            Ok(ControlType::MirrorPidReset) => "producer-reset",
+            _ => "other",
+        });
+        return line;
+    }
+    put(&mut line, "key", record.key.as_ref());
+    put(&mut line, "value", record.value.as_ref());
+    let headers = record.headers.iter().map(|header| {
+        let mut pair = json!({});
+        put(&mut pair, "key", Some(&header.key));
+        put(&mut pair, "value", header.value.as_ref());
+        pair
+    });
+    line["headers"] = headers.collect();
+    line
+}
+
+/// Text and null go under `name`, other bytes under `nameBase64`.
+fn put(object: &mut Value, name: &str, bytes: Option<&Bytes>) {
+    match bytes
+        .map(|it| std::str::from_utf8(it).map_err(|_| it))
+        .transpose()
+    {
+        Ok(text) => object[name] = json!(text),
+        Err(bytes) => object[format!("{name}Base64")] = json!(BASE64_STANDARD.encode(bytes)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_that_was_compacted_before_its_salvage_is_exported_once() {
+        let [salvaged, truncated] = ["details", ""].map(|salvage| {
+            Truncation::from(m::list_mirror_cuts_response::ListedCut {
+                end_offset: 2,
+                salvage: salvage.into(),
+                ..Default::default()
+            })
+        });
+        let mut builder = tarn_records::BatchBuilder::new().last_offset_delta(1);
+        let mut seen = Seen::default();
+        seen.begin(&salvaged, std::slice::from_ref(&truncated));
+        for (saved, offset) in [(&salvaged, 0), (&truncated, 1)] {
+            builder.add_at(offset as i32, 1, None, None, &[]);
+            let batch = builder.build().unwrap();
+            let (header, mut records) = decode(&batch).unwrap();
+            seen.retain_new(saved, &header, Status::Plain, &mut records);
+            assert_eq!((records.len(), records[0].offset), (1, offset));
+        }
+    }
+
+    #[test]
+    fn null_empty_and_binary_are_told_apart() {
+        let mut object = json!({});
+        put(&mut object, "a", None);
+        put(&mut object, "b", Some(&Bytes::new()));
+        put(&mut object, "c", Some(&Bytes::from_static(&[0xff])));
+        assert_eq!(object, json!({"a": null, "b": "", "cBase64": "/w=="}));
+    }
+}

@@ -1,0 +1,145 @@
+//! Produces exported records in order, one batch at a time, with acks=all. A batch whose response
+//! is lost is sent again, so each record carries its origin in a header.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tarn_admin::{AdminError, Truncation};
+use tarn_client::{Cluster, MetadataTopics};
+use tarn_mirror_model::words::count;
+use tarn_records::{BatchBuilder, BatchHeader, Header, Record};
+use tarn_types::NodeId;
+use tarn_wire::{ErrorCode, Str};
+
+/// The header with `TOPIC:PARTITION:OFFSET:LEADER-EPOCH` of the truncated record.
+const ORIGIN_HEADER: &str = "tarn.cut.origin";
+/// A batch of several records ends before it is larger than about this.
+const BATCH_BYTES: usize = 256 << 10;
+/// How long one batch of an export is tried.
+const DELIVERY_TIME_MAX: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) struct Producer {
+    cluster: Cluster,
+    topic: Str,
+    leaders: BTreeMap<i32, NodeId>,
+    /// As they were at first, so that the records of one partition stay together.
+    partitions: i32,
+    batch: BatchBuilder,
+    /// Records that were acknowledged.
+    pub(super) produced: usize,
+}
+
+impl Producer {
+    /// The topic must exist.
+    pub(super) async fn open(cluster: Cluster, topic: Str) -> Result<Producer, AdminError> {
+        let rejected = |e| AdminError::Failed(format!("Cannot produce to topic {topic}: {e}"));
+        let leaders = leaders(&cluster, &topic).await.map_err(rejected)?;
+        Ok(Producer {
+            cluster,
+            topic,
+            partitions: leaders.len() as i32,
+            leaders,
+            batch: BatchBuilder::new(),
+            produced: 0,
+        })
+    }
+
+    /// [`Producer::flush`] must follow the last record of a truncation.
+    pub(super) async fn send(
+        &mut self,
+        saved: &Truncation,
+        header: &BatchHeader,
+        mut record: Record,
+    ) -> Result<(), AdminError> {
+        let (topic, partition) = (&saved.topic, saved.partition);
+        let origin = format!(
+            "{topic}:{partition}:{}:{}",
+            record.offset, header.leader_epoch
+        );
+        record.headers.push(Header {
+            key: ORIGIN_HEADER.into(),
+            value: Some(origin.into()),
+        });
+        let values = record.headers.iter().map(|it| &it.value);
+        let parts = values.chain([&record.key, &record.value]).flatten();
+        if self.batch.size() + parts.map(|it| it.len()).sum::<usize>() > BATCH_BYTES {
+            self.flush(saved).await?;
+        }
+        if self.batch.is_empty() {
+            // A large record may fit its topic only when it is compressed.
+            let compression = header.compression().map_err(AdminError::failed)?;
+            self.batch = BatchBuilder::new().compression(compression);
+        }
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        self.batch
+            .add(record.timestamp, key, value, &record.headers);
+        Ok(())
+    }
+
+    pub(super) async fn flush(&mut self, saved: &Truncation) -> Result<(), AdminError> {
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+        let batch = std::mem::replace(&mut self.batch, BatchBuilder::new());
+        let index = saved.partition % self.partitions;
+        let bytes = Bytes::from(batch.build().map_err(AdminError::failed)?);
+        let deadline = Instant::now() + DELIVERY_TIME_MAX;
+        while let Err(why) = self.attempt(index, &bytes).await {
+            if !why.is_retriable() || Instant::now() >= deadline {
+                return Err(AdminError::failed(format!(
+                    "Cannot produce truncation {} to {}-{index} after {} in all: {why}",
+                    saved.id,
+                    self.topic,
+                    count(self.produced, "record")
+                )));
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+            if let Ok(fresh) = leaders(&self.cluster, &self.topic).await {
+                self.leaders = fresh;
+            }
+        }
+        self.produced += batch.len();
+        Ok(())
+    }
+
+    async fn attempt(&self, index: i32, batch: &Bytes) -> Result<(), AdminError> {
+        let leader = self.leaders.get(&index).copied().unwrap_or(NodeId::NONE);
+        let key = (self.topic.clone(), index);
+        let broker = self.cluster.broker(leader).await?;
+        let mut results = broker.produce(&[(key.clone(), batch.clone())]).await?;
+        match results.remove(&key) {
+            Some(Ok(_)) => Ok(()),
+            Some(Err(error)) => Err(AdminError::Rejected {
+                code: error.code,
+                message: error.to_string(),
+                exception: None,
+            }),
+            None => Err(AdminError::Retriable(
+                "the response omits the partition".into(),
+            )),
+        }
+    }
+}
+
+/// The leader of each partition; never empty.
+async fn leaders(cluster: &Cluster, topic: &Str) -> Result<BTreeMap<i32, NodeId>, AdminError> {
+    let response = cluster
+        .metadata(&MetadataTopics::Names(vec![topic.clone()]))
+        .await?;
+    let omitted = || AdminError::failed("the metadata response omits it");
+    let found = response.topics.first().ok_or_else(omitted)?;
+    if found.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
+        return Err(AdminError::failed(format!(
+            "it does not exist. Create it on that cluster first: tarn topic create {topic}"
+        )));
+    }
+    if found.partitions.is_empty() {
+        return Err(AdminError::failed(ErrorCode(found.error_code).message()));
+    }
+    let partitions = found.partitions.iter();
+    Ok(partitions
+        .map(|it| (it.partition_index, NodeId(it.leader_id)))
+        .collect())
+}

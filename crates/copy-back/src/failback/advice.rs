@@ -1,0 +1,312 @@
+//! What the operator is told before and after a failback.
+
+use std::collections::BTreeSet;
+
+use tarn_admin::{some_of, span};
+use tarn_mirror_model::words::count;
+
+use super::report::{
+    FailbackReport, GroupOutcome, GroupTranslation, PaddingPlan, PartitionFailback,
+    PartitionOffsets, StateKind,
+};
+
+const CHANGED_OFFSETS: &str = "\
+Kafka's offsets differ from Tarn's. Before an application that ran on Tarn starts on Kafka,
+delete its Kafka Streams state directory, on every instance, and any offsets that it stores
+outside Kafka. Flink and Spark checkpoints that were taken on Tarn are not valid on Kafka: start
+those jobs without the state of their Kafka sources and sinks, from the offsets of their groups.
+Group configs, quotas and users were not compared.";
+
+const REPLACED_OFFSETS: &str = "\
+Where lost records were deleted, offsets stored before the failover are not valid either.";
+
+const KEPT_OFFSETS: &str = "\
+Start Flink jobs without the state of their Kafka sinks, which names Tarn's producers. Delete the
+Kafka Streams state directories if a changelog is among the tables that were left behind.
+Group configs, quotas and users were not compared.";
+
+const PROCESS_SKIPPED: &str = "\
+If an application must process the skipped records, rebuild its state from Kafka's log (tarn group
+reset), or give it the salvaged ones (tarn mirror truncated export --salvaged). Do not replay them
+into the same topic: Kafka would have them twice.";
+
+const EXACT_COPY: &str = "\
+For an exact copy of Tarn instead: salvage, delete the topics on Kafka before applications start
+there, and run the failback again. Kafka then loses every record that Tarn does not have.";
+
+const DELETE_LOST: &str = "\
+For an exact copy of Tarn instead, add --delete-lost-records before anything is copied.";
+
+const KEPT_IN_TABLES: &str = "\
+Lost records are not deleted from compacted topics. --reconcile-tables overwrites their keys.";
+
+impl PaddingPlan {
+    pub(super) fn cost(&self) -> String {
+        format!(
+            "Keeping the offsets takes {} on Kafka ({:.1} MB before replication, which counts \
+             toward retention.bytes), and about {} for the slowest partition.",
+            count(self.markers, "abort marker"),
+            self.bytes as f64 / 1e6,
+            span(self.seconds.max(1).saturating_mul(1_000))
+        )
+    }
+}
+
+impl FailbackReport {
+    /// What a plan says if groups will skip records.
+    pub fn skip_warning(&self) -> Option<String> {
+        (!self.skipping_groups.is_empty()).then(|| {
+            format!(
+                "these groups will skip records that only Kafka has, so their results will not \
+                 match Kafka's log: {}.\n{}",
+                some_of(&self.skipping_groups),
+                self.skip_choices()
+            )
+        })
+    }
+
+    /// The first next step if groups have skipped records.
+    pub fn skip_remedy(&self) -> Option<String> {
+        let has_skipped = self.groups.iter().any(|row| row.passes_kafka_only);
+        has_skipped.then(|| self.skip_choices())
+    }
+
+    fn skip_choices(&self) -> String {
+        let is_uncopied = !self.verified && self.sum(|row| row.copied_records) == 0;
+        match self.is_resumption_requested {
+            _ if self.is_deletion_requested => format!("{PROCESS_SKIPPED}\n{KEPT_IN_TABLES}"),
+            _ if is_uncopied && self.padding.is_none() => {
+                format!("{PROCESS_SKIPPED}\n{DELETE_LOST}")
+            }
+            // Tarn truncates its own version, so Kafka's must not be deleted.
+            true => PROCESS_SKIPPED.to_owned(),
+            false => format!("{PROCESS_SKIPPED}\n{EXACT_COPY}"),
+        }
+    }
+
+    /// The lines of a plan or a result that are about deleting lost records.
+    pub fn deletion_notes(&self) -> Vec<String> {
+        let mut deleted = 0;
+        let mut bytes = 0;
+        let mut pending = Vec::new();
+        for row in &self.partitions {
+            match row.replacement {
+                Some(replacement) if replacement.deleted => deleted += replacement.lost_records,
+                Some(replacement) => {
+                    bytes += replacement.copy_bytes;
+                    pending.push(format!(
+                        "To delete on Kafka: {}-{} below offset {}, with {} in {}-{}",
+                        row.topic,
+                        row.partition,
+                        replacement.delete_below,
+                        count(replacement.lost_records, "lost record"),
+                        replacement.lost_from,
+                        replacement.lost_to - 1
+                    ));
+                }
+                None => {}
+            }
+        }
+        let mut notes = Vec::new();
+        if deleted > 0 {
+            let records = count(deleted, "lost record");
+            notes.push(format!("Saved on Tarn and deleted on Kafka: {records}."));
+        }
+        if !pending.is_empty() {
+            notes.push(format!(
+                "Replace the log of {} on Kafka: save the lost records on Tarn, append Tarn's \
+                 whole log ({}), move the groups, and delete the old log. Every offset changes.",
+                count(pending.len(), "partition"),
+                count(bytes, "byte")
+            ));
+        }
+        if !notes.is_empty() {
+            notes.push(format!(
+                "The saved records are not replicated. Export them: tarn mirror truncated export \
+                 {} --salvaged",
+                self.mirror
+            ));
+        }
+        notes.extend(pending);
+        notes
+    }
+
+    /// The lines of a plan that are about keeping offsets.
+    pub fn padding_notes(&self) -> Vec<String> {
+        let Some(plan) = &self.padding else {
+            return Vec::new();
+        };
+        let mut notes = vec![plan.cost()];
+        let mut list = |text: &str, names: &[String]| {
+            if !names.is_empty() {
+                notes.push(format!("{text}: {}", some_of(names)));
+            }
+        };
+        list(
+            "These topics show no transactions, so these may be their first markers",
+            &plan.first_markers,
+        );
+        list(
+            "Offsets cannot be equal where Kafka has used them already, so stored positions can \
+             repeat records in",
+            &self.partitions_where(|offsets| !offsets.equal || offsets.ends_higher),
+        );
+        let too_slow = format!(
+            "The copy handles about {} a second in each partition, so it cannot catch up until \
+             the producers stop in",
+            count(plan.transactions_per_second, "transaction")
+        );
+        list(&too_slow, &plan.cannot_catch_up);
+        notes.push(
+            "Some clients deliver markers as records, such as kafka-python 2.0.2 and the Reader \
+             of kafka-go 0.4.51. Markers cannot be removed."
+                .into(),
+        );
+        notes.extend(plan.suggested_gap.map(|gap| {
+            format!(
+                "For the next failover, an offset gap of {gap} would cover ten minutes of lag at \
+                 the average rate of the busiest partition."
+            )
+        }));
+        notes
+    }
+
+    fn partitions_where(&self, applies: fn(PartitionOffsets) -> bool) -> Vec<String> {
+        let rows = self
+            .partitions
+            .iter()
+            .filter(|row| row.offsets.is_some_and(applies));
+        Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)))
+    }
+
+    /// What to do before applications start on Kafka, after a verified copy.
+    pub fn stored_offsets(&self) -> String {
+        let changed = self.partitions.iter().filter(|row| row.offsets.is_none());
+        let mut changed = Vec::from_iter(changed.map(|row| row.topic.clone()));
+        changed.dedup();
+        if self.partitions.iter().any(|row| row.replacement.is_some()) {
+            return format!("{CHANGED_OFFSETS}\n{REPLACED_OFFSETS}");
+        }
+        if self.padding.is_none() {
+            return CHANGED_OFFSETS.into();
+        }
+        if !changed.is_empty() {
+            let topics = some_of(&changed);
+            return format!("For the topics without --keep-offsets ({topics}):\n{CHANGED_OFFSETS}");
+        }
+        let result = match self.partitions_where(|offsets| !offsets.equal).is_empty() {
+            true => {
+                "Each copied record has the same offset on Kafka, so stored positions stay valid."
+            }
+            false => "No copied record has a lower offset on Kafka, so stored positions skip none.",
+        };
+        format!("{result}\n{KEPT_OFFSETS}")
+    }
+
+    fn higher_offsets_warning(&self) -> Option<String> {
+        let names = self.partitions_where(|offsets| offsets.higher_records > 0);
+        (!names.is_empty()).then(|| {
+            format!(
+                "some offsets are higher on Kafka, so stored positions can repeat records in: {}",
+                some_of(&names)
+            )
+        })
+    }
+
+    /// The sum of a figure over all partitions.
+    pub fn sum(&self, figure: fn(&PartitionFailback) -> i64) -> i64 {
+        self.partitions.iter().map(figure).sum()
+    }
+
+    /// What the operator must know about the result.
+    pub fn warnings(&self) -> Vec<String> {
+        let warning = |applies: fn(&GroupTranslation) -> bool, text: &str| {
+            let rows = self.groups.iter().filter(|it| applies(it));
+            let names = Vec::from_iter(BTreeSet::from_iter(rows.map(|it| it.group.as_str())));
+            (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
+        };
+        let expired = self.sum(|it| it.expired_offsets);
+        let duplicates = self.sum(|it| it.duplicate_records);
+        let is_reconciled = self.sum(|it| it.reconciled_keys) > 0;
+        let ahead = warning(
+            |it| it.kafka_offset > it.translated_offset,
+            "these groups had read further on Kafka than on Tarn, and the reconciled tables lack \
+             the effect of those records",
+        );
+        let warnings = [
+            (duplicates > 0).then(|| format!("Kafka has {duplicates} of the copied records twice")),
+            ahead.filter(|_| is_reconciled),
+            self.unresolved_warning(),
+            self.higher_offsets_warning(),
+            (expired > 0)
+                .then(|| format!("Tarn deleted {} before the copy", count(expired, "offset"))),
+            warning(
+                |it| it.passes_kafka_only,
+                "these groups continue after records that only Kafka has, without having read them",
+            ),
+            warning(
+                |it| !it.exact,
+                "these groups may receive some records again",
+            ),
+            warning(
+                |it| it.outcome == GroupOutcome::ShareGroup,
+                "set the start offsets of these share groups with tarn group reset",
+            ),
+        ];
+        warnings.into_iter().flatten().collect()
+    }
+
+    fn unresolved_warning(&self) -> Option<String> {
+        let rows = self.partitions.iter();
+        let rows = rows.filter(|row| row.unresolved_transactions > 0);
+        let names = Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)));
+        (!names.is_empty()).then(|| {
+            format!(
+                "transactions that were open at the failover may have ended differently on the \
+                 two clusters, so groups can miss or repeat their records in: {}",
+                some_of(&names)
+            )
+        })
+    }
+
+    /// What remains to be done after a failback that has not resumed mirroring.
+    pub fn next_steps(&self, mirror: &str) -> String {
+        let mut left_behind = self.left_behind.iter();
+        let tables = match left_behind.any(|item| item.kind == StateKind::Table) {
+            true => {
+                "To keep Tarn's values in the tables that differ, first repeat the command with \
+                 --reconcile-tables. After the next steps, Kafka's values stay.\n"
+            }
+            false => "",
+        };
+        tables.to_owned() + &self.steps_to_mirror_again(mirror)
+    }
+
+    fn steps_to_mirror_again(&self, mirror: &str) -> String {
+        if self.rebuilt.is_empty() {
+            return "Start the applications on Kafka. To mirror the topics again, repeat the \
+                    command with --resume-mirroring.\n"
+                .into();
+        }
+        format!(
+            "Start the applications on Kafka. A new topic has another ID{offsets}, so \
+             Tarn must mirror it from the start:\n  \
+             1. Delete these topics on Tarn: tarn topic delete {topics}\n  \
+             2. If Kafka is a new cluster: tarn mirror delete {mirror}, then tarn mirror create \
+             {mirror} --source {} with its former configs\n  \
+             3. tarn mirror add {mirror} {topics}\n{others}",
+            self.target,
+            topics = self.rebuilt.join(" "),
+            offsets = if self.padding.is_some() {
+                ""
+            } else {
+                " and other offsets"
+            },
+            others = match self.topics.len() > self.rebuilt.len() {
+                true =>
+                    "To mirror the other topics again, fail them back with --resume-mirroring.\n",
+                false => "",
+            }
+        )
+    }
+}

@@ -1,0 +1,368 @@
+//! The progress of one partition. It is stored on Tarn, as the metadata of a committed offset.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use tarn_mirror_model::failback::{COPYING_PRODUCERS, RECONCILING_PRODUCERS};
+use tarn_wire::{Str, Uuid};
+
+use super::alignment::Alignment;
+use super::kafka_offset::KafkaOffset;
+use super::slots::Slots;
+use crate::copy::intent::{Intent, Position};
+
+/// With more, a checkpoint would exceed the default of `offset.metadata.max.bytes`.
+pub(super) const TRANSLATIONS_MAX: usize = 256;
+
+/// A new producer ID for the records that reconcile a table.
+pub(super) fn reconciling_producer_id() -> i64 {
+    (RECONCILING_PRODUCERS << 32) | i64::from(tarn_records::crc32c(&Uuid::random().0))
+}
+
+pub(super) fn is_reconciling(producer_id: i64) -> bool {
+    producer_id >> 32 == RECONCILING_PRODUCERS
+}
+
+/// Identifies a group's offset on Tarn in [`Checkpoint::translated`].
+pub(super) fn translation_id(group: &str, offset: i64) -> u32 {
+    tarn_records::crc32c(format!("{offset}:{group}").as_bytes())
+}
+
+/// A producer ID that every run derives alike. Brokers allocate IDs from 0 up, and never reach
+/// these: the upper half is "tarn" in ASCII.
+pub(super) fn producer_id(target: u32, failed_over_at_ms: i64) -> i64 {
+    let identity = format!("{target}:{failed_over_at_ms}");
+    (COPYING_PRODUCERS << 32) | i64::from(tarn_records::crc32c(identity.as_bytes()))
+}
+
+/// Committed records that only Kafka has, and the range of offsets that contains them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KafkaOnly {
+    pub(super) records: i64,
+    pub(super) from: KafkaOffset,
+    pub(super) to: KafkaOffset,
+}
+
+impl KafkaOnly {
+    pub(super) fn add(&mut self, header: &tarn_records::BatchHeader) {
+        if self.records == 0 {
+            self.from = KafkaOffset::reported(header.base_offset);
+        }
+        self.records += i64::from(header.record_count);
+        self.to = KafkaOffset::reported(header.next_offset());
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum ReplacementStage {
+    Planned,
+    /// The lost records are saved, and no group on Kafka was left at the end of the old log.
+    Copying,
+    Deleted,
+}
+
+/// A copy of Tarn's whole log, after which Kafka's old log is deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Replacement {
+    pub(super) stage: ReplacementStage,
+    /// The records of the old log that the failover has lost.
+    pub(super) lost: KafkaOnly,
+    pub(super) old_end: KafkaOffset,
+    /// The copy has every mirrored record from this offset on.
+    pub(super) complete_from: i64,
+    /// The size of Tarn's committed batches when it was planned.
+    pub(super) bytes: i64,
+}
+
+/// The progress of a copy that keeps offsets.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Kept {
+    pub(super) slots: Slots,
+    pub(super) alignment: Alignment,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Checkpoint {
+    /// A checksum of both clusters, the topic on Kafka and the failover offset. It is inverted for
+    /// a replacement, so that an earlier release compares the logs and stops.
+    pub(super) target: u32,
+    pub(super) failed_over_at_ms: i64,
+    pub(super) producer_id: i64,
+    pub(super) sequence: i32,
+    /// Both logs have the same bytes below this offset.
+    pub(super) start: i64,
+    /// The offset on Tarn at which the copy has begun. It is below `start` if it includes
+    /// transactions that span the failover. Stored from format level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) origin: Option<i64>,
+    /// Every committed record before it has been read back from Kafka, or has `expired`.
+    pub(super) next: Position,
+    /// The number of records that have been read back.
+    pub(super) records: i64,
+    /// Offsets that Tarn deleted before they were copied.
+    pub(super) expired: i64,
+    /// The offset on Kafka of the first copied record, and the one after the last.
+    pub(super) copy: Option<(KafkaOffset, KafkaOffset)>,
+    /// Kafka's log has been read up to this offset.
+    pub(super) kafka_next: KafkaOffset,
+    pub(super) kafka_only: KafkaOnly,
+    pub(super) intent: Option<Intent>,
+    /// The topic is being added to the mirror again.
+    pub(super) is_resuming: bool,
+    /// Kafka's log end when the copy was first complete. What others write after it is newer than
+    /// everything on Tarn.
+    #[serde(default)]
+    pub(super) returned_at: Option<KafkaOffset>,
+    /// The keys of a table whose values differ, if it was compared.
+    #[serde(default)]
+    pub(super) differing_keys: Option<i64>,
+    /// The records that were written to reconcile a table.
+    #[serde(default)]
+    pub(super) reconciled_keys: i64,
+    /// Copied records that Kafka has appended a second time.
+    #[serde(default)]
+    pub(super) duplicates: i64,
+    /// The group offsets that have been translated, and are not committed on Kafka again.
+    #[serde(default)]
+    pub(super) translated: BTreeSet<u32>,
+    /// Set if the copy has kept offsets from its first record on. Stored from format level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) kept: Option<Kept>,
+    /// Stored from format level 5. `kafka_only` then has only what follows the old log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) replacement: Option<Replacement>,
+}
+
+impl Checkpoint {
+    /// The valid checkpoints among committed offsets. A missing one is rebuilt from both logs.
+    pub(super) fn parse_all<K: Ord>(offsets: BTreeMap<K, (i64, Str)>) -> BTreeMap<K, Checkpoint> {
+        let parse =
+            |(key, (_, text)): (K, (i64, Str))| Some((key, serde_json::from_str(&text).ok()?));
+        offsets.into_iter().filter_map(parse).collect()
+    }
+
+    /// The offset and the metadata to commit. A truncation would rewrite an offset above `start`.
+    pub(super) fn to_commit(&self) -> (i64, Str) {
+        let offset = match self.is_resuming {
+            true => self.start,
+            false => self.next.offset,
+        };
+        (offset, serde_json::json!(self).to_string().into())
+    }
+
+    /// The target of an ordinary copy of this partition.
+    pub(super) fn plain_target(&self) -> u32 {
+        match self.replacement {
+            Some(_) => !self.target,
+            None => self.target,
+        }
+    }
+
+    pub(super) fn replacement_in(&self, stage: ReplacementStage) -> Option<Replacement> {
+        self.replacement
+            .filter(|replacement| replacement.stage == stage)
+    }
+
+    /// Whether the offset is in a log that a replacement deletes.
+    pub(super) fn is_in_old_log(&self, offset: KafkaOffset) -> bool {
+        self.replacement
+            .is_some_and(|replacement| offset < replacement.old_end)
+    }
+
+    /// Turns the checkpoint of a partition without a copy into that of a replacement from `origin`.
+    pub(super) fn restart_as(&mut self, replacement: Replacement) {
+        self.target = !self.plain_target();
+        self.replacement = Some(replacement);
+        self.kafka_next = replacement.old_end;
+        self.kafka_only = KafkaOnly::default();
+        self.next = Position {
+            offset: self.origin.unwrap_or(0),
+            epoch: -1,
+        };
+    }
+
+    /// Continues at Tarn's log start offset, which has passed the copy.
+    pub(super) fn skip_to(&mut self, offset: i64) {
+        if let Some(replacement) = &mut self.replacement
+            && self.next.offset < self.start
+        {
+            replacement.complete_from = replacement.complete_from.max(offset.min(self.start));
+        }
+        self.next = Position { offset, epoch: -1 };
+    }
+
+    /// The furthest position that the checkpoint mentions.
+    pub(super) fn furthest(&self) -> Position {
+        self.intent.map_or(self.next, |it| it.end)
+    }
+
+    /// Whether Kafka's log must be padded to reach this offset of Tarn.
+    pub(super) fn needs_padding(&self, offset: i64) -> bool {
+        self.kept.is_some() && self.kafka_next.get() < offset
+    }
+
+    /// Whether a position in the copy means the same on both clusters.
+    pub(super) fn is_aligned_at(&self, offset: i64) -> bool {
+        self.kept
+            .is_some_and(|kept| offset >= kept.alignment.equal_from)
+    }
+
+    /// Records that Kafka has the batch `copied` at `base_offset`.
+    pub(super) fn advance(&mut self, copied: Intent, base_offset: KafkaOffset) {
+        self.kafka_next = base_offset + i64::from(copied.records);
+        let first = self.copy.map_or(base_offset, |it| it.0);
+        self.copy = Some((first, self.kafka_next));
+        self.sequence = copied.next_sequence(self.sequence);
+        self.records += i64::from(copied.records);
+        (self.next, self.intent) = (copied.end, None);
+    }
+
+    /// How many records before the end of the copy a batch with this sequence number began, if it
+    /// is one that has been copied.
+    pub(super) fn records_since(&self, base_sequence: i32) -> Option<i64> {
+        let distance = i64::from(self.sequence.wrapping_sub(base_sequence) & i32::MAX);
+        (1..=self.records).contains(&distance).then_some(distance)
+    }
+
+    /// Records that Kafka has appended a batch again. It now expects the sequence after that batch.
+    pub(super) fn skip_duplicate(&mut self, header: &tarn_records::BatchHeader) {
+        let records = i64::from(header.last_offset_delta) + 1;
+        self.duplicates += records;
+        if let Some(kept) = &mut self.kept {
+            let base = KafkaOffset::reported(header.base_offset);
+            kept.alignment.add_higher(records, base);
+        }
+        self.sequence = header.last_sequence().wrapping_add(1) & i32::MAX;
+        let end = KafkaOffset::reported(header.next_offset());
+        self.copy = self.copy.map(|(first, _)| (first, end));
+    }
+
+    /// The offset on Kafka for a consumer that has passed a record written since the failover,
+    /// and has at most `unread` copied records left. Also whether it is exact, provided that
+    /// `unread` is.
+    pub(super) fn translate(&self, unread: u64) -> (KafkaOffset, bool) {
+        let unread = i64::try_from(unread).unwrap_or(i64::MAX);
+        match self.copy {
+            // Tarn has removed everything that the consumer read.
+            None => (self.returned_at.unwrap_or(self.kafka_next), true),
+            Some((_, end)) if unread == 0 => (end, true),
+            Some((first, _)) if unread >= self.records => (first, true),
+            // Other writers can only have moved a record to a higher offset.
+            Some((first, end)) => (
+                first + self.records - unread,
+                end.since(first) == self.records,
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_admin::failback_state::returned_offset;
+
+    use super::*;
+
+    /// As a release stores it: 10 records from offset 100 on, copied to offset 120.
+    const STORED: &str = r#"{"target":1,"failedOverAtMs":2,"producerId":3,"sequence":10,
+        "start":100,"next":{"offset":112,"epoch":4},"records":10,"expired":0,"copy":[120,130],
+        "kafkaNext":130,"kafkaOnly":{"records":20,"from":100,"to":120},"intent":null,
+        "isResuming":false}"#;
+
+    fn on_kafka(offset: i64) -> KafkaOffset {
+        KafkaOffset::reported(offset)
+    }
+
+    fn stored() -> Checkpoint {
+        let offsets = [(0, (112, STORED.into())), (1, (0, "{}".into()))];
+        let mut parsed = Checkpoint::parse_all(offsets.into());
+        assert_eq!(parsed.len(), 1);
+        parsed.remove(&0).unwrap()
+    }
+
+    /// Another ID would make a newer tool copy everything again after a checkpoint has expired.
+    #[test]
+    fn the_producer_id_never_changes() {
+        assert_eq!(producer_id(1, 2), 0x7461_726e_7f04_6f09);
+    }
+
+    #[test]
+    fn a_group_that_read_new_records_continues_after_those_that_only_kafka_has() {
+        let mut state = stored();
+        assert_eq!(state.translate(10), (on_kafka(120), true));
+        assert_eq!(state.translate(9), (on_kafka(121), true));
+        assert_eq!(state.translate(0), (on_kafka(130), true));
+        (state.copy, state.records, state.returned_at) = (None, 0, Some(on_kafka(120)));
+        assert_eq!(state.translate(0), (on_kafka(120), true));
+    }
+
+    #[test]
+    fn the_largest_checkpoint_fits_the_metadata_of_an_offset() {
+        let mut state = stored();
+        state.translated = (0..TRANSLATIONS_MAX as u32).map(|n| u32::MAX - n).collect();
+        state.kept = Some(Kept::default());
+        // Each of its 27 numbers may have 19 digits.
+        assert!(state.to_commit().1.len() + 27 * 19 + 100 < 4096);
+        state.kept = None;
+        state.replacement = Some(replacement());
+        assert!(state.to_commit().1.len() + 27 * 19 + 100 < 4096);
+    }
+
+    fn replacement() -> Replacement {
+        Replacement {
+            stage: ReplacementStage::Copying,
+            lost: stored().kafka_only,
+            old_end: on_kafka(120),
+            complete_from: 0,
+            bytes: 0,
+        }
+    }
+
+    #[test]
+    fn a_salvage_reads_where_the_lost_records_end() {
+        for (returned_at, replacement, later_records, expected) in [
+            (None, None, 0, None),
+            (None, Some(replacement()), 0, None),
+            (Some(130), None, 0, Some(130)),
+            (Some(130), Some(replacement()), 0, Some(120)),
+            (Some(130), Some(replacement()), 1, Some(130)),
+        ] {
+            let mut state = stored();
+            state.returned_at = returned_at.map(on_kafka);
+            state.replacement = replacement;
+            state.kafka_only.records = later_records;
+            let (_, metadata) = state.to_commit();
+            assert_eq!(returned_offset(&metadata), expected, "{metadata}");
+        }
+    }
+
+    #[test]
+    fn a_replacement_notes_the_mirrored_records_that_expire_before_their_copy() {
+        for (next, log_start, complete_from) in [(0, 40, 40), (99, 105, 100), (100, 105, 0)] {
+            let mut state = stored();
+            state.origin = Some(next);
+            state.restart_as(replacement());
+            state.skip_to(log_start);
+            assert_eq!(state.replacement.unwrap().complete_from, complete_from);
+            assert_eq!((state.target, state.plain_target()), (!1, 1));
+        }
+    }
+
+    #[test]
+    fn foreign_records_inside_the_copy_make_an_offset_too_low() {
+        let mut state = stored();
+        let intent = Intent {
+            end: Position {
+                offset: 117,
+                epoch: 4,
+            },
+            records: 5,
+            digest: 0,
+        };
+        state.advance(intent, on_kafka(133));
+        assert_eq!(state.translate(4), (on_kafka(131), false));
+        assert_eq!(state.translate(0), (on_kafka(138), true));
+    }
+}

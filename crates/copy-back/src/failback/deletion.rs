@@ -1,0 +1,231 @@
+//! Decides whether a failback may replace a partition's log on Kafka, and delete the old one. Pure.
+//!
+//! Guards M-42.
+
+use std::ops::Range;
+
+use tarn_types::TimeMs;
+
+use super::checkpoint::{Checkpoint, Replacement};
+use super::kafka_offset::KafkaOffset;
+use crate::copy::batches::TopicRules;
+
+/// Why Kafka's log must stay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Objection {
+    #[error("an earlier run has failed it back without this option")]
+    AlreadyCopied,
+    #[error("it keeps its offsets, which this option would change")]
+    KeepsOffsets,
+    #[error("its cleanup.policy is not delete on both clusters")]
+    Compacted,
+    #[error("Kafka's LogAppendTime would replace the timestamps of its whole log")]
+    ReplacesTimestamps,
+    #[error("an open transaction on Tarn hides which records are lost; let it end")]
+    OpenTransaction,
+    #[error(
+        "Kafka has older records than Tarn, below offset {0}; let them expire, or delete them there"
+    )]
+    OlderRecords(i64),
+    #[error("the salvage does not have all of its lost records")]
+    NotSaved,
+    #[error("Kafka does not have the whole copy")]
+    IncompleteCopy,
+}
+
+/// What a salvage has saved of a partition.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Saved {
+    pub(super) offsets: Range<i64>,
+    pub(super) records: i64,
+}
+
+/// Whether to replace a log. `is_provisional`: not all outcomes of transactions are known.
+pub(super) fn needs_replacement(
+    state: &Checkpoint,
+    rules: &TopicRules,
+    is_provisional: bool,
+) -> Result<bool, Objection> {
+    // A table is reconciled instead.
+    if rules.is_table || state.replacement.is_some() {
+        return Ok(false);
+    }
+    // What applications have written since a failback is not lost.
+    let copied_at = state.copy.map(|(first, _)| first).or(state.returned_at);
+    let has_lost = state.kafka_only.records > 0
+        && copied_at.is_none_or(|offset| state.kafka_only.from < offset);
+    if is_provisional {
+        Err(Objection::OpenTransaction)
+    } else if !has_lost {
+        Ok(false)
+    } else if copied_at.is_some() || state.intent.is_some() {
+        Err(Objection::AlreadyCopied)
+    } else if rules.keeps_offsets {
+        Err(Objection::KeepsOffsets)
+    } else if rules.is_compacted {
+        Err(Objection::Compacted)
+    } else if !rules.keeps_timestamps {
+        Err(Objection::ReplacesTimestamps)
+    } else {
+        Ok(true)
+    }
+}
+
+/// Whether Kafka's `retention.ms` allows it to delete a batch. Retention removes whole segments,
+/// and those of the two clusters differ, so Kafka usually has expired records that Tarn lacks.
+pub(super) fn is_expired(max_timestamp: i64, retention_ms: Option<i64>, now: TimeMs) -> bool {
+    let limit_ms = retention_ms.filter(|limit_ms| *limit_ms >= 0);
+    max_timestamp >= 0 && limit_ms.is_some_and(|limit_ms| now.0 - max_timestamp > limit_ms)
+}
+
+impl Replacement {
+    /// Fails unless each committed record from `kafka_start` on is either on Tarn or salvaged.
+    pub(super) fn check_covered(
+        &self,
+        kafka_start: KafkaOffset,
+        saved: &Saved,
+    ) -> Result<(), Objection> {
+        if kafka_start < KafkaOffset::shared(self.complete_from) {
+            return Err(Objection::OlderRecords(self.complete_from));
+        }
+        let is_saved = saved.records >= self.lost.records
+            && saved.offsets.start <= self.lost.from.get()
+            && saved.offsets.end >= self.lost.to.get();
+        match is_saved || kafka_start >= self.lost.to {
+            true => Ok(()),
+            false => Err(Objection::NotSaved),
+        }
+    }
+
+    /// The offset to which Kafka's log start may move.
+    pub(super) fn deletion(
+        &self,
+        kafka_start: KafkaOffset,
+        saved: &Saved,
+        has_whole_copy: bool,
+    ) -> Result<KafkaOffset, Objection> {
+        self.check_covered(kafka_start, saved)?;
+        match has_whole_copy {
+            true => Ok(self.old_end),
+            false => Err(Objection::IncompleteCopy),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::checkpoint::ReplacementStage;
+    use super::Objection::*;
+    use super::*;
+    use crate::copy::intent::Intent;
+
+    /// The failover was at offset 100, and has lost 8 records.
+    const UNCOPIED: &str = r#"{"target":1,"failedOverAtMs":2,"producerId":3,"sequence":0,
+        "start":100,"next":{"offset":100,"epoch":-1},"records":0,"expired":0,"copy":null,
+        "kafkaNext":111,"kafkaOnly":{"records":8,"from":100,"to":110},"intent":null,
+        "isResuming":false}"#;
+    const RULES: TopicRules = TopicRules {
+        max_batch_bytes: 1,
+        merged_bytes_max: None,
+        keeps_timestamps: true,
+        keeps_compression: true,
+        is_compacted: false,
+        is_table: false,
+        keeps_offsets: false,
+    };
+
+    type Change = fn(&mut Checkpoint, &mut TopicRules);
+
+    fn at(offset: i64) -> KafkaOffset {
+        KafkaOffset::reported(offset)
+    }
+
+    fn uncopied() -> Checkpoint {
+        serde_json::from_str(UNCOPIED).unwrap()
+    }
+
+    fn replacement() -> Replacement {
+        Replacement {
+            stage: ReplacementStage::Copying,
+            lost: uncopied().kafka_only,
+            old_end: at(111),
+            complete_from: 20,
+            bytes: 0,
+        }
+    }
+
+    fn intent() -> Intent {
+        Intent {
+            end: uncopied().next,
+            records: 1,
+            digest: 0,
+        }
+    }
+
+    #[test]
+    fn only_a_log_with_lost_records_and_without_a_copy_is_replaced() {
+        #[rustfmt::skip]
+        let cases: [(Change, _); 12] = [
+            (|_, _| (), Ok(true)),
+            (|state, _| state.kafka_only.records = 0, Ok(false)),
+            (|state, _| state.replacement = Some(replacement()), Ok(false)),
+            (|state, _| state.returned_at = Some(at(100)), Ok(false)),
+            (|state, _| state.copy = Some((at(90), at(100))), Ok(false)),
+            (|state, _| state.returned_at = Some(at(111)), Err(AlreadyCopied)),
+            (|state, _| state.copy = Some((at(111), at(112))), Err(AlreadyCopied)),
+            (|state, _| state.intent = Some(intent()), Err(AlreadyCopied)),
+            (|_, rules| rules.is_table = true, Ok(false)),
+            (|_, rules| rules.is_compacted = true, Err(Compacted)),
+            (|_, rules| rules.keeps_offsets = true, Err(KeepsOffsets)),
+            (|_, rules| rules.keeps_timestamps = false, Err(ReplacesTimestamps)),
+        ];
+        for (index, (change, expected)) in cases.into_iter().enumerate() {
+            let mut state = uncopied();
+            let mut rules = RULES;
+            change(&mut state, &mut rules);
+            assert_eq!(
+                needs_replacement(&state, &rules, false),
+                expected,
+                "{index}"
+            );
+        }
+        assert_eq!(
+            needs_replacement(&uncopied(), &RULES, true),
+            Err(OpenTransaction)
+        );
+    }
+
+    #[test]
+    fn a_batch_expires_only_by_a_known_timestamp_and_a_known_limit() {
+        for (max_timestamp, retention_ms, expected) in [
+            (899, Some(100), true),
+            (900, Some(100), false),
+            (i64::MAX, Some(0), false),
+            (-1, Some(100), false),
+            (1, Some(-1), false),
+            (1, None, false),
+        ] {
+            let decision = is_expired(max_timestamp, retention_ms, TimeMs(1_000));
+            assert_eq!(decision, expected, "{max_timestamp} {retention_ms:?}");
+        }
+    }
+
+    #[test]
+    fn a_failback_deletes_only_what_is_copied_or_salvaged() {
+        for (kafka_start, offsets, records, has_whole_copy, expected) in [
+            (20, 100..110, 8, true, Ok(111)),
+            (50, 90..111, 9, true, Ok(111)),
+            (19, 100..110, 8, true, Err(OlderRecords(20))),
+            (20, 101..110, 8, true, Err(NotSaved)),
+            (20, 100..109, 8, true, Err(NotSaved)),
+            (20, 100..110, 7, true, Err(NotSaved)),
+            (109, 0..0, 0, true, Err(NotSaved)),
+            (110, 0..0, 0, true, Ok(111)),
+            (20, 100..110, 8, false, Err(IncompleteCopy)),
+        ] {
+            let saved = Saved { offsets, records };
+            let decision = replacement().deletion(at(kafka_start), &saved, has_whole_copy);
+            assert_eq!(decision, expected.map(at), "{kafka_start} {saved:?}");
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The run's registration with Tarn. A run writes to Kafka only while it is the latest one of the
+//! failover that it was planned for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tarn_admin::brokers::{Brokers, Result, Retry};
+use tarn_admin::failback_marks::FailbackMarks;
+use tarn_admin::{Admin, AdminError};
+use tarn_metadata::failback::FailbackPhase;
+use tarn_mirror_model::failback::FailbackAction;
+use tarn_types::now_ms;
+use tarn_wire::messages::FailbackMirrorTopicsRequest;
+use tarn_wire::{Str, Uuid};
+
+/// A confirmation that took longer is repeated, because the process may have been suspended.
+const CONFIRMATION_AGE_MAX_MS: i64 = 2_000;
+/// How long a failed run tries to learn whether it was fenced.
+const EXPLANATION_LIMIT: Duration = Duration::from_secs(5);
+
+/// A topic that has failed over, or is in no mirror.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Candidate {
+    pub(super) is_member: bool,
+    pub(super) phase: FailbackPhase,
+    pub(super) tombstone_hold_ms: i64,
+    keeps_offsets: bool,
+}
+
+pub(super) struct Fence {
+    admin: Admin,
+    mirror: Str,
+    run: Uuid,
+    /// The choice that the run stores when it begins.
+    keep_offsets: Option<bool>,
+    retry_limit: Duration,
+    /// `None` if the broker does not support FailbackMirrorTopics.
+    planned_at_offset: Option<i64>,
+    /// As they were when the run was planned.
+    candidates: BTreeMap<Str, Candidate>,
+}
+
+impl Fence {
+    /// Reads the state of the mirror's failbacks. Must precede everything else that a plan reads.
+    pub(super) async fn plan(
+        admin: &Admin,
+        tarn: &Brokers,
+        mirror: &str,
+        keep_offsets: Option<bool>,
+    ) -> Result<Fence> {
+        let mut fence = Fence {
+            admin: admin.through(tarn.with_own_connections().cluster),
+            mirror: mirror.into(),
+            run: Uuid::random(),
+            keep_offsets,
+            retry_limit: tarn.retry_limit,
+            planned_at_offset: None,
+            candidates: BTreeMap::new(),
+        };
+        let request = fence.request(FailbackAction::Describe, &[]);
+        let response = match tarn.retrying(|| admin.call_own(&request)).await {
+            Err(AdminError::Unsupported(_)) => return Ok(fence),
+            response => response?,
+        };
+        if response.lacks_alter {
+            admin.events().warn(format!(
+                "Without ALTER on mirror {mirror}, this run copies but is not recorded as \
+                 finished: Kafka's new records count as a split brain, and standby listeners stay \
+                 open. To record it, repeat the command with that permission"
+            ));
+        }
+        fence.planned_at_offset = Some(response.metadata_offset);
+        for topic in response.topics {
+            let unknown = || AdminError::failed("The failback is in a phase of a later release");
+            let candidate = Candidate {
+                is_member: topic.is_member,
+                phase: FailbackPhase::from_code(topic.phase).ok_or_else(unknown)?,
+                tombstone_hold_ms: topic.tombstone_hold_ms,
+                keeps_offsets: topic.keeps_offsets,
+            };
+            fence.candidates.insert(topic.name.detach(), candidate);
+        }
+        Ok(fence)
+    }
+
+    /// Whether the brokers store the state of failbacks.
+    pub(super) fn is_supported(&self) -> bool {
+        self.planned_at_offset.is_some()
+    }
+
+    /// The topics on Tarn that are in no mirror.
+    pub(super) fn unmirrored_topics(&self) -> impl Iterator<Item = &str> {
+        let candidates = self.candidates.iter();
+        candidates.filter_map(|(name, topic)| (!topic.is_member).then_some(name.as_str()))
+    }
+
+    pub(super) fn candidate(&self, topic: &str) -> Candidate {
+        self.candidates.get(topic).copied().unwrap_or_default()
+    }
+
+    /// The choice of this run, or else the stored one.
+    pub(super) fn keeps_offsets(&self, topic: &str) -> bool {
+        self.keep_offsets
+            .unwrap_or(self.candidate(topic).keeps_offsets)
+    }
+
+    /// Fails if the run is fenced. Whatever was read from Tarn before the call belongs to the
+    /// failover that the run was planned for.
+    pub(super) async fn confirm(&self, topics: &[Str]) -> Result<()> {
+        self.step(FailbackAction::Confirm, topics).await
+    }
+
+    /// Performs an action, and fails if the run is fenced.
+    pub(super) async fn step(&self, action: FailbackAction, topics: &[Str]) -> Result<()> {
+        self.step_with(action, topics, FailbackMarks::default())
+            .await
+    }
+
+    /// A begin stores the options of `marks`, and a finish its differences.
+    pub(super) async fn step_with(
+        &self,
+        action: FailbackAction,
+        topics: &[Str],
+        marks: FailbackMarks,
+    ) -> Result<()> {
+        let mut retry = Retry::new(self.retry_limit);
+        loop {
+            // The wall clock, because the monotonic one stops while a machine sleeps.
+            let sent_ms = now_ms();
+            let error = match self.send(action, topics, marks).await {
+                Ok(Some(reason)) => return Err(fenced(&reason)),
+                Ok(None) if now_ms() - sent_ms <= CONFIRMATION_AGE_MAX_MS => return Ok(()),
+                Ok(None) if action != FailbackAction::Confirm => return Ok(()),
+                Ok(None) => AdminError::Retriable("Tarn responds too slowly".into()),
+                Err(error) => error,
+            };
+            retry.after(error).await?;
+        }
+    }
+
+    /// Replaces an error that may be a consequence of being fenced.
+    pub(super) async fn explain(&self, error: AdminError, topics: &[Str]) -> AdminError {
+        let confirmation = self.send(FailbackAction::Confirm, topics, FailbackMarks::default());
+        match tokio::time::timeout(EXPLANATION_LIMIT, confirmation).await {
+            Ok(Ok(Some(reason))) => fenced(&reason),
+            _ => error,
+        }
+    }
+
+    /// Returns why the run is fenced, if it is.
+    async fn send(
+        &self,
+        action: FailbackAction,
+        topics: &[Str],
+        marks: FailbackMarks,
+    ) -> Result<Option<String>> {
+        if self.is_supported() {
+            let request = FailbackMirrorTopicsRequest {
+                options: marks.options,
+                differences: marks.differences,
+                ..self.request(action, topics)
+            };
+            match self.admin.call_own(&request).await {
+                // A broker that a rolling upgrade has not reached yet.
+                Err(AdminError::Unsupported(_)) if action == FailbackAction::Confirm => {}
+                response => return Ok(response?.fenced_because.map(|reason| reason.to_string())),
+            }
+        }
+        let rows = self.admin.describe(Some(&self.mirror)).await?.rows;
+        let mirrored = rows.iter().filter(|row| !row.is_removed());
+        let mirrored = BTreeSet::from_iter(mirrored.map(|row| row.topic.as_str()));
+        let topic = topics.iter().find(|it| mirrored.contains(it.as_str()));
+        Ok(topic.map(|topic| format!("topic {topic} is being mirrored")))
+    }
+
+    fn request(&self, action: FailbackAction, topics: &[Str]) -> FailbackMirrorTopicsRequest {
+        FailbackMirrorTopicsRequest {
+            mirror_name: self.mirror.clone(),
+            action: action as i8,
+            run_id: self.run,
+            topics: topics.to_vec(),
+            planned_at_offset: self.planned_at_offset.unwrap_or(-1),
+            keep_offsets: self.keep_offsets.map_or(-1, i8::from),
+            ..Default::default()
+        }
+    }
+}
+
+fn fenced(reason: &str) -> AdminError {
+    AdminError::NotReached(format!(
+        "This run of the failback has stopped, because {reason}. Check tarn mirror status before \
+         you run the command again"
+    ))
+}

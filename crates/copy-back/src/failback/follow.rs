@@ -1,0 +1,245 @@
+//! Copies until Tarn's producers and consumers have stopped.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_admin::{AdminError, Events, POLL, PartitionRow};
+use tarn_client::{PartitionEnd, Undrained, text_cut};
+use tarn_mirror_model::failback::FailbackAction;
+use tarn_wire::Str;
+
+use super::fence::Fence;
+use super::lanes::{Lanes, Meter};
+use crate::copy::groups::Groups;
+
+/// After this time beyond the quiet period, a warning says what the command is waiting for.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
+/// How long the owner of an open transaction is looked up.
+const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often Kafka's groups are listed during the copy.
+const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The ends of Tarn's logs before the survey. If they stay, the survey counts as quiet time.
+pub(super) struct PlannedEnds {
+    keys: Vec<Key>,
+    ends: Vec<PartitionEnd>,
+    listed_at: Instant,
+}
+
+impl PlannedEnds {
+    pub(super) async fn list(tarn: &Brokers, rows: &[PartitionRow]) -> Option<PlannedEnds> {
+        let removed = rows.iter().filter(|row| row.is_removed());
+        let keys = Vec::from_iter(removed.map(|row| (Str::from(&row.topic), row.partition)));
+        if keys.is_empty() {
+            return None;
+        }
+        let ends = tarn.list_ends(&keys).await.ok()?;
+        Some(PlannedEnds {
+            keys,
+            ends,
+            listed_at: Instant::now(),
+        })
+    }
+}
+
+pub(super) struct Follow<'a> {
+    pub(super) tarn: &'a Brokers,
+    pub(super) kafka: &'a Brokers,
+    pub(super) fence: &'a Fence,
+    pub(super) topics: &'a [Str],
+    pub(super) lanes: &'a Lanes,
+    pub(super) groups: &'a Groups,
+    pub(super) events: &'a Events,
+    pub(super) quiet_period: Duration,
+    pub(super) planned_ends: Option<&'a PlannedEnds>,
+    /// When the survey had read Kafka's logs to their ends.
+    pub(super) surveyed_at: Instant,
+    /// What keeps the copy from ending.
+    pub(super) waiting_for: &'a parking_lot::Mutex<String>,
+}
+
+impl Follow<'_> {
+    /// `will_write` makes it check Kafka as for a copy, even if there is nothing to copy.
+    pub(super) async fn run(&self, will_write: bool) -> Result<()> {
+        let meter = Arc::new(Meter {
+            progress: self.events.progress("offsets copied and verified").logged(),
+            done: 0.into(),
+        });
+        let keys = Vec::from_iter(self.lanes.map(|_| ()).await.into_keys());
+        let (mut last, mut moved_at) = match self.planned_ends {
+            Some(planned) if planned.keys == keys => (planned.ends.clone(), planned.listed_at),
+            _ => (self.tarn.ends(&keys).await?, Instant::now()),
+        };
+        let mut moved = None;
+        let (mut has_copied, mut explain_at) = (false, None);
+        let mut groups_checked_at = Instant::now();
+        loop {
+            self.fence.confirm(self.topics).await?;
+            let listed_at = Instant::now();
+            let ends = self.tarn.ends(&keys).await?;
+            if let Some(at) = (0..keys.len()).find(|at| ends[*at].has_moved(&last[*at])) {
+                (moved_at, moved) = (Instant::now(), Some(label(&keys[at])));
+            }
+            let remaining = self.set_ends(&keys, &ends).await;
+            if remaining > 0 || (will_write && !has_copied) {
+                let done = meter.done.load(Ordering::Relaxed);
+                meter.progress.of(done + remaining).set(done);
+                if !has_copied {
+                    self.before_first_write(&meter).await?;
+                    groups_checked_at = Instant::now();
+                } else if groups_checked_at.elapsed() >= GROUP_CHECK_INTERVAL {
+                    self.await_groups_on_kafka().await?;
+                    groups_checked_at = Instant::now();
+                }
+                has_copied = true;
+                self.copy(&meter).await?;
+            }
+            let is_quiet = listed_at >= moved_at + self.quiet_period;
+            let reason = match (first_undrained(&keys, &ends), &moved) {
+                (_, Some(name)) if !is_quiet => format!("producers to stop writing to {name}"),
+                (Some((key, end)), _) => self.explain(key, end).await,
+                _ if !is_quiet => "the quiet period".into(),
+                _ => match self.active_group().await? {
+                    Some(group) => format!("the consumers of group {group} to stop"),
+                    None if has_copied => return self.lanes.check_only_writer().await,
+                    None => return Ok(()),
+                },
+            };
+            let due = Instant::now() + self.quiet_period + EXPLAIN_AFTER;
+            if explain_at
+                .get_or_insert(Some(due))
+                .take_if(|at| *at <= listed_at)
+                .is_some()
+            {
+                self.events.warn(format!(
+                    "waiting for {reason} on Tarn. Stop the applications on Tarn now; the copy \
+                     ends once they have stopped"
+                ));
+            }
+            self.wait_for(&meter, format!("{reason} on Tarn"));
+            last = ends;
+            if remaining == 0 {
+                tokio::time::sleep(POLL.min(self.quiet_period.max(POLL / 4))).await;
+            }
+        }
+    }
+
+    /// Whether Tarn has appended anything that is not copied.
+    pub(super) async fn has_new_records(&self) -> Result<bool> {
+        let copied = self.lanes.map(|it| it.state.next.offset).await;
+        let keys = Vec::from_iter(copied.keys().cloned());
+        let ends = self.tarn.ends(&keys).await?;
+        Ok(copied
+            .into_values()
+            .zip(ends)
+            .any(|(next, end)| next < end.end()))
+    }
+
+    fn wait_for(&self, meter: &Meter, what: String) {
+        meter.progress.detail(format!("(waiting for {what})"));
+        *self.waiting_for.lock() = what;
+    }
+
+    /// Returns the number of offsets to copy. A partition that lacks only a gap or its padding
+    /// counts as one.
+    async fn set_ends(&self, keys: &[Key], ends: &[PartitionEnd]) -> u64 {
+        let remaining = self.lanes.map(|it| {
+            it.end = keys
+                .binary_search(&it.key)
+                .map_or(it.end, |at| ends[at].last_stable);
+            let offsets = it.used_offsets(it.state.next.offset..it.end);
+            offsets.unsigned_abs().max(it.is_behind().into())
+        });
+        remaining.await.into_values().sum()
+    }
+
+    async fn before_first_write(&self, meter: &Meter) -> Result<()> {
+        self.wait_for(meter, "the quiet period on Kafka".into());
+        self.await_idle_kafka().await?;
+        self.fence.step(FailbackAction::Copy, self.topics).await?;
+        let clusters = (self.tarn, self.kafka);
+        self.groups.lower_to_log_end(clusters, self.lanes).await
+    }
+
+    /// Fails if applications still use the topics on Kafka.
+    pub(super) async fn await_idle_kafka(&self) -> Result<()> {
+        tokio::time::sleep(self.quiet_period.saturating_sub(self.surveyed_at.elapsed())).await;
+        self.lanes.check_only_writer().await?;
+        self.await_groups_on_kafka().await
+    }
+
+    /// Waits until the groups that must move have no members on Kafka, which would receive the
+    /// copy. A Kafka that has just started lists their former members for a session timeout.
+    pub(super) async fn await_groups_on_kafka(&self) -> Result<()> {
+        let (began, mut has_warned) = (Instant::now(), false);
+        loop {
+            let clusters = (self.tarn, self.kafka);
+            let active = self.groups.active_on_kafka(clusters, self.lanes).await?;
+            if active.is_empty() {
+                return Ok(());
+            }
+            let names = active.join(", ");
+            if began.elapsed() >= self.kafka.retry_limit {
+                return Err(AdminError::NotReached(format!(
+                    "These groups have members on Kafka, which would process the copied records \
+                     again: {names}. Stop them and run the command again"
+                )));
+            }
+            let what = format!("the members of these groups to leave Kafka: {names}");
+            if !has_warned {
+                self.events.warn(format!("waiting for {what}"));
+                has_warned = true;
+            }
+            *self.waiting_for.lock() = what;
+            tokio::time::sleep(GROUP_CHECK_INTERVAL / 2).await;
+        }
+    }
+
+    async fn copy(&self, meter: &Arc<Meter>) -> Result<()> {
+        self.lanes.check_only_writer().await?;
+        *self.waiting_for.lock() = "the copy".into();
+        meter.progress.detail("");
+        let copy = self.lanes.each(|mut lane| {
+            let meter = meter.clone();
+            async move { lane.copy(&meter).await }
+        });
+        copy.await.map(drop)
+    }
+
+    /// What to wait for in a partition that is not drained.
+    async fn explain(&self, key: &Key, end: &PartitionEnd) -> String {
+        let partition = label(key);
+        if matches!(end.undrained(), Some(Undrained::Unreplicated)) {
+            return format!("the replication of {partition} ({})", end.replication());
+        }
+        match tokio::time::timeout(LOOKUP_WAIT_MAX, self.transactional_id(key)).await {
+            Ok(Some(id)) => {
+                let id = text_cut(&id);
+                format!("the open transaction of {partition} (transactional id {id:?})")
+            }
+            _ => format!("the open transaction of {partition}"),
+        }
+    }
+
+    async fn transactional_id(&self, key: &Key) -> Option<Str> {
+        let producers = self.tarn.open_producers(key).await.ok()?;
+        let listed = self.tarn.transaction_of(producers.first()?.producer_id);
+        Some(listed.await.ok()??.transactional_id)
+    }
+
+    async fn active_group(&self) -> Result<Option<String>> {
+        let active = self.groups.read(self.tarn, &|it| it.has_members).await?;
+        Ok(active.first().map(|it| it.0.id.to_string()))
+    }
+}
+
+fn first_undrained<'a>(
+    keys: &'a [Key],
+    ends: &'a [PartitionEnd],
+) -> Option<(&'a Key, &'a PartitionEnd)> {
+    keys.iter()
+        .zip(ends)
+        .find(|(_, end)| end.undrained().is_some())
+}

@@ -1,0 +1,345 @@
+//! Translates the offsets of groups from Tarn to Kafka.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tarn_admin::brokers::{Brokers, Group, Key, Offsets, Result};
+use tarn_admin::overlap::{OVERLAP_MAX, overlap};
+use tarn_client::Bound;
+use tarn_wire::Str;
+
+use super::checkpoint::{Checkpoint, TRANSLATIONS_MAX, translation_id};
+use super::fence::Fence;
+use super::kafka_offset::KafkaOffset;
+use super::lanes::{Lane, Lanes};
+use super::report::{GroupOutcome, GroupTranslation};
+use super::spanning::Spanning;
+use crate::copy::groups::{Groups, commit_unless_active, read};
+
+/// By partition and offset on Tarn: the offset on Kafka, and whether it is exact.
+type Translated = BTreeMap<(Key, i64), (KafkaOffset, bool)>;
+
+impl Groups {
+    /// The groups that have members on Kafka and must move there: those that have read records
+    /// that are copied, or may still do so.
+    pub(super) async fn active_on_kafka(
+        &self,
+        (tarn, kafka): (&Brokers, &Brokers),
+        lanes: &Lanes,
+    ) -> Result<Vec<String>> {
+        let on_kafka = kafka.groups().await?.into_iter();
+        let active = BTreeSet::from_iter(on_kafka.filter(|it| it.has_members).map(|it| it.id));
+        if active.is_empty() {
+            return Ok(Vec::new());
+        }
+        let groups = self.read(tarn, &|group| active.contains(&group.id)).await?;
+        let keys = groups
+            .iter()
+            .flat_map(|(_, offsets)| offsets.keys().cloned());
+        let keys = Arc::new(BTreeSet::from_iter(keys));
+        let first_new = lanes.each(|lane| {
+            let keys = keys.clone();
+            async move { first_new_offsets(&lane, &keys).await }
+        });
+        let first_new = BTreeMap::from_iter(first_new.await?.into_iter().flatten());
+        let translated = lanes.map(|it| it.state.translated.clone()).await;
+        let mut names = Vec::new();
+        for (group, offsets) in groups {
+            let must_move = |(key, (offset, _)): (&Key, &(i64, Str))| {
+                let id = translation_id(&group.id, *offset);
+                let has_moved = translated.get(key).is_some_and(|ids| ids.contains(&id));
+                *offset > first_new.get(key).copied().unwrap_or(0) && !has_moved
+            };
+            if group.has_members || offsets.iter().any(must_move) {
+                names.push(group.id.to_string());
+            }
+        }
+        let replaced = lanes.replacing().await;
+        for (group, _) in readers(kafka, &replaced, &|group| group.has_members).await? {
+            names.push(group.id.to_string());
+        }
+        names.sort();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// The groups that have not read the records that only Kafka has, and will continue after them
+    /// because they have read records that are copied, or may still do so.
+    pub(super) async fn skipping(
+        &self,
+        (tarn, kafka): (&Brokers, &Brokers),
+        lanes: &Lanes,
+    ) -> Result<Vec<String>> {
+        let states = lanes.map(|partition| (partition.state.clone(), partition.spanning.clone()));
+        let mut states = states.await;
+        states.retain(|_, (state, _)| state.kafka_only.records > 0);
+        if states.is_empty() {
+            return Ok(Vec::new());
+        }
+        let keys = Arc::new(BTreeSet::from_iter(states.keys().cloned()));
+        let first_new = lanes.each(|lane| {
+            let keys = keys.clone();
+            async move { first_new_offsets(&lane, &keys).await }
+        });
+        let first_new = BTreeMap::from_iter(first_new.await?.into_iter().flatten());
+        let groups = self.read(tarn, &|group| !group.is_share_group).await?;
+        let groups = overlap(groups.into_iter().map(|(group, offsets)| async move {
+            let on_kafka = kafka.committed(&group.id).await?;
+            Ok((group, offsets, on_kafka))
+        }));
+        let mut names = Vec::new();
+        for (group, offsets, on_kafka) in groups.await? {
+            let skips = |(key, (offset, _)): (&Key, &(i64, Str))| {
+                let Some((state, spanning)) = states.get(key) else {
+                    return false;
+                };
+                let has_moved = state
+                    .translated
+                    .contains(&translation_id(&group.id, *offset));
+                let will_move = group.has_members || (*offset > first_new[key] && !has_moved);
+                let before = on_kafka
+                    .get(key)
+                    .map(|(offset, _)| KafkaOffset::reported(*offset));
+                will_move && spanning.passes(state.kafka_only, before, state.kafka_only.to)
+            };
+            if offsets.iter().any(skips) {
+                names.push(group.id.to_string());
+            }
+        }
+        Ok(names)
+    }
+
+    /// Lowers offsets that are beyond the end of Kafka's log, where a crash can leave them. They
+    /// would point into the copy, past its first records.
+    pub(super) async fn lower_to_log_end(
+        &self,
+        (tarn, kafka): (&Brokers, &Brokers),
+        lanes: &Lanes,
+    ) -> Result<()> {
+        let keys = Vec::from_iter(lanes.map(|_| ()).await.into_keys());
+        let groups = self.read(tarn, &|it| !it.is_share_group).await?;
+        if groups.is_empty() {
+            return Ok(());
+        }
+        let committed = overlap(groups.into_iter().map(|(group, _)| async move {
+            let offsets = kafka.committed(&group.id).await?;
+            Ok((group, offsets))
+        }));
+        let committed = committed.await?;
+        let ends = kafka.offsets(&keys, Bound::HighWatermark).await?;
+        let ends = BTreeMap::from_iter(keys.into_iter().zip(ends));
+        let lowered = committed.into_iter().filter_map(|(group, offsets)| {
+            let mut lowered = Offsets::new();
+            for (key, (offset, _)) in offsets {
+                let end = ends.get(&key).filter(|end| offset > **end);
+                lowered.extend(end.map(|end| (key, (*end, Str::EMPTY))));
+            }
+            (!lowered.is_empty()).then_some((group, lowered))
+        });
+        // Members reset an offset that is out of range themselves.
+        let commits = overlap(lowered.map(|(group, offsets)| async move {
+            commit_unless_active(kafka, &group.id, &offsets).await
+        }));
+        commits.await.map(drop)
+    }
+
+    /// Commits the translated offsets on Kafka. Unless lost records are deleted, an offset there
+    /// never moves backward: a consumer that is further has read the records in between from Kafka.
+    /// Each offset on Tarn is translated once, so a later run does not undo a reset on Kafka.
+    pub(super) async fn translate(
+        &self,
+        (tarn, kafka): (&Brokers, &Brokers),
+        lanes: &Lanes,
+        fence: &Fence,
+    ) -> Result<Vec<GroupTranslation>> {
+        let mut groups = self.read(tarn, &|_| true).await?;
+        let replaced = lanes.replacing().await;
+        add_readers(&mut groups, kafka, &replaced).await?;
+        let may_rewind = !replaced.is_empty();
+        let mut wanted: BTreeMap<Key, Vec<i64>> = BTreeMap::new();
+        for (key, (offset, _)) in groups.iter().flat_map(|it| &it.1) {
+            wanted.entry(key.clone()).or_default().push(*offset);
+        }
+        let wanted = Arc::new(wanted);
+        let translated = lanes.each(|lane| {
+            let wanted = wanted.clone();
+            async move { translate_lane(&lane, &wanted).await }
+        });
+        let translated = Translated::from_iter(translated.await?.into_iter().flatten());
+        let states = lanes.map(|partition| (partition.state.clone(), partition.spanning.clone()));
+        let states = states.await;
+        let mut rows = Vec::new();
+        for groups in groups.chunks(OVERLAP_MAX) {
+            fence.confirm(&self.topics).await?;
+            let applied = overlap(groups.iter().map(|(group, offsets)| {
+                apply(
+                    kafka,
+                    group,
+                    offsets.clone(),
+                    &translated,
+                    &states,
+                    may_rewind,
+                )
+            }));
+            rows.extend(applied.await?.into_iter().flatten());
+        }
+        remember(&rows, lanes).await;
+        Ok(rows)
+    }
+}
+
+/// The `wanted` groups on Kafka, mirrored or not, with their offsets in the `replaced` partitions.
+pub(super) async fn readers(
+    kafka: &Brokers,
+    replaced: &BTreeMap<Key, Checkpoint>,
+    wanted: &(dyn Fn(&Group) -> bool + Sync),
+) -> Result<Vec<(Group, Offsets)>> {
+    if replaced.is_empty() {
+        return Ok(Vec::new());
+    }
+    read(kafka, wanted, &|key| replaced.contains_key(key)).await
+}
+
+/// Adds the offsets that only Kafka has in logs that will be deleted, as offsets on Tarn.
+async fn add_readers(
+    groups: &mut Vec<(Group, Offsets)>,
+    kafka: &Brokers,
+    replaced: &BTreeMap<Key, Checkpoint>,
+) -> Result<()> {
+    for (group, mut offsets) in readers(kafka, replaced, &|_| true).await? {
+        // A share group is never moved, so none of its offsets is a translated one.
+        offsets.retain(|key, (offset, _)| {
+            group.is_share_group || replaced[key].is_in_old_log(KafkaOffset::reported(*offset))
+        });
+        for (key, (offset, _)) in &mut offsets {
+            *offset = replaced[key].start.min(*offset);
+        }
+        match groups.binary_search_by(|(known, _)| known.id.cmp(&group.id)) {
+            Ok(index) => {
+                let (_, on_tarn) = &mut groups[index];
+                offsets.append(on_tarn);
+                *on_tarn = offsets;
+            }
+            Err(index) => groups.insert(index, (group, offsets)),
+        }
+    }
+    Ok(())
+}
+
+/// Whether a group that is further on Kafka than on Tarn must go back. If its results are deleted
+/// as lost records, it has to process their input again.
+fn is_rewound(state: &Checkpoint, on_kafka: KafkaOffset) -> bool {
+    let copied_at = state.copy.map(|(first, _)| first).or(state.returned_at);
+    state.kafka_only.records == 0 && copied_at.is_some_and(|offset| on_kafka <= offset)
+}
+
+/// Puts the offsets that are now on Kafka into the checkpoints, as far as they fit.
+async fn remember(rows: &[GroupTranslation], lanes: &Lanes) {
+    use GroupOutcome::{Committed, Unchanged};
+    let mut ids: BTreeMap<Key, BTreeSet<u32>> = BTreeMap::new();
+    for row in rows {
+        let key = (Str::from(&row.topic), row.partition);
+        let ids = ids.entry(key).or_default();
+        if matches!(row.outcome, Committed | Unchanged) && ids.len() < TRANSLATIONS_MAX {
+            ids.insert(translation_id(&row.group, row.tarn_offset));
+        }
+    }
+    let store = lanes.map(|it| it.state.translated = ids.remove(&it.key).unwrap_or_default());
+    store.await;
+}
+
+/// For each of `keys`, the offset beyond which a consumer has read a record that is copied.
+async fn first_new_offsets(lane: &Lane, keys: &BTreeSet<Key>) -> Result<Vec<(Key, i64)>> {
+    let partitions = lane.partitions.iter().filter(|it| keys.contains(&it.key));
+    let offsets = overlap(partitions.map(|partition| async move {
+        let offset = match partition.spanning.first_copied() {
+            Some(offset) => offset,
+            None => partition.first_new_offset(&lane.tarn).await?,
+        };
+        Ok((partition.key.clone(), offset))
+    }));
+    offsets.await
+}
+
+async fn translate_lane(lane: &Lane, wanted: &BTreeMap<Key, Vec<i64>>) -> Result<Translated> {
+    let log_starts = lane.kafka.offsets(&lane.keys(), Bound::LogStart).await?;
+    let offsets_of = |key: &Key| wanted.get(key).map_or(&[][..], Vec::as_slice);
+    let results = overlap(
+        lane.partitions
+            .iter()
+            .map(|partition| partition.translate(offsets_of(&partition.key), &lane.tarn)),
+    );
+    let results = results.await?;
+    let mut translated = Translated::new();
+    for ((partition, log_start), results) in lane.partitions.iter().zip(log_starts).zip(results) {
+        let offsets = offsets_of(&partition.key);
+        for (offset, (result, is_exact)) in offsets.iter().zip(results) {
+            // Below the log start, auto.offset.reset could move a consumer to the end.
+            let result = (result.max(KafkaOffset::reported(log_start)), is_exact);
+            translated.insert((partition.key.clone(), *offset), result);
+        }
+    }
+    Ok(translated)
+}
+
+async fn apply(
+    kafka: &Brokers,
+    group: &Group,
+    offsets: Offsets,
+    translated: &Translated,
+    states: &BTreeMap<Key, (Checkpoint, Spanning)>,
+    may_rewind: bool,
+) -> Result<Vec<GroupTranslation>> {
+    let current = match group.is_share_group {
+        true => Offsets::new(),
+        false => kafka.committed(&group.id).await?,
+    };
+    let (mut rows, mut commits) = (Vec::new(), Offsets::new());
+    for (key, (offset, metadata)) in offsets {
+        let omitted = || kafka.omitted(&key);
+        let (target, exact) = *translated.get(&(key.clone(), offset)).ok_or_else(omitted)?;
+        let before = current
+            .get(&key)
+            .map(|(offset, _)| KafkaOffset::reported(*offset));
+        let (state, spanning) = &states[&key];
+        let id = translation_id(&group.id, offset);
+        let has_moved = state.translated.contains(&id);
+        let stays = |before: KafkaOffset| {
+            let is_further = before > target && !(may_rewind && is_rewound(state, before));
+            (before == target || is_further || has_moved) && !state.is_in_old_log(before)
+        };
+        let (outcome, position) = match before {
+            _ if group.is_share_group => (GroupOutcome::ShareGroup, target),
+            Some(before) if stays(before) => (GroupOutcome::Unchanged, before),
+            _ => (GroupOutcome::Committed, target),
+        };
+        rows.push(GroupTranslation {
+            group: group.id.to_string(),
+            topic: key.0.to_string(),
+            partition: key.1,
+            tarn_offset: offset,
+            kafka_offset: position.get(),
+            translated_offset: target.get(),
+            exact,
+            passes_kafka_only: spanning.passes(state.kafka_only, before, position),
+            outcome,
+        });
+        if outcome == GroupOutcome::Committed {
+            // Metadata can refer to other records by their offsets, so it does not move.
+            let metadata = if target.get() == offset {
+                metadata
+            } else {
+                Str::EMPTY
+            };
+            commits.insert(key, (target.get(), metadata));
+        }
+    }
+    if !commit_unless_active(kafka, &group.id, &commits).await? {
+        for row in &mut rows {
+            if row.outcome == GroupOutcome::Committed {
+                row.outcome = GroupOutcome::ActiveOnKafka;
+            }
+        }
+    }
+    Ok(rows)
+}

@@ -1,0 +1,232 @@
+//! The copy loop. Partitions are divided among lanes, each a task with its own connections.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tarn_admin::brokers::{Brokers, Key, Result, Retry};
+use tarn_admin::{AdminError, Progress};
+use tarn_wire::Str;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::task::JoinSet;
+
+use super::checkpoint::{Checkpoint, ReplacementStage};
+use super::connections::Connections;
+use super::copier::{Copier, FETCH_PARTITIONS, select};
+use super::fence::Fence;
+use super::partition::Partition;
+
+/// Each lane holds a few fetch responses at most, so this bounds the memory.
+const LANES: usize = 6;
+/// If no partition has more to copy, one round is tried before more connections are opened.
+const SMALL_OFFSETS_MAX: i64 = 100;
+
+/// The progress bar, which counts offsets of Tarn.
+pub(super) struct Meter {
+    pub(super) progress: Progress,
+    pub(super) done: AtomicU64,
+}
+
+pub(super) struct Lane {
+    pub(super) tarn: Brokers,
+    pub(super) kafka: Brokers,
+    /// The group that holds the checkpoints.
+    group: Str,
+    fence: Arc<Fence>,
+    pub(super) partitions: Vec<Partition>,
+}
+
+pub(super) struct Lanes(Vec<Arc<Mutex<Lane>>>);
+
+impl Lanes {
+    pub(super) fn new(
+        mut partitions: Vec<Partition>,
+        tarn: &Brokers,
+        kafka: &Brokers,
+        group: &Str,
+        fence: &Arc<Fence>,
+    ) -> Lanes {
+        let mut lanes = Vec::from_iter((0..LANES).map(|_| Lane {
+            tarn: tarn.with_own_connections(),
+            kafka: kafka.with_own_connections(),
+            group: group.clone(),
+            fence: fence.clone(),
+            partitions: Vec::new(),
+        }));
+        partitions.sort_by_key(|it| it.state.next.offset - it.end);
+        // Every connection keeps a buffer, so a lane uses as few of Kafka's brokers as it can.
+        let mut by_leader: BTreeMap<_, Vec<Partition>> = BTreeMap::new();
+        for it in partitions {
+            let leader = kafka.leader(&it.key).ok();
+            by_leader.entry(leader).or_default().push(it);
+        }
+        let each = LANES.div_ceil(by_leader.len().max(1));
+        for (leader, led) in by_leader.into_values().enumerate() {
+            for (index, partition) in led.into_iter().enumerate() {
+                let lane = (leader * each + index % each) % LANES;
+                lanes[lane].partitions.push(partition);
+            }
+        }
+        lanes.retain(|it| !it.partitions.is_empty());
+        for lane in &mut lanes {
+            lane.partitions.sort_by(|a, b| a.key.cmp(&b.key));
+        }
+        Lanes(lanes.into_iter().map(Mutex::new).map(Arc::new).collect())
+    }
+
+    /// Runs `step` on all lanes in parallel. The first error stops the others.
+    pub(super) async fn each<T: Send + 'static, F>(
+        &self,
+        step: impl Fn(OwnedMutexGuard<Lane>) -> F,
+    ) -> Result<Vec<T>>
+    where
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let (mut tasks, mut results) = (JoinSet::new(), Vec::new());
+        for lane in &self.0 {
+            tasks.spawn(step(lane.clone().lock_owned().await));
+        }
+        while let Some(result) = tasks.join_next().await {
+            results.push(result.map_err(AdminError::failed)??);
+        }
+        Ok(results)
+    }
+
+    /// Fails if another producer has written to Kafka since the survey.
+    pub(super) async fn check_only_writer(&self) -> Result<()> {
+        let check = self.each(|mut lane| async move {
+            lane.read_new().await?;
+            lane.check_only_writer()
+        });
+        check.await.map(drop)
+    }
+
+    pub(super) async fn is_behind(&self) -> bool {
+        let is_behind = self.map(|partition| partition.is_behind()).await;
+        is_behind.into_values().any(|is_behind| is_behind)
+    }
+
+    /// The checkpoints of the partitions whose old log is still to be deleted.
+    pub(super) async fn replacing(&self) -> BTreeMap<Key, Checkpoint> {
+        let states = self.map(|partition| {
+            let stage = partition.state.replacement?.stage;
+            (stage != ReplacementStage::Deleted).then(|| partition.state.clone())
+        });
+        let states = states.await.into_iter();
+        states
+            .filter_map(|(key, state)| Some((key, state?)))
+            .collect()
+    }
+
+    /// Stores the checkpoints of all partitions.
+    pub(super) async fn save(&self) -> Result<()> {
+        let save = self.each(|mut lane| async move {
+            let checkpoint = |it: &Partition| (it.key.clone(), it.state.to_commit());
+            let checkpoints = lane.partitions.iter().map(checkpoint).collect();
+            let (copier, _) = lane.split();
+            copier.store(&checkpoints).await
+        });
+        save.await.map(drop)
+    }
+
+    /// Applies `see` to every partition.
+    pub(super) async fn map<T>(
+        &self,
+        mut see: impl FnMut(&mut Partition) -> T,
+    ) -> BTreeMap<Key, T> {
+        let mut results = BTreeMap::new();
+        for lane in &self.0 {
+            for partition in &mut lane.lock().await.partitions {
+                results.insert(partition.key.clone(), see(partition));
+            }
+        }
+        results
+    }
+}
+
+impl Lane {
+    /// Its connections and its partitions.
+    pub(super) fn split(&mut self) -> (Copier<'_>, Vec<&mut Partition>) {
+        let copier = Copier {
+            tarn: &self.tarn,
+            kafka: &self.kafka,
+            group: &self.group,
+            fence: &self.fence,
+        };
+        (copier, self.partitions.iter_mut().collect())
+    }
+
+    pub(super) fn keys(&self) -> Vec<Key> {
+        self.partitions.iter().map(|it| it.key.clone()).collect()
+    }
+
+    /// Reads what Kafka has appended to any partition.
+    pub(super) async fn read_new(&mut self) -> Result<()> {
+        let ends = self.kafka.replicated_ends(&self.keys()).await?;
+        let (copier, mut partitions) = self.split();
+        let moved = select(&mut partitions, |index, partition| {
+            ends[index] != partition.state.kafka_next.get()
+        });
+        copier.read_back(moved).await
+    }
+
+    pub(super) fn check_only_writer(&self) -> Result<()> {
+        let mut partitions = self.partitions.iter();
+        partitions.try_for_each(Partition::check_only_writer)
+    }
+
+    /// Copies each partition up to its `end`.
+    pub(super) async fn copy(&mut self, meter: &Meter) -> Result<()> {
+        self.check_only_writer()?;
+        let (copier, mut partitions) = self.split();
+        let mut in_doubt = select(&mut partitions, |_, partition| {
+            partition.state.intent.is_some()
+        });
+        copier.settle(&mut in_doubt).await?;
+        let mut retry = Retry::new(copier.kafka.retry_limit);
+        let mut connections = Connections::new(copier);
+        let mut is_small = partitions.iter().all(|partition| {
+            partition.used_offsets(partition.state.next.offset..partition.end) <= SMALL_OFFSETS_MAX
+        });
+        loop {
+            partitions.retain(|partition| partition.is_behind());
+            let Some(behind) = partitions.chunks_mut(FETCH_PARTITIONS).next() else {
+                return Ok(());
+            };
+            let before = sum_of_offsets(behind);
+            let before_on_kafka = sum_on_kafka(behind);
+            let is_single = is_small || connections.is_single();
+            let outcome = match is_small {
+                true => copier.round(behind).await,
+                false => connections.round(behind).await,
+            };
+            // The time for retries begins once nothing advances and fewer connections cannot help.
+            if outcome.is_ok() || !is_single || sum_on_kafka(behind) != before_on_kafka {
+                retry = Retry::new(copier.kafka.retry_limit);
+            }
+            if let Err(error) = outcome {
+                retry.after(error).await?;
+                copier.kafka.refresh().await;
+                copier.settle(behind).await?;
+            }
+            is_small &= !behind.iter().any(|partition| partition.is_behind());
+            let advance = sum_of_offsets(behind).wrapping_sub(before);
+            let done = meter.done.fetch_add(advance, Ordering::Relaxed);
+            meter.progress.set(done + advance);
+        }
+    }
+}
+
+fn sum_on_kafka(partitions: &[&mut Partition]) -> i64 {
+    let offsets = partitions
+        .iter()
+        .map(|partition| partition.state.kafka_next.get());
+    offsets.fold(0, i64::wrapping_add)
+}
+
+fn sum_of_offsets(partitions: &[&mut Partition]) -> u64 {
+    let offsets = partitions
+        .iter()
+        .map(|partition| partition.used_offsets(0..partition.state.next.offset));
+    offsets.fold(0, u64::wrapping_add_signed)
+}

@@ -1,0 +1,527 @@
+//! Plans a failback: selects its topics, checks its preconditions and surveys both clusters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use tarn_admin::brokers::{Brokers, Key, OPEN_TRANSACTION_REMEDY, Result, Retry, label};
+use tarn_admin::failback_state::checkpoint_group;
+use tarn_admin::{Admin, AdminError, MirrorRow, PartitionRow, Topics, format_level};
+use tarn_client::{Cluster, text_cut};
+use tarn_metadata::PARTIAL_FAILURE_FORMAT;
+use tarn_metadata::failback::FailbackPhase;
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::exclusions::Exclusions;
+use tarn_mirror_model::state::MirrorState;
+use tarn_wire::Str;
+
+use super::FailbackOptions;
+use super::acls::AclDifferences;
+use super::checkpoint::Checkpoint;
+use super::fence::Fence;
+use super::follow::PlannedEnds;
+use super::keeping;
+use super::lanes::Lanes;
+use super::markers::check_markers_allowed;
+use super::partition::{OtherWriter, Partition};
+use super::replace::Replace;
+use super::report::{FailbackReport, PaddingPlan};
+use super::state::{self, StatePlanner};
+use super::survey::{self, Known};
+use super::tables;
+use crate::copy::groups::Groups;
+use crate::copy::target::{self, Comparison, Topic};
+
+/// A failback that is planned, and has changed nothing until it runs.
+pub struct Failback<'a> {
+    pub(super) admin: &'a Admin,
+    pub(super) mirror: MirrorRow,
+    pub(super) options: FailbackOptions,
+    pub(super) tarn: Brokers,
+    pub(super) fence: Arc<Fence>,
+    /// Everything but the partitions and the tables.
+    pub(super) report: FailbackReport,
+    /// The checkpoints of topics that an interrupted run has added to the mirror.
+    pub(super) resuming: BTreeMap<Key, Checkpoint>,
+    /// An interrupted run may have left its consent to truncate.
+    pub(super) may_have_consent: bool,
+    pub(super) planned_ends: Option<PlannedEnds>,
+    /// `None` if no topic has failed over.
+    pub(super) copy: Option<Transfer>,
+}
+
+pub(super) struct Transfer {
+    pub(super) kafka: Brokers,
+    /// Sorted.
+    pub(super) topics: Vec<Str>,
+    pub(super) groups: Groups,
+    comparison: Comparison,
+    pub(super) known: Arc<Known>,
+    pub(super) lanes: Lanes,
+    /// The partitions that Kafka does not have yet.
+    pub(super) absent: Vec<Partition>,
+    /// The changes to make on Kafka.
+    pub(super) acls: AclDifferences,
+    pub(super) surveyed_at: Instant,
+}
+
+/// Compares the topics that have failed over with Kafka. Changes nothing.
+pub async fn plan<'a>(
+    admin: &'a Admin,
+    mirror: &str,
+    topics: &Topics,
+    options: FailbackOptions,
+) -> Result<Failback<'a>> {
+    if !admin.is_tarn() {
+        return Err(AdminError::Unsupported("a failback"));
+    }
+    let row = admin.list(Some(mirror)).await?.remove(0);
+    let tarn = Brokers::new(
+        "Tarn",
+        admin.cluster().with_leader_view(),
+        vec![],
+        options.retry_limit,
+    );
+    tarn.retrying(|| admin.check_listeners_for_failback(mirror))
+        .await?;
+    let fence = Fence::plan(admin, &tarn, mirror, options.keep_offsets).await?;
+    let (rows, has_new_topics) = select(admin, mirror, topics, &fence, &options).await?;
+    let mut report = FailbackReport {
+        mirror: mirror.to_owned(),
+        target: (options.bootstrap.clone()).unwrap_or_else(|| row.source_bootstrap.clone()),
+        is_resumption_requested: options.resume_mirroring,
+        is_deletion_requested: options.delete_lost_records,
+        ..FailbackReport::default()
+    };
+    let removed = rows.iter().filter(|it| it.is_removed());
+    report.topics = Vec::from_iter(BTreeSet::from_iter(removed.map(|it| it.topic.clone())));
+    let mut resuming = checkpoints(&tarn, mirror).await?;
+    resuming.retain(|_, it| it.is_resuming);
+    let may_have_consent = !resuming.is_empty();
+    let mut resumed = BTreeSet::new();
+    for rows in rows.chunk_by(|a, b| a.topic == b.topic) {
+        let (row, name) = (&rows[0], Str::from(&rows[0].topic));
+        let is_marked = resuming
+            .range((name.clone(), 0)..=(name.clone(), i32::MAX))
+            .next();
+        if is_marked.is_some() && row.desired_state == Some(MirrorState::Mirroring) {
+            report.resuming.push(row.topic.clone());
+            resumed.insert(name);
+        } else if !row.is_removed() {
+            report.unchanged.push(row.topic.clone());
+        }
+    }
+    resuming.retain(|key, _| resumed.contains(&key.0));
+    let mut failback = Failback {
+        admin,
+        mirror: row,
+        planned_ends: PlannedEnds::list(&tarn, &rows).await,
+        options,
+        tarn,
+        fence: Arc::new(fence),
+        report,
+        resuming,
+        may_have_consent,
+        copy: None,
+    };
+    if !failback.report.topics.is_empty() || has_new_topics {
+        let kafka = failback.plan_topics(topics).await?;
+        if !failback.report.topics.is_empty() {
+            failback.plan_copy(kafka).await?;
+        }
+    }
+    Ok(failback)
+}
+
+/// The partitions of the selected mirror topics, and whether other topics are selected too.
+async fn select(
+    admin: &Admin,
+    mirror: &str,
+    topics: &Topics,
+    fence: &Fence,
+    options: &FailbackOptions,
+) -> Result<(Vec<PartitionRow>, bool)> {
+    if !options.copy_new_topics {
+        return Ok((admin.partitions_of(mirror, topics).await?, false));
+    }
+    if !fence.is_supported() {
+        return Err(AdminError::Unsupported("--copy-new-topics"));
+    }
+    let mut rows = admin.describe(Some(mirror)).await?.rows;
+    let members = rows.iter().map(|row| row.topic.as_str());
+    let known = members.chain(fence.unmirrored_topics());
+    let chosen = topics.choose(known, admin.events())?;
+    rows.retain(|row| chosen.contains(&row.topic));
+    let mut unmirrored = fence.unmirrored_topics();
+    Ok((rows, unmirrored.any(|name| chosen.contains(name))))
+}
+
+/// Adds the owner of the partition's open transaction, if it has one, and the remedy.
+async fn explain_open_transaction(error: AdminError, kafka: &Brokers, key: &Key) -> AdminError {
+    let producers = kafka.open_producers(key).await.unwrap_or_default();
+    let Some(producer) = producers.first() else {
+        return error;
+    };
+    let owner = match kafka.transaction_of(producer.producer_id).await {
+        Ok(Some(listed)) => format!(
+            "Its transactional id {:?} is in state {}",
+            text_cut(&listed.transactional_id),
+            text_cut(&listed.transaction_state)
+        ),
+        _ => "No coordinator shows its transactional id".into(),
+    };
+    AdminError::Precondition(format!("{error}. {owner}.\n{OPEN_TRANSACTION_REMEDY}"))
+}
+
+fn check_format(known: &Known, option: &str) -> Result<()> {
+    if known.format_level < PARTIAL_FAILURE_FORMAT {
+        return Err(AdminError::Precondition(format!(
+            "{option} needs tarn.format.version {PARTIAL_FAILURE_FORMAT}. Finalize the upgrade of \
+             Tarn first"
+        )));
+    }
+    Ok(())
+}
+
+pub(super) async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, Checkpoint>> {
+    let offsets = tarn.committed(&checkpoint_group(mirror)).await?;
+    Ok(Checkpoint::parse_all(offsets))
+}
+
+impl Failback<'_> {
+    fn brokers(&self, name: &'static str, cluster: Cluster) -> Brokers {
+        let topics = self.report.topics.iter().map(Str::from).collect();
+        Brokers::new(name, cluster, topics, self.options.retry_limit)
+    }
+
+    fn planner<'a>(&'a mut self, kafka: &'a Brokers) -> StatePlanner<'a> {
+        StatePlanner {
+            tarn: &self.tarn,
+            kafka,
+            options: &self.options,
+            report: &mut self.report,
+        }
+    }
+
+    pub(super) fn replace<'a>(&'a self, kafka: &'a Brokers, lanes: &'a Lanes) -> Replace<'a> {
+        Replace {
+            admin: self.admin,
+            mirror: &self.mirror.mirror,
+            kafka,
+            fence: &self.fence,
+            lanes,
+        }
+    }
+
+    /// The selected topics that have failed over.
+    fn members(&self) -> Vec<String> {
+        let mut members = self.report.topics.clone();
+        members.retain(|name| self.report.new_topics.binary_search(name).is_err());
+        members
+    }
+
+    /// Connects to Kafka, and adds the topics that were created on Tarn.
+    async fn plan_topics(&mut self, selection: &Topics) -> Result<Brokers> {
+        let (target, security) = (&self.report.target, &self.options.security);
+        let cluster = target::connect(
+            target,
+            security,
+            &self.options.allowed_addresses,
+            &self.mirror,
+        )
+        .await?;
+        let id = cluster.options().cluster_id.as_ref();
+        self.report.target_cluster_id = id.map(Str::to_string);
+        let (kafka, fence) = (self.brokers("Kafka", cluster), self.fence.clone());
+        self.planner(&kafka).new_topics(&fence, selection).await?;
+        let report = &mut self.report;
+        report.topics.extend(report.new_topics.iter().cloned());
+        report.topics.sort();
+        self.tarn = self.brokers("Tarn", self.tarn.cluster.clone());
+        Ok(self.brokers("Kafka", kafka.cluster))
+    }
+
+    async fn plan_copy(&mut self, kafka: Brokers) -> Result<()> {
+        let config = || self.admin.mirror_config(&self.mirror.mirror);
+        let config = MirrorConfig::new(self.tarn.retrying(config).await?);
+        let source_id = &self.mirror.source_cluster_id;
+        let comparison = Comparison {
+            is_same_cluster: self.report.target_cluster_id.as_ref() == Some(source_id),
+            new_topics: self.report.new_topics.iter().map(Str::from).collect(),
+            exclusions: Exclusions::of(&config).map_err(AdminError::failed)?,
+            merged_bytes_max: match self.options.max_batch_bytes {
+                Some(bytes) => Some(bytes),
+                None => target::bytes_within_quotas(&kafka).await,
+            },
+        };
+        let known = self.compare(&kafka, &comparison).await?;
+        for (name, topic) in &known.topics {
+            let list = |is_listed: bool| is_listed.then(|| name.to_string());
+            self.report.rebuilt.extend(list(topic.is_new));
+            self.report.created.extend(list(topic.lacks_partitions()));
+            if !topic.rules.keeps_timestamps {
+                self.admin.events().warn(format!(
+                    "{name} has message.timestamp.type=LogAppendTime, so Kafka replaces the \
+                     timestamps of the copied records"
+                ));
+            }
+        }
+        self.check_preconditions(&config).await?;
+        self.planner(&kafka).configs(&known).await?;
+        let acls = self.planner(&kafka).acls(&config).await?;
+        let (lanes, mut absent) = self.survey(&kafka, &known).await?;
+        let surveyed_at = Instant::now();
+        self.check_offsets_can_be_kept(&kafka, &known, &lanes)
+            .await?;
+        self.report.padding = self.plan_padding(&kafka, &lanes, &mut absent).await?;
+        if !self.options.copy_configs {
+            self.check_removal(&lanes, &known).await?;
+        }
+        let topics = Vec::from_iter(self.report.topics.iter().map(Str::from));
+        let copy = Transfer {
+            groups: Groups::new(&config, topics.clone())?,
+            kafka,
+            topics,
+            comparison,
+            known,
+            lanes,
+            absent,
+            acls,
+            surveyed_at,
+        };
+        if copy.has_records_to_copy().await {
+            let clusters = (&self.tarn, &copy.kafka);
+            self.report.active_on_kafka =
+                copy.groups.active_on_kafka(clusters, &copy.lanes).await?;
+        }
+        match copy
+            .groups
+            .skipping((&self.tarn, &copy.kafka), &copy.lanes)
+            .await
+        {
+            Ok(groups) => self.report.skipping_groups = groups,
+            Err(error) => self.admin.events().warn(format!(
+                "groups may skip the records that only Kafka has: {error}"
+            )),
+        }
+        self.copy = Some(copy);
+        Ok(())
+    }
+
+    async fn compare(&self, kafka: &Brokers, comparison: &Comparison) -> Result<Arc<Known>> {
+        let mirror = &self.mirror.mirror;
+        let topics = async {
+            let topics = target::compare(&self.tarn, kafka, comparison).await?;
+            let mut selected = self.report.topics.iter();
+            match selected.find(|name| !topics.contains_key(name.as_str())) {
+                Some(name) => Err(AdminError::UnknownTopics(vec![name.clone()])),
+                None => Ok(topics),
+            }
+        };
+        let members = self.members();
+        let failovers = || survey::failovers(self.admin, mirror, &members);
+        let failovers = self.tarn.retrying(failovers);
+        let (topics, mut failovers) = tokio::try_join!(biased; topics, failovers)?;
+        for name in &comparison.new_topics {
+            let keys = (0..topics[name].partitions).map(|index| (name.clone(), index));
+            failovers.extend(keys.map(|key| (key, survey::Failover::none())));
+        }
+        let epochs = Vec::from_iter(
+            failovers
+                .iter()
+                .map(|(key, failover)| (key, failover.epoch)),
+        );
+        target::confirm_leaders(kafka, &topics, epochs).await?;
+        let format_level = || format_level(self.admin);
+        Ok(Arc::new(Known {
+            topics,
+            failovers,
+            checkpoints: checkpoints(&self.tarn, mirror).await?,
+            format_level: self.tarn.retrying(format_level).await?,
+        }))
+    }
+
+    async fn check_preconditions(&self, config: &MirrorConfig) -> Result<()> {
+        let (mirror, report) = (&self.mirror.mirror, &self.report);
+        let mut fenced = Vec::new();
+        let members = Topics::Names(self.members());
+        if !members.entries().is_empty() {
+            let list = || self.admin.fenced_topics(mirror, &members);
+            fenced.extend(self.tarn.retrying(list).await?);
+        }
+        fenced.retain(|it| !report.rebuilt.contains(it));
+        let resumes = self.options.resume_mirroring;
+        Err(AdminError::Precondition(if !fenced.is_empty() {
+            format!(
+                "Kafka denies writes to topics that a failover or a promote has fenced. Make sure \
+                 that their old producers are stopped, and run: tarn mirror unfence {mirror} {}",
+                fenced.join(" ")
+            )
+        } else if resumes && !report.rebuilt.is_empty() {
+            format!(
+                "Mirroring cannot resume, because these are new topics on Kafka: {}. Run the \
+                 command without --resume-mirroring; it prints the steps that mirror them again",
+                report.rebuilt.join(", ")
+            )
+        } else if resumes && config.cut_bytes_max() == 0 {
+            "--resume-mirroring needs mirror.cut.max.bytes above 0. Otherwise a record that is \
+             written after the verification would be truncated unnoticed"
+                .into()
+        } else {
+            return Ok(());
+        }))
+    }
+
+    async fn check_offsets_can_be_kept(
+        &self,
+        kafka: &Brokers,
+        known: &Known,
+        lanes: &Lanes,
+    ) -> Result<()> {
+        let mut topics = Vec::from_iter(known.topics.keys());
+        topics.retain(|topic| self.fence.keeps_offsets(topic));
+        if topics.is_empty() {
+            return Ok(());
+        }
+        check_format(known, "--keep-offsets")?;
+        let is_finished = topics
+            .iter()
+            .all(|topic| self.fence.candidate(topic).phase == FailbackPhase::Finished);
+        // A run that only resumes mirroring no longer needs the permission.
+        if is_finished && !lanes.is_behind().await {
+            return Ok(());
+        }
+        check_markers_allowed(kafka, topics[0]).await
+    }
+
+    async fn plan_padding(
+        &self,
+        kafka: &Brokers,
+        lanes: &Lanes,
+        absent: &mut [Partition],
+    ) -> Result<Option<PaddingPlan>> {
+        let mut topics = self.report.topics.iter();
+        if !topics.any(|topic| self.fence.keeps_offsets(topic)) {
+            return Ok(None);
+        }
+        let limit = self.options.max_padding;
+        match keeping::plan(lanes, absent, (&self.tarn, kafka)).await? {
+            plan if plan.markers > limit => Err(AdminError::Precondition(format!(
+                "{} That exceeds --max-padding {limit}. Raise it, select fewer topics, or use \
+                 --keep-offsets=false",
+                plan.cost()
+            ))),
+            plan => Ok(Some(plan)),
+        }
+    }
+
+    async fn check_removal(&self, lanes: &Lanes, known: &Arc<Known>) -> Result<()> {
+        if self.options.accept_removal {
+            return Ok(());
+        }
+        state::check_removal(lanes, known, self.options.resume_mirroring).await
+    }
+
+    /// Returns the partitions that Kafka has, with their progress, and the others.
+    async fn survey(&self, kafka: &Brokers, known: &Arc<Known>) -> Result<(Lanes, Vec<Partition>)> {
+        let all = survey::partitions(
+            (&self.tarn, kafka),
+            known,
+            &self.fence,
+            self.options.max_padding,
+        )
+        .await?;
+        let exists = |it: &Partition| it.key.1 < known.topics[&it.key.0].kafka_partitions;
+        let (present, absent): (Vec<_>, Vec<_>) = all.into_iter().partition(exists);
+        let group = checkpoint_group(&self.mirror.mirror);
+        let lanes = Lanes::new(present, &self.tarn, kafka, &group, &self.fence);
+        let restore = lanes.each(|mut lane| {
+            let known = known.clone();
+            async move { survey::restore(&mut lane, &known).await }
+        });
+        // After a complete copy, applications may be running on Kafka. Their records do not matter.
+        if restore.await?.contains(&false) || !absent.is_empty() {
+            let read = lanes.each(|mut lane| async move { lane.read_new().await });
+            read.await?;
+        }
+        let check = lanes.map(|it| {
+            let writer = it
+                .other_writer
+                .take_if(|it| matches!(it, OtherWriter::Appended(_)));
+            let is_unrelated = known.topics[&it.key.0].is_new
+                && it.state.copy.is_none()
+                && it.state.returned_at.is_none();
+            let phase = self.fence.candidate(&it.key.0).phase;
+            survey::infer_return(&mut it.state, phase);
+            match writer.is_some() && is_unrelated {
+                true => Err(AdminError::Precondition(format!(
+                    "{} on Kafka has records, but is not the topic that was mirrored. Check the \
+                     address, or delete the topic on Kafka",
+                    label(&it.key)
+                ))),
+                false => it.check_only_writer(),
+            }
+        });
+        for (key, result) in check.await {
+            if let Err(error) = result {
+                return Err(explain_open_transaction(error, kafka, &key).await);
+            }
+        }
+        if self.options.delete_lost_records {
+            check_format(known, "--delete-lost-records")?;
+            self.replace(kafka, &lanes).plan().await?;
+        }
+        let reconciles = self.options.reconcile_tables;
+        let compare =
+            lanes.each(|mut lane| async move { tables::survey(&mut lane, reconciles).await });
+        compare.await?;
+        Ok((lanes, absent))
+    }
+
+    /// Creates what Kafka lacks and sets its configs. If that changes anything, surveys again.
+    pub(super) async fn prepare_topics(&mut self) -> Result<()> {
+        let copies_configs = self.options.copy_configs;
+        let is_pending = |topic: &Topic| {
+            topic.lacks_partitions() || (copies_configs && topic.has_settable_configs())
+        };
+        let Some(copy) = &self.copy else {
+            return Ok(());
+        };
+        if copy.known.topics.values().any(is_pending) {
+            // The second survey must not hide a producer that has written since the first.
+            if copy.has_records_to_copy().await {
+                copy.lanes.check_only_writer().await?;
+            }
+            self.fence.confirm(&copy.topics).await?;
+            target::create_missing(&copy.kafka, &copy.known.topics).await?;
+            if copies_configs {
+                target::set_configs(&copy.kafka, &copy.known.topics, false).await?;
+            }
+            let mut retry = Retry::new(self.options.retry_limit);
+            let known = loop {
+                let known = self.compare(&copy.kafka, &copy.comparison).await?;
+                let Some((name, _)) = known.topics.iter().find(|it| is_pending(it.1)) else {
+                    break known;
+                };
+                let error = format!("Kafka does not show the changes to topic {name}");
+                retry.after(AdminError::Retriable(error)).await?;
+            };
+            let (lanes, mut absent) = self.survey(&copy.kafka, &known).await?;
+            self.report.padding = self.plan_padding(&copy.kafka, &lanes, &mut absent).await?;
+            if let Some(copy) = &mut self.copy {
+                (copy.known, copy.lanes, copy.absent) = (known, lanes, absent);
+                copy.surveyed_at = Instant::now();
+            }
+        }
+        match &self.copy {
+            Some(copy) => self.check_removal(&copy.lanes, &copy.known).await,
+            None => Ok(()),
+        }
+    }
+}
+
+impl Transfer {
+    pub(super) async fn has_records_to_copy(&self) -> bool {
+        !self.absent.is_empty() || self.lanes.is_behind().await
+    }
+}

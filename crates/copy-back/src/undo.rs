@@ -1,0 +1,302 @@
+//! Returns what a mistake has removed from topics to the source, or after a failover to Tarn's own
+//! topics, while applications keep writing to them (docs/undo.md).
+//!
+//! The records are first put into a staging topic on Tarn, by a restore or as a snapshot of the
+//! mirror topic. It holds the progress, and is deleted last. The tool keeps no state.
+//!
+//! Guards A-5.
+
+mod checkpoint;
+mod claim;
+mod compaction;
+mod context;
+mod copy;
+mod groups;
+mod keys;
+mod log_copy;
+mod reader;
+mod report;
+mod selection;
+mod staging;
+mod survey;
+mod table_copy;
+mod target;
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+use tarn_admin::archive::request;
+use tarn_admin::brokers::{Brokers, Result};
+use tarn_admin::{Admin, AdminError, Cancellation, RestorePlan, Topics};
+use tarn_mirror_model::archive::{ArchiveAction, UNDO_GROUP_PREFIX};
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_wire::Str;
+use tarn_wire::messages::MirrorArchiveRequest;
+
+pub use self::checkpoint::Mistake;
+use self::checkpoint::Receipt;
+use self::compaction::Compaction;
+use self::context::{Context, STAGING_PREFIX, Step, TopicUndo, parse, staging_name};
+pub use self::context::{UndoOptions, UndoScope};
+use self::groups::{Readers, Review};
+pub use self::report::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
+use self::selection::Standing;
+use self::survey::Survey;
+use crate::copy::groups::Groups;
+
+/// An undo that is planned, and has changed nothing until it runs.
+pub struct Undo<'a> {
+    context: Context<'a>,
+    config: MirrorConfig,
+    topics: Vec<TopicUndo>,
+    /// Creates the staging topics that come from the archive.
+    restore: Option<RestorePlan>,
+    readers: Readers,
+    report: UndoReport,
+}
+
+/// Announces an undo of no topics, which only a broker of an earlier release does not know.
+async fn supports_undo(admin: &Admin, mirror: &str) -> bool {
+    let request = request(mirror, ArchiveAction::Undone);
+    match admin.call_own(&request).await {
+        Err(AdminError::Unsupported(_)) => false,
+        Err(error) => !error.is_unknown_action(),
+        Ok(_) => true,
+    }
+}
+
+/// Finds what the topics have lost, and checks that it can be returned. Changes no topic.
+pub async fn plan<'a>(
+    admin: &'a Admin,
+    mirror: &str,
+    topics: &Topics,
+    options: UndoOptions,
+) -> Result<Undo<'a>> {
+    if !admin.is_tarn() || !supports_undo(admin, mirror).await {
+        return Err(AdminError::Unsupported("an undo"));
+    }
+    let row = admin.list(Some(mirror)).await?.remove(0);
+    let description = admin.describe(Some(mirror)).await?;
+    let retry_limit = options.retry_limit;
+    let cluster = admin.cluster();
+    let tarn = |names| Brokers::new("Tarn", cluster.with_leader_view(), names, retry_limit);
+    let group = Str::from(format!("{UNDO_GROUP_PREFIX}{mirror}"));
+    let stored = tarn(Vec::new()).committed(&group).await?;
+    let selection = selection::select(admin, mirror, topics, &description, &stored).await?;
+    let names = &selection.names;
+    let mut report = UndoReport::default();
+    let target = if !matches!(selection.standing, Standing::Mirrored) {
+        report.target = admin.client_address();
+        tarn(names.clone())
+    } else {
+        report.target = options
+            .bootstrap
+            .clone()
+            .unwrap_or_else(|| row.source_bootstrap.clone());
+        let cluster = target::connect(&report.target, &options, &row).await?;
+        Brokers::new("the source", cluster, names.clone(), retry_limit)
+    };
+    let with_staging = names
+        .iter()
+        .flat_map(|name| [name.clone(), staging_name(name)]);
+    let context = Context {
+        admin,
+        mirror: mirror.into(),
+        options,
+        tarn: tarn(with_staging.collect()),
+        target,
+        group,
+        stored,
+    };
+    let config = MirrorConfig::new(admin.mirror_config(mirror).await?);
+    let mut survey = Survey::new(&context, &description, &selection).await?;
+    let mut found = survey.run().await?;
+    let mut readers = Readers::new(Groups::new(&config, names.clone())?);
+    survey.add_readers(&mut found, &mut readers).await?;
+    report.warnings = [found.warnings, description.unreachable_brokers].concat();
+    report.unchanged.extend(names.iter().map(Str::to_string));
+    let undo = Undo {
+        context,
+        config,
+        topics: found.topics,
+        restore: found.restore,
+        readers,
+        report,
+    };
+    undo.checked().await
+}
+
+impl Undo<'_> {
+    /// Checks the preconditions, and completes the report.
+    async fn checked(mut self) -> Result<Self> {
+        let context = &self.context;
+        let report = &mut self.report;
+        let is_repeated = self
+            .context
+            .stored
+            .keys()
+            .any(|(topic, _)| report.unchanged.iter().any(|name| **name == **topic));
+        if self.topics.is_empty() && context.options.scope == UndoScope::Reported {
+            let text = "The mirror reports no deletion to undo. For an earlier one add --since, \
+                        and for wrong values in a compacted topic add --to";
+            if !is_repeated {
+                return Err(AdminError::Precondition(text.into()));
+            }
+            report.warnings.push(text.into());
+        }
+        let rules = target::check_configs(context, &self.topics).await?;
+        let lacking = target::compare(context, &self.config, &self.topics).await?;
+        for topic in &self.topics {
+            report.unchanged.retain(|name| **name != *topic.name);
+            report.add_topic(topic, lacking.get(&topic.name));
+            let rules = rules
+                .get(&topic.name)
+                .or(lacking.get(&topic.name).map(|new| &new.rules));
+            if rules.is_some_and(|rules| !rules.keeps_timestamps) {
+                report.warnings.push(format!(
+                    "{} has message.timestamp.type=LogAppendTime, so the records get new \
+                     timestamps",
+                    topic.name
+                ));
+            }
+        }
+        report.groups = self
+            .readers
+            .review(context, &self.topics, Review::Plan)
+            .await?;
+        Ok(self)
+    }
+
+    /// What is known so far. Before [`Undo::run`], it is the plan.
+    pub fn report(&self) -> UndoReport {
+        self.report.clone().with_progress(&self.topics)
+    }
+
+    /// Runs the undo. After any error it can be planned and run again.
+    pub async fn run(&mut self, cancellation: &Cancellation) -> Result<()> {
+        match cancellation
+            .unless_aborted(Box::pin(self.run_steps()))
+            .await
+        {
+            Err(AdminError::Interrupted) => Err(AdminError::NotReached(
+                "The undo was interrupted. Run the command again to continue".into(),
+            )),
+            outcome => outcome,
+        }
+    }
+
+    async fn run_steps(&mut self) -> Result<()> {
+        let announcements = self.announcements();
+        let context = &self.context;
+        let topics = &mut self.topics;
+        staging::acquire(context, topics, self.restore.take()).await?;
+        target::prepare(context, &self.config, topics).await?;
+        let rules = target::check_configs(context, topics).await?;
+        self.report.groups = self
+            .readers
+            .review(context, topics, Review::BeforeCopy)
+            .await?;
+        let tables = topics
+            .iter()
+            .filter(|topic| topic.task.is_table && topic.step == Step::Staged);
+        let tables = tables.map(|topic| topic.name.clone()).collect();
+        compaction::set(context, tables, Compaction::Paused).await?;
+        copy::run(context, topics, &rules).await?;
+        let mut effects = self
+            .readers
+            .review(context, topics, Review::AfterCopy)
+            .await?;
+        groups::merge(&mut effects, &self.report.groups);
+        self.report.groups = effects;
+        target::identify(context, topics).await?;
+        copy::confirm(context, topics).await?;
+        claim::check(context, topics).await?;
+        for topic in topics.iter_mut() {
+            topic.step = Step::Verified;
+            context.save(topic).await?;
+        }
+        self.resume_compaction().await?;
+        for topic in &self.topics {
+            if topic.is_lost_at_source() {
+                staging::mirror_again(context, topic).await?;
+            }
+        }
+        for topic in &self.topics {
+            if topic.is_lost_at_source() {
+                staging::await_mirrored(context, topic).await?;
+            }
+            self.store_receipts(topic).await?;
+        }
+        staging::remove(context, &self.topics, Step::Verified).await?;
+        self.report.verified = true;
+        for broker in context.tarn.cluster.view().brokers.into_keys() {
+            for request in &announcements {
+                // Without it, the broker only reports the deletion for the rest of the hour.
+                let _ = context.admin.call_own_at(broker, request).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// It includes the selected topics whose undo was abandoned.
+    async fn resume_compaction(&self) -> Result<()> {
+        let context = &self.context;
+        let on_target = context.target.topics().await?;
+        let on_tarn = context.tarn.topics().await?;
+        let mut names = Vec::from_iter(self.report.unchanged.iter().map(Str::from));
+        names.retain(|name| {
+            on_target.contains_key(name) && !on_tarn.contains_key(&staging_name(name))
+        });
+        names.extend(self.topics.iter().map(|topic| topic.name.clone()));
+        compaction::set(context, names, Compaction::Resumed).await
+    }
+
+    /// The requests that end the notices of the deletions, and add the undo to the history.
+    fn announcements(&self) -> Vec<MirrorArchiveRequest> {
+        let mut covered = BTreeMap::new();
+        for topic in &self.topics {
+            let since_ms = match topic.task.mistake {
+                Mistake::Deletion {
+                    since_ms: Some(time_ms),
+                } => time_ms,
+                _ => i64::MAX,
+            };
+            covered.insert(&topic.name, since_ms..topic.task.planned_ms);
+        }
+        // These include the topics whose records an earlier undo has returned.
+        if let Some(plan) = &self.restore
+            && let Some(since_ms) = plan.since_ms
+        {
+            covered.extend(
+                plan.logs
+                    .iter()
+                    .map(|log| (&log.topic_name, since_ms..plan.point_ms)),
+            );
+        }
+        let requests = covered
+            .into_iter()
+            .map(|(topic, times)| MirrorArchiveRequest {
+                topics: vec![topic.clone()],
+                prefix: STAGING_PREFIX.into(),
+                since_ms: times.start,
+                time_ms: times.end,
+                ..request(&self.context.mirror, ArchiveAction::Undone)
+            });
+        requests.collect()
+    }
+
+    async fn store_receipts(&self, topic: &TopicUndo) -> Result<()> {
+        let mut receipts = BTreeMap::new();
+        for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
+            let earlier = parse(&self.context.stored, &key)?.filter(|_| !topic.is_lost());
+            let mut receipt = Receipt::current(earlier, topic.task.failover_ms);
+            match topic.task.mistake {
+                Mistake::Deletion { .. } => receipt.add_returned(&state.lost),
+                Mistake::LostTopic => receipt.replaced_ms = Some(topic.task.planned_ms),
+                Mistake::BadValues { point_ms, .. } => receipt.rolled_back_to_ms = Some(point_ms),
+            }
+            receipts.insert(key, json!(receipt));
+        }
+        self.context.store(receipts).await
+    }
+}

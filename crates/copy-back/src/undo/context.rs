@@ -1,0 +1,189 @@
+//! What the steps of an undo share: its options, its clusters and its topics.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tarn_admin::brokers::{Brokers, Key, Offsets, Result, label};
+use tarn_admin::{Admin, AdminError};
+use tarn_client::{Bound, Retention};
+use tarn_security::ClientSecurity;
+use tarn_wire::Str;
+
+use super::checkpoint::{Checkpoint, CopyState, Mistake, Task};
+
+/// The prefix of the topics on Tarn that an undo copies from.
+pub(super) const STAGING_PREFIX: &str = "tarn-undo.";
+/// With them, a staging topic never changes.
+pub(super) const STAGING_CONFIGS: [(&str, &str); 3] = [
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+];
+
+/// Which mistake to undo. All times are in epoch ms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UndoScope {
+    /// The deletions and the lost topics that the mirror reports.
+    Reported,
+    /// Lost topics, and all deletions after this time.
+    Since(i64),
+    /// The changes of compacted topics.
+    Rollback {
+        /// Each key gets its value of this time.
+        to_ms: i64,
+        /// A key whose latest record has a later timestamp keeps it.
+        keep_after_ms: Option<i64>,
+    },
+}
+
+/// How an undo runs.
+#[derive(Clone, Debug)]
+pub struct UndoOptions {
+    /// What to undo.
+    pub scope: UndoScope,
+    /// The source's bootstrap servers, if they are not the mirror's.
+    pub bootstrap: Option<String>,
+    /// How connections to the source are secured.
+    pub security: ClientSecurity,
+    /// The only addresses of the source to connect to, as `HOST:PORT` patterns; any if empty.
+    pub allowed_addresses: Vec<String>,
+    /// How long a failing request is retried.
+    pub retry_limit: Duration,
+    /// Whether to continue although retention or compaction will remove records.
+    pub accept_removal: bool,
+    /// Whether to repeat a rollback or an abandoned undo, and to leave out open transactions and
+    /// unavailable records.
+    pub force: bool,
+}
+
+pub(super) fn staging_name(topic: &str) -> Str {
+    format!("{STAGING_PREFIX}{topic}").into()
+}
+
+pub(super) fn staging_key((topic, index): &Key) -> Key {
+    (staging_name(topic), *index)
+}
+
+pub(super) fn keys_of(topic: &Str, partitions: i32) -> Vec<Key> {
+    Vec::from_iter((0..partitions).map(|index| (topic.clone(), index)))
+}
+
+/// The error of an undo that cannot continue.
+pub(super) fn start_over(topic: &str, reason: &str) -> AdminError {
+    AdminError::Differs(format!(
+        "The undo of {topic} cannot continue, because {reason}. The topic {} on Tarn has the \
+         records, and may be their only copy. If the mirror topic or the archive still has them, \
+         delete it and run the command with --force, which appends all of them again",
+        staging_name(topic)
+    ))
+}
+
+/// The checkpoint or the receipt of a partition.
+pub(super) fn parse<T: DeserializeOwned>(stored: &Offsets, key: &Key) -> Result<Option<T>> {
+    let parsed = stored.get(key).map(|(_, text)| serde_json::from_str(text));
+    parsed.transpose().map_err(|error| {
+        AdminError::Failed(format!(
+            "Cannot read what an earlier undo has stored for {}: {error}",
+            label(key)
+        ))
+    })
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Nothing has been changed.
+    Planned,
+    /// The staging topic exists, and has its checkpoints.
+    Staged,
+    /// The target has the records and the groups.
+    Verified,
+}
+
+/// The undo of one topic.
+pub(super) struct TopicUndo {
+    pub(super) name: Str,
+    pub(super) task: Task,
+    pub(super) step: Step,
+    pub(super) partitions: Vec<CopyState>,
+}
+
+impl TopicUndo {
+    pub(super) fn keys(&self) -> Vec<Key> {
+        keys_of(&self.name, self.partitions.len() as i32)
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.task.mistake == Mistake::LostTopic
+    }
+
+    pub(super) fn is_lost_at_source(&self) -> bool {
+        self.is_lost() && self.task.last_point_ms.is_none()
+    }
+
+    /// Whether the records come from the mirror topic, and not from the archive.
+    pub(super) fn is_snapshot(&self) -> bool {
+        self.is_lost_at_source() || self.task.mistake == Mistake::Deletion { since_ms: None }
+    }
+}
+
+/// The log start offset and the high watermark of each partition.
+pub(super) type Logs = BTreeMap<Key, Range<i64>>;
+
+pub(super) struct Context<'a> {
+    pub(super) admin: &'a Admin,
+    pub(super) mirror: String,
+    pub(super) options: UndoOptions,
+    /// The mirror topics and the staging topics.
+    pub(super) tarn: Brokers,
+    /// The source, or Tarn after a failover.
+    pub(super) target: Brokers,
+    /// The group that holds the checkpoints and the receipts.
+    pub(super) group: Str,
+    /// Those on which the plan is based.
+    pub(super) stored: Offsets,
+}
+
+impl Context<'_> {
+    /// The partitions that the target has of these topics.
+    pub(super) async fn target_logs(&self, names: &[&Str]) -> Result<Logs> {
+        let existing = self.target.topics().await?;
+        let mut keys = Vec::new();
+        for name in names {
+            keys.extend(keys_of(
+                name,
+                existing.get(*name).map_or(0, |info| info.partitions),
+            ));
+        }
+        let starts = self.target.offsets(&keys, Bound::LogStart).await?;
+        let ends = self.target.offsets(&keys, Bound::HighWatermark).await?;
+        let offsets = starts.into_iter().zip(ends).map(|(start, end)| start..end);
+        Ok(keys.into_iter().zip(offsets).collect())
+    }
+
+    /// Stores the checkpoints of all partitions of a topic.
+    pub(super) async fn save(&self, topic: &TopicUndo) -> Result<()> {
+        let mut checkpoints = BTreeMap::new();
+        for (key, state) in topic.keys().iter().zip(&topic.partitions) {
+            let checkpoint = Checkpoint {
+                task: topic.task.clone(),
+                state: state.clone(),
+                is_verified: topic.step == Step::Verified,
+            };
+            checkpoints.insert(staging_key(key), json!(checkpoint));
+        }
+        self.store(checkpoints).await
+    }
+
+    pub(super) async fn store(&self, values: BTreeMap<Key, serde_json::Value>) -> Result<()> {
+        let mut offsets = Offsets::new();
+        for (key, value) in values {
+            offsets.insert(key, (0, value.to_string().into()));
+        }
+        self.tarn
+            .commit(&self.group, &offsets, Retention::Unlimited)
+            .await
+    }
+}

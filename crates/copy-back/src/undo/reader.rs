@@ -1,0 +1,142 @@
+//! Reads a range of one partition, fetch by fetch.
+
+use std::ops::Range;
+
+use tarn_admin::AdminError;
+use tarn_admin::brokers::{Brokers, Key, Result, Retry, label};
+use tarn_client::{FetchOptions, Read};
+use tarn_records::{Record, RecordsError};
+
+use crate::copy::batches::{self, Batch};
+use crate::copy::records;
+
+const FETCH_BYTES: i32 = 768 << 10;
+
+pub(super) fn unreadable(key: &Key, error: RecordsError) -> AdminError {
+    AdminError::Failed(format!("Cannot read {}: {error}", label(key)))
+}
+
+/// What to do about offsets below the log start offset.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Deleted {
+    Fail,
+    Skip,
+}
+
+/// Reads with `read_committed`, and waits for open transactions.
+pub(super) struct Reader<'a> {
+    brokers: &'a Brokers,
+    key: &'a Key,
+    unread: Range<i64>,
+    deleted: Deleted,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(
+        brokers: &'a Brokers,
+        key: &'a Key,
+        unread: Range<i64>,
+        deleted: Deleted,
+    ) -> Reader<'a> {
+        Reader {
+            brokers,
+            key,
+            unread,
+            deleted,
+        }
+    }
+
+    /// The offset of the next fetch.
+    pub(super) fn position(&self) -> i64 {
+        self.unread.start.min(self.unread.end)
+    }
+
+    /// The next batches that overlap the range; `None` at its end.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<Batch>>> {
+        let mut retry = Retry::new(self.brokers.retry_limit);
+        while !self.unread.is_empty() {
+            let offset = self.unread.start;
+            let mut fetched = records::read(self.brokers, self.key, offset, FETCH_BYTES).await?;
+            if let Some(last) = fetched.batches.last() {
+                self.unread.start = last.header.next_offset();
+                fetched
+                    .batches
+                    .retain(|batch| batch.header.base_offset < self.unread.end);
+                return Ok(Some(fetched.batches));
+            }
+            let place = format!(
+                "Offset {offset} of {} on {}",
+                label(self.key),
+                self.brokers.name
+            );
+            match fetched.deleted_to {
+                Some(log_start) if self.deleted == Deleted::Skip => self.unread.start = log_start,
+                Some(_) => return Err(AdminError::Failed(format!("{place} has been deleted"))),
+
+                None => {
+                    let text = format!("{place} is not readable. Let open transactions end");
+                    retry.after(AdminError::Retriable(text)).await?;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Passes each committed record of the range to `visit`, with its producer ID.
+    pub(super) async fn for_each(mut self, mut visit: impl FnMut(i64, &Record)) -> Result<()> {
+        let offsets = self.unread.clone();
+        while let Some(batches) = self.next().await? {
+            visit_records(self.key, &batches, &offsets, &mut visit)?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn visit_records(
+    key: &Key,
+    batches: &[Batch],
+    offsets: &Range<i64>,
+    mut visit: impl FnMut(i64, &Record),
+) -> Result<()> {
+    for batch in batches.iter().filter(|batch| batch.is_visible) {
+        for record in batch.records().map_err(|error| unreadable(key, error))? {
+            let record = record.map_err(|error| unreadable(key, error))?;
+            if offsets.contains(&record.offset) {
+                visit(batch.header.producer_id, &record);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// One fetch that the transactions of other producers do not hold up.
+pub(super) struct Uncommitted {
+    pub(super) batches: Vec<Batch>,
+    pub(super) high_watermark: i64,
+}
+
+impl Uncommitted {
+    pub(super) async fn read(brokers: &Brokers, key: &Key, offset: i64) -> Result<Uncommitted> {
+        let reads = [Read {
+            key: key.clone(),
+            offset,
+            max_bytes: FETCH_BYTES,
+        }];
+        let attempt = || async {
+            let leader = brokers.cluster.broker(brokers.leader(key)?).await?;
+            let mut response = leader.fetch(&reads, FetchOptions::new(FETCH_BYTES)).await?;
+            brokers.check(response.code.0, None, || "fetch".into())?;
+            let data = brokers.take(&mut response.partitions, key, "read")?;
+            let batches =
+                batches::parse(&data.records, &[]).map_err(|error| unreadable(key, error))?;
+            if batches.is_empty() && offset < data.high_watermark {
+                return Err(brokers.omitted(key));
+            }
+            Ok(Uncommitted {
+                batches,
+                high_watermark: data.high_watermark,
+            })
+        };
+        brokers.retrying(attempt).await
+    }
+}

@@ -1,0 +1,231 @@
+//! The plan of an undo and its result, which have the same parts.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use tarn_admin::{point_time, utc};
+use tarn_mirror_model::words::count;
+
+use super::checkpoint::Mistake;
+use super::context::{Step, TopicUndo};
+use crate::copy::target::Topic;
+
+/// What an undo will do, or has done.
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UndoReport {
+    /// The bootstrap servers of the cluster that gets the records.
+    pub target: String,
+    /// The topics that get records.
+    pub topics: Vec<UndoneTopic>,
+    /// The selected topics that have nothing to undo.
+    pub unchanged: Vec<String>,
+    /// The partitions of `topics`.
+    pub partitions: Vec<UndonePartition>,
+    /// Their groups. In a rollback, all groups keep their offsets and none is listed.
+    pub groups: Vec<GroupEffect>,
+    /// What is not exact.
+    pub warnings: Vec<String>,
+    /// Whether the undo is complete.
+    pub verified: bool,
+}
+
+/// A topic of an undo.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UndoneTopic {
+    /// Its name.
+    pub topic: String,
+    /// What has happened to it.
+    pub mistake: Mistake,
+    /// Whether an earlier run has begun its undo.
+    pub resumed: bool,
+    /// What is done, in order.
+    pub steps: Vec<String>,
+}
+
+/// A partition of an undo.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UndonePartition {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The first original offset that is returned.
+    pub start_offset: i64,
+    /// The original offset after the last one.
+    pub end_offset: i64,
+    /// The new offset of the first record. In a plan, it is the lowest possible one.
+    pub new_start_offset: i64,
+    /// The new offset after the last record, if any has been appended.
+    pub new_end_offset: Option<i64>,
+    /// The records that have been appended and read back.
+    pub records: i64,
+}
+
+/// What an undo means for a group in one partition.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupEffect {
+    /// The group.
+    pub group: String,
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The offset that is committed for it; `None` if it keeps its own.
+    pub new_offset: Option<i64>,
+    /// The returned offsets that it has read, and is moved past.
+    pub skipped: i64,
+    /// Those that it is known to have read, and reads again.
+    pub read_again: i64,
+    /// The most offsets that it can read twice.
+    pub read_again_max: i64,
+    /// The returned offsets that it is not known to have read.
+    pub unread: i64,
+    /// It has no valid offset and cannot be given one, so `auto.offset.reset` decides.
+    pub may_miss: bool,
+}
+
+fn copy_step(topic: &TopicUndo) -> String {
+    let records = match topic.task.mistake {
+        Mistake::Deletion {
+            since_ms: Some(time_ms),
+        } => format!("the records deleted since {}", point_time(time_ms)),
+        Mistake::LostTopic if !topic.is_lost_at_source() => {
+            "the records of the deleted topic".to_owned()
+        }
+        Mistake::Deletion { since_ms: None } | Mistake::LostTopic => {
+            "the records that only Tarn has".to_owned()
+        }
+        Mistake::BadValues {
+            point_ms,
+            keep_after_ms,
+        } => {
+            let changed = topic.task.changed_keys.map_or(String::new(), |keys| {
+                format!(" of about {}", count(keys, "key"))
+            });
+            let kept = keep_after_ms.map_or(
+                "this plan (--keep-after sets an earlier time)".to_owned(),
+                utc,
+            );
+            return format!(
+                "append the value of {} for each key that differs, then a tombstone for each new \
+                 key, except for keys written after {kept}; groups read these as updates{changed}",
+                point_time(point_ms)
+            );
+        }
+    };
+    let offsets: i64 = topic
+        .partitions
+        .iter()
+        .map(|state| state.lost_below(i64::MAX))
+        .sum();
+    match topic.task.is_table {
+        true => format!(
+            "of {records}, append the last one of each key that has no newer record (at most {})",
+            count(offsets, "key")
+        ),
+        false => format!("append {records} in their original order, after any newer ones"),
+    }
+}
+
+impl UndoReport {
+    /// `lacking` is the comparison of a lost topic.
+    pub(super) fn add_topic(&mut self, topic: &TopicUndo, lacking: Option<&Topic>) {
+        let resumed = topic.step != Step::Planned;
+        let mut steps = Vec::new();
+        if resumed {
+            steps.push(format!(
+                "continue the undo of {}",
+                utc(topic.task.planned_ms)
+            ));
+        }
+        if let Some(lacking) = lacking {
+            let partitions = count(lacking.partitions, "partition");
+            if lacking.kafka_partitions == 0 {
+                steps.push(format!("create it with {partitions} and its configs"));
+            } else if lacking.lacks_partitions() {
+                steps.push(format!("grow it to {partitions}"));
+            }
+            if ![0, lacking.partitions].contains(&lacking.kafka_partitions) {
+                self.warnings.push(format!(
+                    "{} was recreated with another partition count, so a key can be in two \
+                     partitions",
+                    topic.name
+                ));
+            }
+            for difference in &lacking.differences {
+                steps.extend(
+                    difference
+                        .settable
+                        .iter()
+                        .map(|value| format!("set {}={value}", difference.name)),
+                );
+            }
+        }
+        if topic.task.is_table {
+            steps.push("pause its compaction until the undo is complete".to_owned());
+        }
+        steps.push(copy_step(topic));
+        if topic.task.last_point_ms.is_some() {
+            self.warnings.push(format!(
+                "{} left the mirror when it was deleted on Tarn, so it gets no more restore points",
+                topic.name
+            ));
+        } else if topic.is_lost() {
+            steps.push("replace Tarn's copy with a mirror of the new topic".to_owned());
+            self.warnings.push(format!(
+                "Records of {} that were not mirrored before its deletion cannot be returned, and \
+                 their number is unknown",
+                topic.name
+            ));
+        }
+        self.topics.push(UndoneTopic {
+            topic: topic.name.to_string(),
+            mistake: topic.task.mistake,
+            resumed,
+            steps,
+        });
+    }
+
+    pub(super) fn with_progress(mut self, topics: &[TopicUndo]) -> UndoReport {
+        for topic in topics {
+            if topic.task.is_table && topic.step != Step::Planned && !self.verified {
+                self.warnings.push(format!(
+                    "The compaction of {} stays paused until its undo is complete",
+                    topic.name
+                ));
+            }
+            for (partition, state) in (0..).zip(&topic.partitions) {
+                let copy = state.copy.as_ref();
+                self.partitions.push(UndonePartition {
+                    topic: topic.name.to_string(),
+                    partition,
+                    start_offset: state.span().start,
+                    end_offset: state.span().end,
+                    new_start_offset: copy.map_or(state.planned_end, |copy| copy.start),
+                    new_end_offset: copy.map(|copy| copy.end),
+                    records: state.records,
+                });
+                if state.duplicates > 0 {
+                    self.warnings.push(format!(
+                        "{}-{partition} has {} twice, because a request was delayed",
+                        topic.name,
+                        count(state.duplicates, "record")
+                    ));
+                }
+            }
+        }
+        let at_risk = self.groups.iter().filter(|effect| effect.may_miss);
+        for group in BTreeSet::from_iter(at_risk.map(|effect| &effect.group)) {
+            self.warnings.push(format!(
+                "Group {group} has no valid offset, and has members or is a share group. If it \
+                 resets to the latest offset, or has kept its position in a recreated topic, it \
+                 can miss records. Stop it before an undo, or reset its offsets"
+            ));
+        }
+        self
+    }
+}

@@ -1,0 +1,337 @@
+//! The topics on Tarn: the staging topics that an undo copies from, and the mirror topics that it
+//! replaces once the source has their records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_admin::brokers::{Brokers, Result, Retry, label};
+use tarn_admin::overlap::overlap;
+use tarn_admin::{
+    Action, AdminError, Cancellation, Event, Events, RestorePlan, TopicChange, Topics,
+};
+use tarn_client::Bound;
+use tarn_mirror_model::drill::copy_id;
+use tarn_wire::messages::DeleteTopicsRequest;
+use tarn_wire::messages::delete_topics_request::DeleteTopicState;
+use tarn_wire::{ErrorCode, Str, Uuid};
+
+use super::checkpoint::Mistake;
+use super::claim::{self, Vote};
+use super::context::{
+    Context, STAGING_CONFIGS, STAGING_PREFIX, Step, TopicUndo, staging_key, staging_name,
+    start_over,
+};
+use crate::copy::configs;
+use crate::copy::records;
+
+const DELETE_TIMEOUT_MS: i32 = 30_000;
+
+/// Deletes the topic with this ID, and never a later one of its name.
+async fn delete(tarn: &Brokers, name: &Str, topic_id: Uuid) -> Result<()> {
+    let request = DeleteTopicsRequest {
+        topics: vec![DeleteTopicState {
+            topic_id,
+            ..Default::default()
+        }],
+        timeout_ms: DELETE_TIMEOUT_MS,
+        ..Default::default()
+    };
+    let attempt = || async {
+        for result in tarn.call_controller(&request).await?.responses {
+            if result.error_code != ErrorCode::UNKNOWN_TOPIC_ID.0 {
+                tarn.check(result.error_code, result.error_message.as_ref(), || {
+                    format!("delete topic {name}")
+                })?;
+            }
+        }
+        match tarn.metadata().await?.get(name) {
+            Some(info) if info.id == topic_id => Err(AdminError::Retriable(format!(
+                "Tarn still lists topic {name}"
+            ))),
+            _ => Ok(()),
+        }
+    };
+    tarn.retrying(attempt).await
+}
+
+pub(super) async fn set_configs(
+    tarn: &Brokers,
+    topic: &Str,
+    values: &[(impl AsRef<str>, impl AsRef<str>)],
+) -> Result<()> {
+    let changes = Vec::from_iter(
+        values
+            .iter()
+            .map(|(name, value)| (name.as_ref().into(), Some(value.as_ref().into()))),
+    );
+    match changes.is_empty() {
+        true => Ok(()),
+        false => configs::alter(tarn, topic, changes, false).await,
+    }
+}
+
+/// Deletes the staging topics of the topics at this step, and with them their checkpoints.
+pub(super) async fn remove(context: &Context<'_>, topics: &[TopicUndo], step: Step) -> Result<()> {
+    for topic in topics.iter().filter(|topic| topic.step == step) {
+        if let Some(id) = topic.task.staging_id {
+            delete(&context.tarn, &staging_name(&topic.name), Uuid(id)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the staging topics that other runs have not begun to copy from.
+async fn remove_unused(context: &Context<'_>, topics: &[TopicUndo]) -> Result<()> {
+    let tarn = &context.tarn;
+    let existing = tarn.topics().await?;
+    for topic in topics.iter().filter(|topic| topic.step == Step::Planned) {
+        let name = staging_name(&topic.name);
+        let Some(info) = existing.get(&name) else {
+            continue;
+        };
+        if claim::decide(tarn, &topic.name, info.id, Vote::Discard).await? == Vote::Keep {
+            let is_resumable = tarn
+                .committed(&context.group)
+                .await?
+                .contains_key(&(name, 0));
+            claim::check(context, topics).await?;
+            return Err(match is_resumable {
+                true => claim::overtaken(&topic.name),
+                false => start_over(&topic.name, "its progress has been deleted"),
+            });
+        }
+        delete(tarn, &name, info.id).await?;
+    }
+    Ok(())
+}
+
+async fn keep(tarn: &Brokers, topic: &TopicUndo) -> Result<()> {
+    let id = Uuid(
+        topic
+            .task
+            .staging_id
+            .ok_or(AdminError::Unsupported("an undo"))?,
+    );
+    if claim::decide(tarn, &topic.name, id, Vote::Keep).await? == Vote::Discard {
+        delete(tarn, &staging_name(&topic.name), id).await?;
+        return Err(claim::overtaken(&topic.name));
+    }
+    Ok(())
+}
+
+/// Gives each topic a staging topic with checkpoints, which no other undo can replace.
+pub(super) async fn acquire(
+    context: &Context<'_>,
+    topics: &mut [TopicUndo],
+    restore: Option<RestorePlan>,
+) -> Result<()> {
+    claim::check(context, topics).await?;
+    remove_unused(context, topics).await?;
+    if let Err(error) = create(context, topics, restore).await {
+        // Otherwise the next undo deletes them.
+        let _ = remove(context, topics, Step::Planned).await;
+        return Err(error);
+    }
+    for topic in topics
+        .iter_mut()
+        .filter(|topic| topic.step == Step::Planned)
+    {
+        topic.step = Step::Staged;
+        context.save(topic).await?;
+    }
+    let votes = Vec::from_iter(topics.iter().map(|topic| keep(&context.tarn, topic)));
+    overlap(votes).await?;
+    claim::check(context, topics).await
+}
+
+async fn create(
+    context: &Context<'_>,
+    topics: &mut [TopicUndo],
+    mut restore: Option<RestorePlan>,
+) -> Result<()> {
+    let names = |is_snapshot| {
+        let chosen = topics
+            .iter()
+            .filter(|topic| topic.step == Step::Planned && topic.is_snapshot() == is_snapshot);
+        BTreeSet::from_iter(chosen.map(|topic| topic.name.clone()))
+    };
+    let snapshots = names(true);
+    let restored = names(false);
+    let drill_id = Uuid::random();
+    if let Some(restore) = &mut restore {
+        restore.narrow(&restored, STAGING_PREFIX);
+    }
+    for topic in topics
+        .iter_mut()
+        .filter(|topic| topic.step == Step::Planned)
+    {
+        let original_id = Uuid(topic.task.mirror_topic.id);
+        let id = match topic.is_snapshot() {
+            true => Some(copy_id(drill_id, original_id, &staging_name(&topic.name))),
+            false => restore.as_ref().and_then(|plan| plan.copy_id(&topic.name)),
+        };
+        topic.task.staging_id = Some(id.ok_or(AdminError::Unsupported("an undo"))?.0);
+    }
+    let events = context.admin.events().clone();
+    let admin = context.admin.with_events(Events::new(move |event| {
+        if !matches!(event, Event::Phase(_)) {
+            events.send(event);
+        }
+    }));
+    if !snapshots.is_empty() {
+        admin
+            .drill(&context.mirror, STAGING_PREFIX)
+            .snapshot(drill_id, &snapshots)
+            .await?;
+    }
+    for name in &snapshots {
+        set_configs(&context.tarn, &staging_name(name), &STAGING_CONFIGS).await?;
+    }
+    if let Some(restore) = &restore
+        && !restored.is_empty()
+    {
+        admin.restore(restore, &Cancellation::default()).await?;
+    }
+    claim::check(context, topics).await?;
+    for topic in topics.iter().filter(|topic| topic.step == Step::Planned) {
+        let logs = restore
+            .iter()
+            .flat_map(|plan| &plan.logs)
+            .filter(|log| log.topic_name == topic.name);
+        let ends = match topic.is_snapshot() {
+            true => {
+                context
+                    .tarn
+                    .offsets(&topic.keys(), Bound::HighWatermark)
+                    .await?
+            }
+            false => logs.map(|log| log.end_offset).collect(),
+        };
+        seal(context, topic).await?;
+        check(context, topic, &ends).await?;
+    }
+    claim::check(context, topics).await
+}
+
+/// Appends an empty record to each partition. A log can end with offsets that were never mirrored,
+/// and an empty fetch would not tell those from records that are still being downloaded.
+async fn seal(context: &Context<'_>, topic: &TopicUndo) -> Result<()> {
+    let batch = claim::marker(None)?;
+    let batches = BTreeMap::from_iter(
+        topic
+            .keys()
+            .iter()
+            .map(|key| (staging_key(key), batch.clone())),
+    );
+    // A snapshot rejects a record without a key until its leader has seen the staging configs.
+    let attempt = || async {
+        records::produce(&context.tarn, &batches)
+            .await
+            .map_err(|error| match error {
+                AdminError::Rejected {
+                    code: ErrorCode::INVALID_RECORD,
+                    ..
+                } => error.into_retriable(),
+                error => error,
+            })
+    };
+    context.tarn.retrying(attempt).await
+}
+
+/// Fails unless the staging topic has all lost records. Its mirrored records end at `ends`.
+async fn check(context: &Context<'_>, topic: &TopicUndo, ends: &[i64]) -> Result<()> {
+    let keys = topic.keys();
+    let staged = Vec::from_iter(keys.iter().map(staging_key));
+    let starts = context.tarn.offsets(&staged, Bound::LogStart).await?;
+    for (index, state) in topic.partitions.iter().enumerate() {
+        let partition = label(&keys[index]);
+        let lost = state.span();
+        let has_shrunk = !lost.is_empty() && starts[index] > lost.start;
+        let has_grown = topic.is_lost() && ends[index] > lost.end.max(starts[index]);
+        if has_shrunk || has_grown {
+            return Err(AdminError::NotReached(format!(
+                "{partition} has changed on Tarn since the plan. Run the command again"
+            )));
+        }
+        if matches!(topic.task.mistake, Mistake::Deletion { .. }) && !context.options.force {
+            // The staging topic ends with an abort marker for each open transaction.
+            let aborted = records::read(&context.tarn, &staged[index], ends[index], 1)
+                .await?
+                .aborted;
+            if aborted
+                .iter()
+                .any(|(_, first_offset)| *first_offset < lost.end)
+            {
+                return Err(AdminError::Precondition(format!(
+                    "A transaction with deleted records of {partition} is still open on Tarn. Run \
+                     the command again when it has ended, or add --force to leave it out"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the old copy of a lost topic with a mirror of the new one.
+pub(super) async fn mirror_again(context: &Context<'_>, topic: &TopicUndo) -> Result<()> {
+    let admin = context.admin;
+    let old = &topic.task.mirror_topic;
+    let rows = admin.describe(Some(&context.mirror)).await?.rows;
+    let is_read_only = rows
+        .iter()
+        .any(|row| row.topic == *topic.name && row.desired_state.is_some() && !row.is_removed());
+    if context.tarn.topics().await?.contains_key(&topic.name) && !is_read_only {
+        return Err(AdminError::NotReached(format!(
+            "The source has the records of {}, but the topic on Tarn has failed over and may have \
+             others. It was not replaced",
+            topic.name
+        )));
+    }
+    delete(&context.tarn, &topic.name, Uuid(old.id)).await?;
+    let change = TopicChange {
+        replication_factor: Some(old.replicas),
+        ..TopicChange::new(
+            &context.mirror,
+            Action::Add,
+            Topics::Names(vec![topic.name.to_string()]),
+        )
+    };
+    let plan = context.tarn.retrying(|| admin.plan(change.clone())).await?;
+    admin
+        .apply(&plan, Some(context.tarn.retry_limit))
+        .await
+        .outcome(Action::Add)?;
+    set_configs(&context.tarn, &topic.name, &old.configs).await
+}
+
+/// Waits, for as long as the mirror makes progress, until it has copied the returned records.
+pub(super) async fn await_mirrored(context: &Context<'_>, topic: &TopicUndo) -> Result<()> {
+    let mut retry = Retry::new(context.tarn.retry_limit);
+    let mut least_missing = i64::MAX;
+    loop {
+        let ends = context
+            .tarn
+            .offsets(&topic.keys(), Bound::HighWatermark)
+            .await?;
+        let mut missing = 0;
+        for (state, end) in topic.partitions.iter().zip(ends) {
+            missing += state
+                .copy
+                .as_ref()
+                .map_or(0, |copy| (copy.end - end).max(0));
+        }
+        if missing == 0 {
+            break;
+        }
+        if missing < least_missing {
+            least_missing = missing;
+            retry = Retry::new(context.tarn.retry_limit);
+        }
+        let text = format!(
+            "The source has the records of {}, but the mirror is not copying them. Check tarn \
+             mirror status, and run the command again",
+            topic.name
+        );
+        retry.after(AdminError::Retriable(text)).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,215 @@
+//! Appends the values that a compacted partition has lost. Each run compares the tables again, so
+//! it writes only what is still missing.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::time::Instant;
+
+use tarn_admin::AdminError;
+use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_admin::overlap::overlap;
+use tarn_client::Bound;
+use tarn_types::now_ms;
+
+use super::checkpoint::{CopyState, Mistake, Task, is_undo};
+use super::context::staging_key;
+use super::keys::{Keys, Purpose};
+use super::reader::{Deleted, Reader, unreadable};
+use crate::copy::batches::{Batch, Producer, TopicRules, pack_selected};
+use crate::copy::key_slices::{KEYS_MAX, KeySlices};
+use crate::copy::records;
+
+pub(super) struct TableCopy<'a> {
+    pub(super) tarn: &'a Brokers,
+    pub(super) target: &'a Brokers,
+    pub(super) task: &'a Task,
+    pub(super) key: Key,
+    /// The partitions in which a recreated topic with another partition count has its keys.
+    pub(super) misplaced: Vec<Key>,
+    pub(super) rules: TopicRules,
+    pub(super) state: &'a mut CopyState,
+    pub(super) keys: Keys,
+    pub(super) producer: Producer,
+}
+
+async fn high_watermark(brokers: &Brokers, key: &Key) -> Result<i64> {
+    Ok(brokers
+        .offsets(slice::from_ref(key), Bound::HighWatermark)
+        .await?[0])
+}
+
+/// About how many keys a rollback will change: those that were written from the offsets in `ends`
+/// on, and are not kept. If that is too much to read, each offset counts as a key.
+pub(super) async fn changed_keys(
+    target: &Brokers,
+    ends: BTreeMap<Key, i64>,
+    keep_after_ms: Option<i64>,
+) -> Result<i64> {
+    let keys = Vec::from_iter(ends.keys().cloned());
+    let stable = target.offsets(&keys, Bound::LastStable).await?;
+    let written = Vec::from_iter(
+        ends.into_values()
+            .zip(stable)
+            .map(|(start, end)| start.min(end)..end),
+    );
+    let offsets: i64 = written
+        .iter()
+        .map(|offsets| offsets.end - offsets.start)
+        .sum();
+    if offsets > KEYS_MAX as i64 {
+        return Ok(offsets);
+    }
+    let mut counts = Vec::new();
+    for (key, offsets) in keys.iter().zip(written) {
+        counts.push(async move {
+            let mut entries = KeySlices::<bool>::new(KEYS_MAX);
+            let add = |_, record: &tarn_records::Record| {
+                let is_replaced = keep_after_ms.is_none_or(|time_ms| record.timestamp <= time_ms);
+                entries.update(record, |entry, _| *entry = is_replaced);
+            };
+            Reader::new(target, key, offsets, Deleted::Skip)
+                .for_each(add)
+                .await?;
+            Ok(entries.end_pass().map(i64::from).sum::<i64>())
+        });
+    }
+    Ok(overlap(counts).await?.into_iter().sum())
+}
+
+impl TableCopy<'_> {
+    pub(super) async fn run(mut self) -> Result<()> {
+        let key = self.key.clone();
+        let staging = staging_key(&key);
+        self.target.replicated_ends(slice::from_ref(&key)).await?;
+        while self.keys.needs_pass() {
+            self.load(&staging).await?;
+            self.repair().await?;
+            let old = Reader::new(self.tarn, &staging, self.state.span(), Deleted::Fail);
+            self.append_all(old, Purpose::OldValue).await?;
+            if matches!(self.task.mistake, Mistake::BadValues { .. }) {
+                let current =
+                    Reader::new(self.target, &key, 0..self.state.planned_end, Deleted::Skip);
+                self.append_all(current, Purpose::Tombstone).await?;
+            }
+            if let wrong @ 1.. = self.keys.end_pass() {
+                return Err(AdminError::Differs(format!(
+                    "{} was compacted or truncated during the undo, and {wrong} of its keys may \
+                     have an outdated value. Run the command again",
+                    label(&key)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads both tables from their start.
+    async fn load(&mut self, staging: &Key) -> Result<()> {
+        let end = high_watermark(self.tarn, staging).await?;
+        let old = Reader::new(self.tarn, staging, 0..end, Deleted::Skip);
+        old.for_each(|_, record| self.keys.add_old(record, self.state.is_lost(record.offset)))
+            .await?;
+        for other in &self.misplaced {
+            let end = high_watermark(self.target, other).await?;
+            let add = |producer_id, record: &tarn_records::Record| {
+                if !is_undo(producer_id) {
+                    self.keys.add_misplaced(record);
+                }
+            };
+            Reader::new(self.target, other, 0..end, Deleted::Skip)
+                .for_each(add)
+                .await?;
+        }
+        self.state.target_next = 0;
+        self.catch_up().await
+    }
+
+    /// Reads the target up to the end that it has now.
+    async fn catch_up(&mut self) -> Result<()> {
+        let end = high_watermark(self.target, &self.key).await?;
+        let reader = Reader::new(
+            self.target,
+            &self.key,
+            self.state.target_next..end,
+            Deleted::Skip,
+        );
+        let state = &mut *self.state;
+        let add = |producer_id, record: &tarn_records::Record| {
+            self.keys.add_current(record, is_undo(producer_id));
+            let counted_to = state
+                .copy
+                .as_ref()
+                .map_or(state.planned_end, |copy| copy.end);
+            if is_undo(producer_id) && record.offset >= counted_to {
+                state.add_returned(record.offset..record.offset + 1);
+            }
+        };
+        reader.for_each(add).await?;
+        state.target_next = state.target_next.max(end);
+        Ok(())
+    }
+
+    async fn append_all(&mut self, mut reader: Reader<'_>, purpose: Purpose) -> Result<()> {
+        while let Some(batches) = reader.next().await? {
+            while self.append(&batches, purpose).await? {
+                self.repair().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends one batch of what is due among `batches`, and returns whether there was any.
+    async fn append(&mut self, batches: &[Batch], purpose: Purpose) -> Result<bool> {
+        self.catch_up().await?;
+        let now_ms = now_ms();
+        let select = |record| self.keys.select(purpose, record, now_ms);
+        let packed = pack_selected(batches, select, self.producer, &self.rules);
+        let Some(batch) = packed
+            .map_err(|error| unreadable(&self.key, error))?
+            .pop_front()
+        else {
+            return Ok(false);
+        };
+        let before = self.state.records;
+        let request = BTreeMap::from([(self.key.clone(), batch.bytes)]);
+        self.target
+            .retrying(|| records::produce(self.target, &request))
+            .await?;
+        self.producer.1 = batch.intent.next_sequence(self.producer.1);
+        self.catch_up().await?;
+        if self.state.records == before {
+            return Err(AdminError::Differs(format!(
+                "{} does not have the batch that was acknowledged. Run the command again",
+                label(&self.key)
+            )));
+        }
+        Ok(true)
+    }
+
+    /// Appends the newer records that the undo has overwritten.
+    async fn repair(&mut self) -> Result<()> {
+        let began = Instant::now();
+        while let Some(&offset) = self.keys.overwritten.first() {
+            if began.elapsed() > self.target.retry_limit {
+                return Err(AdminError::NotReached(format!(
+                    "Keys of {} change too fast, and may have an outdated value. Run the command \
+                     again",
+                    label(&self.key)
+                )));
+            }
+            let mut reader = Reader::new(
+                self.target,
+                &self.key,
+                offset..self.state.target_next,
+                Deleted::Skip,
+            );
+            let batches = reader.next().await?.unwrap_or_default();
+            let read = offset..reader.position();
+            if !self.append(&batches, Purpose::NewerValue).await? {
+                self.keys
+                    .overwritten
+                    .retain(|offset| !read.contains(offset));
+            }
+        }
+        Ok(())
+    }
+}
