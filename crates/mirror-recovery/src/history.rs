@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tarn_client::Backoff;
 use tarn_coordinator::{CoordinatorRecord, LedPartition, ReplicaStore, Store};
+use tarn_mirror_consistency::topics::{PARTITION, RecordTopics, encode, in_time};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::{Event, History};
@@ -19,8 +20,6 @@ use tarn_wire::messages::DescribeMirrorLossResponse as Table;
 use tarn_wire::messages::write_mirror_records_request::WrittenMirrorRecord;
 use tokio::runtime::Handle;
 use tracing::warn;
-
-use crate::topics::{PARTITION, RecordTopics, encode, in_time};
 
 /// How long an event waits for others, so that they share a sync.
 const LINGER: Duration = Duration::from_millis(200);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tarn_mirror_consistency::offsets::GroupSync;
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::lifecycle::LifeCycleHooks;
 use tarn_mirror_model::partition::MirrorPartition;
@@ -10,7 +11,6 @@ use tarn_mirror_source::seam::Shortfall;
 use tarn_types::BoxFuture;
 
 use crate::loss::Losses;
-use crate::offsets::GroupSync;
 
 /// Connects the life cycle to the recovery features.
 pub(crate) struct RecoveryHooks {

@@ -1,18 +1,15 @@
-//! The recovery features of mirroring, on top of its control plane: consumer group offsets, loss
-//! reports, the event history, verification, repairs, promotions, drills and the archive. Each is a
-//! struct that receives the parts that it uses and serves its own requests. A plain failover does
-//! not depend on any of them succeeding. A consistent failover needs `consistent` and `offsets`.
+//! The recovery features of mirroring, on top of its control plane: loss reports, salvages, the
+//! event history, verification, repairs, the readiness check and promotions. Each is a struct that
+//! receives the parts that it uses and serves its own requests. [`Recovery`] starts them together
+//! with those of `tarn_mirror_consistency` and `tarn_mirror_restore`. A plain failover does not
+//! depend on any of them succeeding.
 
-mod archive;
 pub mod check;
 mod configs;
-mod consistent;
-mod drill;
 mod failback;
 mod history;
 mod hooks;
 mod loss;
-mod offsets;
 mod outlook;
 mod promotion;
 mod readiness;
@@ -22,13 +19,14 @@ mod salvage;
 mod source_health;
 mod standby;
 mod timeline;
-mod topics;
 pub mod verify;
 
 use std::sync::Arc;
 
 use tarn_coordinator::TopicCreator;
 use tarn_metadata::Image;
+use tarn_mirror_consistency::consistent::ConsistentPoints;
+use tarn_mirror_consistency::offsets::GroupSync;
 use tarn_mirror_control::access::need_broker;
 use tarn_mirror_control::describe::Describer;
 use tarn_mirror_control::error::MirrorError;
@@ -40,25 +38,23 @@ use tarn_wire::messages::{
     WriteMirrorRecordsResponse,
 };
 
-pub use self::archive::{Archive, ArchiveMetrics};
 use self::check::Checks;
 use self::configs::ConfigComparer;
-use self::consistent::ConsistentPoints;
-pub use self::consistent::{LocalTransactions, SourceTransactions};
-pub use self::drill::Drills;
 pub use self::failback::Failbacks;
 pub use self::history::HistoryLog;
 use self::hooks::RecoveryHooks;
 pub use self::loss::Losses;
-use self::offsets::GroupSync;
-pub use self::offsets::{GroupSyncStats, LocalGroups};
 pub use self::promotion::Promotions;
 pub use self::readiness::Readiness;
 pub use self::repair::Repairs;
 pub use self::salvage::Salvages;
 pub use self::timeline::Timeline;
-pub use self::topics::RecordTopics;
 use self::verify::Verifier;
+pub use tarn_mirror_consistency::consistent::{LocalTransactions, SourceTransactions};
+pub use tarn_mirror_consistency::offsets::{GroupSyncStats, LocalGroups};
+pub use tarn_mirror_consistency::topics::RecordTopics;
+pub use tarn_mirror_restore::archive::{Archive, ArchiveMetrics};
+pub use tarn_mirror_restore::drill::Drills;
 pub use tarn_tiering::Remote;
 
 /// The running features.

@@ -23,6 +23,8 @@ use parking_lot::Mutex;
 use tarn_coordinator::{ReplicaStore, Runtime, RuntimeConfig};
 use tarn_log::PartitionLog;
 use tarn_metadata::{Image, Membership};
+use tarn_mirror_consistency::offsets::GroupSync;
+use tarn_mirror_consistency::topics::{self, RecordTopics};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::consistent;
 use tarn_mirror_control::describe::{DescribedPartition, Describer};
@@ -43,9 +45,7 @@ use self::known::{Known, merge, observed};
 use self::store::{PARTITIONS_PER_REQUEST_MAX, SourceEnds};
 use crate::failback::has_returned;
 use crate::history::HistoryLog;
-use crate::offsets::GroupSync;
 use crate::source_health::SourceHealth;
-use crate::topics::{self, RecordTopics};
 
 #[derive(Default)]
 struct Tracked {

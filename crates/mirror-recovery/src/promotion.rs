@@ -14,6 +14,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use tarn_metadata::{Image, Record};
+use tarn_mirror_consistency::offsets::GroupSync;
 use tarn_mirror_control::access::{need, need_topic};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::fence::Fence;
@@ -40,7 +41,6 @@ use tarn_wire::{ErrorCode, Str};
 use tokio::runtime::Handle;
 
 use crate::check::Checks;
-use crate::offsets::GroupSync;
 use crate::readiness::Readiness;
 
 /// The leases that a caller may ask for.

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::Membership;
+use tarn_mirror_consistency::consistent::ConsistentPoints;
+use tarn_mirror_consistency::offsets::GroupSync;
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::describe::Describer;
@@ -19,18 +21,16 @@ use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::promotion::fence;
 use tarn_mirror_model::task::{Task, blocking};
+use tarn_mirror_restore::archive::Archive;
 use tarn_security::acl::Operation::{Alter, Describe};
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
 use tarn_wire::messages::describe_mirror_loss_response::FailoverFinding;
 use tarn_wire::messages::{DescribeMirrorLossRequest, DescribeMirrorLossResponse};
 
-use crate::archive::Archive;
 use crate::configs::{ConfigComparer, is_active};
-use crate::consistent::ConsistentPoints;
 use crate::history::hide_groups;
 use crate::loss::Losses;
-use crate::offsets::GroupSync;
 use crate::outlook;
 use crate::rejected_requests::RejectedRequests;
 use crate::repair::Repairs;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::Image;
+use tarn_mirror_consistency::consistent::ConsistentPoints;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::standby::{self, Stage};
 use tarn_mirror_control::durable::STORE_STANDBY;
@@ -18,8 +19,6 @@ use tarn_mirror_model::task::Task;
 use tarn_wire::Str;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
-
-use crate::consistent::ConsistentPoints;
 
 const ADOPTION_WAIT_MAX: Duration = Duration::from_secs(10);
 const ADOPTION_POLL: Duration = Duration::from_millis(50);

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tarn_coordinator::{ReplicaStore, Runtime, RuntimeConfig};
 use tarn_metadata::{Image, TIMELINE_FORMAT};
+use tarn_mirror_consistency::topics::{self, PARTITION, RecordTopics, in_time};
 use tarn_mirror_control::access::{need, need_broker};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::created_ms;
@@ -32,7 +33,6 @@ use self::combine::{Expected, Round};
 use self::store::{Identity, Periods};
 use crate::history::HistoryLog;
 use crate::readiness::Readiness;
-use crate::topics::{self, PARTITION, RecordTopics, in_time};
 
 /// A round begins this long after its time, so that an early timer does not repeat the last one.
 const ROUND_DELAY_MS: i64 = 50;

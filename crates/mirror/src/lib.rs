@@ -4,8 +4,9 @@
 //! * `tarn_mirror_model`: states, configs and the types shared with tools;
 //! * `tarn_mirror_source`: the data plane, which talks to source clusters;
 //! * `tarn_mirror_control`: the control plane, which decides and stores states;
-//! * `tarn_mirror_recovery`: group offsets, loss, history, verify, repair, promote, drill and
-//!   the archive.
+//! * `tarn_mirror_consistency`: group offsets and the consistent point;
+//! * `tarn_mirror_restore`: the archive, restores and drills;
+//! * `tarn_mirror_recovery`: loss, salvage, history, verification, repair, the check and promotion.
 
 pub mod service;
 

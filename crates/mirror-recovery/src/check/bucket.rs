@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tarn_mirror_control::broker::Broker;
+use tarn_mirror_restore::archive::Archive;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
 use super::facts::mirrored_topics;
 use super::report::Item::Disk;
 use super::report::{Problem, Remedy};
-use crate::archive::Archive;
 
 /// Shorter than the coordinator's wait for this broker.
 const WAIT_MAX: Duration = Duration::from_secs(2);

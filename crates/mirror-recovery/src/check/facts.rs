@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_consistency::consistent::status::SyncStatus;
+use tarn_mirror_consistency::offsets::GroupSyncStats;
+use tarn_mirror_consistency::offsets::promotion::GroupFinding;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::describe::DescribedTopic;
 use tarn_mirror_model::config::MirrorConfig;
@@ -19,9 +22,6 @@ use super::local::LocalNode;
 use super::report::Item;
 use super::survey::Survey;
 use crate::configs::{Comparison, ReadErrors};
-use crate::consistent::status::SyncStatus;
-use crate::offsets::GroupSyncStats;
-use crate::offsets::promotion::GroupFinding;
 
 /// The state of one mirror, its source and this cluster.
 pub(super) struct Facts {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tarn_mirror_consistency::offsets::promotion::{self, GroupFinding, Purpose};
 use tarn_mirror_control::commands::promotion::PromoteTopics;
 use tarn_mirror_control::describe::{DescribedTopic, stored_until};
 use tarn_mirror_control::error::{MirrorError, unavailable};
@@ -22,7 +23,6 @@ use super::facts::{Facts, mirrored_topics};
 use super::survey::Survey;
 use super::{Checks, bucket, clients, local, verified};
 use crate::configs::ReadErrors;
-use crate::offsets::promotion::{self, GroupFinding, Purpose};
 use crate::source_health::SourceHealth;
 
 /// How long another broker or the controller has to respond.

@@ -1,6 +1,8 @@
 //! The items about consumers and transactions: `groups`, `consistent-point` and `features`.
 
 use tarn_metadata::{APPLICATION_FORMAT, FORMAT_LATEST, FORMAT_VERSION, TRANSACTION_VERSION};
+use tarn_mirror_consistency::consistent::status::NoPoint;
+use tarn_mirror_consistency::offsets::promotion::Risk;
 use tarn_mirror_model::config::patterns::{Patterns, escaped};
 use tarn_mirror_model::config::policy::CONSISTENT;
 use tarn_mirror_model::words::subject;
@@ -11,8 +13,6 @@ use super::facts::Facts;
 use super::grants;
 use super::report::Item::{ConsistentPoint, Features, Groups};
 use super::report::{Problem, Remedy, Report, span};
-use crate::consistent::status::NoPoint;
-use crate::offsets::promotion::Risk;
 
 /// How much longer than three intervals the last complete sync may be ago.
 const SYNC_SLACK_MS: i64 = 30_000;

@@ -1,6 +1,7 @@
 //! Adds the notices to their items, with the remedies that need more facts than a notice has.
 
 use tarn_metadata::acl::Operation;
+use tarn_mirror_consistency::offsets::protocols;
 use tarn_mirror_control::standby::ListenerState;
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::remedy::Remedy;
@@ -9,7 +10,6 @@ use tarn_mirror_model::standby::StandbyMode;
 use super::facts::Facts;
 use super::grants;
 use super::report::Report;
-use crate::offsets::protocols;
 
 /// For how many topics the source's ACLs are searched. A command names no more.
 const GRANTS_MAX: usize = 100;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tarn_coordinator::{LedPartition, LoadedRecord, Store};
+use tarn_mirror_consistency::topics::{self, decode, encode};
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::EventKind;
@@ -21,7 +22,6 @@ use tarn_wire::messages::{
 };
 
 use super::{HistoryLog, hide_groups};
-use crate::topics::{self, decode, encode};
 
 /// A log is read forwards, so the way back goes in steps of this many records.
 const STEP_RECORDS: i64 = 1_000;

@@ -215,7 +215,10 @@ mod tests {
         };
         assert_eq!(in_format_4(known), earlier);
         // The fixed fields, and a count of no tags.
-        assert_eq!(crate::topics::encode(&earlier).unwrap()[61..], [0]);
+        assert_eq!(
+            tarn_mirror_consistency::topics::encode(&earlier).unwrap()[61..],
+            [0]
+        );
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::DesiredState;
+use tarn_mirror_consistency::topics::encode;
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::findings::MISSING_STATE;
@@ -29,7 +30,6 @@ use super::store::{self, PARTITIONS_PER_REQUEST_MAX};
 use super::table::{self, Rows};
 use super::{Led, Losses, Tracked, led, load, missing, source_epoch, split_brain, take_progress};
 use crate::failback::has_returned;
-use crate::topics::encode;
 
 /// Shortest pause between two rounds.
 const PAUSE_MIN: Duration = Duration::from_secs(1);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tarn_coordinator::{CoordinatorRecord, LoadedRecord, ReplayError, Shard};
 use tarn_metadata::PARTIAL_FAILURE_FORMAT;
+use tarn_mirror_consistency::topics::{self, PARTITION, decode, encode};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::partition::MirrorPartition;
@@ -19,7 +20,6 @@ use tarn_wire::messages::{
 
 use super::Losses;
 use super::known::{Known, in_format_4, merge};
-use crate::topics::{self, PARTITION, decode, encode};
 
 /// Most partitions of one read or write.
 pub(super) const PARTITIONS_PER_REQUEST_MAX: usize = 5_000;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use tarn_mirror_consistency::offsets::{LastKnown, assumed_source_start};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words;
@@ -15,7 +16,6 @@ use tarn_wire::messages::describe_mirror_loss_response::MirrorLossTopic;
 
 use super::known::{Known, complete_until_ms};
 use super::{Losses, log_of, truncated};
-use crate::offsets::{LastKnown, assumed_source_start};
 pub(super) use tarn_wire::messages::describe_mirror_loss_response::MirrorLossPartition as Row;
 
 /// Most groups that a row names; it counts all.

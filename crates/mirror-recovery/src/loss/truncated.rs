@@ -2,6 +2,7 @@
 //! source's end offset, so it survives restarts and leader changes.
 
 use tarn_metadata::{DesiredState, PARTIAL_FAILURE_FORMAT};
+use tarn_mirror_consistency::topics::in_time;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::partition::MirrorPartition;
@@ -13,7 +14,6 @@ use tarn_wire::Str;
 
 use super::known::{Known, observed};
 use super::{Losses, log_of, store};
-use crate::topics::in_time;
 
 /// The truncated offsets that a copy with this end still lacks.
 pub(super) fn missing(known: &Known, local_end: i64) -> i64 {

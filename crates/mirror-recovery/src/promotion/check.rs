@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tarn_metadata::Image;
+use tarn_mirror_consistency::offsets;
 use tarn_mirror_control::commands::promotion::PromoteTopics;
 use tarn_mirror_control::commands::rejoin::has_rejoined;
 use tarn_mirror_control::commands::{carried_configs, synced_keys};
@@ -22,7 +23,6 @@ use tarn_wire::messages::PromoteMirrorTopicsResponse;
 
 use super::{Promotions, unanswered};
 use crate::configs::ConfigDifference;
-use crate::offsets;
 use crate::readiness::failover_finding;
 
 /// Time limit of the refresh and the ACL sync. With the groups it stays below the tool's timeout.

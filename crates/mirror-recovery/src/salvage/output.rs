@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tarn_mirror_consistency::topics::encode;
 use tarn_mirror_control::cuts::{SalvageFile, Status, Truncations};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
@@ -17,7 +18,6 @@ use super::local::Producers;
 use super::problem::{Problem, Result};
 use super::resent::Resent;
 use super::select::Page;
-use crate::topics::encode;
 
 /// A file ends at this size, so an interrupted run loses no more work.
 const FILE_BYTES: u64 = 64 << 20;

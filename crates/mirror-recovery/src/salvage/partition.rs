@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use parking_lot::Mutex;
 use tarn_client::{PartitionEnd, text_cut};
+use tarn_mirror_consistency::topics::decode;
 use tarn_mirror_model::words::count;
 use tarn_records::BatchHeader;
 use tarn_wire::messages::salvage_mirror_topics_request::SavedSalvage;
@@ -15,7 +16,6 @@ use super::output::{Counts, Output, Target};
 use super::problem::{Problem, Result};
 use super::reader::Reader;
 use super::select::{Selection, is_same_batch};
-use crate::topics::decode;
 
 /// A file of an earlier run.
 pub(super) struct Saved {

@@ -11,6 +11,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use tarn_coordinator::{CoordinatorRecord, LoadedRecord, ReplayError, Shard};
+use tarn_mirror_consistency::topics::{decode, encode};
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_model::timeline::{
     DAY_MS, HOUR_MS, MINUTE_MS, Period, RANGE_MS_MAX, RETENTION_MS, SAMPLE_MS, Sample,
@@ -20,8 +21,6 @@ use tarn_types::TimeMs;
 use tarn_wire::Str;
 use tarn_wire::messages::read_mirror_timeline_response::StoredMirrorPeriod;
 use tarn_wire::messages::{MirrorPeriodKey, ReadMirrorTimelineRequest, ReadMirrorTimelineResponse};
-
-use crate::topics::{decode, encode};
 
 /// A read does not report a sample as missing while it may still be on its way.
 const SAMPLE_WAIT_MS: i64 = 5_000;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tarn_coordinator::{LedPartition, Store};
 use tarn_metadata::Image;
+use tarn_mirror_consistency::topics::decode;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::EventKind;
 use tarn_mirror_model::task::blocking;
@@ -23,7 +24,6 @@ use tarn_wire::messages::{MirrorEventValue, VerifyMirrorRequest};
 
 use super::VerifiedPartition;
 use crate::history::HistoryLog;
-use crate::topics::decode;
 
 /// A change of the value's format needs a new key.
 const KEY: &[u8] = b"\xffverified-1";

@@ -22,6 +22,8 @@ const LAYERS: &[&[&str]] = &[
     &["group", "mirror-model"],
     &["transaction", "share", "mirror-source", "tiering"],
     &["mirror-control"],
+    &["mirror-consistency"],
+    &["mirror-restore"],
     &["mirror-recovery"],
     &["mirror"],
     &["admin", "server"],

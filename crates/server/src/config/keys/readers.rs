@@ -37,7 +37,15 @@ fn names(code: &str, name: &str) -> bool {
 }
 
 fn mirror_code() -> String {
-    let layers = ["", "-control", "-model", "-recovery", "-source"];
+    let layers = [
+        "",
+        "-consistency",
+        "-control",
+        "-model",
+        "-recovery",
+        "-restore",
+        "-source",
+    ];
     layers
         .map(|layer| code(format!("mirror{layer}/src")))
         .concat()

@@ -33,6 +33,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tarn_metadata::Image;
+use tarn_mirror_consistency::consistent::ConsistentPoints;
+use tarn_mirror_consistency::offsets::GroupSync;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::history::History;
 use tarn_mirror_model::archive::ArchiveConfig;
@@ -50,8 +52,6 @@ use self::deletions::Deletion;
 use self::handover::Handover;
 pub use self::report::ArchiveMetrics;
 use self::store::PointStore;
-use crate::consistent::ConsistentPoints;
-use crate::offsets::GroupSync;
 
 /// The archive on this broker.
 pub struct Archive {
@@ -83,7 +83,8 @@ fn time_text(ms: i64) -> String {
 }
 
 impl Archive {
-    pub(crate) fn start(
+    /// Starts the tasks of the archive. Without `remote`, nothing is uploaded.
+    pub fn start(
         groups: Arc<GroupSync>,
         consistent: Arc<ConsistentPoints>,
         remote: Option<Arc<Remote>>,
@@ -130,7 +131,7 @@ impl Archive {
     }
 
     /// Starts and stops the tasks that take points.
-    pub(crate) fn apply(self: &Arc<Self>, image: &Image) {
+    pub fn apply(self: &Arc<Self>, image: &Image) {
         let mut mirrors = Vec::from_iter(image.mirrors());
         mirrors.retain(|it| it.1.contains_key("mirror.archive.retention.ms"));
         let enabled = BTreeMap::from_iter(mirrors.into_iter().filter_map(|(name, _)| {

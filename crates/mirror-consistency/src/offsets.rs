@@ -14,13 +14,13 @@
 //! Guards M-11: no sync overwrites a group with members here, or a commit after the failover.
 
 pub(crate) mod barrier;
-pub(crate) mod bounds;
+pub mod bounds;
 pub(crate) mod coordinators;
 mod final_sync;
 mod gate;
-pub(crate) mod plan;
-pub(crate) mod promotion;
-pub(crate) mod protocols;
+pub mod plan;
+pub mod promotion;
+pub mod protocols;
 mod requests;
 mod rewinds;
 pub(crate) mod round;
@@ -50,7 +50,7 @@ use tarn_wire::{Str, Uuid};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
 
-pub(crate) use self::bounds::assumed_source_start;
+pub use self::bounds::assumed_source_start;
 use self::coordinators::Coordinators;
 pub use self::coordinators::LocalGroups;
 use self::final_sync::Failovers;
@@ -63,12 +63,16 @@ const REQUESTED_ROUNDS_MAX: usize = 2;
 
 /// The sync of group offsets on this broker.
 pub struct GroupSync {
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) store: StateStore,
-    pub(crate) history: History,
+    /// This broker.
+    pub broker: Arc<Broker>,
+    /// The stored states of the mirror partitions.
+    pub store: StateStore,
+    /// Where events are recorded.
+    pub history: History,
     life: Arc<LifeCycle>,
     pub(crate) refresher: Arc<Refresher>,
-    pub(crate) data: Arc<dyn DataPlane>,
+    /// The connections to the sources.
+    pub data: Arc<dyn DataPlane>,
     /// `None`: this process has no group coordinator, and nothing is synced.
     pub(crate) local: Option<Arc<dyn LocalGroups>>,
     mirrors: Mutex<BTreeMap<Str, Arc<MirrorGroups>>>,
@@ -95,7 +99,7 @@ pub(crate) struct MirrorGroups {
 
 /// What groups had committed at the source when they were last synced.
 #[derive(Debug, Default)]
-pub(crate) struct LastKnown {
+pub struct LastKnown {
     /// Group, partition, and the offset at the source.
     pub offsets: Vec<(Str, TopicIdPartition, i64)>,
     /// Why groups may be missing.
@@ -123,7 +127,7 @@ impl GroupSync {
     }
 
     /// Brings the tasks in line with the mirrors of the image. Contacts nobody.
-    pub(crate) fn apply(self: &Arc<Self>, image: &Image) {
+    pub fn apply(self: &Arc<Self>, image: &Image) {
         let Some(local) = &self.local else { return };
         let mut mirrors = self.mirrors.lock();
         mirrors.retain(|name, groups| {
@@ -203,7 +207,7 @@ impl GroupSync {
     }
 
     /// Asks the group coordinators of this cluster, never the source.
-    pub(crate) async fn last_known(&self, topic_ids: &[Uuid]) -> LastKnown {
+    pub async fn last_known(&self, topic_ids: &[Uuid]) -> LastKnown {
         let Some(local) = &self.local else {
             return LastKnown::default();
         };

@@ -34,17 +34,18 @@ const PENDING: &str = "\
 
 /// Why the groups are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// Would a failover work without another sync?
     Readiness,
     /// Would the final sync work?
     Preview,
+    /// The final sync itself.
     FinalSync,
 }
 
 /// What a difference between the groups of the clusters means for a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Risk {
+pub enum Risk {
     /// No group of the source loses anything.
     None,
     /// A group may resume at other offsets.
@@ -54,8 +55,10 @@ pub(crate) enum Risk {
 }
 
 /// One difference.
-pub(crate) struct GroupFinding {
+pub struct GroupFinding {
+    /// What the difference means for a failover.
     pub risk: Risk,
+    /// The description for the operator.
     pub text: String,
 }
 
@@ -69,7 +72,7 @@ impl From<GroupFinding> for Finding {
 }
 
 /// Reports the groups that cannot be synced. Only the final sync writes the others.
-pub(crate) async fn run(
+pub async fn run(
     sync: &GroupSync,
     rights: &Rights,
     run: &PromoteTopics,

@@ -92,7 +92,7 @@ fn is_final(why: &Unavailable) -> bool {
 
 impl Archive {
     /// Whether a restore is building the logs of the topic with this id.
-    pub(crate) fn is_restoring(&self, topic_id: &str) -> bool {
+    pub fn is_restoring(&self, topic_id: &str) -> bool {
         let all = self.restores.all.lock();
         all.values().any(|it| it.topic_ids.contains(topic_id))
     }

@@ -3,11 +3,10 @@
 
 use tarn_archive::point::{PointPartition, PointTopic, Standing, TopicDetails};
 use tarn_metadata::{DesiredState, Image, TopicImage};
+use tarn_mirror_consistency::consistent::CurrentPoint;
+use tarn_mirror_consistency::offsets::bounds::{Bounds, allowed_compaction};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Uuid;
-
-use crate::consistent::CurrentPoint;
-use crate::offsets::bounds::{Bounds, allowed_compaction};
 
 /// A smaller lag is not recorded: the topic counts as current.
 const CURRENT_LAG_MS_MAX: i64 = 10_000;

@@ -64,7 +64,7 @@ pub(super) struct Failovers {
 }
 
 /// A final sync under way, as one partition sees it.
-pub(crate) struct FinalSync {
+pub struct FinalSync {
     began: Instant,
     coordinators_wait: Duration,
     /// The failover whose question to the source it waits for, if any.
@@ -74,7 +74,7 @@ pub(crate) struct FinalSync {
 
 impl FinalSync {
     /// Resolves when it is done or its time is up. STOPPED must not be stored before.
-    pub(crate) async fn finish(self) {
+    pub async fn finish(self) {
         let time_is_up = async {
             let mut from = self.began;
             if let Some(failover) = &self.asking {
@@ -96,7 +96,7 @@ impl FinalSync {
 impl GroupSync {
     /// Starts the final sync of a partition that is STOPPING with this `record`, and returns at
     /// once. `None`: there is nothing to wait for.
-    pub(crate) fn start_final(
+    pub fn start_final(
         &self,
         partition: &MirrorPartition,
         record: &PartitionRecord,

@@ -14,7 +14,7 @@ use crate::offsets::bounds;
 
 /// An offset that a kept transaction has committed.
 #[derive(Debug)]
-pub(crate) struct KeptGroupOffset {
+pub struct KeptGroupOffset {
     pub group: String,
     pub offset: PointOffset,
     /// A plain commit has replaced it.
@@ -23,13 +23,14 @@ pub(crate) struct KeptGroupOffset {
 
 /// The topics of a mirror at one time.
 #[derive(Debug, Default)]
-pub(crate) struct CurrentPoint {
+pub struct CurrentPoint {
     /// Epoch ms. Nothing that happened later is in it.
     pub time_ms: i64,
     /// Sorted by name.
     pub topics: Vec<PointTopic>,
     /// Those with a partition that has no leader or is being compared.
     pub omitted_topics: Vec<String>,
+    /// The group offsets that belong to the point.
     pub offsets: Vec<KeptGroupOffset>,
 }
 

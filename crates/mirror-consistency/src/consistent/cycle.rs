@@ -39,7 +39,7 @@ use tokio::time::{Instant, sleep_until};
 use self::adoption::Adopting;
 use self::applications::Selected;
 use self::boundary::Boundary;
-pub(crate) use self::current::CurrentPoint;
+pub use self::current::CurrentPoint;
 use self::failover::PointRequest;
 use self::held::HeldOffset;
 use self::holds::Holds;

@@ -183,7 +183,7 @@ impl ConsistentPoints {
 
     /// Has the loop read the ends of the topics that have failed over, and after a switchover the
     /// source's final state. Returns whether it has.
-    pub(crate) async fn begin_adoption(&self, mirror: &str) -> bool {
+    pub async fn begin_adoption(&self, mirror: &str) -> bool {
         if self.sync.local.is_none() {
             return true;
         }
@@ -204,7 +204,7 @@ impl ConsistentPoints {
     }
 
     /// Also true until the loop has seen the latest failover.
-    pub(crate) fn is_adopting(&self, mirror: &str) -> bool {
+    pub fn is_adopting(&self, mirror: &str) -> bool {
         let image = self.sync.broker.image();
         let changed = image.members_of(mirror).map(|it| it.1.change_offset).max();
         let adoption = self.shared(mirror).and_then(|it| it.lock().adoption);
@@ -212,7 +212,7 @@ impl ConsistentPoints {
     }
 
     /// The groups that the mirror's coordinator holds back; none if it does not respond.
-    pub(crate) async fn held_groups(&self, mirror: &Str) -> Vec<HeldMirrorGroup> {
+    pub async fn held_groups(&self, mirror: &Str) -> Vec<HeldMirrorGroup> {
         let request = Request {
             mirror_name: mirror.clone(),
             action: ConsistentAction::Describe as i8,

@@ -87,7 +87,8 @@ impl Archive {
         })
     }
 
-    pub(crate) fn notices(&self, mirror: &Str) -> Vec<Notice> {
+    /// What the operator should know about the archive of `mirror`.
+    pub fn notices(&self, mirror: &Str) -> Vec<Notice> {
         let now_ms = self.broker.now_ms();
         let mut notices = Vec::new();
         let image = self.broker.image();
@@ -161,14 +162,14 @@ impl Archive {
     }
 
     /// Whether a mirror has an archive, or tiered partitions that this broker leads.
-    pub(crate) fn uses_bucket(&self, mirror: &str) -> bool {
+    pub fn uses_bucket(&self, mirror: &str) -> bool {
         self.remote().is_some_and(|remote| {
             remote.health.upload_lag(mirror).is_some() || self.broker.image().keeps_removals(mirror)
         })
     }
 
     /// Describes lost objects, failed reads, and what else has been failing for `duration`.
-    pub(crate) fn bucket_failures(&self, mirror: &str, duration: Duration) -> Vec<String> {
+    pub fn bucket_failures(&self, mirror: &str, duration: Duration) -> Vec<String> {
         let Some(remote) = self.remote().filter(|_| self.uses_bucket(mirror)) else {
             return Vec::new();
         };

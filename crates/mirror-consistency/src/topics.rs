@@ -18,7 +18,7 @@ use tarn_wire::messages::write_mirror_records_request::WrittenMirrorRecord;
 use tarn_wire::{Message, Str, decode_exact, encode_body};
 
 /// The one partition of each topic.
-pub(crate) const PARTITION: i32 = 0;
+pub const PARTITION: i32 = 0;
 /// How long a read or a write may take.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 
@@ -46,7 +46,7 @@ const COMMON_CONFIGS: &[(&str, &str)] = &[
 ];
 
 /// One of the topics, as it is created.
-pub(crate) fn definition(settings: &BrokerSettings, topic: &str) -> InternalTopic {
+pub fn definition(settings: &BrokerSettings, topic: &str) -> InternalTopic {
     let own = match topic {
         MIRROR_HISTORY => HISTORY_CONFIGS,
         MIRROR_CHECKPOINTS => CHECKPOINTS_CONFIGS,
@@ -63,7 +63,8 @@ pub(crate) fn definition(settings: &BrokerSettings, topic: &str) -> InternalTopi
     }
 }
 
-pub(crate) async fn in_time<T>(
+/// Limits the time of a read or a write of `topic`.
+pub async fn in_time<T>(
     topic: &str,
     work: impl Future<Output = Result<T, MirrorError>>,
 ) -> Result<T, MirrorError> {
@@ -75,14 +76,16 @@ pub(crate) async fn in_time<T>(
     tokio::time::timeout(WAIT_MAX, work).await.map_err(late)?
 }
 
-pub(crate) fn encode(message: &impl Message) -> Result<Bytes, MirrorError> {
+/// The bytes of a stored key or value.
+pub fn encode(message: &impl Message) -> Result<Bytes, MirrorError> {
     let bytes = encode_body(message, 0)
         .ok()
         .and_then(|frame| frame.to_bytes());
     bytes.ok_or_else(|| MirrorError::InvalidRequest("a record cannot be encoded".into()))
 }
 
-pub(crate) fn decode<M: Message>(bytes: &Bytes) -> Option<M> {
+/// Reverses [`encode`]. Returns `None` if the bytes are not such a message.
+pub fn decode<M: Message>(bytes: &Bytes) -> Option<M> {
     decode_exact(bytes.clone(), 0).ok()
 }
 
@@ -106,7 +109,7 @@ impl RecordTopics {
     }
 
     /// An earlier release would take this topic for a client's.
-    pub(crate) async fn ensure_timeline(&self) -> Result<(), MirrorError> {
+    pub async fn ensure_timeline(&self) -> Result<(), MirrorError> {
         if !self.broker.image().allows_format(TIMELINE_FORMAT) {
             return Ok(());
         }
@@ -121,7 +124,8 @@ impl RecordTopics {
         in_time(topic, async { created.await.map_err(unavailable) }).await
     }
 
-    pub(crate) fn leader(&self, topic: &str) -> Result<NodeId, MirrorError> {
+    /// The broker that leads the one partition of `topic`.
+    pub fn leader(&self, topic: &str) -> Result<NodeId, MirrorError> {
         let image = self.broker.image();
         let leader = image
             .topic(topic)

@@ -10,12 +10,13 @@ use tarn_wire::messages::read_group_offsets_response::StoredOffset;
 use tarn_wire::messages::read_mirror_bounds_response::MirrorBounds;
 use tarn_wire::messages::write_group_offsets_request::WrittenOffset;
 
-pub(crate) fn key(stored: &StoredOffset) -> TopicIdPartition {
+/// The partition that an offset belongs to.
+pub fn key(stored: &StoredOffset) -> TopicIdPartition {
     TopicIdPartition::new(stored.topic_id, stored.partition)
 }
 
 /// The metadata that may be copied with a stored offset; see [`owns_metadata`].
-pub(crate) fn own_metadata(stored: &StoredOffset) -> Str {
+pub fn own_metadata(stored: &StoredOffset) -> Str {
     let synced_from = stored.mirrored.then_some(stored.source_offset);
     match owns_metadata(stored.offset, synced_from) {
         true => stored.metadata.clone(),

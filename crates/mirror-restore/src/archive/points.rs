@@ -8,6 +8,9 @@ use std::time::Duration;
 use tarn_archive::point::{Point, PointGroup, PointOffset};
 use tarn_metadata::DesiredState;
 use tarn_metadata::archive::DURABLE_ARCHIVE_FORMAT;
+use tarn_mirror_consistency::consistent::CurrentPoint;
+use tarn_mirror_consistency::offsets::bounds::{Bounds, Extras, with_extras};
+use tarn_mirror_consistency::offsets::plan::{key, own_metadata};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::archive::{ArchiveAction, ArchiveConfig};
 use tarn_mirror_model::failback::is_checkpoint_group;
@@ -18,9 +21,6 @@ use tarn_wire::{Str, Uuid};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Archive, standing};
-use crate::consistent::CurrentPoint;
-use crate::offsets::bounds::{Bounds, Extras, with_extras};
-use crate::offsets::plan::{key, own_metadata};
 
 /// How soon a point that failed is tried again, and how soon a new coordinator begins.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ mod follower;
 mod requests;
 mod source_logs;
 mod source_transactions;
-pub(crate) mod status;
+pub mod status;
 mod tracker;
 
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 use self::adopter::Adopter;
 pub use self::adopter::LocalTransactions;
 use self::checkpoint::Checkpoints;
-pub(crate) use self::cycle::CurrentPoint;
+pub use self::cycle::CurrentPoint;
 use self::cycle::{Context, Shared};
 pub use self::source_transactions::SourceTransactions;
 use self::status::SyncStatus;
@@ -84,7 +84,8 @@ impl MirrorLoop {
 }
 
 impl ConsistentPoints {
-    pub(crate) fn new(
+    /// Without a `local` transaction coordinator, no transaction is adopted.
+    pub fn new(
         sync: Arc<GroupSync>,
         topics: RecordTopics,
         local: Option<Arc<dyn LocalTransactions>>,
@@ -100,7 +101,7 @@ impl ConsistentPoints {
     }
 
     /// Starts and stops the loops. [`GroupSync::apply`] must have seen the same image.
-    pub(crate) fn apply(self: &Arc<Self>, image: &Image) {
+    pub fn apply(self: &Arc<Self>, image: &Image) {
         let Some(local) = &self.sync.local else {
             return;
         };
@@ -147,7 +148,7 @@ impl ConsistentPoints {
     }
 
     /// The mirror's topics after the next step of its loop.
-    pub(crate) async fn current(&self, mirror: &str) -> Result<CurrentPoint, MirrorError> {
+    pub async fn current(&self, mirror: &str) -> Result<CurrentPoint, MirrorError> {
         let (sender, receiver) = oneshot::channel();
         let requests = self.shared(mirror).and_then(|it| it.lock().current.clone());
         let moving = || unavailable("the mirror's coordinator is moving or loading");
@@ -157,12 +158,12 @@ impl ConsistentPoints {
     }
 
     /// Held offsets and the consistent point; `None` unless this broker coordinates the mirror.
-    pub(crate) fn status(&self, mirror: &str) -> Option<SyncStatus> {
+    pub fn status(&self, mirror: &str) -> Option<SyncStatus> {
         self.shared(mirror)?.lock().status.clone()
     }
 
     /// Warns of held groups, if this broker coordinates the mirror, and of prepared transactions.
-    pub(crate) fn notices(&self, mirror: &str) -> Vec<Notice> {
+    pub fn notices(&self, mirror: &str) -> Vec<Notice> {
         let now_ms = self.sync.broker.now_ms();
         let notices = self.status(mirror).map(|status| status.notices(now_ms));
         let mut notices = notices.unwrap_or_default();

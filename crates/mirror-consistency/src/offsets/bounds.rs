@@ -23,7 +23,8 @@ use super::GroupSync;
 use super::coordinators::ask;
 use super::scans::{self, Scanner};
 
-pub(crate) type Bounds = BTreeMap<TopicIdPartition, MirrorBounds>;
+/// The offsets that each partition's leader has reported.
+pub type Bounds = BTreeMap<TopicIdPartition, MirrorBounds>;
 
 /// Whether the log follows the source's in this state.
 pub(super) fn is_mirroring(state: MirrorState) -> bool {
@@ -83,11 +84,7 @@ fn bounds_of(
 
 /// How far a log may be compacted and still serve a restore point that aborts nothing below
 /// `stable_offset`. A topic that is not compacted at the point must keep all of its records.
-pub(crate) fn allowed_compaction(
-    log: &MirrorBounds,
-    stable_offset: i64,
-    is_compacted: bool,
-) -> i64 {
+pub fn allowed_compaction(log: &MirrorBounds, stable_offset: i64, is_compacted: bool) -> i64 {
     match log.compaction_bound {
         0 if !is_compacted => 0,
         bound => bound.max(stable_offset),
@@ -110,7 +107,7 @@ pub(super) fn precedes_copy(log: &MirrorBounds, offset: i64) -> bool {
 
 /// The source's log start offset to assume while it is unknown, as after a restart without the
 /// source: a start position may have left out any offset.
-pub(crate) fn assumed_source_start(image: &Image, mirror: &str) -> Option<i64> {
+pub fn assumed_source_start(image: &Image, mirror: &str) -> Option<i64> {
     start_time_ms(image, mirror).map(|_| 0)
 }
 
@@ -289,7 +286,8 @@ pub(super) async fn led_here(
 
 /// What the tracker or the archive adds to a request for bounds.
 #[derive(Default)]
-pub(crate) struct Extras {
+pub struct Extras {
+    /// The ranges of logs that the leaders scan.
     pub scans: Vec<RequestedScan>,
     /// `None` leaves the holds as they are.
     pub holds: Option<Vec<PartitionHold>>,
@@ -347,7 +345,7 @@ fn requests(
 }
 
 /// As [`of_cluster`], with the results of the scans.
-pub(crate) async fn with_extras(
+pub async fn with_extras(
     sync: &GroupSync,
     mirror: &Str,
     topic_ids: &[Uuid],

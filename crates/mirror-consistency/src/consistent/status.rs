@@ -17,7 +17,7 @@ use super::tracker::point::Wait;
 
 /// Why a mirror has no consistent point.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoPoint {
+pub enum NoPoint {
     /// It is disabled for the mirror.
     #[error("mirror.transactions.tracking.enable is false")]
     Disabled,
@@ -40,7 +40,7 @@ pub(crate) enum NoPoint {
 
 /// A group whose newest offsets are not synced, because its output is not copied yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct HeldGroup {
+pub struct HeldGroup {
     /// The group id.
     pub group: Str,
     /// The topic that it waits for.
@@ -53,7 +53,7 @@ pub(crate) struct HeldGroup {
 
 /// A snapshot for reports.
 #[derive(Clone, Debug)]
-pub(crate) struct SyncStatus {
+pub struct SyncStatus {
     /// For how long the oldest transaction after the consistent point has waited, if any does.
     pub point: Result<Duration, NoPoint>,
     /// What that transaction waits for.

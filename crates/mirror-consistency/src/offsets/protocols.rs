@@ -16,7 +16,7 @@ fn subject(name: &str) -> Subject {
 }
 
 /// The feature that a notice of this module is about.
-pub(crate) fn feature_of(about: &Subject) -> Option<&'static str> {
+pub fn feature_of(about: &Subject) -> Option<&'static str> {
     let mut protocols = [CONSUMER, STREAMS, SHARE].into_iter();
     protocols.find_map(|(name, feature)| (subject(name) == *about).then_some(feature))
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tarn_metadata::Image;
+use tarn_mirror_consistency::offsets::plan::own_metadata;
 use tarn_mirror_control::commands::drill::DrillTarget;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::words;
@@ -13,7 +14,6 @@ use tarn_wire::messages::drill_mirror_topics_response::{DrillGroup, DrillOffset}
 use tarn_wire::messages::{DrillMirrorTopicsRequest, DrillMirrorTopicsResponse};
 
 use super::Drills;
-use crate::offsets::plan::own_metadata;
 
 /// Maximum number of topics that a warning names.
 const NAMED_MAX: usize = 10;

@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use tarn_log::{LogError, PartitionLog, SnapshotOptions};
 use tarn_metadata::{DesiredState, Image, PARTIAL_FAILURE_FORMAT};
+use tarn_mirror_consistency::offsets::GroupSync;
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::drill::{self, DrillTarget, Drilled};
@@ -43,8 +44,6 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::offsets::GroupSync;
-
 /// How long an answer waits for those logs, so that decisions do not pile up.
 const LOGS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Snapshots mostly wait for syncs, and those that wait together share a commit of the journal.
@@ -71,7 +70,7 @@ pub struct Drills {
 
 impl Drills {
     /// Starts the task that removes abandoned snapshots. `is_in_use` gets their topic ids.
-    pub(crate) fn start(
+    pub fn start(
         broker: Arc<Broker>,
         history: History,
         groups: Arc<GroupSync>,

@@ -33,7 +33,7 @@ pub(crate) enum Unproven {
 
 /// A transaction, and the partition that it waits for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Wait {
+pub struct Wait {
     pub producer_id: i64,
     pub topic: String,
     pub partition: i32,

@@ -81,7 +81,7 @@ impl GroupSync {
     }
 
     /// Describes the groups of a mirror. `held` finds those that wait for their output.
-    pub(crate) async fn describe(
+    pub async fn describe(
         &self,
         caller: &Caller,
         request: &m::DescribeMirrorGroupsRequest,
