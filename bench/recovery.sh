@@ -26,8 +26,8 @@ shared_broker_names          switchover-pause-s           max 15
 GOALS
 ) || { echo "No timing matches the filter." >&2; exit 2; }
 
-[ -n "${TARN_BIN:-}" ] || cargo build --release -q -p tarn-cli
-export TARN_BIN=${TARN_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/tarn}
+[ -n "${TARN_BIN:-}" ] || cargo build --profile optimized -q -p tarn-cli
+export TARN_BIN=${TARN_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/optimized/tarn}
 export TARN_TEST_ISOLATION=10000 TARN_TEST_THROTTLE_SECONDS=60 TARN_TEST_VERIFY_GB=4
 export TARN_TEST_GROUPS=1000 TARN_TEST_SCRAPE_PARTITIONS=10000 TARN_TEST_MOVES=1-20
 export TARN_TEST_IGNORED=true TARN_TEST_THREADS=1 RUST_TEST_NOCAPTURE=1

@@ -22,19 +22,20 @@ build_previous_release() {
   [ ! -x "$TARN_PREVIOUS_BIN" ] || return 0
   mkdir -p "$tree"
   git archive "$commit" | tar -xC "$tree"
+  # At that commit, the release profile has the full optimization.
   (cd "$tree" && cargo build --release -q -p tarn-cli --target-dir target)
   cp "$tree/target/release/tarn" "$TARN_PREVIOUS_BIN"
 }
 
 # The harness's dependencies switch on features in crates that tarn uses too. Built together with it,
 # tarn would be another program than users run; so each is built by a command of its own, tarn by the
-# same as in bin/test.sh and bin/tarn.
-[ -n "${TARN_BENCH_BIN:-}" ] || cargo build --release -q -p tarn-bench
-harness=${TARN_BENCH_BIN:-$target/release/tarn-bench}
+# same as in bin/package.sh.
+[ -n "${TARN_BENCH_BIN:-}" ] || cargo build --profile optimized -q -p tarn-bench
+harness=${TARN_BENCH_BIN:-$target/optimized/tarn-bench}
 case " $* " in
   *" list "* | *" report "* | *" --help "* | *" -h "*) ;;
   *)
-    [ -n "${TARN_BIN:-}" ] || cargo build --release -q -p tarn-cli
+    [ -n "${TARN_BIN:-}" ] || cargo build --profile optimized -q -p tarn-cli
     # The harness says in a sentence what is missing when a scenario that is asked for needs it.
     if command -v java >/dev/null; then bin/fetch-kafka.sh 4.3.1 mirrormaker-4.3.1 >&2 || true; fi
     case " $* " in
@@ -52,7 +53,7 @@ case " $* " in
         fi ;;
     esac ;;
 esac
-export TARN_BIN=${TARN_BIN:-$target/release/tarn}
+export TARN_BIN=${TARN_BIN:-$target/optimized/tarn}
 
 # A fault in a mapped file reads ahead as much as the block device is set to. Where that is megabytes, each of Kafka's thousands of mapped, empty
 # indexes fills the memory with zeros, and scenarios with many partitions measure that. So the run has what Linux sets by itself, and the old value

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the tarball and the Debian package for this machine's architecture.
 #   bin/package.sh [--no-deb] [DIRECTORY]    writes them to DIRECTORY (default: target/dist)
-# TARN_BIN names a binary to package instead of a new release build.
+# TARN_BIN names a binary to package instead of a new build with the profile `optimized`.
 set -euo pipefail
 umask 022
 
@@ -33,8 +33,8 @@ build() {
     TARN_COMMIT=$(git rev-parse --short=10 HEAD)-dirty
     export TARN_COMMIT
   fi
-  cargo build --locked --release -p tarn-cli
-  program=$target/release/tarn
+  cargo build --locked --profile optimized -p tarn-cli
+  program=$target/optimized/tarn
 }
 
 # Copies the license files of the crates that are linked into the binary, and lists the crates.

@@ -94,7 +94,7 @@ download() {
   [ "${CI:-}" != true ] || install_clients
 }
 
-build_release() { required "release build" cargo build --release -q -p tarn-cli -p tarn-gates; }
+build_optimized() { required "optimized build" cargo build --profile optimized -q -p tarn-cli -p tarn-gates; }
 
 # The logs of a failed case are long, so `finish` repeats the start of each panic message.
 note_panics() { grep -A8 "^thread '.*panicked at" "$work/output" | head -90 | cut -c-400 >> "$work/panics"; }
@@ -209,8 +209,8 @@ memcheck() { # the tests of the log under valgrind
   return "$code"
 }
 
-# The storm's ceilings and the gates' counts hold for the release build only.
-storm() { TARN_BIN=${given_bin:-$target/release/tarn} cargo_test -q --workspace --test storm -- --nocapture --test-threads=1; }
+# The storm's ceilings and the gates' counts hold only for the profile `optimized`.
+storm() { TARN_BIN=${given_bin:-$target/optimized/tarn} cargo_test -q --workspace --test storm -- --nocapture --test-threads=1; }
 
 rolling_upgrade_from() { # binary
   TARN_TEST_FORMER_BIN=$1 \
@@ -242,7 +242,7 @@ long_form() ( # a row of tests/soak.txt
   [ -z "$3" ] || export "${3?}"
   local test=(--test "$1")
   [ "$1" != lib ] || test=(--lib)
-  if [ "$1" = storm ]; then build_release; storm; return; fi
+  if [ "$1" = storm ]; then build_optimized; storm; return; fi
   cargo_test --workspace "${test[@]}" -- --include-ignored --nocapture --test-threads=1 "$2"
 )
 
@@ -284,11 +284,11 @@ case $#:${1:-} in
     required "install valgrind" tests/install.sh cc make valgrind
     phase memcheck memcheck ;;
   1:gates | 1:regression-gates)
-    required "install valgrind" tests/install.sh cc valgrind; build_release
-    phase gates "$target/release/tarn-gates" ;;
+    required "install valgrind" tests/install.sh cc valgrind; build_optimized
+    phase gates "$target/optimized/tarn-gates" ;;
   [12]:storm)
     [ "${2:-}" != --long ] || export STORM_REQUESTS=${STORM_REQUESTS:-5000000}
-    prepare; build_release
+    prepare; build_optimized
     phase storm storm ;;
   1:rolling-upgrade) prepare; build; rolling_upgrades ;;
   1:full)

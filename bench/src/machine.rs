@@ -228,8 +228,8 @@ pub fn check_product() -> Result<()> {
     )?;
     if !Path::new(&program).exists() {
         bail!(
-            "the release build is missing: {} does not exist; cargo build --release -p tarn-cli \
-             makes it",
+            "the release build is missing: {} does not exist; cargo build --profile optimized \
+             -p tarn-cli makes it",
             Path::new(&program).display()
         );
     }
