@@ -16,6 +16,6 @@ if [ -z "${TARN_BIN:-}" ] && { [ ! -x "$program" ] || [ -n "$(sources_since "$pr
   }
   # rustc allocates with jemalloc. Huge pages save about a tenth of its CPU time on kernels that
   # provide them only on request.
-  MALLOC_CONF=${MALLOC_CONF-thp:always} cargo build --profile quickstart -p tarn-cli
+  MALLOC_CONF=${MALLOC_CONF-thp:always} cargo build --profile quickstart -p tarn-cli || exit 1
   program=$target/quickstart/tarn
 fi
