@@ -31,18 +31,28 @@ given_bin=${TARN_BIN:-}
 failed=()
 times=()
 
+# Of the whole machine, because the time of child processes omits the JVMs that outlive the cases.
+cpu_seconds() {
+  [ -r /proc/stat ] || { echo 0; return; }
+  awk -v hz="$(getconf CLK_TCK)" '$1 == "cpu" { print int(($2 + $3 + $4 + $7 + $8) / hz) }' /proc/stat
+}
+cpu_at_start=$(cpu_seconds)
+
+time_row() { printf '%5d s %6d CPU s  %s\n' "$@"; }
+
 phase() { # title, command…
-  local title=$1 began=$SECONDS code=0; shift
+  local title=$1 began=$SECONDS cpu_before code=0; shift
+  cpu_before=$(cpu_seconds)
   echo "== $title"
   "$@" || { code=1; failed+=("$title"); }
-  times+=("$(printf '%5d s  %s' $((SECONDS - began)) "$title")")
+  times+=("$(time_row $((SECONDS - began)) $(($(cpu_seconds) - cpu_before)) "$title")")
   return $code
 }
 
 finish() {
   if [ -s "$TARN_TEST_TIMES" ]; then
     sort -rn "$TARN_TEST_TIMES" > "$target/case-times.txt"
-    echo "== slowest cases (all are in $target/case-times.txt)"
+    echo "== the cases with the most CPU time (all are in $target/case-times.txt)"
     head -20 "$target/case-times.txt"
   fi
   if [ -s "$TARN_NOT_RUN" ]; then
@@ -53,7 +63,7 @@ finish() {
   fi
   if [ -s "$work/panics" ]; then echo "== panics"; cat "$work/panics"; fi
   printf '%s\n' "== times" "${times[@]}"
-  printf '%5d s  total\n' $SECONDS
+  time_row $SECONDS $(($(cpu_seconds) - cpu_at_start)) total
   [ ${#failed[@]} = 0 ] || { printf 'FAILED: %s\n' "${failed[@]}"; exit 1; }
   echo "all tests passed"
   exit 0

@@ -2,7 +2,7 @@
 # Installs the named test dependencies that are missing, if run as root with a known package manager.
 # Exits with 1 and names those that are still missing.
 #   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck
-#     dpkg-dev helm chromium kdc kube-apiserver seaweedfs haproxy socat mdbook cargo-deny
+#     dpkg-dev helm chromium kdc kube-apiserver seaweedfs haproxy socat mdbook cargo-deny rsync
 set -uo pipefail
 wanted=("$@")
 

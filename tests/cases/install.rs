@@ -12,6 +12,7 @@ mod packages;
 mod pod;
 mod procedures;
 mod release;
+mod scripts;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
