@@ -14,6 +14,12 @@ use tracing_subscriber::{EnvFilter, Registry, fmt, layer::SubscriberExt as _, re
 /// the command asks for.
 const FILTER_VARIABLE: &str = "TARN_LOG";
 
+/// Each target that filters may name, with a target that has some of its former events.
+const MOVED_TARGETS: [(&str, &str); 2] = [
+    ("tarn_mirror_recovery", "tarn_mirror_consistency"),
+    ("tarn_mirror_recovery", "tarn_mirror_restore"),
+];
+
 /// Form of the log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum LogFormat {
@@ -30,7 +36,7 @@ pub(crate) fn start(format: LogFormat, level: &str) {
     let named = std::env::var(FILTER_VARIABLE).ok();
     let named = named.filter(|text| EnvFilter::try_new(text).is_ok());
     let base = named.unwrap_or_else(|| level.to_owned());
-    let (filter, handle) = reload::Layer::new(EnvFilter::new(&base));
+    let (filter, handle) = reload::Layer::new(EnvFilter::new(with_moved_targets(&base)));
     let lines = fmt::layer().with_writer(std::io::stderr);
     let outcome = match format {
         LogFormat::Text => Registry::default()
@@ -44,10 +50,25 @@ pub(crate) fn start(format: LogFormat, level: &str) {
     };
     if outcome.is_ok() {
         tarn_server::install_log_levels(&base, move |filter| {
+            let filter = with_moved_targets(filter);
             let filter = EnvFilter::try_new(filter).map_err(|error| error.to_string())?;
             handle.reload(filter).map_err(|error| error.to_string())
         });
     }
+}
+
+/// Repeats each directive for the targets that its events have moved to. The repetitions come
+/// first, because the last directive for a target applies.
+fn with_moved_targets(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for (former, current) in MOVED_TARGETS {
+        let suffixes = filter
+            .split(',')
+            .filter_map(|directive| directive.trim_start().strip_prefix(former));
+        directives.extend(suffixes.map(|suffix| format!("{current}{suffix}")));
+    }
+    directives.push(filter.to_owned());
+    directives.join(",")
 }
 
 /// Logs a command's attempt to connect and its outcome, for `--verbose`.
@@ -67,4 +88,39 @@ pub(crate) async fn connecting<T>(
         Err(error) => tracing::debug!(%error, "cannot connect"),
     }
     outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    /// Whether the filter passes the debug events of the offsets and of the archive.
+    fn debug_events(filter: &str) -> (bool, bool) {
+        let subscriber = Registry::default().with(EnvFilter::new(with_moved_targets(filter)));
+        tracing::subscriber::with_default(subscriber, || {
+            let offsets =
+                tracing::enabled!(target: "tarn_mirror_consistency::offsets", Level::DEBUG);
+            let archive = tracing::enabled!(target: "tarn_mirror_restore::archive", Level::DEBUG);
+            (offsets, archive)
+        })
+    }
+
+    #[test]
+    fn a_filter_for_the_recovery_crate_covers_the_modules_that_have_moved() {
+        for (filter, expected) in [
+            ("info", (false, false)),
+            ("info,tarn_mirror=debug", (true, true)),
+            ("info,tarn_mirror_recovery=debug", (true, true)),
+            ("debug,tarn_mirror_recovery=warn", (false, false)),
+            ("info,tarn_mirror_recovery::archive=debug", (false, true)),
+            (
+                "tarn_mirror_restore=warn,tarn_mirror_recovery=debug",
+                (true, false),
+            ),
+        ] {
+            assert_eq!(debug_events(filter), expected, "{filter}");
+        }
+    }
 }
