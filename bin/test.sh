@@ -4,7 +4,7 @@
 #   bin/test.sh FILTER           black-box cases whose name contains FILTER; if there are none, crate tests
 #   bin/test.sh crates [FILTER]  crate tests only
 #   bin/test.sh unit [FILTER]    unit tests and simulations, without Java, Kafka or librdkafka
-#   bin/test.sh remaining        the black-box cases that are not core cases
+#   bin/test.sh remaining        the other black-box cases, and the simulations of generated seeds
 #   bin/test.sh lint             rustfmt, clippy, shellcheck, eslint, tsc, cargo-deny, mdbook and tidy
 #   bin/test.sh full             all of the above, then those of the next line
 #   bin/test.sh portable | memcheck | gates | storm [--long] | rolling-upgrade
@@ -14,6 +14,9 @@ set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
 core='^(broker|crash|failover|fidelity|readd|cluster::(failover|mirror)|combined::(failover|requests))::'
+# The simulations of generated seeds. Scripts and seeds that once failed are in the default run.
+generated=(generated_incidents_keep_every_claim generated_archives_keep_every_claim
+  simulated_sequences_agree_with_the_model no_lost_or_late_marker_moves_a_record)
 # The releases that a cluster can be upgraded from node by node.
 rolling_releases=(2c6efc13 c2014736 4652932)
 
@@ -271,9 +274,10 @@ case $#:${1:-} in
   0: | 1:)
     prepare_and_build
     phase "core cases" selected_cases "$core"
-    crate_tests ;;
+    crate_tests "${generated[@]/#/--skip=}" ;;
   1:remaining)
     prepare; install_clients; build
+    phase "generated seeds" cargo_test -q "${crates[@]}" --test simulation -- "${generated[@]}"
     lint_in_idle_time
     phase "remaining cases" selected_cases -v "$core" ;;
   [12]:unit)
