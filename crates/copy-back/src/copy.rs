@@ -1,11 +1,12 @@
-//! What a failback and an undo share: batches, requests for records, topic configs, groups and
-//! tables of keys. Each of the two has its own appender and its own checkpoints, because only a
-//! failback is the only writer of its partitions.
+//! What a failback and an undo share: lanes, batches, requests for records, topic configs, groups
+//! and tables of keys. Each workflow has its own appender and its own checkpoints. A failback must
+//! be the only writer of its partitions, and an undo appends while applications write.
 
 pub(crate) mod batches;
 pub(crate) mod configs;
 pub(crate) mod groups;
 pub(crate) mod intent;
 pub(crate) mod key_slices;
+pub(crate) mod lanes;
 pub(crate) mod records;
 pub(crate) mod target;

@@ -1,7 +1,6 @@
 //! Copies until Tarn's producers and consumers have stopped.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tarn_admin::brokers::{Brokers, Key, Result, label};
@@ -11,8 +10,9 @@ use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
 use super::fence::Fence;
-use super::lanes::{Lanes, Meter};
+use super::lanes::Lanes;
 use crate::copy::groups::Groups;
+use crate::copy::lanes::Meter;
 
 /// After this time beyond the quiet period, a warning says what the command is waiting for.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
@@ -63,10 +63,8 @@ pub(super) struct Follow<'a> {
 impl Follow<'_> {
     /// `will_write` makes it check Kafka as for a copy, even if there is nothing to copy.
     pub(super) async fn run(&self, will_write: bool) -> Result<()> {
-        let meter = Arc::new(Meter {
-            progress: self.events.progress("offsets copied and verified").logged(),
-            done: 0.into(),
-        });
+        let progress = self.events.progress("offsets copied and verified");
+        let meter = Arc::new(Meter::new(progress.logged()));
         let keys = Vec::from_iter(self.lanes.map(|_| ()).await.into_keys());
         let (mut last, mut moved_at) = match self.planned_ends {
             Some(planned) if planned.keys == keys => (planned.ends.clone(), planned.listed_at),
@@ -84,8 +82,7 @@ impl Follow<'_> {
             }
             let remaining = self.set_ends(&keys, &ends).await;
             if remaining > 0 || (will_write && !has_copied) {
-                let done = meter.done.load(Ordering::Relaxed);
-                meter.progress.of(done + remaining).set(done);
+                meter.set_remaining(remaining);
                 if !has_copied {
                     self.before_first_write(&meter).await?;
                     groups_checked_at = Instant::now();

@@ -1,31 +1,20 @@
-//! The copy loop. Partitions are divided among lanes, each a task with its own connections.
+//! Divides the partitions among the lanes, and runs the copy loop of one lane.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use tarn_admin::brokers::{Brokers, Key, Result, Retry};
-use tarn_admin::{AdminError, Progress};
 use tarn_wire::Str;
-use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::task::JoinSet;
 
 use super::checkpoint::{Checkpoint, ReplacementStage};
 use super::connections::Connections;
 use super::copier::{Copier, FETCH_PARTITIONS, select};
 use super::fence::Fence;
 use super::partition::Partition;
+use crate::copy::lanes::{self, LANES, Meter};
 
-/// Each lane holds a few fetch responses at most, so this bounds the memory.
-const LANES: usize = 6;
 /// If no partition has more to copy, one round is tried before more connections are opened.
 const SMALL_OFFSETS_MAX: i64 = 100;
-
-/// The progress bar, which counts offsets of Tarn.
-pub(super) struct Meter {
-    pub(super) progress: Progress,
-    pub(super) done: AtomicU64,
-}
 
 pub(super) struct Lane {
     pub(super) tarn: Brokers,
@@ -36,10 +25,10 @@ pub(super) struct Lane {
     pub(super) partitions: Vec<Partition>,
 }
 
-pub(super) struct Lanes(Vec<Arc<Mutex<Lane>>>);
+pub(super) type Lanes = lanes::Lanes<Lane>;
 
 impl Lanes {
-    pub(super) fn new(
+    pub(super) fn by_leader(
         mut partitions: Vec<Partition>,
         tarn: &Brokers,
         kafka: &Brokers,
@@ -71,25 +60,7 @@ impl Lanes {
         for lane in &mut lanes {
             lane.partitions.sort_by(|a, b| a.key.cmp(&b.key));
         }
-        Lanes(lanes.into_iter().map(Mutex::new).map(Arc::new).collect())
-    }
-
-    /// Runs `step` on all lanes in parallel. The first error stops the others.
-    pub(super) async fn each<T: Send + 'static, F>(
-        &self,
-        step: impl Fn(OwnedMutexGuard<Lane>) -> F,
-    ) -> Result<Vec<T>>
-    where
-        F: Future<Output = Result<T>> + Send + 'static,
-    {
-        let (mut tasks, mut results) = (JoinSet::new(), Vec::new());
-        for lane in &self.0 {
-            tasks.spawn(step(lane.clone().lock_owned().await));
-        }
-        while let Some(result) = tasks.join_next().await {
-            results.push(result.map_err(AdminError::failed)??);
-        }
-        Ok(results)
+        Lanes::new(lanes)
     }
 
     /// Fails if another producer has written to Kafka since the survey.
@@ -135,11 +106,12 @@ impl Lanes {
         mut see: impl FnMut(&mut Partition) -> T,
     ) -> BTreeMap<Key, T> {
         let mut results = BTreeMap::new();
-        for lane in &self.0 {
-            for partition in &mut lane.lock().await.partitions {
+        let visit = self.visit(|lane| {
+            for partition in &mut lane.partitions {
                 results.insert(partition.key.clone(), see(partition));
             }
-        }
+        });
+        visit.await;
         results
     }
 }
@@ -210,9 +182,7 @@ impl Lane {
                 copier.settle(behind).await?;
             }
             is_small &= !behind.iter().any(|partition| partition.is_behind());
-            let advance = sum_of_offsets(behind).wrapping_sub(before);
-            let done = meter.done.fetch_add(advance, Ordering::Relaxed);
-            meter.progress.set(done + advance);
+            meter.advance(sum_of_offsets(behind).wrapping_sub(before));
         }
     }
 }

@@ -434,7 +434,7 @@ impl Failback<'_> {
         let exists = |it: &Partition| it.key.1 < known.topics[&it.key.0].kafka_partitions;
         let (present, absent): (Vec<_>, Vec<_>) = all.into_iter().partition(exists);
         let group = checkpoint_group(&self.mirror.mirror);
-        let lanes = Lanes::new(present, &self.tarn, kafka, &group, &self.fence);
+        let lanes = Lanes::by_leader(present, &self.tarn, kafka, &group, &self.fence);
         let restore = lanes.each(|mut lane| {
             let known = known.clone();
             async move { survey::restore(&mut lane, &known).await }

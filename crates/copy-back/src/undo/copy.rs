@@ -1,9 +1,7 @@
 //! Copies all partitions over a few connections, and checks that the target still has the copy.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_admin::overlap::overlap;
 use tarn_wire::{Str, Uuid};
@@ -16,9 +14,7 @@ use super::reader::Uncommitted;
 use super::table_copy::TableCopy;
 use crate::copy::batches::TopicRules;
 use crate::copy::key_slices::KEYS_MAX;
-
-/// The partitions that are copied at a time, each on its own connection.
-const LANES: usize = 6;
+use crate::copy::lanes::{LANES, Lanes, Meter};
 
 struct Job<'a> {
     task: &'a Task,
@@ -93,29 +89,15 @@ pub(super) async fn run(
             }
         }
     }
-    let progress = &context.admin.events().progress("partitions returned");
-    progress.of(jobs.len() as u64).set(0);
-    let done = &AtomicU64::new(0);
-    let jobs = &Mutex::new(jobs);
-    let lanes = overlap((0..LANES).map(|_| async move {
-        let target = context.target.with_own_connections();
-        loop {
-            let Some(job) = jobs.lock().pop_front() else {
-                return Ok(None);
-            };
-            if let Err(error) = job.run(context, &target).await {
-                jobs.lock().clear();
-                return Ok(Some(error));
-            }
-            progress.set(done.fetch_add(1, Ordering::Relaxed) + 1);
-        }
-    }));
-    lanes
-        .await?
-        .into_iter()
-        .flatten()
-        .next()
-        .map_or(Ok(()), Err)
+    let meter = &Meter::new(context.admin.events().progress("partitions returned"));
+    meter.set_remaining(jobs.len() as u64);
+    let lanes = Lanes::new((0..LANES).map(|_| context.target.with_own_connections()));
+    let copies = lanes.share(jobs, |job, target| async move {
+        job.run(context, &target).await?;
+        meter.advance(1);
+        Ok(())
+    });
+    copies.await
 }
 
 /// Fails if the target has lost or deleted returned records since they were read back.
