@@ -26,29 +26,29 @@ mod markers;
 mod outcomes;
 mod padding;
 mod partition;
+mod phase;
 mod plan;
 mod replace;
 mod report;
 mod resume;
+mod run;
 mod slots;
 mod spanning;
 mod state;
 mod survey;
 mod tables;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tarn_admin::brokers::{Key, Result};
-use tarn_admin::failback_marks::{Difference, FailbackMarks, StoredOption};
+use tarn_admin::failback_marks::StoredOption;
 use tarn_admin::{AdminError, Cancellation, Event, Phase};
-use tarn_mirror_model::failback::FailbackAction;
 use tarn_security::ClientSecurity;
-use tarn_wire::Str;
 
 use self::checkpoint::Checkpoint;
-use self::follow::Follow;
-use self::plan::Transfer;
+use self::phase::Activity;
+use self::plan::{Context, Leftover, Transfer};
 pub use self::plan::{Failback, plan};
 pub use self::report::{
     FailbackReport, GroupOutcome, GroupTranslation, PaddingPlan, PartitionFailback,
@@ -56,10 +56,8 @@ pub use self::report::{
 };
 pub use self::resume::INCOMPLETE_STANDBY;
 use self::resume::Resume;
+use self::run::Run;
 pub use self::spanning::{SpanningTransaction, TransactionOutcome};
-
-/// What keeps a failback from ending, for the message at its deadline.
-type WaitingFor = parking_lot::Mutex<String>;
 
 /// How a failback runs.
 #[derive(Debug, Clone)]
@@ -140,25 +138,15 @@ impl FailbackOptions {
 impl Failback<'_> {
     /// What is known so far. Before [`Failback::run`], it is the plan.
     pub async fn report(&self) -> FailbackReport {
-        let mut report = self.report.clone();
-        if let Some(copy) = &self.copy {
-            let mut rows = copy.lanes.map(|it| PartitionFailback::of(it)).await;
-            let absent = copy.absent.iter();
-            rows.extend(absent.map(|it| (it.key.clone(), PartitionFailback::of(it))));
-            report.partitions = rows.into_values().collect();
-            let keys = copy
-                .lanes
-                .map(|it| it.rules.is_table.then_some(it.state.differing_keys));
-            let keys = keys.await.into_iter();
-            let tables = Vec::from_iter(keys.filter_map(|(key, keys)| Some((key.0, keys?))));
-            report.add_tables(&tables, self.options.reconcile_tables);
+        match &self.copy {
+            Some(copy) => self.context.report_with(copy).await,
+            None => self.context.report.clone(),
         }
-        report
     }
 
     /// Runs the failback. After any error it can be planned and run again.
     pub async fn run(&mut self, cancellation: &Cancellation) -> Result<()> {
-        match self.run_phases(cancellation).await {
+        match self.run_steps(cancellation).await {
             Err(AdminError::Interrupted) => Err(AdminError::NotReached(
                 "The failback was interrupted. Run the command again to continue".into(),
             )),
@@ -166,83 +154,58 @@ impl Failback<'_> {
         }
     }
 
-    async fn run_phases(&mut self, cancellation: &Cancellation) -> Result<()> {
+    async fn run_steps(&mut self, cancellation: &Cancellation) -> Result<()> {
         let began = Instant::now();
-        if !self.resuming.is_empty() {
-            self.resume(&self.resuming, began, cancellation).await?;
-            self.report.resumed = self.copy.is_none();
-        } else if self.may_have_consent {
-            let resume = self.resumption();
-            cancellation
-                .unless_aborted(resume.withdraw_consent())
-                .await?;
+        let context = &mut self.context;
+        match &self.leftover {
+            Some(Leftover::Added(verified)) => {
+                context.resume(verified, began, cancellation).await?;
+                context.report.resumed = self.copy.is_none();
+            }
+            Some(Leftover::Consent) => {
+                let resume = context.resumption();
+                let withdrawal = resume.withdraw_consent();
+                cancellation.unless_aborted(withdrawal).await?;
+            }
+            None => {}
         }
-        let Some(topics) = self.copy.as_ref().map(|copy| copy.topics.clone()) else {
+        let Some(copy) = &mut self.copy else {
             return Ok(());
         };
-        let fence = self.fence.clone();
-        let begin = fence.step_with(FailbackAction::Begin, &topics, self.marks().await);
-        cancellation.unless_aborted(begin).await?;
-        let waiting_for = parking_lot::Mutex::new("the topics on Kafka".to_owned());
-        let limit = self.options.deadline.unwrap_or(Duration::MAX);
-        let work = cancellation.unless_aborted(self.copy_and_translate(began, &waiting_for));
-        let outcome = tokio::time::timeout(limit, work).await.map_err(|_| {
-            AdminError::NotReached(format!(
-                "The deadline has passed while waiting for {}. Run the command again to continue",
-                waiting_for.lock()
-            ))
-        })?;
-        let verified = match outcome {
-            Ok(verified) => verified,
-            Err(AdminError::Interrupted) => return Err(AdminError::Interrupted),
-            Err(error) => return Err(fence.explain(error, &topics).await),
+        let activity = Activity::default();
+        let run = Run {
+            context: &mut *context,
+            copy: &mut *copy,
+            activity: &activity,
+            began,
         };
-        if self.options.resume_mirroring {
-            self.resume(&verified, began, cancellation).await?;
-            self.report.resumed = true;
+        run.complete(cancellation).await?;
+        if context.options.resume_mirroring {
+            let verified = copy.lanes.map(|partition| partition.state.clone()).await;
+            context.resume(&verified, began, cancellation).await?;
+            context.report.resumed = true;
         }
-        self.admin.warn_of_open_listeners(&self.mirror.mirror).await;
+        let mirror = &context.mirror.mirror;
+        context.admin.warn_of_open_listeners(mirror).await;
         Ok(())
     }
+}
 
-    async fn marks(&self) -> FailbackMarks {
-        let report = self.report().await;
-        let mut marks = FailbackMarks::default();
-        for option in StoredOption::ALL {
-            if self.options.has(option) {
-                marks.options |= option as i16;
-            }
-        }
-        let has_differing_keys = report.sum(|row| row.differing_keys.unwrap_or(0)) > 0;
-        // What could not be compared is not known to differ.
-        for item in report.left_behind.iter().filter(|item| item.name != "*") {
-            let difference = match item.kind {
-                StateKind::Table if !has_differing_keys => continue,
-                StateKind::Table => Difference::Tables,
-                StateKind::Topic => Difference::Topics,
-                StateKind::Config => Difference::Configs,
-                StateKind::Acl => Difference::Acls,
-            };
-            marks.differences |= difference as i16;
-        }
-        marks
-    }
-
-    async fn record_finish(&self, topics: &[Str]) -> Result<()> {
-        let mut marks = self.marks().await;
-        let rebuilt = Vec::from_iter(self.report.rebuilt.iter().map(Str::from));
-        if rebuilt.len() < topics.len() {
-            self.fence
-                .step_with(FailbackAction::Finish, topics, marks)
-                .await?;
-        }
-        if !rebuilt.is_empty() {
-            marks.differences |= Difference::TopicIds as i16;
-            self.fence
-                .step_with(FailbackAction::Finish, &rebuilt, marks)
-                .await?;
-        }
-        Ok(())
+impl Context<'_> {
+    /// The report, with the current state of the partitions and the tables.
+    async fn report_with(&self, copy: &Transfer) -> FailbackReport {
+        let mut report = self.report.clone();
+        let mut rows = copy.lanes.map(|it| PartitionFailback::of(it)).await;
+        let absent = copy.absent.iter();
+        rows.extend(absent.map(|it| (it.key.clone(), PartitionFailback::of(it))));
+        report.partitions = rows.into_values().collect();
+        let keys = copy
+            .lanes
+            .map(|it| it.rules.is_table.then_some(it.state.differing_keys));
+        let keys = keys.await.into_iter();
+        let tables = Vec::from_iter(keys.filter_map(|(key, keys)| Some((key.0, keys?))));
+        report.add_tables(&tables, self.options.reconcile_tables);
+        report
     }
 
     fn resumption(&self) -> Resume<'_> {
@@ -270,145 +233,4 @@ impl Failback<'_> {
         self.completed(Phase::Resumed { topics }, began);
         Ok(())
     }
-
-    fn follow<'a>(&'a self, copy: &'a Transfer, waiting_for: &'a WaitingFor) -> Follow<'a> {
-        Follow {
-            tarn: &self.tarn,
-            kafka: &copy.kafka,
-            fence: &self.fence,
-            topics: &copy.topics,
-            lanes: &copy.lanes,
-            groups: &copy.groups,
-            events: self.admin.events(),
-            quiet_period: self.options.quiet_period,
-            planned_ends: self.planned_ends.as_ref(),
-            surveyed_at: copy.surveyed_at,
-            waiting_for,
-        }
-    }
-
-    /// Returns the final checkpoints.
-    async fn copy_and_translate(
-        &mut self,
-        began: Instant,
-        waiting_for: &WaitingFor,
-    ) -> Result<BTreeMap<Key, Checkpoint>> {
-        if let Some(copy) = &self.copy
-            && !self.report.active_on_kafka.is_empty()
-        {
-            self.follow(copy, waiting_for)
-                .await_groups_on_kafka()
-                .await?;
-        }
-        self.prepare_topics().await?;
-        if !self.report.created.is_empty() {
-            let topics = self.report.created.clone();
-            self.completed(Phase::Created { topics }, began);
-        }
-        let Some(copy) = &self.copy else {
-            return Ok(BTreeMap::new());
-        };
-        if self.report.padding.is_some() {
-            let stored = plan::checkpoints(&self.tarn, &self.mirror.mirror).await?;
-            keeping::adopt_attempts(&copy.lanes, &stored).await;
-        }
-        *waiting_for.lock() = "the salvage of the lost records".into();
-        let follow = self.follow(copy, waiting_for);
-        self.replace(&copy.kafka, &copy.lanes)
-            .begin(&follow)
-            .await?;
-        loop {
-            self.copy_records(copy, waiting_for).await?;
-            keeping::verify(&copy.lanes).await?;
-            self.completed(copied(&self.report().await), began);
-            *waiting_for.lock() = "the translation of group offsets".into();
-            let clusters = (&self.tarn, &copy.kafka);
-            let rows = copy.groups.translate(clusters, &copy.lanes, &self.fence);
-            self.report.groups = rows.await?;
-            copy.lanes.save().await?;
-            if !self.follow(copy, waiting_for).has_new_records().await? {
-                break;
-            }
-        }
-        self.fence.confirm(&copy.topics).await?;
-        self.report.verified = true;
-        let groups = translated(&self.report.groups)?;
-        *waiting_for.lock() = "the deletion of the lost records".into();
-        self.replace(&copy.kafka, &copy.lanes).finish().await?;
-        *waiting_for.lock() = "the ACLs on Kafka".into();
-        copy.acls.apply(&copy.kafka).await?;
-        self.record_finish(&copy.topics).await?;
-        let is_resuming = self.options.resume_mirroring;
-        let verified = copy.lanes.map(|it| {
-            it.state.is_resuming = is_resuming;
-            it.state.clone()
-        });
-        let verified = verified.await;
-        if is_resuming {
-            copy.lanes.save().await?;
-        }
-        self.completed(groups, began);
-        Ok(verified)
-    }
-
-    /// Copies until the applications on Tarn have stopped, and then settles the tables.
-    async fn copy_records(&self, copy: &Transfer, waiting_for: &WaitingFor) -> Result<()> {
-        let reconciles = self.options.reconcile_tables;
-        let differs = copy.lanes.map(|it| it.state.differing_keys > Some(0)).await;
-        let will_write = reconciles && differs.into_values().any(|differs| differs);
-        self.follow(copy, waiting_for).run(will_write).await?;
-        self.check_partition_count(copy).await?;
-        let settle = copy
-            .lanes
-            .each(|mut lane| async move { survey::settle_outcomes(&mut lane).await });
-        settle.await?;
-        let mark = copy.lanes.map(|partition| {
-            let state = &mut partition.state;
-            state.returned_at.get_or_insert(state.kafka_next);
-        });
-        mark.await;
-        *waiting_for.lock() = "the comparison of the compacted topics".into();
-        let lanes = &copy.lanes;
-        let finish =
-            lanes.each(|mut lane| async move { tables::finish(&mut lane, reconciles).await });
-        finish.await?;
-        copy.lanes.save().await
-    }
-
-    async fn check_partition_count(&self, copy: &Transfer) -> Result<()> {
-        for (name, info) in self.tarn.topics().await? {
-            let planned = copy.known.topics.get(&name);
-            if planned.is_some_and(|it| it.partitions != info.partitions) {
-                return Err(AdminError::NotReached(format!(
-                    "Topic {name} has got more partitions on Tarn. Run the command again"
-                )));
-            }
-        }
-        Ok(())
-    }
-}
-
-fn copied(report: &FailbackReport) -> Phase {
-    Phase::Copied {
-        records: report.partitions.iter().map(|it| it.copied_records).sum(),
-        partitions: report.partitions.len(),
-    }
-}
-
-/// Fails if a group could not be moved.
-fn translated(rows: &[GroupTranslation]) -> Result<Phase> {
-    let groups = |wanted: fn(GroupOutcome) -> bool| {
-        let rows = rows.iter().filter(|it| wanted(it.outcome));
-        Vec::from_iter(BTreeSet::from_iter(rows.map(|it| it.group.as_str())))
-    };
-    let active = groups(|it| it == GroupOutcome::ActiveOnKafka);
-    if !active.is_empty() {
-        return Err(AdminError::NotReached(format!(
-            "The records are copied, but these groups have members on Kafka and keep their \
-             offsets: {}. Stop them and run the command again",
-            active.join(", ")
-        )));
-    }
-    let groups = groups(|it| it != GroupOutcome::ShareGroup).len();
-    Ok(Phase::GroupsTranslated { groups })
 }

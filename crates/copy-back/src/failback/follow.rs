@@ -11,6 +11,7 @@ use tarn_wire::Str;
 
 use super::fence::Fence;
 use super::lanes::Lanes;
+use super::phase::{Activity, Wait};
 use crate::copy::groups::Groups;
 use crate::copy::lanes::Meter;
 
@@ -56,8 +57,7 @@ pub(super) struct Follow<'a> {
     pub(super) planned_ends: Option<&'a PlannedEnds>,
     /// When the survey had read Kafka's logs to their ends.
     pub(super) surveyed_at: Instant,
-    /// What keeps the copy from ending.
-    pub(super) waiting_for: &'a parking_lot::Mutex<String>,
+    pub(super) activity: &'a Activity,
 }
 
 impl Follow<'_> {
@@ -94,12 +94,12 @@ impl Follow<'_> {
                 self.copy(&meter).await?;
             }
             let is_quiet = listed_at >= moved_at + self.quiet_period;
-            let reason = match (first_undrained(&keys, &ends), &moved) {
-                (_, Some(name)) if !is_quiet => format!("producers to stop writing to {name}"),
+            let wait = match (first_undrained(&keys, &ends), &moved) {
+                (_, Some(name)) if !is_quiet => Wait::Producers(name.clone()),
                 (Some((key, end)), _) => self.explain(key, end).await,
-                _ if !is_quiet => "the quiet period".into(),
+                _ if !is_quiet => Wait::QuietTarn,
                 _ => match self.active_group().await? {
-                    Some(group) => format!("the consumers of group {group} to stop"),
+                    Some(group) => Wait::Consumers(group),
                     None if has_copied => return self.lanes.check_only_writer().await,
                     None => return Ok(()),
                 },
@@ -111,11 +111,11 @@ impl Follow<'_> {
                 .is_some()
             {
                 self.events.warn(format!(
-                    "waiting for {reason} on Tarn. Stop the applications on Tarn now; the copy \
-                     ends once they have stopped"
+                    "waiting for {wait}. Stop the applications on Tarn now; the copy ends once \
+                     they have stopped"
                 ));
             }
-            self.wait_for(&meter, format!("{reason} on Tarn"));
+            self.wait_for(&meter, wait);
             last = ends;
             if remaining == 0 {
                 tokio::time::sleep(POLL.min(self.quiet_period.max(POLL / 4))).await;
@@ -134,9 +134,9 @@ impl Follow<'_> {
             .any(|(next, end)| next < end.end()))
     }
 
-    fn wait_for(&self, meter: &Meter, what: String) {
-        meter.progress.detail(format!("(waiting for {what})"));
-        *self.waiting_for.lock() = what;
+    fn wait_for(&self, meter: &Meter, wait: Wait) {
+        meter.progress.detail(format!("(waiting for {wait})"));
+        self.activity.wait_for(wait);
     }
 
     /// Returns the number of offsets to copy. A partition that lacks only a gap or its padding
@@ -153,7 +153,7 @@ impl Follow<'_> {
     }
 
     async fn before_first_write(&self, meter: &Meter) -> Result<()> {
-        self.wait_for(meter, "the quiet period on Kafka".into());
+        self.wait_for(meter, Wait::QuietKafka);
         self.await_idle_kafka().await?;
         self.fence.step(FailbackAction::Copy, self.topics).await?;
         let clusters = (self.tarn, self.kafka);
@@ -177,26 +177,26 @@ impl Follow<'_> {
             if active.is_empty() {
                 return Ok(());
             }
-            let names = active.join(", ");
             if began.elapsed() >= self.kafka.retry_limit {
+                let names = active.join(", ");
                 return Err(AdminError::NotReached(format!(
                     "These groups have members on Kafka, which would process the copied records \
                      again: {names}. Stop them and run the command again"
                 )));
             }
-            let what = format!("the members of these groups to leave Kafka: {names}");
+            let wait = Wait::MembersOnKafka(active);
             if !has_warned {
-                self.events.warn(format!("waiting for {what}"));
+                self.events.warn(format!("waiting for {wait}"));
                 has_warned = true;
             }
-            *self.waiting_for.lock() = what;
+            self.activity.wait_for(wait);
             tokio::time::sleep(GROUP_CHECK_INTERVAL / 2).await;
         }
     }
 
     async fn copy(&self, meter: &Arc<Meter>) -> Result<()> {
         self.lanes.check_only_writer().await?;
-        *self.waiting_for.lock() = "the copy".into();
+        self.activity.end_wait();
         meter.progress.detail("");
         let copy = self.lanes.each(|mut lane| {
             let meter = meter.clone();
@@ -206,17 +206,17 @@ impl Follow<'_> {
     }
 
     /// What to wait for in a partition that is not drained.
-    async fn explain(&self, key: &Key, end: &PartitionEnd) -> String {
+    async fn explain(&self, key: &Key, end: &PartitionEnd) -> Wait {
         let partition = label(key);
         if matches!(end.undrained(), Some(Undrained::Unreplicated)) {
-            return format!("the replication of {partition} ({})", end.replication());
+            let state = end.replication();
+            return Wait::Replication { partition, state };
         }
-        match tokio::time::timeout(LOOKUP_WAIT_MAX, self.transactional_id(key)).await {
-            Ok(Some(id)) => {
-                let id = text_cut(&id);
-                format!("the open transaction of {partition} (transactional id {id:?})")
-            }
-            _ => format!("the open transaction of {partition}"),
+        let lookup = tokio::time::timeout(LOOKUP_WAIT_MAX, self.transactional_id(key));
+        let id = lookup.await.ok().flatten();
+        Wait::Transaction {
+            partition,
+            transactional_id: id.map(|id| text_cut(&id).to_string()),
         }
     }
 

@@ -34,6 +34,14 @@ use crate::copy::target::{self, Comparison, Topic};
 
 /// A failback that is planned, and has changed nothing until it runs.
 pub struct Failback<'a> {
+    pub(super) context: Context<'a>,
+    pub(super) leftover: Option<Leftover>,
+    /// `None` if no topic has failed over.
+    pub(super) copy: Option<Transfer>,
+}
+
+/// What the plan and all phases of a failback share.
+pub(super) struct Context<'a> {
     pub(super) admin: &'a Admin,
     pub(super) mirror: MirrorRow,
     pub(super) options: FailbackOptions,
@@ -41,15 +49,18 @@ pub struct Failback<'a> {
     pub(super) fence: Arc<Fence>,
     /// Everything but the partitions and the tables.
     pub(super) report: FailbackReport,
-    /// The checkpoints of topics that an interrupted run has added to the mirror.
-    pub(super) resuming: BTreeMap<Key, Checkpoint>,
-    /// An interrupted run may have left its consent to truncate.
-    pub(super) may_have_consent: bool,
     pub(super) planned_ends: Option<PlannedEnds>,
-    /// `None` if no topic has failed over.
-    pub(super) copy: Option<Transfer>,
 }
 
+/// What an earlier run has left, which was interrupted while it resumed mirroring.
+pub(super) enum Leftover {
+    /// Its consent to truncate may still be set. It has added none of the selected topics.
+    Consent,
+    /// It has added the topics of these checkpoints to the mirror.
+    Added(BTreeMap<Key, Checkpoint>),
+}
+
+/// The plan for the topics that have failed over, and the progress of their copy.
 pub(super) struct Transfer {
     pub(super) kafka: Brokers,
     /// Sorted.
@@ -95,24 +106,8 @@ pub async fn plan<'a>(
     };
     let removed = rows.iter().filter(|it| it.is_removed());
     report.topics = Vec::from_iter(BTreeSet::from_iter(removed.map(|it| it.topic.clone())));
-    let mut resuming = checkpoints(&tarn, mirror).await?;
-    resuming.retain(|_, it| it.is_resuming);
-    let may_have_consent = !resuming.is_empty();
-    let mut resumed = BTreeSet::new();
-    for rows in rows.chunk_by(|a, b| a.topic == b.topic) {
-        let (row, name) = (&rows[0], Str::from(&rows[0].topic));
-        let is_marked = resuming
-            .range((name.clone(), 0)..=(name.clone(), i32::MAX))
-            .next();
-        if is_marked.is_some() && row.desired_state == Some(MirrorState::Mirroring) {
-            report.resuming.push(row.topic.clone());
-            resumed.insert(name);
-        } else if !row.is_removed() {
-            report.unchanged.push(row.topic.clone());
-        }
-    }
-    resuming.retain(|key, _| resumed.contains(&key.0));
-    let mut failback = Failback {
+    let leftover = find_leftover(checkpoints(&tarn, mirror).await?, &rows, &mut report);
+    let mut context = Context {
         admin,
         mirror: row,
         planned_ends: PlannedEnds::list(&tarn, &rows).await,
@@ -120,17 +115,46 @@ pub async fn plan<'a>(
         tarn,
         fence: Arc::new(fence),
         report,
-        resuming,
-        may_have_consent,
-        copy: None,
     };
-    if !failback.report.topics.is_empty() || has_new_topics {
-        let kafka = failback.plan_topics(topics).await?;
-        if !failback.report.topics.is_empty() {
-            failback.plan_copy(kafka).await?;
+    let mut copy = None;
+    if !context.report.topics.is_empty() || has_new_topics {
+        let kafka = context.plan_topics(topics).await?;
+        if !context.report.topics.is_empty() {
+            copy = Some(context.plan_copy(kafka).await?);
         }
     }
-    Ok(failback)
+    Ok(Failback {
+        context,
+        leftover,
+        copy,
+    })
+}
+
+/// Also reports the topics among `rows` that are being mirrored, as resuming or unchanged.
+fn find_leftover(
+    mut checkpoints: BTreeMap<Key, Checkpoint>,
+    rows: &[PartitionRow],
+    report: &mut FailbackReport,
+) -> Option<Leftover> {
+    checkpoints.retain(|_, checkpoint| checkpoint.is_resuming);
+    let mut added = BTreeSet::new();
+    for rows in rows.chunk_by(|a, b| a.topic == b.topic) {
+        let row = &rows[0];
+        let name = Str::from(&row.topic);
+        let keys = (name.clone(), 0)..=(name.clone(), i32::MAX);
+        let is_marked = checkpoints.range(keys).next().is_some();
+        if is_marked && row.desired_state == Some(MirrorState::Mirroring) {
+            report.resuming.push(row.topic.clone());
+            added.insert(name);
+        } else if !row.is_removed() {
+            report.unchanged.push(row.topic.clone());
+        }
+    }
+    if added.is_empty() {
+        return (!checkpoints.is_empty()).then_some(Leftover::Consent);
+    }
+    checkpoints.retain(|(topic, _), _| added.contains(topic));
+    Some(Leftover::Added(checkpoints))
 }
 
 /// The partitions of the selected mirror topics, and whether other topics are selected too.
@@ -188,7 +212,7 @@ pub(super) async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap
     Ok(Checkpoint::parse_all(offsets))
 }
 
-impl Failback<'_> {
+impl Context<'_> {
     fn brokers(&self, name: &'static str, cluster: Cluster) -> Brokers {
         let topics = self.report.topics.iter().map(Str::from).collect();
         Brokers::new(name, cluster, topics, self.options.retry_limit)
@@ -241,7 +265,7 @@ impl Failback<'_> {
         Ok(self.brokers("Kafka", kafka.cluster))
     }
 
-    async fn plan_copy(&mut self, kafka: Brokers) -> Result<()> {
+    async fn plan_copy(&mut self, kafka: Brokers) -> Result<Transfer> {
         let config = || self.admin.mirror_config(&self.mirror.mirror);
         let config = MirrorConfig::new(self.tarn.retrying(config).await?);
         let source_id = &self.mirror.source_cluster_id;
@@ -304,8 +328,7 @@ impl Failback<'_> {
                 "groups may skip the records that only Kafka has: {error}"
             )),
         }
-        self.copy = Some(copy);
-        Ok(())
+        Ok(copy)
     }
 
     async fn compare(&self, kafka: &Brokers, comparison: &Comparison) -> Result<Arc<Known>> {
@@ -479,13 +502,10 @@ impl Failback<'_> {
     }
 
     /// Creates what Kafka lacks and sets its configs. If that changes anything, surveys again.
-    pub(super) async fn prepare_topics(&mut self) -> Result<()> {
+    pub(super) async fn prepare_topics(&mut self, copy: &mut Transfer) -> Result<()> {
         let copies_configs = self.options.copy_configs;
         let is_pending = |topic: &Topic| {
             topic.lacks_partitions() || (copies_configs && topic.has_settable_configs())
-        };
-        let Some(copy) = &self.copy else {
-            return Ok(());
         };
         if copy.known.topics.values().any(is_pending) {
             // The second survey must not hide a producer that has written since the first.
@@ -508,15 +528,12 @@ impl Failback<'_> {
             };
             let (lanes, mut absent) = self.survey(&copy.kafka, &known).await?;
             self.report.padding = self.plan_padding(&copy.kafka, &lanes, &mut absent).await?;
-            if let Some(copy) = &mut self.copy {
-                (copy.known, copy.lanes, copy.absent) = (known, lanes, absent);
-                copy.surveyed_at = Instant::now();
-            }
+            copy.known = known;
+            copy.lanes = lanes;
+            copy.absent = absent;
+            copy.surveyed_at = Instant::now();
         }
-        match &self.copy {
-            Some(copy) => self.check_removal(&copy.lanes, &copy.known).await,
-            None => Ok(()),
-        }
+        self.check_removal(&copy.lanes, &copy.known).await
     }
 }
 
