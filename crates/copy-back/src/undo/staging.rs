@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tarn_admin::brokers::{Brokers, Result, Retry, label};
 use tarn_admin::overlap::overlap;
 use tarn_admin::{
-    Action, AdminError, Cancellation, Event, Events, RestorePlan, TopicChange, Topics,
+    Action, Admin, AdminError, Cancellation, Event, Events, RestorePlan, TopicChange, Topics,
 };
 use tarn_client::Bound;
 use tarn_mirror_model::drill::copy_id;
@@ -143,45 +143,23 @@ pub(super) async fn acquire(
     claim::check(context, topics).await
 }
 
+/// Creates the staging topics of the planned topics, and checks that they have the lost records.
 async fn create(
     context: &Context<'_>,
     topics: &mut [TopicUndo],
     mut restore: Option<RestorePlan>,
 ) -> Result<()> {
-    let names = |is_snapshot| {
-        let chosen = topics
-            .iter()
-            .filter(|topic| topic.step == Step::Planned && topic.is_snapshot() == is_snapshot);
-        BTreeSet::from_iter(chosen.map(|topic| topic.name.clone()))
-    };
-    let snapshots = names(true);
-    let restored = names(false);
+    let snapshots = planned_names(topics, TopicUndo::is_snapshot);
+    let restored = planned_names(topics, |topic| !topic.is_snapshot());
     let drill_id = Uuid::random();
     if let Some(restore) = &mut restore {
         restore.narrow(&restored, STAGING_PREFIX);
     }
-    for topic in topics
-        .iter_mut()
-        .filter(|topic| topic.step == Step::Planned)
-    {
-        let original_id = Uuid(topic.task.mirror_topic.id);
-        let id = match topic.is_snapshot() {
-            true => Some(copy_id(drill_id, original_id, &staging_name(&topic.name))),
-            false => restore.as_ref().and_then(|plan| plan.copy_id(&topic.name)),
-        };
-        topic.task.staging_id = Some(id.ok_or(AdminError::Unsupported("an undo"))?.0);
-    }
-    let events = context.admin.events().clone();
-    let admin = context.admin.with_events(Events::new(move |event| {
-        if !matches!(event, Event::Phase(_)) {
-            events.send(event);
-        }
-    }));
+    assign_ids(topics, drill_id, restore.as_ref())?;
+    let admin = without_phases(context.admin);
     if !snapshots.is_empty() {
-        admin
-            .drill(&context.mirror, STAGING_PREFIX)
-            .snapshot(drill_id, &snapshots)
-            .await?;
+        let mut drill = admin.drill(&context.mirror, STAGING_PREFIX);
+        drill.snapshot(drill_id, &snapshots).await?;
     }
     for name in &snapshots {
         set_configs(&context.tarn, &staging_name(name), &STAGING_CONFIGS).await?;
@@ -193,23 +171,65 @@ async fn create(
     }
     claim::check(context, topics).await?;
     for topic in topics.iter().filter(|topic| topic.step == Step::Planned) {
-        let logs = restore
-            .iter()
-            .flat_map(|plan| &plan.logs)
-            .filter(|log| log.topic_name == topic.name);
-        let ends = match topic.is_snapshot() {
-            true => {
-                context
-                    .tarn
-                    .offsets(&topic.keys(), Bound::HighWatermark)
-                    .await?
-            }
-            false => logs.map(|log| log.end_offset).collect(),
-        };
+        let ends = mirrored_ends(context, topic, restore.as_ref()).await?;
         seal(context, topic).await?;
         check(context, topic, &ends).await?;
     }
     claim::check(context, topics).await
+}
+
+fn planned_names(topics: &[TopicUndo], is_wanted: fn(&TopicUndo) -> bool) -> BTreeSet<Str> {
+    let planned = topics.iter().filter(|topic| topic.step == Step::Planned);
+    let wanted = planned.filter(|topic| is_wanted(topic));
+    wanted.map(|topic| topic.name.clone()).collect()
+}
+
+/// Derives the IDs of the staging topics before they exist. After an error, the run can then delete
+/// its own staging topics, and never those of another run.
+fn assign_ids(
+    topics: &mut [TopicUndo],
+    drill_id: Uuid,
+    restore: Option<&RestorePlan>,
+) -> Result<()> {
+    for topic in topics
+        .iter_mut()
+        .filter(|topic| topic.step == Step::Planned)
+    {
+        let original_id = Uuid(topic.task.mirror_topic.id);
+        let id = match topic.is_snapshot() {
+            true => Some(copy_id(drill_id, original_id, &staging_name(&topic.name))),
+            false => restore.and_then(|plan| plan.copy_id(&topic.name)),
+        };
+        topic.task.staging_id = Some(id.ok_or(AdminError::Unsupported("an undo"))?.0);
+    }
+    Ok(())
+}
+
+/// A client that does not report the phases of a drill or a restore, which the operator has not
+/// requested.
+fn without_phases(admin: &Admin) -> Admin {
+    let events = admin.events().clone();
+    admin.with_events(Events::new(move |event| {
+        if !matches!(event, Event::Phase(_)) {
+            events.send(event);
+        }
+    }))
+}
+
+/// Where the mirrored records of each partition end: on the mirror topic for a snapshot, and
+/// otherwise in the plan of the restore.
+async fn mirrored_ends(
+    context: &Context<'_>,
+    topic: &TopicUndo,
+    restore: Option<&RestorePlan>,
+) -> Result<Vec<i64>> {
+    if topic.is_snapshot() {
+        let keys = topic.keys();
+        return context.tarn.offsets(&keys, Bound::HighWatermark).await;
+    }
+    let logs = restore.iter().flat_map(|plan| &plan.logs);
+    let of_topic = logs.filter(|log| log.topic_name == topic.name);
+    Ok(of_topic.map(|log| log.end_offset).collect())
 }
 
 /// Appends an empty record to each partition. A log can end with offsets that were never mirrored,
