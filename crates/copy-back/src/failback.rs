@@ -1,10 +1,34 @@
-//! Returns failed-over topics to Apache Kafka: copies the records written since the failover,
-//! verifies them, compares tables, configs and ACLs, translates group offsets and, if asked to,
-//! mirrors the topics again.
+//! Returns failed-over topics to Apache Kafka (docs/failback.md).
 //!
-//! The tool keeps no state. The mirror's metadata has the phase and the run that may write.
-//! Checkpoints are committed offsets on Tarn, and without them the progress is rebuilt from the two
-//! logs.
+//! The tool keeps no state. The mirror's metadata has the stored phase and the ID of the only run
+//! that may write. The checkpoints are committed offsets on Tarn. A missing checkpoint is rebuilt
+//! from the two logs. After a kill, the same command plans again and repeats every step, and a step
+//! does only what is left. Applications must not start on Kafka before step 8 is complete.
+//!
+//! The plan changes nothing. A run has these steps, of which 2 to 8 are the phases in `phase.rs`:
+//!
+//! 1. Register the run on Tarn, which stops any earlier run (`fence.rs`). A kill leaves Kafka
+//!    unchanged, and Tarn reports an unfinished failback.
+//! 2. Create the topics and partitions that Kafka lacks. With `--copy-configs`, set Tarn's topic
+//!    configs on Kafka (`plan.rs`). A kill leaves some of these changes.
+//! 3. With `--delete-lost-records`, salvage the lost records, store that choice and move Kafka's
+//!    groups back (`replace.rs`). Once the choice is stored, every later run completes the
+//!    deletion, with or without the option.
+//! 4. Copy the records until the applications on Tarn have stopped (`follow.rs`, `copier.rs`). A
+//!    kill leaves the first records of each partition on Kafka, which can be part of a transaction.
+//!    One more batch for each partition may still arrive.
+//! 5. Compare the compacted topics. With `--reconcile-tables`, append Tarn's values (`tables.rs`).
+//!    A kill leaves some keys with Tarn's value and the others with Kafka's.
+//! 6. Commit the translated group offsets on Kafka (`groups.rs`). If Tarn has new records by then,
+//!    return to step 4. A kill leaves some groups at their old offsets, from which they would
+//!    process the copied records again.
+//! 7. Delete the old logs that step 3 has chosen (`replace.rs`). A kill leaves some of them, so
+//!    Kafka still has the mirrored records of those partitions twice.
+//! 8. With `--copy-acls`, change Kafka's ACLs (`acls.rs`). Then record on Tarn that the failback
+//!    has finished. A kill leaves some of the ACL changes, and an unfinished failback.
+//! 9. With `--resume-mirroring`, add the topics to the mirror, which truncates them on Tarn
+//!    (`resume.rs`). **A kill can leave `mirror.allow.full.truncation` set on the mirror.** The
+//!    next run completes this step or removes that config before its own step 1.
 
 mod acls;
 mod advice;
@@ -157,6 +181,7 @@ impl Failback<'_> {
     async fn run_steps(&mut self, cancellation: &Cancellation) -> Result<()> {
         let began = Instant::now();
         let context = &mut self.context;
+        // This comes first, because the run overwrites the checkpoints that show the leftover.
         match &self.leftover {
             Some(Leftover::Added(verified)) => {
                 context.resume(verified, began, cancellation).await?;

@@ -1,8 +1,32 @@
 //! Returns what a mistake has removed from topics to the source, or after a failover to Tarn's own
 //! topics, while applications keep writing to them (docs/undo.md).
 //!
-//! The records are first put into a staging topic on Tarn, by a restore or as a snapshot of the
-//! mirror topic. It holds the progress, and is deleted last. The tool keeps no state.
+//! The tool keeps no state. The checkpoints are committed offsets of a staging topic on Tarn. After
+//! a kill, the same command continues the undo. The plan changes no topic. A run has these steps:
+//!
+//! 1. Put the records into a staging topic, by a restore or as a snapshot of the mirror topic, and
+//!    store the checkpoints (`staging.rs`). A kill leaves the target unchanged. The next run
+//!    replaces a staging topic that has no checkpoints.
+//! 2. Give each lost topic its partitions and configs on the target (`target.rs`). A kill leaves
+//!    some of these changes, and none of the lost records.
+//! 3. Give each group without members a valid offset (`groups.rs`). A kill leaves some groups
+//!    moved.
+//! 4. Pause the compaction of each compacted topic (`compaction.rs`). **After a kill from here to
+//!    step 7, the target does not compact the topic until a later run resumes compaction.**
+//! 5. Append the records (`copy.rs`). A kill leaves some of them on the target, where consumers
+//!    read them. **In a compacted topic, a kill can leave an old value after a producer's newer
+//!    one,** until the next run appends the newer one again.
+//! 6. Move groups past the returned records that they had read, check that the target still has the
+//!    copy, and store the checkpoints as verified. After a kill before that, the next run repeats
+//!    steps 2 to 6, and a group can read records twice.
+//! 7. Resume compaction. A kill leaves it paused for some topics.
+//! 8. For a topic that the source had lost, delete the mirror topic on Tarn, add the new topic and
+//!    wait for its records (`staging.rs`). **A kill can leave the topic outside the mirror** until
+//!    the next run adds it. The source and the staging topic have the returned records.
+//! 9. Store the receipts, which keep a later undo from returning the records again, and then delete
+//!    the staging topics. A kill leaves a staging topic, which the next run deletes.
+//! 10. Tell the brokers that the deletions are undone. After a kill, they report the deletions
+//!     until those notices expire.
 //!
 //! Guards A-5.
 
@@ -186,11 +210,13 @@ impl Undo<'_> {
     }
 
     async fn run_steps(&mut self) -> Result<()> {
+        // They need the plan of the restore, which the staging consumes.
         let announcements = self.announcements();
         let context = &self.context;
         let topics = &mut self.topics;
         staging::acquire(context, topics, self.restore.take()).await?;
         target::prepare(context, &self.config, topics).await?;
+        // The plan has checked the configs too, but a lost topic has its configs only now.
         let rules = target::check_configs(context, topics).await?;
         self.report.groups = self
             .readers
@@ -208,6 +234,7 @@ impl Undo<'_> {
             .await?;
         groups::merge(&mut effects, &self.report.groups);
         self.report.groups = effects;
+        // Applications and operators keep using the target, so it may have lost the copy.
         target::identify(context, topics).await?;
         copy::confirm(context, topics).await?;
         claim::check(context, topics).await?;
@@ -216,6 +243,7 @@ impl Undo<'_> {
             context.save(topic).await?;
         }
         self.resume_compaction().await?;
+        // All topics are added before the first wait, so that the mirror copies them together.
         for topic in &self.topics {
             if topic.is_lost_at_source() {
                 staging::mirror_again(context, topic).await?;

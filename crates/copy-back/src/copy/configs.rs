@@ -1,5 +1,8 @@
 //! The effective topic configs of both clusters: how they differ, and the requests that read them
 //! and set them on Kafka.
+//!
+//! One request changes all configs of one topic. A kill leaves a topic with all of these changes or
+//! with none, and repeating the request is harmless. The former values are not saved.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
 //! Reads the offsets of the applications' groups, and commits offsets for a group without members.
+//!
+//! The coordinator rejects such a commit if the group has members. A group with many partitions
+//! takes several requests, so a kill can leave it with new offsets in only some partitions.
 
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Group, Key, Offsets, Result};

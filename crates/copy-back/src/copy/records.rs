@@ -1,4 +1,8 @@
 //! Fetches and produces, with the errors of a failback.
+//!
+//! [`produce`] sends one request to each leader, all at the same time. After an error or a kill,
+//! each batch may or may not be appended, and it can still be appended later. The caller learns the
+//! outcome by reading the log, or repeats the batch with the same sequence number.
 
 use std::collections::BTreeMap;
 

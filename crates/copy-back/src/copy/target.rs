@@ -1,4 +1,14 @@
-//! The Kafka cluster of a failback: its identity, and its topics compared with Tarn's.
+//! The cluster that gets the records: its identity, and its topics compared with Tarn's.
+//!
+//! The comparison changes nothing. Its CreateTopics request only validates. A caller then takes
+//! these steps, each with one request for each topic:
+//!
+//! 1. [`create_missing`] creates a missing topic with its configs, or adds partitions. A kill
+//!    leaves some topics complete and the others unchanged. A topic or a partition that exists
+//!    already is no error, because an earlier attempt may have created it.
+//! 2. [`set_configs`] sets Tarn's values on the topics that differ. A kill leaves some topics
+//!    changed.
+//! 3. The caller compares again until the cluster shows the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,13 @@
-//! Produces exported records in order, one batch at a time, with acks=all. A batch whose response
-//! is lost is sent again, so each record carries its origin in a header.
+//! Produces exported records to a topic in order, one batch at a time, with acks=all.
+//!
+//! 1. Find the leaders of the topic, which must exist.
+//! 2. Collect records of one truncation into a batch.
+//! 3. Send the batch until it is acknowledged, and continue with step 2.
+//!
+//! No progress is stored, and the producer is not idempotent. A kill leaves the first records in
+//! the topic, and the next export produces all records again. A batch whose response is lost is
+//! also sent again. Each record therefore carries its origin in a header, by which a consumer can
+//! drop duplicates.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

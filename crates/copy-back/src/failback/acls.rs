@@ -1,5 +1,14 @@
 //! The ACLs of the applications: how the two clusters differ, and the requests that make Kafka's
 //! equal to Tarn's.
+//!
+//! With `--copy-acls`, the changes are sent in this order:
+//!
+//! 1. Create the ACLs that only Tarn has, those that deny first.
+//! 2. Delete the ACLs that only Kafka has and that the mirror syncs, those that allow first.
+//!
+//! A kill leaves the changes up to some point in that order. Kafka then allows nothing that both
+//! the old and the new ACLs deny. Nothing is stored, and the next run compares the ACLs again.
+//! Deleted ACLs are not saved.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,20 @@
-//! Copies the next batches of some partitions.
+//! Copies the next batches of some partitions. A round fetches from Tarn, and then takes these
+//! steps for one batch of each partition at a time:
 //!
-//! A round fetches from Tarn and then, batch by batch, stores its intent, produces and reads back.
+//! 1. To keep offsets, fill Kafka's log with abort markers up to the offset of the batch
+//!    (`markers.rs`). A kill leaves some of the markers, and the next run reads them back.
+//! 2. Store the intent of the batch in the checkpoint on Tarn. A kill leaves Kafka without the
+//!    batch, and the next run packs the records again.
+//! 3. Produce the batch. After a kill, Kafka may have the batch or may still append it. The next
+//!    run reads Kafka's log first, and recognizes the batch by the intent.
+//! 4. Read the batch back. Only this step advances the checkpoint, and the next intent stores that.
+//!    A kill has the same effect as in step 3.
+//!
 //! The sequence number of a batch counts the records before it, so Kafka appends a batch only at
 //! its place, whichever run sends it. Kafka may forget the producer of old records at any time, so
 //! a batch is also sent only when everything that Kafka has appended has been read back.
 //!
-//! To keep offsets, it sends a batch only after it has read Kafka's log up to that batch's offset.
+//! To keep offsets, a batch is sent only after Kafka's log has been read up to that batch's offset.
 //! Requests cannot be pipelined: if one failed, the next would take its offsets.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -132,6 +141,7 @@ impl Copier<'_> {
                 .map(|partition| partition.state.next.offset)
                 .enumerate(),
         );
+        // Tarn's log can end with markers or aborted records, which no batch follows.
         self.pad(partitions, ends).await
     }
 
@@ -160,8 +170,11 @@ impl Copier<'_> {
                     expected.insert(it.index, intent.end);
                 }
             }
+            // The intent comes first, because Tarn may compact the records before a later run
+            // compares them with the batch on Kafka.
             self.store(&intents).await?;
             self.produce(&batches).await?;
+            // The batches and the responses that contain them are not held at the same time.
             drop(batches);
             self.read_back(select(partitions, |index, _| expected.contains_key(&index)))
                 .await?;
@@ -220,6 +233,8 @@ impl Copier<'_> {
                 attempts.insert(key.clone(), state.to_commit());
             }
         }
+        // Kafka would accept two markers of one attempt for the same offset, so a later run must
+        // know of every attempt that may have been sent.
         if !attempts.is_empty() {
             self.store(&attempts).await?;
         }

@@ -1,4 +1,14 @@
 //! Copies until Tarn's producers and consumers have stopped.
+//!
+//! These steps precede the first record of a run:
+//!
+//! 1. Wait until Kafka has had no other writer for the quiet period, and the groups that must move
+//!    have no members there.
+//! 2. Record on Tarn that the run may write records. A kill leaves Kafka unchanged.
+//! 3. Lower the group offsets that are beyond the end of Kafka's log (`groups.rs`). A kill leaves
+//!    some of them too high, and the next run lowers them before it copies.
+//!
+//! `copier.rs` has the steps of the copy.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,13 @@
-//! Translates the offsets of groups from Tarn to Kafka.
+//! Translates the offsets of groups from Tarn to Kafka. Only a group without members on Kafka is
+//! changed, and no share group is.
+//!
+//! 1. Before the copy, lower each offset that is beyond the end of Kafka's log to that end. A kill
+//!    leaves some groups lowered, which passes no record.
+//! 2. After the copy, commit each group's translated offsets. A kill leaves some groups moved, and
+//!    a group with many partitions can be moved in only some of them. The next run moves the rest.
+//! 3. Note the translated offsets in the checkpoints, which the caller stores. After a kill before
+//!    that, the next run translates them again. That also reverts a reset to a lower offset that an
+//!    operator has made on Kafka in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -151,6 +151,7 @@ impl Lane {
     pub(super) async fn copy(&mut self, meter: &Meter) -> Result<()> {
         self.check_only_writer()?;
         let (copier, mut partitions) = self.split();
+        // An earlier run may have been killed with a batch in flight for these partitions.
         let mut in_doubt = select(&mut partitions, |_, partition| {
             partition.state.intent.is_some()
         });
@@ -179,6 +180,7 @@ impl Lane {
             if let Err(error) = outcome {
                 retry.after(error).await?;
                 copier.kafka.refresh().await;
+                // Kafka may have appended a batch whose request has failed.
                 copier.settle(behind).await?;
             }
             is_small &= !behind.iter().any(|partition| partition.is_behind());

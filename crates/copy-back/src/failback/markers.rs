@@ -1,4 +1,8 @@
 //! Sends abort markers to Kafka, and reads them from its batches.
+//!
+//! The copier stores the number of a new attempt, sends one request to each leader, and reads the
+//! markers back. A kill leaves any number of the markers in the log, and others can arrive later. A
+//! marker cannot be removed, so `slots.rs` makes Kafka reject a second marker for one offset.
 
 use std::collections::BTreeMap;
 

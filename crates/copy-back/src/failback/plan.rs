@@ -1,4 +1,11 @@
 //! Plans a failback: selects its topics, checks its preconditions and surveys both clusters.
+//!
+//! Only [`Context::prepare_topics`] changes Kafka, and only a run calls it:
+//!
+//! 1. Create the missing topics and partitions. A kill leaves some of them, without records.
+//! 2. With `--copy-configs`, set Tarn's values. A kill leaves some topics changed. Kafka's former
+//!    values are not saved.
+//! 3. Wait until Kafka shows the changes, and survey both clusters again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,17 @@
 //! Removes lost records from Kafka, which cannot truncate, by replacing the logs that have some.
 //!
-//! The order is: salvage, store the choice, lower Kafka's groups to the shared part, append Tarn's
-//! whole log, translate the groups, confirm the salvage, and delete the old log. A later run
-//! finishes a stored replacement whatever its options, because Kafka has records twice until then.
+//! 1. Salvage the lost records to Tarn, and check that no other record would be lost. A kill leaves
+//!    saved records on Tarn, and Kafka unchanged.
+//! 2. Commit the offsets of Kafka's groups unchanged, which tests the permission.
+//! 3. Store the choice in the checkpoints. **After a kill from here on, every run completes the
+//!    replacement, whatever its options,** because Kafka has records twice from step 5 to step 6.
+//! 4. Lower Kafka's groups to the part that both logs share, and store that. A kill leaves some
+//!    groups lowered. If they start, they read the lost records again.
+//! 5. The caller appends Tarn's whole log and translates the groups. A kill leaves the old log,
+//!    followed by a part of the copy.
+//! 6. Check the salvage and the copy again, and delete the old log, one leader after the other. A
+//!    kill leaves some old logs, and the next run repeats the checks and the deletion.
+//! 7. Store that the old log is deleted. A kill before that only makes the next run repeat step 6.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -94,6 +103,7 @@ impl Replace<'_> {
         follow.await_idle_kafka().await?;
         // This fails without READ on a group, while the operator can still omit the option.
         self.commit_groups(|_, offset| offset).await?;
+        // The stage stays. This stores the choice before any group is moved.
         self.advance(ReplacementStage::Planned, ReplacementStage::Planned)
             .await?;
         // The end of the old log is the start of the copy, and would pass for a translated offset.
@@ -105,6 +115,7 @@ impl Replace<'_> {
 
     /// Deletes the old logs. The copy must be verified, and the groups translated.
     pub(super) async fn finish(&self) -> Result<()> {
+        // This salvages again. Saved records are not replicated, and may be gone by now.
         let copied = self.evidence(ReplacementStage::Copying, false).await?;
         if copied.is_empty() {
             return Ok(());
@@ -261,6 +272,7 @@ impl Replace<'_> {
                 });
             }
             let mut pending = BTreeMap::from_iter(led);
+            // A deletion cannot be reverted, so each request has its own confirmation.
             self.confirm(pending.keys()).await?;
             for topic in kafka.cluster.call_broker(leader, &request).await?.topics {
                 for result in topic.partitions {

@@ -1,7 +1,16 @@
-//! Adds verified topics to their mirror again, which truncates what Tarn accepted.
+//! Adds verified topics to their mirror again, which truncates what Tarn accepted. Kafka is not
+//! changed. The caller has marked the checkpoints as resuming.
 //!
-//! The checkpoints are marked first and deleted last, so a later run knows that the consent to
-//! truncate may still be set, and which records were verified.
+//! 1. Set `mirror.allow.full.truncation`, and wait until the brokers have replayed it. **A kill
+//!    from here to step 3 leaves the config set. It applies to every topic of the mirror** until
+//!    the next run removes it.
+//! 2. Check that only verified records would be truncated, and add the topics. After a kill, the
+//!    brokers continue to truncate and to mirror the topics that were added.
+//! 3. Remove the config, also after an error.
+//! 4. Report the records that were written to Tarn after the verification. Tarn has saved them with
+//!    the truncation. After a kill, the next run reports them.
+//! 5. Delete the checkpoints. They are last, because they tell a later run that the config may be
+//!    set, and which records were verified.
 
 use std::collections::BTreeMap;
 
@@ -86,6 +95,7 @@ impl Resume<'_> {
             .tarn
             .retrying(|| self.admin.partitions_of(self.mirror, &topics));
         let rows = cancellation.unless_aborted(rows).await?;
+        // An interrupted run has added the topics, and their truncation is complete.
         if rows.iter().all(|it| it.state == MirrorState::Mirroring) {
             return Ok(());
         }

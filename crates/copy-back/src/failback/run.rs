@@ -1,4 +1,5 @@
 //! Registers a run of a failback, and takes it through its phases before the deadline.
+//! `failback.rs` says what a kill leaves in each phase.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -36,6 +37,7 @@ impl Run<'_, '_> {
         match outcome {
             Ok(Ok(())) => Ok(()),
             Ok(Err(AdminError::Interrupted)) => Err(AdminError::Interrupted),
+            // A later run can cause any error here, for example by appending to Kafka.
             Ok(Err(error)) => Err(fence.explain(error, &self.copy.topics).await),
             Err(_) => Err(AdminError::NotReached(format!(
                 "The deadline has passed while waiting for {}. Run the command again to continue",
@@ -94,7 +96,7 @@ impl Run<'_, '_> {
             context.completed(Phase::Created { topics }, self.began);
         }
         if context.report.padding.is_some() {
-            // The plan has read the checkpoints too, but an earlier run could still store some.
+            // An earlier run could store checkpoints until this run registered, after its plan.
             let stored = checkpoints(&context.tarn, &context.mirror.mirror).await?;
             keeping::adopt_attempts(&self.copy.lanes, &stored).await;
         }
@@ -111,6 +113,8 @@ impl Run<'_, '_> {
         self.check_partition_count().await?;
         let settle = lanes.each(|mut lane| async move { survey::settle_outcomes(&mut lane).await });
         settle.await?;
+        // What other producers write to Kafka from this offset on is newer than Tarn's records. A
+        // later run keeps the offset that is stored.
         let mark = lanes.map(|partition| {
             let state = &mut partition.state;
             state.returned_at.get_or_insert(state.kafka_next);
@@ -160,6 +164,7 @@ impl Run<'_, '_> {
 
     /// Reports the copy as verified. Fails if a group could not be moved.
     async fn conclude_copy(&mut self) -> Result<()> {
+        // A fenced run may have read logs that Tarn has truncated since.
         self.context.fence.confirm(&self.copy.topics).await?;
         self.context.report.verified = true;
         let active = self.groups_where(|outcome| outcome == GroupOutcome::ActiveOnKafka);
@@ -179,6 +184,8 @@ impl Run<'_, '_> {
         self.record_finish().await?;
         if self.context.options.resume_mirroring {
             let lanes = &copy.lanes;
+            // The mark is stored before the consent to truncate is set, so that a later run knows
+            // to withdraw the consent.
             let mark = lanes.map(|partition| partition.state.is_resuming = true);
             mark.await;
             lanes.save().await?;
@@ -200,6 +207,7 @@ impl Run<'_, '_> {
                 .step_with(FailbackAction::Finish, topics, marks)
                 .await?;
         }
+        // A request stores the same differences for all of its topics.
         if !rebuilt.is_empty() {
             marks.differences |= Difference::TopicIds as i16;
             fence

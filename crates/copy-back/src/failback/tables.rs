@@ -2,6 +2,17 @@
 //!
 //! Appending Tarn's records merges two logs, not two states: keys keep the values that only Kafka
 //! has, and those whose tombstones Tarn has already removed.
+//!
+//! With `--reconcile-tables`, each partition takes these steps after the copy:
+//!
+//! 1. Fail if an application has written to Kafka since the copy was first complete.
+//! 2. Append Tarn's value for each key whose value differs, and then a tombstone for each key that
+//!    only Kafka has. A kill leaves some keys reconciled. No progress is stored, and the next run
+//!    compares the tables again. Kafka's former values last only until it compacts the log.
+//! 3. Read the records back, and compare the tables again.
+//!
+//! The caller stores the end of the copy only after step 3. If applications start on Kafka after a
+//! kill, the next run can therefore take their values for old ones and replace them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -214,6 +225,7 @@ async fn reconcile(copier: Copier<'_>, partition: &mut Partition) -> Result<()> 
     let mut writer = Writer {
         copier,
         partition,
+        // Each run has its own producer, because it may write other keys than an earlier run.
         producer: (checkpoint::reconciling_producer_id(), 0),
     };
     while table.needs_pass() {

@@ -3,6 +3,9 @@
 //! Only one staging topic can have the name. A run that finds it without checkpoints cannot tell
 //! whether its creator is dead or slow, so both append a vote to it, and the first vote counts. No
 //! run copies from a staging topic unless that vote keeps it, or replaces it unless it discards it.
+//!
+//! A vote is one record on Tarn. A kill after a vote to keep leaves a staging topic that the next
+//! run continues with. A kill after a vote to discard leaves one that the next run deletes.
 
 use std::collections::BTreeMap;
 use std::slice;

@@ -5,6 +5,11 @@
 //!
 //! A paused lag has its earlier value in its last digits. So pausing twice changes nothing, and any
 //! later run can resume compaction, even after the undo was abandoned.
+//!
+//! A pause and a resumption take the same steps: read the configs, change both lags of each topic
+//! in one request, and repeat until the target shows them. A kill leaves each topic either paused
+//! or not. A paused topic grows without compaction, and only a later undo or an operator resumes
+//! it.
 
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Result, Retry};
@@ -71,6 +76,7 @@ pub(super) async fn set(context: &Context<'_>, names: Vec<Str>, wanted: Compacti
             "The new min.compaction.lag.ms is not visible on {}",
             target.name
         );
+        // The requests have succeeded. The next round waits until a broker shows their effect.
         retry.after(AdminError::Retriable(text)).await?;
     }
 }

@@ -1,4 +1,8 @@
 //! Copies all partitions over a few connections, and checks that the target still has the copy.
+//!
+//! The lanes take one partition after the other. A kill leaves some partitions complete, one for
+//! each lane partly copied, and the others unchanged. `log_copy.rs` and `table_copy.rs` have the
+//! steps for one partition.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -51,6 +55,7 @@ impl Job<'_> {
         let copy = TableCopy {
             tarn: &context.tarn,
             keys: Keys::new(task.mistake, state.planned_end, KEYS_MAX),
+            // Each run has its own producer, because it may write other keys than an earlier run.
             producer: (producer_id(&Uuid::random().0), 0),
             target,
             task,

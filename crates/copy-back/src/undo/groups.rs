@@ -1,5 +1,15 @@
 //! What the returned records mean for each group, and the offsets that it gets on the target.
 //! Where there is a choice, a group reads a record twice rather than never.
+//!
+//! Only a group without members is changed, and no share group is:
+//!
+//! 1. Before the copy, a group without a valid offset gets the log start offset. So does a group
+//!    whose offset in a recreated topic may be from the old topic. A kill leaves some groups moved.
+//! 2. After the copy, a group whose next record is the first returned one is moved past the
+//!    returned records that it had read. A kill leaves some groups before those records.
+//!
+//! Nothing is stored. The next run decides again from the offsets on the target, so in a recreated
+//! topic it can move a group back a second time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

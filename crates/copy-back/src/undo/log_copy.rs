@@ -4,6 +4,14 @@
 //! so the target appends a batch only at its place. The state advances only when a batch is read
 //! back and equals the next records of the staging topic. So a run needs neither a recent
 //! checkpoint nor a lock.
+//!
+//! 1. Read the target from the checkpoint to its end, and verify the batches of earlier runs.
+//! 2. Produce the next batch. After a kill, the target may have the batch or may still append it.
+//! 3. Read the batch back, and continue with step 2.
+//! 4. Every few seconds, store the checkpoint. A kill leaves an older one, which step 1 updates.
+//!
+//! If the target deletes the offset of the checkpoint before the next run, the undo cannot
+//! continue.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -79,6 +87,7 @@ impl LogCopy<'_> {
         let batches = reader.next().await?.unwrap_or_default();
         let producer = (self.state.producer_id, self.state.sequence);
         let select = |record: Record| offsets.contains(&record.offset).then_some(record);
+        // Only the last fetch can have records beyond the range, which must be left out.
         let packed = match reader.position() < offsets.end {
             true => pack(&batches, offsets.start, producer, &self.rules),
             false => pack_selected(&batches, select, producer, &self.rules),
@@ -94,6 +103,7 @@ impl LogCopy<'_> {
                 )));
             }
         }
+        // The fetch can end with markers or aborted records, which are not returned.
         self.state.next = reader.position();
         Ok(())
     }

@@ -1,5 +1,23 @@
 //! The topics on Tarn: the staging topics that an undo copies from, and the mirror topics that it
 //! replaces once the source has their records.
+//!
+//! [`acquire`] changes nothing on the target:
+//!
+//! 1. Delete a staging topic that an earlier run has left without checkpoints (`claim.rs`).
+//! 2. Create the staging topics, seal them and check their records. A kill leaves topics without
+//!    checkpoints, which the next run deletes in step 1.
+//! 3. Store the checkpoints. After a kill, the next run continues with each staging topic that has
+//!    the checkpoints of all partitions.
+//! 4. Vote to keep each staging topic. After a kill, the next run votes.
+//!
+//! These steps follow the verified copy:
+//!
+//! 5. [`mirror_again`] deletes the mirror topic of a lost topic, adds the source's new topic, and
+//!    sets its local configs. A kill after the deletion leaves the topic outside the mirror. The
+//!    next run finds the topic through its checkpoints, and repeats the step.
+//! 6. [`await_mirrored`] waits until Tarn has the returned records again. The staging topic keeps
+//!    them on Tarn until then.
+//! 7. [`remove`] deletes the staging topic, and with it the checkpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,6 +156,7 @@ pub(super) async fn acquire(
         topic.step = Step::Staged;
         context.save(topic).await?;
     }
+    // The vote follows the checkpoints, so a staging topic that is kept can always be continued.
     let votes = Vec::from_iter(topics.iter().map(|topic| keep(&context.tarn, topic)));
     overlap(votes).await?;
     claim::check(context, topics).await
@@ -167,6 +186,7 @@ async fn create(
     if let Some(restore) = &restore
         && !restored.is_empty()
     {
+        // The undo is cancelled as a whole. The next run deletes what the restore has left.
         admin.restore(restore, &Cancellation::default()).await?;
     }
     claim::check(context, topics).await?;
@@ -306,6 +326,7 @@ pub(super) async fn mirror_again(context: &Context<'_>, topic: &TopicUndo) -> Re
             topic.name
         )));
     }
+    // The ID protects the new mirror topic, if an interrupted run has added it already.
     delete(&context.tarn, &topic.name, Uuid(old.id)).await?;
     let change = TopicChange {
         replication_factor: Some(old.replicas),

@@ -1,5 +1,16 @@
 //! Appends the values that a compacted partition has lost. Each run compares the tables again, so
 //! it writes only what is still missing.
+//!
+//! 1. Read the staging topic and the target.
+//! 2. Append again each newer record that an interrupted run has overwritten.
+//! 3. Append one batch of old values, and read the target to its end.
+//! 4. If a producer wrote one of these keys just before the batch, append its record again. Then
+//!    continue with step 3.
+//! 5. For a rollback, append a tombstone for each new key, in the same way as in steps 3 and 4.
+//!
+//! No progress is stored. A kill leaves some keys without their old value. **A kill between steps 3
+//! and 4 leaves an old value or a tombstone after a newer record,** and consumers see it until the
+//! next run's step 2. The paused compaction keeps the newer record for that run.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -80,6 +91,7 @@ impl TableCopy<'_> {
     pub(super) async fn run(mut self) -> Result<()> {
         let key = self.key.clone();
         let staging = staging_key(&key);
+        // The last batch of an interrupted run must be readable before the tables are compared.
         self.target.replicated_ends(slice::from_ref(&key)).await?;
         while self.keys.needs_pass() {
             self.load(&staging).await?;
@@ -119,6 +131,7 @@ impl TableCopy<'_> {
                 .for_each(add)
                 .await?;
         }
+        // Each pass has other keys, so it reads the whole target.
         self.state.target_next = 0;
         self.catch_up().await
     }
@@ -163,6 +176,7 @@ impl TableCopy<'_> {
         let now_ms = now_ms();
         let select = |record| self.keys.select(purpose, record, now_ms);
         let packed = pack_selected(batches, select, self.producer, &self.rules);
+        // Only the first batch is sent. Producers may write the other keys in the meantime.
         let Some(batch) = packed
             .map_err(|error| unreadable(&self.key, error))?
             .pop_front()

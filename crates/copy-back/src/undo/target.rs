@@ -1,4 +1,14 @@
 //! The topics on the target: what a lost one lacks, and whether their configs keep the copy.
+//!
+//! Only [`prepare`] changes the target:
+//!
+//! 1. Store the ID of each topic that the target has got since the plan.
+//! 2. Create each lost topic with its configs, or add the partitions that a recreated topic lacks.
+//!    After a kill, the next run accepts the topic that has the name by then.
+//! 3. Set the lost topic's configs on a recreated topic, unless they are set there. A kill leaves
+//!    some topics changed. Steps 1 to 3 are repeated until the target shows no difference.
+//! 4. Give a topic that was deleted on Tarn its local configs. After a kill, the next run sets
+//!    them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
