@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_client::ConnectFault;
-use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::notice::{Cause, PartitionRule};
 use tarn_mirror_model::remedy::{Advice, AdviceList, Remedy, Scope};
 use tarn_types::now_ms;
 
@@ -13,6 +12,7 @@ use crate::problems::{Problem, is_covered, source_fault};
 
 /// A cause with more lines than this gets a single one.
 const LINES_MAX: usize = 3;
+const STALLED_ADVICE: &str = "A stalled partition continues by itself once its error is resolved.";
 
 /// What needs attention, most serious first.
 #[derive(Default)]
@@ -96,20 +96,15 @@ fn topics_with(cause: Cause, notices: &[NoticeRow]) -> BTreeSet<&str> {
 }
 
 fn partition_remedy(row: &PartitionRow) -> (Remedy<'static>, &'static str) {
-    let like = |cause: Cause| (cause.rule().remedy, cause.rule().advice);
-    match (source_fault(row), row.health().0) {
-        (Some(ConnectFault::NoResponse), _) => like(Cause::SourceUnreachable),
-        (Some(ConnectFault::Rejected), _) => like(Cause::SourceRejects),
-        (Some(ConnectFault::Credentials), _) => like(Cause::SourceUnusable),
-        (None, Health::Failed) => (
-            Remedy::ResolveError,
-            "Resolve the error of each failed partition, and then run tarn mirror resume.",
-        ),
-        (None, Health::Stalled) => (
-            Remedy::ResolveError,
-            "A stalled partition continues by itself once its error is resolved.",
-        ),
-        (None, Health::Paused) => (Remedy::Resume, "Run tarn mirror resume."),
-        (None, Health::Changing | Health::Ok | Health::FailedOver) => (Remedy::Nothing, ""),
+    if let Some(fault) = source_fault(row) {
+        let rule = fault.cause.rule();
+        return (rule.remedy, rule.advice);
     }
+    let rule = match row.health().0 {
+        Health::Failed => PartitionRule::FAILED,
+        Health::Paused => PartitionRule::PAUSED,
+        Health::Stalled => return (Remedy::ResolveError, STALLED_ADVICE),
+        Health::Changing | Health::Ok | Health::FailedOver => return (Remedy::Nothing, ""),
+    };
+    (rule.check.remedy, rule.advice)
 }

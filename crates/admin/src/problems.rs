@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use tarn_client::ConnectFault;
-use tarn_mirror_model::notice::{Cause, Notice, Subject, fault_prefix};
+use tarn_mirror_model::notice::{Cause, Notice, SourceRule, Subject};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::subject;
 
@@ -33,13 +32,13 @@ fn hindrance(row: &PartitionRow) -> Option<&str> {
     }
 }
 
-/// The fault of the source, if it is what holds the partition up.
-pub(crate) fn source_fault(row: &PartitionRow) -> Option<ConnectFault> {
+/// The rule for the fault of the source, if that fault is what holds the partition up.
+pub(crate) fn source_fault(row: &PartitionRow) -> Option<&'static SourceRule> {
     let is_copied = row
         .desired_state
         .is_none_or(|state| state == MirrorState::Mirroring);
     if is_copied && hindrance(row).is_some() {
-        row.tarn.source_fault
+        row.tarn.source_fault.map(SourceRule::of)
     } else {
         None
     }
@@ -91,8 +90,8 @@ impl Problem {
             let age = |row: &PartitionRow| known(row.last_fetch_age_ms);
             let row = faulty.min_by_key(|row| age(row).unwrap_or(i64::MAX))?;
             let since = age(row).map_or("the first attempt".into(), |age| utc(now_ms - age));
-            let (prefix, message) = (fault_prefix(source_fault(row)?), hindrance(row)?);
-            let reason = message.trim_start_matches(&format!("{prefix}: "));
+            let prefix = source_fault(row)?.partition_error;
+            let reason = hindrance(row)?.trim_start_matches(&format!("{prefix}: "));
             let text = format!("{prefix} since {since}: {reason}");
             Some(Problem::new(&row.mirror, &text))
         };

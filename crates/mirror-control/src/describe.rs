@@ -14,7 +14,7 @@ use std::time::Duration;
 use tarn_client::ConnectFault;
 use tarn_metadata::{DesiredState, Image, Membership, TopicImage};
 use tarn_mirror_model::config::{BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_INCLUDE};
-use tarn_mirror_model::notice::{Cause, Notice, Subject, fault_prefix, lost_topic_remedy};
+use tarn_mirror_model::notice::{Cause, Notice, SourceRule, Subject, lost_topic_remedy};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_source::seam::{DataPlane, FetchProgress, Reachability};
@@ -445,7 +445,10 @@ impl View<'_> {
                 since_ms,
                 reason,
                 fault,
-            } => Some((format!("{}: {reason}", fault_prefix(*fault)), *since_ms)),
+            } => {
+                let error = SourceRule::of(*fault).partition_error;
+                Some((format!("{error}: {reason}"), *since_ms))
+            }
             Reachability::Untried | Reachability::Reachable => None,
         }
     }

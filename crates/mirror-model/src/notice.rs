@@ -4,16 +4,17 @@
 //! readiness check, a failover and a promote, is in the [`Rule`] of its cause. Its text is only for
 //! people.
 
+mod interruptions;
 #[cfg(test)]
 mod page;
 mod rules;
 
-use tarn_client::ConnectFault;
 use tarn_security::acl::Resource;
 use tarn_types::NodeId;
 use tarn_wire::Str;
 use tarn_wire::messages::describe_mirrors_response::MirrorNotice;
 
+pub use self::interruptions::{PartitionRule, SourceRule};
 pub use self::rules::{Attention, Cause, Promote, Rule, Visibility};
 use crate::findings::{Finding, FindingKind};
 
@@ -174,13 +175,4 @@ pub fn lost_topic_remedy(mirror: &str, topic: &str) -> String {
     format!(
         "Tarn has the only copy of its records. To return them: tarn mirror undo {mirror} {topic}"
     )
-}
-
-/// The start of the error message of a partition whose leader cannot use the source.
-pub fn fault_prefix(fault: ConnectFault) -> &'static str {
-    match fault {
-        ConnectFault::NoResponse => "source unreachable",
-        ConnectFault::Credentials => "cannot load the credentials for the source",
-        ConnectFault::Rejected => "cannot authenticate with the source",
-    }
 }

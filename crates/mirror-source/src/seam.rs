@@ -25,6 +25,7 @@ use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::config::comparison::EffectiveConfigs;
 use tarn_mirror_model::counters::FetchCounters;
 use tarn_mirror_model::limit::CopyLimit;
+use tarn_mirror_model::notice::SourceRule;
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition, PrepareReason};
 use tarn_mirror_model::rate::RecentCopy;
 use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
@@ -174,6 +175,18 @@ pub enum Reachability {
         /// The class of that reason.
         fault: tarn_client::ConnectFault,
     },
+}
+
+impl Reachability {
+    /// How a failed request is reported. Without a known fault, the source has not responded.
+    pub fn failure_rule(&self) -> &'static SourceRule {
+        SourceRule::of(match self {
+            Reachability::Unreachable { fault, .. } => *fault,
+            Reachability::Untried | Reachability::Reachable => {
+                tarn_client::ConnectFault::NoResponse
+            }
+        })
+    }
 }
 
 /// How long the path of a topic is waited for.

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_client::ConnectFault;
 use tarn_metadata::{GroupType, Image, Membership, SHARE_VERSION};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::output_rules::OutputRules;
 use tarn_mirror_model::config::patterns::Patterns;
-use tarn_mirror_model::notice::fault_prefix;
+use tarn_mirror_model::notice::SourceRule;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::Reachability;
 use tarn_mirror_source::seam::groups::{GroupOffset, GroupQuery, SourceGroup, SourceGroups};
@@ -296,10 +295,7 @@ impl<'a> Round<'a> {
         let why = match source.map(|source| (source.reachability(), source)) {
             None => "the mirror is starting".to_owned(),
             Some((Reachability::Unreachable { reason, fault, .. }, _)) if self.watches_source() => {
-                match fault {
-                    ConnectFault::NoResponse => format!("the source is unreachable: {reason}"),
-                    _ => format!("{}: {reason}", fault_prefix(fault)),
-                }
+                format!("{}: {reason}", SourceRule::of(fault).group_error)
             }
             Some((_, source)) => {
                 let selection = selection.clone();

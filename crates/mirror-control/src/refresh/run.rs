@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_client::{ConnectFault, text_cut};
+use tarn_client::text_cut;
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::notice::Cause;
@@ -447,10 +447,11 @@ impl Refresher {
     /// in rate when it changes.
     fn note(&self, mirror: &Str, running: &Running, error: Option<&SourceError>) {
         let now_ms = self.broker.now_ms();
-        let reachability = self.source(mirror).map(|source| source.reachability());
+        let source = self.source(mirror);
+        let reachability = source.map_or(Reachability::Untried, |source| source.reachability());
         let mut status = running.status.lock();
         let Some(error) = error else {
-            if reachability == Some(Reachability::Reachable) {
+            if reachability == Reachability::Reachable {
                 status.former_bootstrap = None;
             }
             if status.error.take().is_some() {
@@ -471,17 +472,12 @@ impl Refresher {
             let event = Event::of_mirror(mirror, EventKind::Refresh, text);
             self.history.record(event.warning());
         }
-        let fault = match reachability {
-            Some(Reachability::Unreachable { fault, .. }) => fault,
-            _ => ConnectFault::NoResponse,
+        let cause = match error.is_unreachable() {
+            true => reachability.failure_rule().cause,
+            false => Cause::SourceUnusable,
         };
         status.error = Some(RefreshFailure {
-            cause: match fault {
-                _ if !error.is_unreachable() => Cause::SourceUnusable,
-                ConnectFault::NoResponse => Cause::SourceUnreachable,
-                ConnectFault::Credentials => Cause::SourceUnusable,
-                ConnectFault::Rejected => Cause::SourceRejects,
-            },
+            cause,
             text,
             since_ms: known.as_ref().map_or(now_ms, |k| k.since_ms),
             logged_ms: known.filter(|_| !is_news).map_or(now_ms, |k| k.logged_ms),

@@ -2,30 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use tarn_client::ConnectFault;
 use tarn_metadata::DesiredState;
 use tarn_mirror_control::describe::DescribedPartition;
-use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::notice::{Cause, PartitionRule};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words;
-use tarn_mirror_source::seam::Reachability;
 use tarn_security::acl::Resource;
 
 use super::facts::Facts;
 use super::report::Item::{Partitions, Rpo, Source};
 use super::report::{Problem, Remedy, Report, span};
 
-const UNREACHABLE: Problem<'_> = Source.warn(
-    "The source cannot be reached",
-    "A failover does not need the source. If it is up, check the network and the mirror's \
-     bootstrap.servers and credentials.",
-    Remedy::RestoreSource,
-);
-const NOT_AUTHENTICATED: Problem<'_> = Source.warn(
-    "The mirror cannot authenticate with the source",
-    "Correct the mirror's credentials with tarn mirror config. This is no reason to fail over.",
-    Remedy::CorrectMirror,
-);
 const EMPTY: Problem<'_> = Partitions.fail(
     "The mirror has no topic to fail over",
     "Add topics with tarn mirror add.",
@@ -35,18 +22,11 @@ const RETURN: &str = "Return the topics with tarn mirror failback, or add them t
                       mirror.check.ignore.names.";
 const ALL_FAILED_OVER: Problem<'_> =
     Partitions.fail("No topic is mirrored", RETURN, Remedy::Decide);
-const FAILED: Problem<'_> = Partitions.fail(
-    "Failed partitions:",
-    "Resolve the error, and then run tarn mirror resume.",
-    Remedy::ResolveError,
-);
 const LOST: Problem<'_> = Partitions.fail(
     "Failed partitions of topics that the source has lost:",
     "This cluster has the only copy. If the deletion was a mistake, run tarn mirror undo.",
     Remedy::Undo,
 );
-const PAUSED: Problem<'_> =
-    Partitions.warn("Paused topics:", "Run tarn mirror resume.", Remedy::Resume);
 const FAILED_OVER: Problem<'_> = Partitions.warn(
     "Topics that have already failed over:",
     RETURN,
@@ -82,14 +62,7 @@ const NO_LAG: Problem<'_> = Rpo.unknown(
 pub(super) fn source(facts: &Facts, report: &mut Report) {
     report.passing(Source, "The source responds");
     if let Some(error) = &facts.survey.broker_ids.error {
-        let problem = match facts.reachability {
-            Reachability::Unreachable {
-                fault: ConnectFault::Credentials | ConnectFault::Rejected,
-                ..
-            } => NOT_AUTHENTICATED,
-            _ => UNREACHABLE,
-        };
-        report.add(problem, &[], error);
+        report.add(facts.reachability.failure_rule().check, &[], error);
     }
 }
 
@@ -116,7 +89,8 @@ pub(super) fn partitions(facts: &Facts, report: &mut Report) {
         match facts.image.membership(name).map(|it| it.desired) {
             Some(DesiredState::Mirroring) => {}
             Some(DesiredState::Paused) => {
-                report.add(PAUSED, named, format_args!("{name} is paused"));
+                let text = format_args!("{name} is paused");
+                report.add(PartitionRule::PAUSED.check, named, text);
                 continue;
             }
             Some(DesiredState::Stopped) if !facts.ignored.matches(name) => {
@@ -129,7 +103,7 @@ pub(super) fn partitions(facts: &Facts, report: &mut Report) {
         for it in &topic.partitions {
             let problem = match it.state {
                 MirrorState::Failed if lost.contains(name) => LOST,
-                MirrorState::Failed => FAILED,
+                MirrorState::Failed => PartitionRule::FAILED.check,
                 MirrorState::Unknown => NO_STATE,
                 state if state.is_fetching() => continue,
                 _ => NOT_FETCHING,

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tarn_client::ConnectFault;
 use tarn_metadata::{DesiredState, Membership};
 use tarn_mirror_control::commands::consistent;
 use tarn_mirror_control::error::unavailable;
@@ -87,14 +86,9 @@ impl Losses {
         answer.notes.extend(minority_note(losses, mirror));
         if let Err(error) = fresh {
             let source = losses.refresher.source(mirror);
-            let note = match source.map(|source| source.reachability()) {
-                Some(Reachability::Unreachable {
-                    fault: ConnectFault::Credentials | ConnectFault::Rejected,
-                    ..
-                }) => format!("The mirror cannot authenticate with the source: {error}"),
-                _ => format!("The source did not respond: {error}"),
-            };
-            answer.notes.push(note.into());
+            let reachability = source.map_or(Reachability::Untried, |source| source.reachability());
+            let note = reachability.failure_rule().loss_note;
+            answer.notes.push(format!("{note}: {error}").into());
         }
         if let Err(error) = loaded.unwrap_or_else(|_| Err(unavailable("the request timed out"))) {
             answer
