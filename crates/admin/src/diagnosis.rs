@@ -64,9 +64,9 @@ impl Diagnosis {
         }
         for (cause, alike) in by_cause {
             let rule = cause.rule();
-            // Each notice of these causes is about something else.
-            let is_mixed = matches!(cause, Cause::Archive | Cause::Unknown);
-            let title = (!is_mixed).then_some(rule.summary.trim_end_matches(':'));
+            let title = rule
+                .is_grouped
+                .then_some(rule.summary.trim_end_matches(':'));
             diagnosis.add(title, alike.iter().map(ToString::to_string).collect());
             for row in alike {
                 let topic = row.notice.subject.topic().map(|topic| topic.as_str());

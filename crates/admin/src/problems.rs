@@ -46,13 +46,9 @@ pub(crate) fn source_fault(row: &PartitionRow) -> Option<&'static SourceRule> {
 
 /// Whether [`Problem::of_source`] says the same as the notice, or has its cause.
 pub(crate) fn is_covered(notice: &NoticeRow, rows: &[PartitionRow]) -> bool {
-    use Cause::{AclSync, RefreshStep, SourceRejects, SourceUnreachable, SourceUnusable};
-    let needs_source = matches!(
-        notice.notice.cause,
-        SourceUnreachable | SourceRejects | SourceUnusable | RefreshStep | AclSync
-    );
+    let rule = notice.notice.cause.rule();
     let mut rows = rows.iter().filter(|row| row.mirror == notice.mirror);
-    needs_source && rows.any(|row| source_fault(row).is_some())
+    rule.follows_source_fault && rows.any(|row| source_fault(row).is_some())
 }
 
 /// A notice for the skipped and one for the truncated offsets of a partition, if it has any.

@@ -47,6 +47,10 @@ pub struct Rule {
     pub kind: &'static str,
     /// How the status shows it.
     pub attention: Attention,
+    /// Whether the status shows many notices of this cause as one line.
+    pub is_grouped: bool,
+    /// Whether a source that cannot be connected to explains it. The status then omits the notice.
+    pub follows_source_fault: bool,
     /// The item of the readiness check that lists it, and the status that it gives that item.
     /// `None` if the check finds the same by other means, or if it does not affect a failover.
     pub check: Option<(Item, CheckStatus)>,
@@ -60,6 +64,8 @@ pub struct Rule {
     pub summary: &'static str,
     /// What to do; empty if nothing.
     pub advice: &'static str,
+    /// What the readiness check advises instead.
+    pub check_advice: Option<&'static str>,
     /// What resolves it. The readiness check knows more, and can replace a step with a command.
     pub remedy: Remedy<'static>,
 }
@@ -68,13 +74,35 @@ impl Rule {
     /// The problem that the readiness check reports.
     pub fn problem(&self) -> Option<Problem<'static>> {
         let (item, status) = self.check?;
-        Some(item.problem(status, self.summary, self.advice, self.remedy))
+        let advice = self.check_advice.unwrap_or(self.advice);
+        Some(item.problem(status, self.summary, advice, self.remedy))
+    }
+}
+
+/// The values of the columns that a row leaves out. By default, a notice does not affect the
+/// readiness check, a failover or a promote, and the check shows it only to callers that may
+/// describe the cluster.
+const fn defaults(name: &'static str) -> Rule {
+    Rule {
+        name,
+        kind: name,
+        attention: Attention::Problem,
+        is_grouped: true,
+        follows_source_fault: false,
+        check: None,
+        visibility: Visibility::Cluster,
+        failover: None,
+        promote: Promote::Proceeds,
+        summary: "",
+        advice: "",
+        check_advice: None,
+        remedy: Remedy::Nothing,
     }
 }
 
 /// Declares the causes together with their rules, so that none can lack one.
 macro_rules! causes {
-    ($($cause:ident { $($field:ident: $value:expr,)* })*) => {
+    ($($cause:ident = $name:literal { $($field:ident: $value:expr,)* })*) => {
         /// Why a broker reports a notice.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[expect(missing_docs, reason = "the summary of its rule describes each cause")]
@@ -89,7 +117,7 @@ macro_rules! causes {
             /// What follows from it.
             pub fn rule(self) -> &'static Rule {
                 match self {
-                    $(Cause::$cause => &Rule { $($field: $value,)* },)*
+                    $(Cause::$cause => &const { Rule { $($field: $value,)* ..defaults($name) } },)*
                 }
             }
         }
@@ -97,59 +125,40 @@ macro_rules! causes {
 }
 
 causes! {
-    SourceUnreachable {
-        name: "source-unreachable",
+    SourceUnreachable = "source-unreachable" {
         kind: "refresh",
         attention: Attention::Problem,
-        check: None,
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
+        follows_source_fault: true,
         summary: "No broker of the source responds",
         advice: "If the source is lost, fail over. If it is up, check the network and \
                  bootstrap.servers.",
         remedy: Remedy::RestoreSource,
     }
-    SourceRejects {
-        name: "source-rejects",
+    SourceRejects = "source-rejects" {
         kind: "refresh",
         attention: Attention::Problem,
-        check: None,
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
+        follows_source_fault: true,
         summary: "The source is up, but authentication or the TLS handshake fails",
         advice: "Do not fail over. Correct the mirror's credentials with tarn mirror config.",
         remedy: Remedy::CorrectMirror,
     }
-    SourceUnusable {
-        name: "source-unusable",
+    SourceUnusable = "source-unusable" {
         kind: "refresh",
         attention: Attention::Problem,
-        check: None,
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
+        follows_source_fault: true,
         summary: "The mirror cannot load its credentials, or cannot use the metadata of \
                   the source",
         advice: "Correct what the text names, with tarn mirror config.",
         remedy: Remedy::CorrectMirror,
     }
-    SourceUnavailable {
-        name: "source-unavailable",
-        kind: "source-unavailable",
+    SourceUnavailable = "source-unavailable" {
         attention: Attention::Fact,
         check: Some((Item::Source, CheckStatus::Warn)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "The source responds, but cannot serve some partitions",
         advice: "Restore its brokers. If they are lost, fail over.",
         remedy: Remedy::RestoreSource,
     }
-    SourceUnreplicated {
-        name: "source-unreplicated",
-        kind: "source-unreplicated",
+    SourceUnreplicated = "source-unreplicated" {
         attention: Attention::Problem,
         check: Some((Item::Rpo, CheckStatus::Fail)),
         visibility: Visibility::Topic,
@@ -160,74 +169,58 @@ causes! {
                  for these records, and a failover loses them.",
         remedy: Remedy::RestoreSource,
     }
-    SourceHidesEnds {
-        name: "source-hides-ends",
-        kind: "source-hides-ends",
+    SourceHidesEnds = "source-hides-ends" {
         attention: Attention::Fact,
         check: Some((Item::Rpo, CheckStatus::Pass)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "The source rejects requests for its log end offsets",
         advice: "Before a promote, make sure that its replicas are in sync.",
         remedy: Remedy::RestoreSource,
     }
-    RefreshStep {
-        name: "refresh-step",
+    RefreshStep = "refresh-step" {
         kind: "refresh",
         attention: Attention::Problem,
         check: Some((Item::Source, CheckStatus::Warn)),
-        visibility: Visibility::Cluster,
-        failover: None,
         promote: Promote::Stops,
+        follows_source_fault: true,
         summary: "Steps of the metadata refresh that fail:",
         advice: "If the source denies the step, grant the mirror's principal DESCRIBE and \
                  DESCRIBE_CONFIGS on what it reads. If it times out, restore the source's brokers \
                  or this cluster's quorum. Until then, a promote needs --force.",
         remedy: Remedy::ResolveError,
     }
-    AclSync {
-        name: "acl-sync",
+    AclSync = "acl-sync" {
         kind: "refresh",
         attention: Attention::Problem,
         check: Some((Item::Acls, CheckStatus::Warn)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
+        follows_source_fault: true,
         summary: "The ACL sync is failing",
         advice: "Both clusters need an authorizer, and the mirror's principal needs DESCRIBE on \
                  the source cluster. After a partial failover, fail over or return the other \
                  topics.",
         remedy: Remedy::ResolveError,
     }
-    InvalidConfig {
-        name: "invalid-config",
+    InvalidConfig = "invalid-config" {
         kind: "refresh",
         attention: Attention::Problem,
         check: Some((Item::Configs, CheckStatus::Warn)),
-        visibility: Visibility::Cluster,
-        failover: None,
         promote: Promote::Stops,
         summary: "Stored configs that are invalid in this release:",
         advice: "Set or delete them with tarn mirror config. Until then, a promote needs \
                  --force.",
         remedy: Remedy::CorrectMirror,
     }
-    TopicRefresh {
-        name: "topic-refresh",
+    TopicRefresh = "topic-refresh" {
         kind: "topic",
         attention: Attention::Problem,
         check: Some((Item::Partitions, CheckStatus::Fail)),
         visibility: Visibility::Topic,
-        failover: None,
         promote: Promote::Stops,
         summary: "Topics that cannot be refreshed:",
         advice: "Grant the mirror's principal READ on them at the source, and restore their \
                  leaders. To add their new partitions, this cluster needs enough live brokers.",
         remedy: Remedy::ResolveError,
     }
-    TopicConfigs {
-        name: "topic-configs",
+    TopicConfigs = "topic-configs" {
         kind: "configs",
         attention: Attention::Problem,
         check: Some((Item::Configs, CheckStatus::Warn)),
@@ -238,8 +231,7 @@ causes! {
         advice: "To accept a difference, add the config to mirror.topic.properties.exclude.",
         remedy: Remedy::CorrectMirror,
     }
-    Unjoined {
-        name: "unjoined",
+    Unjoined = "unjoined" {
         kind: "join",
         attention: Attention::Problem,
         check: Some((Item::Topics, CheckStatus::Fail)),
@@ -252,45 +244,31 @@ causes! {
                  to mirror.topics.exclude.",
         remedy: Remedy::ResolveError,
     }
-    Quota {
-        name: "quota",
-        kind: "quota",
+    Quota = "quota" {
         attention: Attention::Problem,
         check: Some((Item::Configs, CheckStatus::Warn)),
-        visibility: Visibility::Cluster,
-        failover: None,
         promote: Promote::Warns,
         summary: "Client quotas that are not synced:",
         advice: "Tarn cannot apply these quotas. Correct or remove them at the source, or set \
                  mirror.quotas.sync.enable=false.",
         remedy: Remedy::ConfigureSource,
     }
-    Acl {
-        name: "acl",
-        kind: "acl",
+    Acl = "acl" {
         attention: Attention::Problem,
         check: Some((Item::Acls, CheckStatus::Pass)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "ACLs that are not copied:",
         advice: "Create them on the destination if applications need them.",
         remedy: Remedy::Decide,
     }
-    ClusterAcl {
-        name: "cluster-acl",
+    ClusterAcl = "cluster-acl" {
         kind: "acl",
         attention: Attention::Fact,
         check: Some((Item::Acls, CheckStatus::Pass)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "ACLs on the source cluster itself, which are copied only on request:",
         advice: "If applications need them, create them with tarn acl create.",
         remedy: Remedy::Decide,
     }
-    GroupConfigs {
-        name: "group-configs",
+    GroupConfigs = "group-configs" {
         kind: "group",
         attention: Attention::Problem,
         check: Some((Item::Configs, CheckStatus::Warn)),
@@ -302,12 +280,10 @@ causes! {
                  rejects a value, widen the brokers' group.* limits or change it at the source.",
         remedy: Remedy::ResolveError,
     }
-    DisabledProtocol {
-        name: "disabled-protocol",
+    DisabledProtocol = "disabled-protocol" {
         kind: "group",
         attention: Attention::Problem,
         check: Some((Item::Features, CheckStatus::Fail)),
-        visibility: Visibility::Cluster,
         failover: Some(FindingKind::Group),
         promote: Promote::Warns,
         summary: "Group protocols in use at the source that are disabled on this cluster:",
@@ -315,11 +291,9 @@ causes! {
                  group.coordinator.rebalance.protocols.",
         remedy: Remedy::ConfigureBrokers,
     }
-    HeldGroups {
-        name: "held-groups",
+    HeldGroups = "held-groups" {
         kind: "group",
         attention: Attention::Problem,
-        check: None,
         visibility: Visibility::Topic,
         failover: Some(FindingKind::Group),
         promote: Promote::Warns,
@@ -328,8 +302,7 @@ causes! {
                  mirror.groups.outputs.",
         remedy: Remedy::Wait,
     }
-    UnknownRetention {
-        name: "unknown-retention",
+    UnknownRetention = "unknown-retention" {
         kind: "retention",
         attention: Attention::Problem,
         check: Some((Item::Configs, CheckStatus::Fail)),
@@ -341,9 +314,7 @@ causes! {
                  cluster's retention, add retention.ms to mirror.topic.properties.exclude.",
         remedy: Remedy::ConfigureSource,
     }
-    Repair {
-        name: "repair",
-        kind: "repair",
+    Repair = "repair" {
         attention: Attention::Problem,
         check: Some((Item::Partitions, CheckStatus::Fail)),
         visibility: Visibility::Topic,
@@ -353,45 +324,32 @@ causes! {
         advice: "Keep the source available until the brokers have repaired them.",
         remedy: Remedy::Wait,
     }
-    Incomplete {
-        name: "incomplete",
-        kind: "incomplete",
+    Incomplete = "incomplete" {
         attention: Attention::Problem,
         check: Some((Item::Partitions, CheckStatus::Fail)),
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics that have yet to copy again what they truncated:",
         advice: "Keep the source available until the mirror has caught up. tarn mirror truncated \
                  list shows the saved records.",
         remedy: Remedy::Wait,
     }
-    Uncompacted {
-        name: "uncompacted",
+    Uncompacted = "uncompacted" {
         kind: "compaction",
         attention: Attention::Problem,
-        check: None,
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics that are not compacted because their mirror predates format 3:",
         advice: "Finalize the upgrade, and set mirror.local.compaction.",
         remedy: Remedy::CorrectMirror,
     }
-    Recall {
-        name: "recall",
-        kind: "recall",
+    Recall = "recall" {
         attention: Attention::Problem,
         check: Some((Item::Disk, CheckStatus::Warn)),
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics that are not compacted until their remote records are back on disk:",
         advice: "Keep every replica online, with disk space for the whole log.",
         remedy: Remedy::Wait,
     }
-    Difference {
-        name: "difference",
+    Difference = "difference" {
         kind: "verify",
         attention: Attention::Problem,
         check: Some((Item::Verify, CheckStatus::Pass)),
@@ -402,304 +360,183 @@ causes! {
         advice: "Run tarn mirror verify to see the differences, and copy those topics again.",
         remedy: Remedy::Verify,
     }
-    SplitBrain {
-        name: "split-brain",
-        kind: "split-brain",
+    SplitBrain = "split-brain" {
         attention: Attention::Problem,
         check: Some((Item::Partitions, CheckStatus::Fail)),
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Failed-over topics that are still written at the source:",
         advice: "Stop their producers at the source.",
         remedy: Remedy::StopProducers,
     }
-    Task {
-        name: "task",
-        kind: "task",
+    Task = "task" {
         attention: Attention::Problem,
         check: Some((Item::Brokers, CheckStatus::Warn)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Background tasks that are failing:",
         advice: "See the broker's log.",
         remedy: Remedy::ResolveError,
     }
-    LessDurable {
-        name: "less-durable",
+    LessDurable = "less-durable" {
         kind: "durability",
         attention: Attention::Fact,
         check: Some((Item::Replication, CheckStatus::Warn)),
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics with fewer replicas than at the source:",
         advice: "Add brokers if there are too few, and then replicas with tarn topic replicas.",
+        check_advice: Some(
+            "Add brokers if there are too few, and then replicas with tarn topic replicas. To \
+             accept fewer replicas, add replication to mirror.check.ignore.items.",
+        ),
         remedy: Remedy::AddBrokers,
     }
-    Fence {
-        name: "fence",
-        kind: "fence",
+    Fence = "fence" {
         attention: Attention::Fact,
         check: Some((Item::Fences, CheckStatus::Warn)),
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Fences that a failover or a promote has left at the source:",
         advice: "Run tarn mirror unfence when the producers have moved.",
         remedy: Remedy::Unfence,
     }
-    FencePending {
-        name: "fence-pending",
-        kind: "fence-pending",
+    FencePending = "fence-pending" {
         attention: Attention::Fact,
         check: Some((Item::Fences, CheckStatus::Warn)),
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics that will be fenced when the source responds:",
         advice: "Run tarn mirror unfence before any producer is to use the source again.",
         remedy: Remedy::Decide,
     }
-    FenceImpossible {
-        name: "fence-impossible",
-        kind: "fence-impossible",
+    FenceImpossible = "fence-impossible" {
         attention: Attention::Fact,
         check: Some((Item::Fences, CheckStatus::Warn)),
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics that a failover could not fence at the source:",
         advice: "Keep producers away from the source, or run tarn mirror failover --fence again.",
         remedy: Remedy::StopProducers,
     }
-    PreparedTransaction {
-        name: "prepared-transaction",
-        kind: "prepared-transaction",
+    PreparedTransaction = "prepared-transaction" {
         attention: Attention::Fact,
-        check: None,
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Partitions with a transaction that the failover has left open:",
         advice: "Restore the job before its transaction.timeout.ms has passed.",
         remedy: Remedy::ChangeClients,
     }
-    FailbackUnfinished {
-        name: "failback-unfinished",
+    FailbackUnfinished = "failback-unfinished" {
         kind: "failback",
         attention: Attention::Fact,
-        check: None,
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics whose failback has not finished:",
         advice: "If its command is no longer running, run it again.",
         remedy: Remedy::Decide,
     }
-    FailbackVerified {
-        name: "failback-verified",
+    FailbackVerified = "failback-verified" {
         kind: "failback",
         attention: Attention::Fact,
-        check: None,
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics that are back on Kafka, and not mirrored yet:",
         advice: "Run tarn mirror failback with --resume-mirroring.",
         remedy: Remedy::Decide,
     }
-    Tombstones {
-        name: "tombstones",
-        kind: "tombstones",
+    Tombstones = "tombstones" {
         attention: Attention::Fact,
-        check: None,
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics that keep tombstones for a failback:",
         advice: "If there will be no failback, run tarn mirror failback with --release.",
         remedy: Remedy::Decide,
     }
-    PausedCompaction {
-        name: "paused-compaction",
-        kind: "paused-compaction",
+    PausedCompaction = "paused-compaction" {
         attention: Attention::Fact,
-        check: None,
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics whose compaction an undo has paused:",
         advice: "If the undo was interrupted, run it again.",
         remedy: Remedy::Decide,
     }
-    Skipped {
-        name: "skipped",
-        kind: "skipped",
+    Skipped = "skipped" {
         attention: Attention::Fact,
-        check: None,
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Partitions with offsets that the source deleted before they were copied:",
         advice: "Raise the source's retention, or reduce the lag.",
         remedy: Remedy::ConfigureSource,
     }
-    Truncated {
-        name: "truncated",
-        kind: "truncated",
+    Truncated = "truncated" {
         attention: Attention::Fact,
-        check: None,
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Partitions that were truncated because they diverged from the source:",
         advice: "tarn mirror truncated list shows the saved records.",
         remedy: Remedy::Decide,
     }
-    Deletion {
-        name: "deletion",
-        kind: "deletion",
+    Deletion = "deletion" {
         attention: Attention::Problem,
         check: Some((Item::Partitions, CheckStatus::Warn)),
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics that lost records in the last hour which their retention would have kept:",
         advice: "If it was a mistake, use tarn mirror undo. If it is routine, add the topic to \
                  mirror.archive.expected.deletions.",
         remedy: Remedy::Decide,
     }
-    LostTopic {
-        name: "lost-topic",
-        kind: "lost-topic",
+    LostTopic = "lost-topic" {
         attention: Attention::Problem,
-        check: None,
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "The topic was deleted or recreated at the source, so Tarn has the only copy",
         advice: "If it was a mistake, use tarn mirror undo.",
         remedy: Remedy::Undo,
     }
-    Archive {
-        name: "archive",
-        kind: "archive",
+    Archive = "archive" {
         attention: Attention::Problem,
-        check: None,
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
+        is_grouped: false,
         summary: "The archive is incomplete, or the bucket cannot be used",
         advice: "Correct what the text names. tarn mirror restore --list shows the points that \
                  remain.",
         remedy: Remedy::ResolveError,
     }
-    ListenerClosed {
-        name: "listener-closed",
-        kind: "listener-closed",
+    ListenerClosed = "listener-closed" {
         attention: Attention::Fact,
         check: Some((Item::Clients, CheckStatus::Pass)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "A standby listener is closed until the mirror has failed over",
-        advice: "",
-        remedy: Remedy::Nothing,
     }
-    ListenerOpen {
-        name: "listener-open",
-        kind: "listener-open",
+    ListenerOpen = "listener-open" {
         attention: Attention::Fact,
         check: Some((Item::Clients, CheckStatus::Pass)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "A standby listener is open",
-        advice: "",
-        remedy: Remedy::Nothing,
     }
-    ListenerOpenEarly {
-        name: "listener-open-early",
-        kind: "listener-open-early",
+    ListenerOpenEarly = "listener-open-early" {
         attention: Attention::Fact,
         check: Some((Item::Clients, CheckStatus::Warn)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Standby listeners that are open while topics are read-only:",
         advice: "Fail those topics over, or complete the failback and set the mode to auto.",
         remedy: Remedy::Decide,
     }
-    ListenerBlocked {
-        name: "listener-blocked",
-        kind: "listener-blocked",
+    ListenerBlocked = "listener-blocked" {
         attention: Attention::Problem,
         check: Some((Item::Clients, CheckStatus::Fail)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Standby listeners that a failover does not open:",
         advice: "Correct what the text names, or open them with tarn cluster listener.",
         remedy: Remedy::ConfigureBrokers,
     }
-    RejectedRequests {
-        name: "rejected-requests",
-        kind: "rejected-requests",
+    RejectedRequests = "rejected-requests" {
         attention: Attention::Fact,
         check: Some((Item::Clients, CheckStatus::Pass)),
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "A broker rejected requests because of their version in the last hour",
         advice: "Upgrade those clients. The broker's log has their addresses.",
         remedy: Remedy::ChangeClients,
     }
-    VerifyRound {
-        name: "verify-round",
+    VerifyRound = "verify-round" {
         kind: "verify",
         attention: Attention::Fact,
-        check: None,
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "The result of a broker's last round of continuous verification",
-        advice: "",
-        remedy: Remedy::Nothing,
     }
-    CarriedConfigs {
-        name: "carried-configs",
+    CarriedConfigs = "carried-configs" {
         kind: "carried",
         attention: Attention::Routine,
-        check: None,
         visibility: Visibility::Topic,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Topics that have broker configs of the source as topic configs:",
-        advice: "",
-        remedy: Remedy::Nothing,
     }
-    UnusedConfig {
-        name: "unused-config",
+    UnusedConfig = "unused-config" {
         kind: "unused",
         attention: Attention::Routine,
-        check: None,
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
         summary: "Configs of the source that by design have no effect on the destination:",
-        advice: "",
-        remedy: Remedy::Nothing,
     }
-    Unknown {
-        name: "unknown",
-        kind: "unknown",
+    Unknown = "unknown" {
         attention: Attention::Problem,
-        check: None,
-        visibility: Visibility::Cluster,
-        failover: None,
-        promote: Promote::Proceeds,
+        is_grouped: false,
         summary: "A notice of a later release",
         advice: "Read its text, or use the tools of that release.",
         remedy: Remedy::ResolveError,
@@ -723,6 +560,7 @@ mod tests {
         for &cause in Cause::ALL {
             let rule = cause.rule();
             assert_eq!(Cause::named(rule.name), Some(cause));
+            assert!(!rule.summary.is_empty(), "{cause:?}");
             let fails = matches!(rule.check, Some((_, CheckStatus::Fail)));
             if fails || rule.promote != Promote::Proceeds {
                 assert_eq!(rule.attention, Attention::Problem, "{cause:?}");

@@ -13,19 +13,14 @@ use super::report::Report;
 
 /// For how many topics the source's ACLs are searched. A command names no more.
 const GRANTS_MAX: usize = 100;
-const ADD_OR_ACCEPT: &str = "Add brokers if there are too few, and then replicas with tarn topic \
-    replicas. To accept fewer replicas, add replication to mirror.check.ignore.items.";
 
 pub(super) fn check(facts: &Facts, report: &mut Report) {
     let mut searches = 0;
     for notice in &facts.notices {
         let is_ignored = notice.cause == Cause::Unjoined && facts.ignored.matches(&notice.item);
-        let Some(mut problem) = notice.cause.rule().problem().filter(|_| !is_ignored) else {
+        let Some(problem) = notice.cause.rule().problem().filter(|_| !is_ignored) else {
             continue;
         };
-        if notice.cause == Cause::LessDurable {
-            problem.advice = ADD_OR_ACCEPT;
-        }
         let resource = notice.resource();
         let mut grant = None;
         if notice.cause == Cause::UnknownRetention && searches < GRANTS_MAX {
