@@ -105,7 +105,7 @@ groups:
             The source of mirror {{ $labels.mirror }} deleted records before their retention
           description: >-
             `tarn mirror status {{ $labels.mirror }}` names the topics, and the command that
-            restores them. They stay restorable for mirror.archive.retention.ms.
+            previews an undo. They stay restorable for mirror.archive.retention.ms.
 
       - alert: TarnMirrorRestorePointsStale
         expr: time() - tarn_mirror_archive_newest_point_timestamp_seconds > 10 * 60

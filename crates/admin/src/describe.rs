@@ -82,8 +82,8 @@ impl Description {
             let sizes = rows.map(|row| Some(row.destination_offset - row.tarn.log_start_offset?));
             if let Some(offsets) = sizes.sum::<Option<i64>>() {
                 notice.text = format!(
-                    "the source has lost it, and Tarn has the only copy of up to {}. To return \
-                 them: tarn mirror undo {mirror} {}",
+                    "the source has lost it, and Tarn has the only copy of up to {}. To see what \
+                     an undo would return: tarn mirror undo {mirror} {} --dry-run",
                     count(offsets, "record"),
                     notice.item
                 );

@@ -48,6 +48,22 @@ impl StoredOption {
             Self::OtherAddress => "--to-bootstrap-server HOST:PORT",
         }
     }
+
+    /// What the option deletes or replaces on Kafka. No advised command has such an option.
+    pub(crate) fn destructive_effect(self) -> Option<&'static str> {
+        match self {
+            Self::DeleteLostRecords => {
+                Some("saves the records that only Kafka has, and then deletes them on Kafka")
+            }
+            Self::ReconcileTables => Some("replaces Kafka's values in compacted topics"),
+            Self::CopyConfigs => Some("replaces Kafka's topic configs"),
+            Self::CopyAcls => Some("deletes the applications' ACLs that only Kafka has"),
+            Self::CopyNewTopics
+            | Self::AcceptRemoval
+            | Self::ResumeMirroring
+            | Self::OtherAddress => None,
+        }
+    }
 }
 
 /// What differs between the clusters after a failback, with its bit.
@@ -78,6 +94,12 @@ pub struct FailbackMarks {
 impl FailbackMarks {
     pub(crate) fn has(self, option: StoredOption) -> bool {
         self.options & option as i16 != 0
+    }
+
+    /// Those of the `candidates` that the run had.
+    pub(crate) fn options_among(self, candidates: &[StoredOption]) -> Vec<StoredOption> {
+        let options = candidates.iter().copied();
+        options.filter(|option| self.has(*option)).collect()
     }
 
     pub(crate) fn left(self, difference: Difference) -> bool {

@@ -18,13 +18,14 @@ pub fn checkpoint_group(mirror: &str) -> Str {
     format!("{CHECKPOINT_GROUP_PREFIX}{mirror}").into()
 }
 
-/// The fields of a failback's checkpoint that a salvage needs. All offsets are on Kafka.
+/// The fields of a failback's checkpoint that a salvage and the status need. Offsets are Kafka's.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Checkpoint {
     returned_at: Option<i64>,
     kafka_only: KafkaOnly,
     replacement: Option<Replacement>,
+    differing_keys: Option<i64>,
 }
 
 #[derive(Deserialize)]
@@ -61,6 +62,18 @@ pub(crate) async fn returned_offsets(tarn: &Brokers, mirror: &str) -> Result<BTr
         }
     }
     Ok(offsets)
+}
+
+/// The number of keys that differed in each compacted partition when a failback last compared it.
+pub(crate) async fn differing_keys(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, i64>> {
+    let mut counts = BTreeMap::new();
+    for (key, (_, stored)) in tarn.committed(&checkpoint_group(mirror)).await? {
+        let checkpoint = serde_json::from_str::<Checkpoint>(&stored).ok();
+        if let Some(keys) = checkpoint.and_then(|checkpoint| checkpoint.differing_keys) {
+            counts.insert(key, keys);
+        }
+    }
+    Ok(counts)
 }
 
 impl Admin {

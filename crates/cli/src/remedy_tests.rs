@@ -40,8 +40,21 @@ fn values(line: &str) -> Vec<String> {
         .collect()
 }
 
+/// At the source, a remedy only grants a permission or deletes Tarn's own fence. Of the commands
+/// that write to the source through a mirror, it only previews an undo.
+fn assert_keeps_kafkas_data(remedy: Remedy<'_>, line: &str) {
+    let is_at_source = line.contains("--bootstrap-server");
+    let may_be_at_source = matches!(remedy, Remedy::GrantAtSource(_) | Remedy::DeleteFence(_));
+    assert_eq!(is_at_source, may_be_at_source, "{line}");
+    assert!(!line.starts_with("tarn mirror failback"), "{line}");
+    if line.starts_with("tarn mirror undo") {
+        let options = line.split(" -- ").next().unwrap();
+        assert!(options.ends_with(" --dry-run"), "{line}");
+    }
+}
+
 #[test]
-fn every_command_parses_and_keeps_its_names() {
+fn every_command_parses_and_keeps_its_names_and_kafkas_data() {
     for name in ["orders", "--all", "it's \"$HOME\" `echo a`; * \\ é"] {
         let list = [name.to_owned()];
         let topic = allow("User:a", Operation::DescribeConfigs, Resource::topic(name));
@@ -75,6 +88,7 @@ fn every_command_parses_and_keeps_its_names() {
             let line = remedy.advice(scope(name)).command().expect(kind);
             let has_name = values(&line).iter().any(|value| value.contains(name));
             assert_eq!(has_name, remedy != Remedy::Finalize, "{line}");
+            assert_keeps_kafkas_data(remedy, &line);
         }
         assert_eq!(untested, BTreeSet::new());
     }

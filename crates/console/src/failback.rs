@@ -159,6 +159,7 @@ impl FailbackPlan {
         result.left_behind.extend_from_slice(&self.unselected);
         let mut steps = Vec::new();
         if outcome.is_ok() && result.verified {
+            steps.extend(result.table_choice());
             steps.push(result.stored_offsets());
             steps.extend(result.skip_remedy());
             steps.push(match result.resumed {

@@ -144,6 +144,7 @@ function presetOf({ topics, options }) {
 
 /**
  * The one action that the verdict advises, if the console has it.
+ * The preview of its dialog stands for --dry-run.
  * @param {Mirror} mirror
  */
 export function advisedButton({ mirror, verdict: { action, undo } }) {

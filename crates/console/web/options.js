@@ -9,8 +9,8 @@ import { disclosure, loaded, table } from './widgets.js';
 /** @type {[FailbackOption, string, string][]} */
 export const FAILBACK_OPTIONS = [
   ['resumeMirroring', 'Resume mirroring', 'Afterwards, truncate the copied records here and mirror the topics again.'],
-  ['reconcileTables', 'Reconcile tables', "Write this cluster's value for each key of a compacted topic that differs on Kafka."],
-  ['deleteLostRecords', 'Delete lost records', 'Save the records that only Kafka has, and delete them there. Their partitions are copied whole.'],
+  ['reconcileTables', 'Reconcile tables', "Replace Kafka's value of each key of a compacted topic that differs, with this cluster's value or a tombstone."],
+  ['deleteLostRecords', 'Delete lost records', 'Save the records that only Kafka has, and delete them there. Their partitions are copied whole. If the applications stayed on Kafka, this deletes everything that they have written since the failover.'],
   ['copyNewTopics', 'Copy new topics', 'Also copy the selected topics that were created on this cluster.'],
   ['copyConfigs', 'Copy configs', 'Set the topic configs of this cluster on Kafka.'],
   ['copyAcls', 'Copy ACLs', "Make the applications' ACLs on Kafka equal to those here."],

@@ -161,8 +161,9 @@ impl Undo<'_> {
             .keys()
             .any(|(topic, _)| report.unchanged.iter().any(|name| **name == **topic));
         if self.topics.is_empty() && context.options.scope == UndoScope::Reported {
-            let text = "The mirror reports no deletion to undo. For an earlier one add --since, \
-                        and for wrong values in a compacted topic add --to";
+            let text = "The mirror reports no deletion to undo. To preview the undo of an earlier \
+                        one, use --since with --dry-run. For wrong values in a compacted topic, \
+                        use --to with --dry-run";
             if !is_repeated {
                 return Err(AdminError::Precondition(text.into()));
             }

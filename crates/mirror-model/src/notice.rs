@@ -173,6 +173,7 @@ impl From<Notice> for MirrorNotice {
 /// What to do about a topic that the source has lost. It discards the records of neither cluster.
 pub fn lost_topic_remedy(mirror: &str, topic: &str) -> String {
     format!(
-        "Tarn has the only copy of its records. To return them: tarn mirror undo {mirror} {topic}"
+        "Tarn has the only copy of its records. To see what an undo would return: tarn mirror undo \
+         {mirror} {topic} --dry-run"
     )
 }

@@ -198,8 +198,8 @@ pub(crate) fn notices(broker: &Broker, mirror: &Str) -> Vec<Notice> {
             FailbackPhase::NotBegun => None,
             FailbackPhase::Begun | FailbackPhase::Copying => Some((
                 Cause::FailbackUnfinished,
-                "the failback to Kafka has not finished; if its command is no longer running, run \
-                 it again",
+                "the failback to Kafka has not finished; the verdict of tarn mirror status says \
+                 what continuing it does",
             )),
             FailbackPhase::Finished => Some((
                 Cause::FailbackVerified,

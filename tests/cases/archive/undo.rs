@@ -146,18 +146,20 @@ fn mirror_of(kafka: &Kafka, settings: Settings, options: &str, topics: &[&str]) 
     tarn
 }
 
-/// The command that the status leads with, once it is an undo of exactly these topics.
+/// The undo whose preview the status leads with, once that is about exactly these topics.
 fn offered(at: &str, topics: &[&str]) -> String {
-    wait::until(2 * SOON, "the status offers an undo", || {
+    let preview = wait::until(2 * SOON, "the status offers an undo", || {
         let status: Value = serde_json::from_str(&run(at, "status m --json").stdout).unwrap();
         let verdict = &status["mirrors"][0]["verdict"];
         let command = verdict["action"]["command"]
             .as_str()
             .filter(|_| verdict["undo"]["topics"] == json!(topics));
         command
-            .map(|line| line.replace("tarn mirror ", "") + " --yes")
+            .map(|line| line.replace("tarn mirror ", ""))
             .ok_or(verdict.to_string())
-    })
+    });
+    assert!(preview.contains(" --dry-run"), "{preview}");
+    preview.replace(" --dry-run", "") + " --yes"
 }
 
 pub(crate) fn recreate(source: &Cluster, topic: &str) {

@@ -172,6 +172,9 @@ fn undo_a_deletion(source: &Tarn, tarn: &Tarn) {
             .ok_or(report.0.to_string())
     });
     tool.follow("undo", "partitions");
+    // The remedy is only a preview, so the undo itself still has the whole topic to return.
+    let undo = tool.ok("undo m used --yes");
+    assert!(undo.contains("Returned 10 records"), "{undo}");
     assert_eq!(source.cluster().consume("used", 0, true).len(), 10);
 }
 

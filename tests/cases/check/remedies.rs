@@ -18,10 +18,9 @@ use crate::security::acls::{PASSWORD, call_until, create_topic, grant, guarded, 
 use crate::transactions::adoption::{PLAIN, await_preview};
 
 /// The kinds whose commands can ask for confirmation.
-const ASKING: [&str; 7] = [
+const ASKING: [&str; 6] = [
     "set-topic-config",
     "set-broker-config",
-    "undo",
     "delete-acl",
     "delete-fence",
     "add-replicas",

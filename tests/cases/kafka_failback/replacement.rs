@@ -51,10 +51,10 @@ fn a_late_loss_report_does_not_change_the_advised_failback() {
             .then(|| verdict["action"].clone())
             .ok_or(verdict.to_string())
     });
-    assert_eq!(action["options"], json!(["--delete-lost-records"]));
+    assert_eq!(action["options"], json!([]));
     let late = verdict(&link.bootstrap());
     assert_eq!(late["diagnosis"], "failedOver");
-    assert_eq!(late["action"], Value::Null);
+    assert_eq!(late["action"], action);
 }
 
 /// Kafka has 10 mirrored records and 5 lost ones, and Tarn 10 new ones. Offsets 5, 10 and 13 each

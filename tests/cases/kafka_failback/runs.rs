@@ -154,7 +154,7 @@ fn markers_at_the_source_are_no_split_brain() {
 }
 
 #[test]
-fn skipped_records_are_announced_before_the_copy_with_the_way_to_an_exact_one() {
+fn skipped_records_are_announced_before_the_copy_and_a_rebuilt_topic_has_none() {
     let kafka = Kafka::shared();
     let target = kafka.cluster();
     let (tarn, topic) = failed_over(kafka);
@@ -172,8 +172,14 @@ fn skipped_records_are_announced_before_the_copy_with_the_way_to_an_exact_one() 
     let output = process::run(copy, SOON * 6).unwrap();
     let (before, _) = output.stderr.split_once("records copied").unwrap();
     for text in [before, &output.stdout] {
-        assert!(text.contains("For an exact copy of Tarn"), "{output:?}");
+        assert!(
+            text.contains("must process the skipped records"),
+            "{output:?}"
+        );
+        assert!(!text.contains("--delete-lost-records"), "{output:?}");
+        assert!(!text.contains("delete the topics"), "{output:?}");
     }
+    assert!(output.stdout.contains("on Kafka twice"), "{output:?}");
 
     delete_with_offsets(&target, &topic);
     assert_eq!(failback(&tarn, "--all")["skippingGroups"], json!([]));

@@ -118,6 +118,36 @@ fn keys_that_only_kafka_has_changed_get_tarns_values() {
 }
 
 #[test]
+fn tables_that_differ_are_a_choice_with_their_key_count() {
+    const CHOICE: &str = "3 keys have another value on Kafka than on Tarn. Choose before";
+    let kafka = Kafka::shared();
+    let ((tarn, topic), target) = (two_histories(kafka), kafka.cluster());
+    let copy = command(&tarn.bootstrap(), &failback_line("--all"));
+    let result = process::run(copy, SOON * 6).unwrap().stdout;
+    let (before_choice, after_choice) = result.split_once(CHOICE).expect(&result);
+    let before_choice = before_choice.to_lowercase();
+    assert!(
+        !before_choice.contains("start the applications"),
+        "{result}"
+    );
+    assert!(after_choice.contains("After you have chosen"), "{result}");
+
+    let verdict = wait::until(SOON, "the status has the count", || {
+        let verdict = run(&tarn, "status m")["mirrors"][0]["verdict"].take();
+        match verdict["advice"].as_str().unwrap().contains(CHOICE) {
+            true => Ok(verdict),
+            false => Err(verdict.to_string()),
+        }
+    });
+    let values = table(&target, &topic);
+    let advised = verdict["action"]["command"].as_str().unwrap();
+    let line = advised.strip_prefix("tarn mirror ").unwrap();
+    let plan = run(&tarn, &format!("{line} --yes"));
+    assert_eq!(plan["partitions"][0]["differingKeys"], 3);
+    assert_eq!(table(&target, &topic), values);
+}
+
+#[test]
 fn a_table_is_not_reconciled_once_applications_write_to_it_on_kafka() {
     let kafka = Kafka::shared();
     let ((tarn, topic), target) = (two_histories(kafka), kafka.cluster());

@@ -323,11 +323,12 @@ fn the_commands_of_the_runbook_print_what_it_shows() {
     if writes {
         fs::write(transcript::path(), recorded).unwrap();
     }
-    // Orders 1000 to 1002 were billed on both clusters, and Kafka has only the bills from Tarn.
+    // Orders 1000 to 1002 were billed on both clusters, and Kafka keeps both bills.
     let kafka = site.kafka.cluster();
     assert_eq!(numbers(&kafka, "orders"), Vec::from_iter(0..1010));
+    let bills = Vec::from_iter((990..1003).chain(1000..1010));
     for topic in OUTPUTS {
-        assert_eq!(numbers(&kafka, topic), Vec::from_iter(990..1010), "{topic}");
+        assert_eq!(numbers(&kafka, topic), bills, "{topic}");
     }
     await_offset(&kafka, "billing", "orders", 1010);
 }

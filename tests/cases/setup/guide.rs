@@ -160,9 +160,10 @@ fn run_the_page(standby: &Standby, source: &Source) {
     assert!(!standby.read("prod.yaml").contains(PASSWORD));
 }
 
-/// Runs the first change that the verdict advises, and returns it.
+/// Runs the first change that the verdict advises, and returns it. The operator knows that the
+/// shop has repeated its lost work on Tarn, and so chooses to delete the lost records in the copy.
 fn follow(standby: &Standby) -> String {
-    let command = wait::until(SOON * 4, "advice", || {
+    let mut command = wait::until(SOON * 4, "advice", || {
         let mut verdict = standby.verdict();
         // Until the cause of a stall is known, the advice is a check, which gives the next one.
         if verdict["action"]["command"] == "tarn mirror check prod" {
@@ -172,7 +173,9 @@ fn follow(standby: &Standby) -> String {
         let command = verdict["action"]["command"].as_str().map(String::from);
         command.ok_or(verdict.to_string())
     });
-    if command.contains("--delete-lost-records") {
+    assert!(!command.contains("--delete-lost-records"), "{command}");
+    if command.starts_with("tarn mirror failback") && !command.contains("--resume-mirroring") {
+        command += " --delete-lost-records";
         let as_reader = command.replace("FILE", "mirror.properties") + " --dry-run";
         assert!(
             standby

@@ -262,8 +262,8 @@ fn deleted_copy(copy: Option<(&str, CopyState)>, topics: &str) -> Effect {
              still has the records"
         )),
         Some((mirror, CopyState::LostAtSource)) => LastCopy.with(format!(
-            "This is the last copy of {topics}, which the source has lost. To return the records \
-             first: tarn mirror undo {mirror} TOPIC"
+            "This is the last copy of {topics}, which the source has lost. To see what an undo \
+             would return: tarn mirror undo {mirror} TOPIC --dry-run"
         )),
         Some((mirror, CopyState::FailedOver)) => LastCopy.with(format!(
             "This may be the last copy of what was written to {topics} since the failover of \

@@ -211,15 +211,6 @@ impl Loss {
         self.partitions().all(|row| row.failed_over_at_ms.is_some())
     }
 
-    /// Whether every leader has responded, and each topic's failover is known. A partition that was
-    /// added after the failover has none of its own.
-    pub(crate) fn has_every_failover(&self) -> bool {
-        let mut first_rows = self.partitions().filter(|row| row.partition == 0);
-        !self.is_empty()
-            && self.has_all_leaders()
-            && first_rows.all(|row| row.failed_over_at_ms.is_some())
-    }
-
     fn known_rows(&self) -> impl Iterator<Item = &PartitionLoss> {
         self.partitions().filter(|row| row.lost.is_some())
     }

@@ -1,4 +1,9 @@
 //! What to do about each diagnosis, and the command for it. Pure.
+//!
+//! No advised command deletes or replaces anything on Kafka, because Tarn cannot know which
+//! records the applications need there. Such a step is described as the operator's choice.
+//!
+//! Guards M-51.
 
 use serde::Serialize;
 use tarn_mirror_model::notice::Cause;
@@ -9,9 +14,11 @@ use crate::consistent::some_of;
 use crate::failback_marks::StoredOption;
 use crate::format::utc;
 use crate::health::Health;
+use crate::table_choice::table_choice;
 
 /// Topics that a command names. For more it has a placeholder.
 const NAMED_MAX: usize = 10;
+const DRY_RUN: &str = "--dry-run";
 const SOURCE_CLIENT_CONFIG: &str = "--to-command-config FILE";
 /// The options that every run of one failback needs.
 const LASTING_OPTIONS: [StoredOption; 2] =
@@ -156,15 +163,11 @@ impl Facts<'_> {
             ),
             Diagnosis::FailedOver => self.fail_back(),
             Diagnosis::FailingBack => self.repeat_failback(),
-            Diagnosis::TablesDiffer => Advice::run(
-                "--resume-mirroring would make Kafka's values final. Before the applications \
-                 start there, give Kafka the values of Tarn:",
-                self.extend_failback(StoredOption::ReconcileTables),
-            ),
+            Diagnosis::TablesDiffer => self.offer_table_choice(),
             Diagnosis::Rebuilt => self.mirror_anew(),
             Diagnosis::FailedBack => Advice::run(
                 "Start the applications of these topics on Kafka. To mirror them again:",
-                self.extend_failback(StoredOption::ResumeMirroring),
+                self.resume_mirroring(),
             ),
         }
     }
@@ -237,19 +240,22 @@ impl Facts<'_> {
         Advice::run(text, action)
     }
 
+    /// The preview of an undo. The undo itself is never advised: the deletion may have been
+    /// intended, and returned records can displace newer ones.
     pub(super) fn undo_action(&self) -> Option<AdvisedAction> {
         let offer = self.undo()?;
         // Without a time, an undo applies only to the topics with a notice.
         if offer.topics.len() > NAMED_MAX {
-            return Some(self.on_topics(ActionKind::Undo, &self.topics()));
+            let action = self.on_topics(ActionKind::Undo, &self.topics());
+            return Some(action.with(DRY_RUN));
         }
         let mut action = self.on_mirror(ActionKind::Undo);
         action.command += &format!(" {}", offer.topics.join(" "));
         action.topics = Some(offer.topics);
-        Some(match offer.since_ms {
-            Some(time_ms) => action.with(&format!("--since {}", utc(time_ms))),
-            None => action,
-        })
+        if let Some(time_ms) = offer.since_ms {
+            action = action.with(&format!("--since {}", utc(time_ms)));
+        }
+        Some(action.with(DRY_RUN))
     }
 
     /// Whether the topics of the undo are mirrored, so that it writes to the source.
@@ -259,8 +265,8 @@ impl Facts<'_> {
     }
 
     fn undo_deletion(&self) -> Advice {
-        let text = "If it was a mistake, stop the consumers and return the records; groups may \
-                    read some twice:";
+        let text = "If it was a mistake, see what an undo would append, and what each group would \
+                    read twice:";
         match self.is_deleted_at_source() {
             true => Advice {
                 text: format!("That is no reason to fail over. {text}"),
@@ -286,22 +292,26 @@ impl Facts<'_> {
     }
 
     fn fail_back(&self) -> Advice {
-        // Neither choice can be corrected once the failback has run.
-        let Some(deletes_lost) = self.advises_deleting_lost() else {
-            return Advice::say(format!(
-                "{} A broker has not reported what decides the options of a failback. Run the \
-                 status again before you return to Kafka.",
-                self.move_applications()
-            ));
-        };
         let action = self.on_topics(ActionKind::Failback, &self.failed_over_topics());
-        if !deletes_lost {
-            return self.while_failed_over("To return to Kafka:", self.for_source(action));
+        let action = self.for_source(action);
+        // Releasing a failback ends its notice, but not the deletion that it has begun.
+        if !self.topics_with_begun_deletion().is_empty() {
+            return Advice::say(format!(
+                "{} {} Any failback finishes a deletion that has begun. If you choose to return to \
+                 Kafka: {}",
+                self.move_applications(),
+                destructive_effects(&[StoredOption::DeleteLostRecords]).concat(),
+                action.command
+            ));
         }
-        self.while_failed_over(
-            "To return to Kafka, without the records that the failover lost:",
-            self.for_source(action.with(StoredOption::DeleteLostRecords.flag())),
-        )
+        let text = match self.has_lost_nothing() {
+            true => "To return to Kafka:",
+            false => {
+                "A failback leaves any lost records on Kafka, so work that the applications have \
+                 repeated on Tarn is then on Kafka twice. To return to Kafka:"
+            }
+        };
+        self.while_failed_over(text, action)
     }
 
     fn while_failed_over(&self, later: &str, action: AdvisedAction) -> Advice {
@@ -317,11 +327,9 @@ impl Facts<'_> {
         format!("Point the applications{whose} at {address}.")
     }
 
-    /// The command for the topics with this notice, with those of `options` that their run had.
-    fn stored_failback(&self, cause: Cause, options: &[StoredOption]) -> AdvisedAction {
-        let (topics, marks) = self.failback(cause);
-        let mut action = self.on_topics(ActionKind::Failback, &topics);
-        for option in options.iter().filter(|option| marks.has(**option)) {
+    fn failback_with(&self, topics: &TopicSet<'_>, options: &[StoredOption]) -> AdvisedAction {
+        let mut action = self.on_topics(ActionKind::Failback, topics);
+        for option in options {
             action = action.with(option.flag());
         }
         action
@@ -337,17 +345,54 @@ impl Facts<'_> {
     }
 
     fn repeat_failback(&self) -> Advice {
-        let action = self.stored_failback(Cause::FailbackUnfinished, &StoredOption::ALL);
+        const STOP: &str = "Stop the applications on Tarn, so that the copy can end.";
+        let (topics, marks) = self.failback(Cause::FailbackUnfinished);
+        let options = marks.options_among(&StoredOption::ALL);
+        let action = self.for_source(self.failback_with(&topics, &options));
+        let effects = destructive_effects(&options);
+        if !effects.is_empty() {
+            return Advice::say(format!(
+                "{STOP} {} If its command is no longer running, and you choose to continue it: {}",
+                effects.join(" "),
+                action.command
+            ));
+        }
         let text = match self.memory.records_steps {
             true => "If its command is no longer running, run it again:",
-            false => "If its command is no longer running, run it again, with the same options:",
+            false => {
+                "The options of that run are not stored. If its command is no longer running, \
+                 continue the copy:"
+            }
         };
-        let text = format!("Stop the applications on Tarn, so that the copy can end. {text}");
-        Advice::run(text, self.for_source(action))
+        Advice::run(format!("{STOP} {text}"), action)
     }
 
-    fn extend_failback(&self, option: StoredOption) -> AdvisedAction {
-        let action = self.stored_failback(Cause::FailbackVerified, &LASTING_OPTIONS);
-        self.for_source(action.with(option.flag()))
+    fn offer_table_choice(&self) -> Advice {
+        let (_, marks) = self.failback(Cause::FailbackVerified);
+        let options = marks.options_among(&LASTING_OPTIONS);
+        let action = self.failback_with(&self.topics_awaiting_table_choice(), &options);
+        let choice = table_choice(self.differing_keys);
+        Advice::run(
+            format!("{choice} To count the keys of each table:"),
+            self.for_source(action.with(DRY_RUN)),
+        )
     }
+
+    fn resume_mirroring(&self) -> AdvisedAction {
+        let (topics, marks) = self.failback(Cause::FailbackVerified);
+        let action = self.failback_with(&topics, &marks.options_among(&LASTING_OPTIONS));
+        self.for_source(action.with(StoredOption::ResumeMirroring.flag()))
+    }
+}
+
+/// One sentence for each of these options of a failback that deletes or replaces something.
+fn destructive_effects(options: &[StoredOption]) -> Vec<String> {
+    let sentence = |option: &StoredOption| {
+        let effect = option.destructive_effect()?;
+        let flag = option.flag();
+        Some(format!(
+            "The failback was begun with {flag}, which {effect}."
+        ))
+    };
+    options.iter().filter_map(sentence).collect()
 }

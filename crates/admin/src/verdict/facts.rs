@@ -11,7 +11,7 @@ use super::situation::{Situation, is_active};
 use crate::client_access::ClientAccess;
 use crate::consistent::Consistency;
 use crate::describe::{MirrorMemory, NoticeRow, PartitionRow};
-use crate::failback_marks::FailbackMarks;
+use crate::failback_marks::{Difference, FailbackMarks, StoredOption};
 use crate::health::Health;
 use crate::loss::Loss;
 
@@ -70,6 +70,8 @@ pub(super) struct Facts<'a> {
     /// Of the topics that have failed over.
     pub recorded_loss: Loss,
     pub clients: ClientAccess,
+    /// The keys that a failback has left with other values on Kafka, if their number is known.
+    pub differing_keys: Option<i64>,
 }
 
 impl<'a> Facts<'a> {
@@ -88,6 +90,7 @@ impl<'a> Facts<'a> {
             is_source_secured: false,
             recorded_loss: Loss::default(),
             clients: ClientAccess::default(),
+            differing_keys: None,
         }
     }
 
@@ -151,31 +154,45 @@ impl<'a> Facts<'a> {
         self.memory.records_steps && (has_loss || self.has_notice(Cause::SplitBrain))
     }
 
-    /// Whether the failback should delete lost records. A mirror that fails over consistently has
-    /// applications that must not see them. A gap or a prepared transaction shows one that stores
-    /// offsets, all of which would change. `None` if a fact that decides it is missing.
-    pub(super) fn advises_deleting_lost(&self) -> Option<bool> {
-        if !self.is_consistent_by_default? {
-            return Some(false);
-        }
-        let rows = || self.recorded_loss.partitions();
-        let may_have_lost =
-            rows().any(|row| row.lost != Some(0) || !row.exact || row.open_transactions > Some(0));
-        let stores_offsets = rows().any(|row| row.offset_gap > 0 || row.prepared_transactions > 0);
-        let is_known = self.recorded_loss.has_every_failover();
-        is_known.then_some(may_have_lost && !stores_offsets)
+    /// Whether the source is known to have no record that the failover has lost.
+    pub(super) fn has_lost_nothing(&self) -> bool {
+        let mut rows = self.recorded_loss.partitions().peekable();
+        // The source can still commit a transaction that the failover has aborted.
+        rows.peek().is_some()
+            && rows.all(|row| row.lost == Some(0) && row.exact && row.open_transactions <= Some(0))
     }
 
-    /// Topics with this notice that one command can continue. Those with differences come first.
+    fn marks_of(&self, topic: &str) -> FailbackMarks {
+        let marks = self.memory.failbacks.get(topic);
+        marks.copied().unwrap_or_default()
+    }
+
+    /// Topics with this notice that one command can continue. Those whose tables differ come
+    /// first, and then those with other differences.
     pub(super) fn failback(&self, cause: Cause) -> (TopicSet<'a>, FailbackMarks) {
-        let marks_of = |topic: &&str| self.memory.failbacks.get(*topic).copied();
         let mut topics = self.topics_with_notice(cause);
-        let all_marks = topics.iter().filter_map(marks_of);
+        let all_marks = topics.iter().map(|topic| self.marks_of(topic));
         let marks = all_marks
-            .max_by_key(|marks| marks.differences)
+            .max_by_key(|marks| (marks.left(Difference::Tables), marks.differences))
             .unwrap_or_default();
-        topics.retain(|topic| marks_of(topic).unwrap_or_default() == marks);
+        topics.retain(|topic| self.marks_of(topic) == marks);
         (topics, marks)
+    }
+
+    /// The topics of every finished failback that has left tables with other values on Kafka.
+    pub(super) fn topics_awaiting_table_choice(&self) -> TopicSet<'a> {
+        let mut topics = self.topics_with_notice(Cause::FailbackVerified);
+        topics.retain(|topic| self.marks_of(topic).left(Difference::Tables));
+        topics
+    }
+
+    /// The topics in which any failback may delete records on Kafka, because it finishes the
+    /// deletion that an earlier run has begun.
+    pub(super) fn topics_with_begun_deletion(&self) -> TopicSet<'a> {
+        let verified = self.topics_with_notice(Cause::FailbackVerified);
+        let mut topics = &self.failed_over_topics() - &verified;
+        topics.retain(|topic| self.marks_of(topic).has(StoredOption::DeleteLostRecords));
+        topics
     }
 
     /// What the source cannot serve, if that stalls the mirror although some brokers respond.

@@ -7,9 +7,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::diagnosis::Diagnosis;
 use super::facts::{Facts, FailingItem, FailoverCost, TopicSet};
 use super::report::MirrorVerdict;
+use crate::brokers::Brokers;
 use crate::client::Admin;
 use crate::describe::Description;
 use crate::error::AdminError;
+use crate::failback_state::differing_keys;
 use crate::retry::POLL;
 
 /// How long a verdict waits for one fact.
@@ -75,24 +77,32 @@ impl Admin {
         let mirror = facts.mirror;
         let failed_over = names(facts.failed_over_topics());
         if !failed_over.is_empty() {
-            (
-                facts.clients,
-                facts.recorded_loss,
-                facts.is_source_secured,
-                facts.is_consistent_by_default,
-            ) = tokio::join!(
+            (facts.clients, facts.recorded_loss, facts.is_source_secured) = tokio::join!(
                 self.client_access(mirror, false),
                 self.recorded_loss(mirror, &failed_over, FACT_WAIT_MAX),
                 self.is_source_secured(mirror),
-                self.is_consistent_by_default(mirror),
             );
         } else if facts.undo().is_some() {
             facts.is_source_secured = self.is_source_secured(mirror).await;
+        }
+        let undecided = facts.topics_awaiting_table_choice();
+        if !undecided.is_empty() {
+            facts.differing_keys = self.count_differing_keys(mirror, &undecided).await;
         }
         if Diagnosis::of(&facts).advises_failover() {
             self.plan_advised_failover(&mut facts).await;
         }
         MirrorVerdict::of(&facts)
+    }
+
+    /// `None` if the checkpoints of the failback are gone, or the caller may not read them.
+    async fn count_differing_keys(&self, mirror: &str, topics: &TopicSet<'_>) -> Option<i64> {
+        let tarn = Brokers::new("Tarn", self.cluster.clone(), vec![], FACT_WAIT_MAX);
+        let read = timeout(FACT_WAIT_MAX, differing_keys(&tarn, mirror)).await;
+        let mut counts = read.ok()?.ok()?;
+        counts.retain(|(topic, _), _| topics.contains(topic.as_str()));
+        let keys = counts.into_values().fold(0, i64::saturating_add);
+        (keys > 0).then_some(keys)
     }
 
     async fn is_source_secured(&self, mirror: &str) -> bool {

@@ -1,4 +1,5 @@
-//! The JSON field `command`. Scripts run it, so it keeps the value that releases gave it. Pure.
+//! The JSON field `command`. Scripts run it, so it keeps the value that releases gave it, unless
+//! that command could delete or replace data on Kafka. Pure.
 
 use tarn_mirror_model::notice::Cause;
 
@@ -16,7 +17,12 @@ pub(super) fn command(facts: &Facts<'_>, situation: Situation) -> Option<String>
     let resume = |health| facts.on_topics(Resume, &facts.topics_with_health(health));
     let failback = |cause| facts.on_topics(Failback, &facts.topics_with_notice(cause));
     let failed_over = facts.failed_over_topics();
+    let is_deleting = !facts.topics_with_begun_deletion().is_empty();
     let action = match situation {
+        // Even a failback without options finishes a deletion that has begun.
+        Situation::Healthy | Situation::FailedOver | Situation::FailingBack if is_deleting => {
+            return None;
+        }
         Situation::Empty => of_all(Add),
         Situation::Healthy if !failed_over.is_empty() => facts.on_topics(Failback, &failed_over),
         Situation::Healthy | Situation::Lagging => {

@@ -34,7 +34,7 @@ pub struct MirrorVerdict {
     /// The command of the `situation` alone, for released scripts. Nothing shows it.
     #[serde(rename = "command")]
     pub(super) released_command: Option<String>,
-    /// What to undo, if that is the next command.
+    /// What could be undone, if the preview of that undo is the next command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undo: Option<UndoOffer>,
     /// What remains to be done for the topics that have failed over.
@@ -124,8 +124,8 @@ impl MirrorVerdict {
             }
             (Diagnosis::Deletion, _) => {
                 return Some(format!(
-                    "The source is up. {SPLIT} tarn mirror undo returns deleted records without a \
-                     failover."
+                    "The source is up. {SPLIT} tarn mirror undo --dry-run shows which deleted \
+                     records can return without a failover."
                 ));
             }
             (_, Situation::Paused | Situation::Stalled | Situation::CredentialsUnusable) => {

@@ -1,7 +1,9 @@
 //! The situations and the sentences of verdicts.
 
+use std::collections::BTreeSet;
+
 use tarn_client::ConnectFault;
-use tarn_mirror_model::notice::{Cause, Notice};
+use tarn_mirror_model::notice::{Cause, Notice, lost_topic_remedy};
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::messages::DescribeMirrorLossResponse;
 use tarn_wire::messages::describe_mirror_loss_response::{MirrorLossPartition, MirrorLossTopic};
@@ -10,6 +12,7 @@ use super::facts::Facts;
 use super::*;
 use crate::consistent::Consistency;
 use crate::describe::{NoticeRow, PartitionRow};
+use crate::failback_marks::{Difference, FailbackMarks, StoredOption};
 use crate::loss::Loss;
 
 /// 2023-11-14T22:13:20Z.
@@ -47,12 +50,15 @@ fn silent() -> PartitionRow {
     row
 }
 
-fn verdict(rows: &[PartitionRow], causes: &[Cause]) -> MirrorVerdict {
-    let notice = |cause: &Cause| NoticeRow {
+fn notice_of(topic: &str, cause: Cause) -> NoticeRow {
+    NoticeRow {
         mirror: "m".into(),
-        notice: Notice::of_topic(*cause, &"a".into(), "any words"),
-    };
-    let notices = Vec::from_iter(causes.iter().map(notice));
+        notice: Notice::of_topic(cause, &topic.into(), "any words"),
+    }
+}
+
+fn verdict(rows: &[PartitionRow], causes: &[Cause]) -> MirrorVerdict {
+    let notices = Vec::from_iter(causes.iter().map(|cause| notice_of("a", *cause)));
     MirrorVerdict::new("m", rows, &notices, "dr:9092")
 }
 
@@ -287,71 +293,190 @@ fn an_aborted_transaction_needs_a_salvage_although_no_offset_is_lost() {
 }
 
 #[test]
-fn deleting_lost_records_is_advised_only_for_transactions_without_stored_offsets() {
+fn the_advised_failback_only_appends_and_says_when_work_can_be_on_kafka_twice() {
     let rows = [row("a", MirrorState::Stopped)];
-    for (is_consistent, lost, gap, open_transactions, prepared_transactions, expected) in [
-        (true, 3, 0, 0, 0, true),
-        (true, 0, 0, 1, 0, true),
-        (true, 0, 0, 0, 0, false),
-        (false, 3, 0, 0, 0, false),
-        (true, 3, 9, 0, 0, false),
-        (true, 3, 0, 0, 1, false),
+    let with_open_transaction = MirrorLossPartition {
+        open_transactions: 1,
+        ..failed_over_partition(0, 0)
+    };
+    for (loss, warns) in [
+        (exact_loss("a", 0, 0), false),
+        (exact_loss("a", 3, 0), true),
+        (loss_of("a", with_open_transaction), true),
+        (Loss::default(), true),
     ] {
-        let partition = MirrorLossPartition {
-            open_transactions,
-            prepared_transactions,
-            ..failed_over_partition(lost, gap)
-        };
         let mut facts = Facts::new("m", &rows, &[]);
-        facts.is_consistent_by_default = Some(is_consistent);
-        facts.recorded_loss = loss_of("a", partition);
+        facts.is_consistent_by_default = Some(true);
+        facts.recorded_loss = loss;
         let verdict = MirrorVerdict::of(&facts);
-        assert_eq!(
-            verdict.action.unwrap().options == ["--delete-lost-records"],
-            expected
-        );
-        let released = released::command(&facts, facts.situation);
-        assert_eq!(released.unwrap(), "tarn mirror failback m --all");
+        let has_warning = verdict.advice.contains("on Kafka twice");
+        assert_eq!(has_warning, warns, "{verdict}");
+        let command = verdict.action.unwrap().command;
+        assert_eq!(command, "tarn mirror failback m --all");
+        assert_eq!(verdict.released_command, Some(command));
+    }
+}
+
+fn marks(options: &[StoredOption], differences: &[Difference]) -> FailbackMarks {
+    FailbackMarks {
+        options: options.iter().map(|option| *option as i16).sum(),
+        differences: differences.iter().map(|kind| *kind as i16).sum(),
     }
 }
 
 #[test]
-fn no_failback_is_advised_while_a_fact_that_decides_its_options_is_missing() {
+fn continuing_a_failback_that_deletes_or_replaces_is_the_operators_choice() {
+    use StoredOption::{CopyAcls, CopyConfigs, DeleteLostRecords, ReconcileTables};
     let rows = [row("a", MirrorState::Stopped)];
-    let without_failover = |partition_index| MirrorLossPartition {
-        partition_index,
-        failed_over_at_ms: -1,
-        ..failed_over_partition(3, 0)
-    };
-    let with_second_partition = |partitions| {
-        let mut loss = exact_loss("a", 3, 0);
-        loss.add(DescribeMirrorLossResponse {
-            topics: vec![MirrorLossTopic {
-                name: "a".into(),
-                partition_count: 2,
-                partitions,
-                ..Default::default()
-            }],
-            ..Default::default()
-        });
-        loss
-    };
-    let added_later = with_second_partition(vec![without_failover(1)]);
-    for (is_consistent, loss, is_advised) in [
-        (Some(true), exact_loss("a", 3, 0), true),
-        (Some(true), added_later, true),
-        (Some(false), Loss::default(), true),
-        (None, exact_loss("a", 3, 0), false),
-        (Some(true), Loss::default(), false),
-        (Some(true), with_second_partition(Vec::new()), false),
-        (Some(true), loss_of("a", without_failover(0)), false),
+    let notices = [notice_of("a", Cause::FailbackUnfinished)];
+    for (option, effect) in [
+        (DeleteLostRecords, "deletes them on Kafka"),
+        (ReconcileTables, "replaces Kafka's values"),
+        (CopyConfigs, "replaces Kafka's topic configs"),
+        (CopyAcls, "deletes the applications' ACLs"),
     ] {
-        let mut facts = Facts::new("m", &rows, &[]);
-        facts.is_consistent_by_default = is_consistent;
-        facts.recorded_loss = loss;
+        let mut facts = Facts::new("m", &rows, &notices);
+        let stored = marks(&[option, StoredOption::ResumeMirroring], &[]);
+        facts.memory.failbacks.insert("a".into(), stored);
         let verdict = MirrorVerdict::of(&facts);
-        assert_eq!(verdict.action.is_some(), is_advised, "{verdict}");
-        assert!(verdict.advice.starts_with("Point the applications"));
-        assert!(verdict.released_command.is_some());
+        let flag = option.flag();
+        let command = format!("tarn mirror failback m --all {flag} --resume-mirroring");
+        assert_eq!(verdict.action, None);
+        assert!(verdict.advice.contains(effect), "{verdict}");
+        assert!(verdict.advice.ends_with(&command), "{verdict}");
+    }
+}
+
+#[test]
+fn tables_that_differ_are_a_choice_before_any_application_starts() {
+    let rows = ["a", "b", "c"].map(|topic| row(topic, MirrorState::Stopped));
+    let notices = ["a", "b", "c"].map(|topic| notice_of(topic, Cause::FailbackVerified));
+    for (keys, figure) in [(Some(12), "12 keys have"), (None, "some keys have")] {
+        let mut facts = Facts::new("m", &rows, &notices);
+        facts.differing_keys = keys;
+        facts.memory.failbacks.extend([
+            ("a".into(), marks(&[], &[Difference::Tables])),
+            (
+                "b".into(),
+                marks(&[], &[Difference::Tables, Difference::Acls]),
+            ),
+            ("c".into(), marks(&[], &[Difference::TopicIds])),
+        ]);
+        let verdict = MirrorVerdict::of(&facts);
+        assert_eq!(verdict.diagnosis, Diagnosis::TablesDiffer);
+        for words in [figure, "keep Kafka's values", "--reconcile-tables"] {
+            assert!(verdict.advice.contains(words), "{verdict}");
+        }
+        let lines = verdict.to_string() + &verdict.next_steps.concat();
+        assert!(!lines.contains("Start the applications"), "{lines}");
+        let command = verdict.action.unwrap().command;
+        assert_eq!(command, "tarn mirror failback m a b --dry-run");
+    }
+}
+
+/// Fails unless the command leaves the data on Kafka alone, or only appends to it.
+fn assert_keeps_kafkas_data(command: &str, has_begun_deletion: bool) {
+    const FAILBACK_OPTIONS: [&str; 7] = [
+        "--all",
+        "--dry-run",
+        "--copy-new-topics",
+        "--accept-removal",
+        "--resume-mirroring",
+        "--to-bootstrap-server",
+        "--to-command-config",
+    ];
+    let words = Vec::from_iter(command.split(' '));
+    let mut options = words.iter().filter(|word| word.starts_with("--"));
+    let is_safe = match words[2] {
+        "undo" => words.contains(&"--dry-run"),
+        "failback" => !has_begun_deletion && options.all(|word| FAILBACK_OPTIONS.contains(word)),
+        "add" | "resume" | "config" | "check" | "promote" | "failover" | "salvage" | "unfence" => {
+            true
+        }
+        _ => false,
+    };
+    assert!(is_safe, "{command}");
+}
+
+/// Judges the verdict on these facts with all that a failback of topic `a` can have stored.
+fn diagnoses_with_any_marks(mut facts: Facts<'_>) -> BTreeSet<usize> {
+    let is_verified = facts.has_notice(Cause::FailbackVerified);
+    let may_be_deleting = facts.failed_over_topics().contains("a") && !is_verified;
+    let mut options = Vec::from_iter(StoredOption::ALL.map(|option| vec![option]));
+    options.extend([Vec::new(), StoredOption::ALL.to_vec()]);
+    let mut diagnoses = BTreeSet::new();
+    for options in &options {
+        for differences in [&[][..], &[Difference::Tables], &[Difference::TopicIds]] {
+            let stored = marks(options, differences);
+            facts.memory.failbacks.insert("a".into(), stored);
+            let has_begun_deletion = may_be_deleting && stored.has(StoredOption::DeleteLostRecords);
+            let verdict = MirrorVerdict::of(&facts);
+            let advised = verdict.action.map(|action| action.command);
+            for command in advised.iter().chain(&verdict.released_command) {
+                assert_keeps_kafkas_data(command, has_begun_deletion);
+            }
+            diagnoses.insert(verdict.diagnosis as usize);
+        }
+    }
+    diagnoses
+}
+
+#[test]
+fn no_diagnosis_advises_a_command_that_deletes_or_replaces_data_on_kafka() {
+    use MirrorState::{Failed, Mirroring, Paused, Stopped};
+    let mirrors = [
+        vec![],
+        vec![row("a", Mirroring)],
+        vec![row("a", Mirroring), behind(9_000)],
+        vec![row("a", Mirroring), silent()],
+        vec![row("a", Mirroring), faulty(ConnectFault::NoResponse)],
+        vec![faulty(ConnectFault::NoResponse)],
+        vec![faulty(ConnectFault::Rejected)],
+        vec![row("a", Paused)],
+        vec![row("a", Failed)],
+        vec![row("a", Stopped)],
+        vec![row("a", Stopped), row("b", Mirroring)],
+    ];
+    let circumstances: [fn(&mut Facts<'_>); 5] = [
+        |_| {},
+        |facts| facts.has_quorum = false,
+        |facts| facts.memory.former_bootstrap = Some("kafka:9092".into()),
+        |facts| facts.memory.failing_items = vec!["acls".into()],
+        |facts| facts.memory.records_steps = true,
+    ];
+    let mut diagnoses = BTreeSet::new();
+    for rows in &mirrors {
+        for &cause in Cause::ALL {
+            let notices = [notice_of("a", cause)];
+            for circumstance in circumstances {
+                let mut facts = Facts::new("m", rows, &notices);
+                facts.is_consistent_by_default = Some(true);
+                facts.is_source_secured = true;
+                facts.recorded_loss = exact_loss("a", 3, 0);
+                circumstance(&mut facts);
+                diagnoses.extend(diagnoses_with_any_marks(facts));
+            }
+        }
+    }
+    let every_diagnosis = BTreeSet::from_iter(0..=Diagnosis::FailedOver as usize);
+    assert_eq!(diagnoses, every_diagnosis);
+}
+
+#[test]
+fn no_notice_advises_an_undo_or_an_option_that_deletes_or_replaces() {
+    let lost_topic = lost_topic_remedy("m", "a");
+    let rules = Cause::ALL.iter().map(|cause| cause.rule().advice);
+    for advice in rules.chain([lost_topic.as_str()]) {
+        assert!(
+            !advice.contains("undo") || advice.contains("--dry-run"),
+            "{advice}"
+        );
+        for option in StoredOption::ALL {
+            let is_destructive = option.destructive_effect().is_some();
+            assert!(
+                !(is_destructive && advice.contains(option.flag())),
+                "{advice}"
+            );
+        }
     }
 }

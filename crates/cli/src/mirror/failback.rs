@@ -42,7 +42,7 @@ const COPY_OPTIONS: [&str; 14] = [
 #[command(after_help = "Examples:
   tarn mirror failback prod --all --dry-run
   tarn mirror failback prod orders payments --to-command-config kafka.properties
-  tarn mirror failback prod --all --reconcile-tables --copy-configs --copy-acls
+  tarn mirror failback prod --all --copy-new-topics
   tarn mirror failback prod --all --resume-mirroring --yes")]
 #[command(override_usage = "tarn mirror failback [OPTIONS] <MIRROR> <TOPIC...|--all>")]
 pub(super) struct Failback {
@@ -63,11 +63,13 @@ pub(super) struct Failback {
     /// Mirror the topics again once the copy is verified, which truncates them on Tarn.
     #[arg(long)]
     resume_mirroring: bool,
-    /// Write Tarn's value, or a tombstone, for each key of a compacted topic that differs on Kafka.
+    /// Replace Kafka's value of each key of a compacted topic that differs, with Tarn's value or a
+    /// tombstone.
     #[arg(long)]
     reconcile_tables: bool,
     /// Save the records that only Kafka has on Tarn, and delete them on Kafka. This copies their
-    /// partitions whole and changes every offset there. Compacted topics need --reconcile-tables.
+    /// partitions whole and changes every offset there. If the applications stayed on Kafka, it
+    /// deletes everything that they have written since the failover. It skips compacted topics.
     #[arg(long)]
     delete_lost_records: bool,
     /// Also copy the selected topics that are in no mirror.

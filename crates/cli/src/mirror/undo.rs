@@ -20,8 +20,8 @@ use crate::{properties, render};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tarn mirror undo prod orders --dry-run
-  tarn mirror undo prod orders payments --since 2h --to-command-config kafka.properties
-  tarn mirror undo prod prices --to 2026-12-24T18:00:00Z --keep-after 2026-12-24T18:20:00Z")]
+  tarn mirror undo prod orders payments --since 2h --to-command-config kafka.properties --dry-run
+  tarn mirror undo prod prices --to 2026-12-24T18:00:00Z --dry-run")]
 #[command(override_usage = "tarn mirror undo [OPTIONS] <MIRROR> <TOPIC...|--all>")]
 pub(super) struct Undo {
     #[command(flatten)]

@@ -8,6 +8,9 @@ use tarn_copy_back::failback::{
 
 use super::table::{Layout, number};
 
+const REPEATED_WORK: &str =
+    "Work that the applications have repeated on Tarn is then on Kafka twice.\n";
+
 /// What a failback would do.
 pub(crate) fn plan(
     report: &FailbackReport,
@@ -122,6 +125,9 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
         text += &items("Differences that were removed", &report.changes, layout);
     }
     text += &left_behind(report, layout);
+    if let Some(choice) = report.table_choice() {
+        text += &format!("\n{choice}\n");
+    }
     if report.verified {
         text += &format!("\n{}\n", report.stored_offsets());
     }
@@ -154,7 +160,11 @@ fn kafka_only(report: &FailbackReport, layout: Layout) -> String {
         0 => String::new(),
         records => {
             let records = layout.wording().count(records, "record");
-            format!("Kafka has {records} that Tarn does not. They stay.\n")
+            let mut text = format!("Kafka has {records} that Tarn does not. They stay.\n");
+            if layout != Layout::Script {
+                text += REPEATED_WORK;
+            }
+            text
         }
     }
 }

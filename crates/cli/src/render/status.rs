@@ -77,7 +77,8 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
     }
     if mirror.has_archive {
         text += &format!(
-            "Archive:    to roll back a compacted topic: tarn mirror undo {} TOPIC --to TIME\n",
+            "Archive:    to preview the rollback of a compacted topic: tarn mirror undo {} TOPIC \
+             --to TIME --dry-run\n",
             mirror.mirror
         );
     }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use tarn_admin::{some_of, span};
+use tarn_admin::{some_of, span, table_choice};
 use tarn_mirror_model::words::count;
 
 use super::report::{
     FailbackReport, GroupOutcome, GroupTranslation, PaddingPlan, PartitionFailback,
-    PartitionOffsets, StateKind,
+    PartitionOffsets,
 };
 
 const CHANGED_OFFSETS: &str = "\
@@ -30,15 +30,7 @@ If an application must process the skipped records, rebuild its state from Kafka
 reset), or give it the salvaged ones (tarn mirror truncated export --salvaged). Do not replay them
 into the same topic: Kafka would have them twice.";
 
-const EXACT_COPY: &str = "\
-For an exact copy of Tarn instead: salvage, delete the topics on Kafka before applications start
-there, and run the failback again. Kafka then loses every record that Tarn does not have.";
-
-const DELETE_LOST: &str = "\
-For an exact copy of Tarn instead, add --delete-lost-records before anything is copied.";
-
-const KEPT_IN_TABLES: &str = "\
-Lost records are not deleted from compacted topics. --reconcile-tables overwrites their keys.";
+const KEPT_IN_TABLES: &str = "Lost records are not deleted from compacted topics.";
 
 impl PaddingPlan {
     pub(super) fn cost(&self) -> String {
@@ -72,15 +64,9 @@ impl FailbackReport {
     }
 
     fn skip_choices(&self) -> String {
-        let is_uncopied = !self.verified && self.sum(|row| row.copied_records) == 0;
-        match self.is_resumption_requested {
-            _ if self.is_deletion_requested => format!("{PROCESS_SKIPPED}\n{KEPT_IN_TABLES}"),
-            _ if is_uncopied && self.padding.is_none() => {
-                format!("{PROCESS_SKIPPED}\n{DELETE_LOST}")
-            }
-            // Tarn truncates its own version, so Kafka's must not be deleted.
-            true => PROCESS_SKIPPED.to_owned(),
-            false => format!("{PROCESS_SKIPPED}\n{EXACT_COPY}"),
+        match self.is_deletion_requested {
+            true => format!("{PROCESS_SKIPPED}\n{KEPT_IN_TABLES}"),
+            false => PROCESS_SKIPPED.to_owned(),
         }
     }
 
@@ -269,28 +255,28 @@ impl FailbackReport {
         })
     }
 
-    /// What remains to be done after a failback that has not resumed mirroring.
-    pub fn next_steps(&self, mirror: &str) -> String {
-        let mut left_behind = self.left_behind.iter();
-        let tables = match left_behind.any(|item| item.kind == StateKind::Table) {
-            true => {
-                "To keep Tarn's values in the tables that differ, first repeat the command with \
-                 --reconcile-tables. After the next steps, Kafka's values stay.\n"
-            }
-            false => "",
-        };
-        tables.to_owned() + &self.steps_to_mirror_again(mirror)
+    /// The choice that a verified failback leaves to the operator if tables differ. It comes before
+    /// every step that starts an application on Kafka.
+    pub fn table_choice(&self) -> Option<String> {
+        let keys = self.sum(|row| row.differing_keys.unwrap_or(0));
+        let is_open = self.verified && !self.resumed && keys > 0;
+        is_open.then(|| table_choice(Some(keys)))
     }
 
-    fn steps_to_mirror_again(&self, mirror: &str) -> String {
+    /// What remains to be done after a failback that has not resumed mirroring.
+    pub fn next_steps(&self, mirror: &str) -> String {
+        let start = match self.table_choice() {
+            Some(_) => "After you have chosen the tables' values, start the applications on Kafka.",
+            None => "Start the applications on Kafka.",
+        };
         if self.rebuilt.is_empty() {
-            return "Start the applications on Kafka. To mirror the topics again, repeat the \
-                    command with --resume-mirroring.\n"
-                .into();
+            return format!(
+                "{start} To mirror the topics again, repeat the command with --resume-mirroring.\n"
+            );
         }
         format!(
-            "Start the applications on Kafka. A new topic has another ID{offsets}, so \
-             Tarn must mirror it from the start:\n  \
+            "{start} A new topic has another ID{offsets}, so Tarn must mirror it from the \
+             start:\n  \
              1. Delete these topics on Tarn: tarn topic delete {topics}\n  \
              2. If Kafka is a new cluster: tarn mirror delete {mirror}, then tarn mirror create \
              {mirror} --source {} with its former configs\n  \

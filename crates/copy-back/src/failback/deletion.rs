@@ -23,9 +23,7 @@ pub(super) enum Objection {
     ReplacesTimestamps,
     #[error("an open transaction on Tarn hides which records are lost; let it end")]
     OpenTransaction,
-    #[error(
-        "Kafka has older records than Tarn, below offset {0}; let them expire, or delete them there"
-    )]
+    #[error("Kafka has older records than Tarn, below offset {0}, and may have their only copy")]
     OlderRecords(i64),
     #[error("the salvage does not have all of its lost records")]
     NotSaved,

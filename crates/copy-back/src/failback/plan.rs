@@ -107,7 +107,6 @@ pub async fn plan<'a>(
     let mut report = FailbackReport {
         mirror: mirror.to_owned(),
         target: (options.bootstrap.clone()).unwrap_or_else(|| row.source_bootstrap.clone()),
-        is_resumption_requested: options.resume_mirroring,
         is_deletion_requested: options.delete_lost_records,
         ..FailbackReport::default()
     };
@@ -486,7 +485,7 @@ impl Context<'_> {
             match writer.is_some() && is_unrelated {
                 true => Err(AdminError::Precondition(format!(
                     "{} on Kafka has records, but is not the topic that was mirrored. Check the \
-                     address, or delete the topic on Kafka",
+                     address. A failback does not write to such a topic",
                     label(&it.key)
                 ))),
                 false => it.check_only_writer(),

@@ -46,10 +46,7 @@ pub struct FailbackReport {
     pub verified: bool,
     /// Whether the topics are mirrored again.
     pub resumed: bool,
-    /// Whether the run was asked to mirror them again.
-    #[serde(skip)]
-    pub is_resumption_requested: bool,
-    /// Whether it was asked to delete lost records.
+    /// Whether the run was asked to delete lost records.
     #[serde(skip)]
     pub is_deletion_requested: bool,
     /// Set if any topic keeps its offsets.
@@ -198,8 +195,9 @@ impl FailbackReport {
             if reconciles {
                 self.changes.push(item(detail));
             } else {
-                let hint = "--reconcile-tables writes Tarn's values, but only before applications \
-                            start on Kafka and before mirroring resumes";
+                let hint = "Kafka keeps its values unless --reconcile-tables replaces them with \
+                            Tarn's, which is possible only before applications start on Kafka and \
+                            before mirroring resumes";
                 self.left_behind.push(item(format!("{detail}; {hint}")));
             }
         }

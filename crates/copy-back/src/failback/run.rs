@@ -225,6 +225,11 @@ impl Run<'_, '_> {
                 marks.options |= option as i16;
             }
         }
+        // Every run finishes a deletion that an earlier run has begun, whatever its own options.
+        let mut replacements = report.partitions.iter().filter_map(|row| row.replacement);
+        if replacements.any(|replacement| !replacement.deleted) {
+            marks.options |= StoredOption::DeleteLostRecords as i16;
+        }
         let has_differing_keys = report.sum(|row| row.differing_keys.unwrap_or(0)) > 0;
         // What could not be compared is not known to differ.
         for item in report.left_behind.iter().filter(|item| item.name != "*") {

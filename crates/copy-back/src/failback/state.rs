@@ -186,8 +186,8 @@ async fn check_lane(lane: &Lane, known: &Known, resumes: bool) -> Result<()> {
         });
         if let Some(removal) = removal {
             return Err(AdminError::Precondition(format!(
-                "Kafka would remove the copied records of {}: {}. Change the config on Kafka, or \
-                 run tarn mirror failback with --copy-configs or --accept-removal",
+                "Kafka would remove the copied records of {}: {}. Change that config on Kafka. \
+                 --accept-removal skips this check, and the records can then be lost",
                 label(&partition.key),
                 removal.display("Tarn", "Kafka")
             )));

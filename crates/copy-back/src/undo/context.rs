@@ -76,7 +76,8 @@ pub(super) fn start_over(topic: &str, reason: &str) -> AdminError {
     AdminError::Differs(format!(
         "The undo of {topic} cannot continue, because {reason}. The topic {} on Tarn has the \
          records, and may be their only copy. If the mirror topic or the archive still has them, \
-         delete it and run the command with --force, which appends all of them again",
+         you can start again: delete that topic on Tarn, and run the command with --force \
+         --dry-run. A new undo appends all records, also those that have already returned",
         staging_name(topic)
     ))
 }

@@ -261,8 +261,8 @@ pub(super) async fn check_configs(
             && !context.options.accept_removal
         {
             return Err(AdminError::Precondition(format!(
-                "The records of {} would be deleted again: {reason}. Change that config on {}, \
-                 or add --accept-removal",
+                "The records of {} would be deleted again: {reason}. Change that config on {}. \
+                 --accept-removal skips this check, and records can then be lost",
                 topic.name, context.target.name
             )));
         }

@@ -424,7 +424,7 @@ causes! {
         attention: Attention::Fact,
         visibility: Visibility::Topic,
         summary: "Topics whose failback has not finished:",
-        advice: "If its command is no longer running, run it again.",
+        advice: "The verdict of tarn mirror status says what continuing it does.",
         remedy: Remedy::Decide,
     }
     FailbackVerified = "failback-verified" {
@@ -446,7 +446,8 @@ causes! {
         attention: Attention::Fact,
         visibility: Visibility::Topic,
         summary: "Topics whose compaction an undo has paused:",
-        advice: "If the undo was interrupted, run it again.",
+        advice: "Compaction resumes when the undo is complete. If the undo was interrupted, repeat \
+                 its command with --dry-run to see what remains.",
         remedy: Remedy::Decide,
     }
     Skipped = "skipped" {
@@ -468,15 +469,15 @@ causes! {
         check: Some((Item::Partitions, CheckStatus::Warn)),
         visibility: Visibility::Topic,
         summary: "Topics that lost records in the last hour which their retention would have kept:",
-        advice: "If it was a mistake, use tarn mirror undo. If it is routine, add the topic to \
-                 mirror.archive.expected.deletions.",
+        advice: "If it was a mistake, tarn mirror undo --dry-run shows what can return. If it is \
+                 routine, add the topic to mirror.archive.expected.deletions.",
         remedy: Remedy::Decide,
     }
     LostTopic = "lost-topic" {
         attention: Attention::Problem,
         visibility: Visibility::Topic,
         summary: "The topic was deleted or recreated at the source, so Tarn has the only copy",
-        advice: "If it was a mistake, use tarn mirror undo.",
+        advice: "If it was a mistake, tarn mirror undo --dry-run shows what can return.",
         remedy: Remedy::Undo,
     }
     Archive = "archive" {

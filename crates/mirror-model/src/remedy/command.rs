@@ -75,7 +75,7 @@ impl Command {
             Remedy::Resume => mirror("mirror resume").topic(scope.topic?),
             Remedy::Verify => mirror("mirror verify").topic(scope.topic?),
             Remedy::Unfence => mirror("mirror unfence").topic(scope.topic?),
-            Remedy::Undo => mirror("mirror undo").topic(scope.topic?),
+            Remedy::Undo => mirror("mirror undo").topic(scope.topic?).flag("--dry-run"),
             Remedy::SyncAcls => config("mirror.acl.sync.enable", "true"),
             Remedy::TrackTransactions => config("mirror.transactions.tracking.enable", "true"),
             Remedy::SetOffsetGap => config("mirror.failover.offset.gap", OFFSET_GAP),

@@ -96,7 +96,7 @@ remedies! {
         Resume = destination("resume", "Resume mirroring");
         Verify = destination("verify", "Compare the clusters");
         Unfence = destination("unfence", "Lift the fence once all producers have moved");
-        Undo = destination("undo", "Undo a mistake (a secured source needs --to-command-config)");
+        Undo = destination("undo", "Preview an undo (a secured source needs --to-command-config)");
         SyncAcls = destination("sync-acls", "Enable the ACL sync");
         TrackTransactions = destination("track-transactions", "Track transactions");
         SetOffsetGap = destination("set-offset-gap", "Set an offset gap");

@@ -24,7 +24,8 @@ const ALL_FAILED_OVER: Problem<'_> =
     Partitions.fail("No topic is mirrored", RETURN, Remedy::Decide);
 const LOST: Problem<'_> = Partitions.fail(
     "Failed partitions of topics that the source has lost:",
-    "This cluster has the only copy. If the deletion was a mistake, run tarn mirror undo.",
+    "This cluster has the only copy. If the deletion was a mistake, tarn mirror undo --dry-run \
+     shows what can return.",
     Remedy::Undo,
 );
 const FAILED_OVER: Problem<'_> = Partitions.warn(

@@ -45,9 +45,9 @@ impl Deletion {
 
     pub(super) fn text(&self, mirror: &str, topic: &str) -> String {
         format!(
-            "at least {} deleted that the topic's retention would have kept. To get them back: \
-             tarn mirror undo {mirror} {topic} --since {time} or, for a copy without later \
-             records: tarn mirror restore {mirror} {topic} --to {time}",
+            "at least {} deleted that the topic's retention would have kept. To see what an undo \
+             would return: tarn mirror undo {mirror} {topic} --since {time} --dry-run or, for a \
+             copy without later records: tarn mirror restore {mirror} {topic} --to {time}",
             tarn_mirror_model::words::subject(self.offsets, "offset", ["was", "were"]),
             time = time_text(undo_since_ms(self.first_ms))
         )

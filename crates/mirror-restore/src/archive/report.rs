@@ -38,7 +38,8 @@ pub struct ArchiveMetrics {
 fn paused_compaction(image: &Image, topic: &Str) -> Option<Notice> {
     let lag = image.topic_configs(topic)?.get("min.compaction.lag.ms")?;
     let is_paused = PAUSED_COMPACTION_LAGS_MS.contains(&lag.parse().ok()?);
-    let text = "an undo has paused compaction; if it was interrupted, run it again";
+    let text = "an undo has paused compaction until it is complete; if it was interrupted, repeat \
+                its command with --dry-run to see what remains";
     is_paused.then(|| Notice::of_topic(Cause::PausedCompaction, topic, text))
 }
 

@@ -166,8 +166,9 @@ impl Mistakes {
 
     /// Takes what an operator would from an output.
     pub(super) fn note(&mut self, command: &str, printed: &str) {
-        if let Some((_, time)) = printed.split_once("--since ") {
-            self.times.insert("--since", time.trim().to_owned());
+        if let Some((_, rest)) = printed.split_once("--since ") {
+            let time = rest.split_whitespace().next().expect("a time");
+            self.times.insert("--since", time.to_owned());
         }
         if command.contains("--dry-run") {
             self.plans += printed;

@@ -190,7 +190,11 @@ impl World<'_> {
         let before = self.values(A, SCHEMAS)?;
         self.has_truncated = true;
         self[A].cluster.delete_topic(SCHEMAS)?;
-        self.follow("deletion")?;
+        let preview = self.advised("deletion")?;
+        Claim::Advice.require(preview.contains(" --dry-run"), &preview)?;
+        self.expect_exit(&preview, 0)?;
+        self.await_verdict("deletion")?;
+        self.expect_exit(&preview.replace(" --dry-run", ""), 0)?;
         self.expect_values(A, SCHEMAS, &before)?;
         self.expect_mirrored(SCHEMAS)?;
 
@@ -329,6 +333,28 @@ impl World<'_> {
         self.values(B, TABLE)
     }
 
+    /// A failback that replaces values is not advised, but the verdict names its command.
+    fn continue_by_choice(&self) -> Result {
+        let verdict = self.await_verdict("failingBack")?;
+        Claim::Advice.require(verdict["action"].is_null(), &verdict)?;
+        let advice = verdict["advice"].as_str().unwrap_or_default();
+        let (_, line) = advice.split_once("tarn mirror ").unwrap_or_default();
+        self.expect_exit(&format!("{line} --yes"), 0).map(drop)
+    }
+
+    /// The advised command only counts the key that differs. The operator then replaces its value.
+    fn choose_tarns_values(&self) -> Result {
+        let on_source = self.values(A, TABLE)?;
+        let preview = self.advised("tablesDiffer")?;
+        self.expect_exit(&preview, 0)?;
+        self.expect_values(A, TABLE, &on_source)?;
+        let verdict = self.await_verdict("tablesDiffer")?;
+        let has_count = verdict["advice"].to_string().contains("1 key has");
+        Claim::Advice.require(has_count, &verdict)?;
+        let replacing = preview.replace("--dry-run", "--reconcile-tables");
+        self.expect_exit(&replacing, 0).map(drop)
+    }
+
     fn tables(&mut self) -> Result {
         self.has_truncated = true;
         let create = Admin::CreateTopic(TABLE.into(), 1, &[("cleanup.policy", "compact")]);
@@ -338,7 +364,7 @@ impl World<'_> {
         let table = self.diverge()?;
         let line = self.advised("failedOver")? + " --reconcile-tables --deadline 1s";
         self.expect_exit(&line, 2)?;
-        self.follow("failingBack")?;
+        self.continue_by_choice()?;
         self.expect_values(A, TABLE, &table)?;
         let repeated = self.expect_exit(&format!("failover {MIRROR} --all --yes"), 0)?;
         let steps = repeated["nextSteps"].to_string();
@@ -351,7 +377,7 @@ impl World<'_> {
         let output = self[B].cluster.mirror(&slow)?;
         let has_progress = output.code == 0 && output.stderr.contains("\nProgress: ");
         Claim::Advice.require(has_progress, format_args!("{output:?}"))?;
-        self.follow("tablesDiffer")?;
+        self.choose_tarns_values()?;
         self.expect_values(A, TABLE, &table)?;
         self.follow("failedBack")?;
 
