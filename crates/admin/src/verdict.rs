@@ -13,7 +13,7 @@ mod sentences;
 mod situation;
 mod steps;
 
-pub use self::advice::{ActionKind, AdvisedAction};
+pub use self::advice::AdvisedAction;
 pub use self::diagnosis::Diagnosis;
 pub use self::facts::UndoOffer;
 pub(crate) use self::facts::{FailingItem, FailoverCost};

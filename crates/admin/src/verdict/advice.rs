@@ -7,6 +7,7 @@
 
 use serde::Serialize;
 use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::remedy::{Command, NAMED_TOPICS_MAX, Subcommand};
 
 use super::diagnosis::Diagnosis;
 use super::facts::{Facts, TopicSet};
@@ -16,51 +17,16 @@ use crate::format::utc;
 use crate::health::Health;
 use crate::table_choice::table_choice;
 
-/// Topics that a command names. For more it has a placeholder.
-const NAMED_MAX: usize = 10;
-const DRY_RUN: &str = "--dry-run";
 const SOURCE_CLIENT_CONFIG: &str = "--to-command-config FILE";
 /// The options that every run of one failback needs.
 const LASTING_OPTIONS: [StoredOption; 2] =
     [StoredOption::AcceptRemoval, StoredOption::OtherAddress];
 
-/// A subcommand of `tarn mirror` that a verdict can advise.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-#[expect(missing_docs, reason = "each is named after its subcommand")]
-pub enum ActionKind {
-    Add,
-    Resume,
-    Configure,
-    Check,
-    Undo,
-    Failover,
-    Salvage,
-    Unfence,
-    Failback,
-}
-
-impl ActionKind {
-    fn subcommand(self) -> &'static str {
-        match self {
-            ActionKind::Add => "add",
-            ActionKind::Resume => "resume",
-            ActionKind::Configure => "config",
-            ActionKind::Check => "check",
-            ActionKind::Undo => "undo",
-            ActionKind::Failover => "failover",
-            ActionKind::Salvage => "salvage",
-            ActionKind::Unfence => "unfence",
-            ActionKind::Failback => "failback",
-        }
-    }
-}
-
 /// The command that a verdict advises.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct AdvisedAction {
     /// The subcommand.
-    pub kind: ActionKind,
+    pub kind: Subcommand,
     /// The command line. The operator replaces `FILE`, `HOST:PORT` and `TOPIC...`.
     pub command: String,
     /// `None` for all topics of the mirror.
@@ -69,11 +35,14 @@ pub struct AdvisedAction {
     pub options: Vec<String>,
 }
 
-impl AdvisedAction {
-    pub(super) fn with(mut self, option: &str) -> AdvisedAction {
-        self.command = format!("{} {option}", self.command);
-        self.options.push(option.to_owned());
-        self
+impl From<Command> for AdvisedAction {
+    fn from(command: Command) -> AdvisedAction {
+        AdvisedAction {
+            kind: command.subcommand(),
+            command: command.to_string(),
+            topics: command.topics().map(Vec::from),
+            options: command.options(),
+        }
     }
 }
 
@@ -84,10 +53,10 @@ pub(super) struct Advice {
 }
 
 impl Advice {
-    fn run(text: impl Into<String>, action: AdvisedAction) -> Advice {
+    fn run(text: impl Into<String>, command: Command) -> Advice {
         Advice {
             text: text.into(),
-            action: Some(action),
+            action: Some(command.into()),
         }
     }
 
@@ -109,7 +78,7 @@ pub(super) fn advice_line(text: &str, action: Option<&AdvisedAction>) -> String 
 
 impl Facts<'_> {
     pub(super) fn advice(&self, diagnosis: Diagnosis) -> Advice {
-        let resume = |health| self.on_topics(ActionKind::Resume, &self.topics_with_health(health));
+        let resume = |health| self.on_topics(Subcommand::Resume, &self.topics_with_health(health));
         match diagnosis {
             Diagnosis::NoQuorum => Advice::say(
                 "Start a majority of its controllers; tarn cluster status names them. Until then, \
@@ -117,7 +86,7 @@ impl Facts<'_> {
             ),
             Diagnosis::Empty => Advice::run(
                 "To copy the topics of the source:",
-                self.on_topics(ActionKind::Add, &self.topics()),
+                self.on_topics(Subcommand::Add, &self.topics()),
             ),
             Diagnosis::WrongAddress => self.restore_address(),
             Diagnosis::BadCredentials => Advice::run(
@@ -137,7 +106,7 @@ impl Facts<'_> {
             Diagnosis::Paused => Advice::run("To continue copying:", resume(Health::Paused)),
             Diagnosis::Stalled | Diagnosis::NotReady if self.check.is_none() => Advice::run(
                 "To see the cause and its remedy:",
-                self.on_mirror(ActionKind::Check),
+                self.on_mirror(Subcommand::Check),
             ),
             Diagnosis::Stalled => Advice::say(
                 "Resolve what the check reports. If the source is down, the status advises a \
@@ -155,11 +124,11 @@ impl Facts<'_> {
                     true => "Save the lost records:",
                     false => "Once the source is back, save the lost records:",
                 },
-                self.on_topics(ActionKind::Salvage, &self.failed_over_topics()),
+                self.on_topics(Subcommand::Salvage, &self.failed_over_topics()),
             ),
             Diagnosis::Fenced => self.while_failed_over(
                 "To return to Kafka, stop its old producers and lift the fence:",
-                self.on_topics(ActionKind::Unfence, &self.fenced_topics()),
+                self.on_topics(Subcommand::Unfence, &self.fenced_topics()),
             ),
             Diagnosis::FailedOver => self.fail_back(),
             Diagnosis::FailingBack => self.repeat_failback(),
@@ -172,41 +141,29 @@ impl Facts<'_> {
         }
     }
 
-    fn on_mirror(&self, kind: ActionKind) -> AdvisedAction {
-        AdvisedAction {
-            kind,
-            command: format!("tarn mirror {} {}", kind.subcommand(), self.mirror),
-            topics: None,
-            options: Vec::new(),
-        }
+    fn on_mirror(&self, subcommand: Subcommand) -> Command {
+        Command::mirror(subcommand, self.mirror)
     }
 
     /// A command for these `topics` and no others.
-    pub(super) fn on_topics(&self, kind: ActionKind, topics: &TopicSet<'_>) -> AdvisedAction {
-        let mut action = self.on_mirror(kind);
-        if *topics == self.topics() {
-            action.command += " --all";
-            return action;
+    pub(super) fn on_topics(&self, subcommand: Subcommand, topics: &TopicSet<'_>) -> Command {
+        let command = self.on_mirror(subcommand);
+        match *topics == self.topics() {
+            true => command.on_all_topics(),
+            false => command.on_topics(topics.iter().copied()),
         }
-        let names = Vec::from_iter(topics.iter().map(|topic| (*topic).to_owned()));
-        action.command += &match names.len() {
-            ..=NAMED_MAX => format!(" {}", names.join(" ")),
-            _ => " TOPIC...".to_owned(),
-        };
-        action.topics = Some(names);
-        action
     }
 
     /// For a command that connects to the source itself.
-    fn for_source(&self, action: AdvisedAction) -> AdvisedAction {
+    fn for_source(&self, action: Command) -> Command {
         match self.is_source_secured {
             true => action.with(SOURCE_CLIENT_CONFIG),
             false => action,
         }
     }
 
-    pub(super) fn replace_credentials(&self) -> AdvisedAction {
-        self.on_mirror(ActionKind::Configure)
+    pub(super) fn replace_credentials(&self) -> Command {
+        self.on_mirror(Subcommand::Configure)
             .with("--config-file FILE")
     }
 
@@ -215,15 +172,15 @@ impl Facts<'_> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".,:-_/[]".contains(&byte);
         let former = self.memory.former_bootstrap.as_deref();
         let former = former.filter(|address| address.bytes().all(is_plain));
-        let option = format!("--set bootstrap.servers={}", former.unwrap_or("HOST:PORT"));
+        let configure = self.on_mirror(Subcommand::Configure);
         Advice::run(
             "That is no reason to fail over. Correct the address, or restore the former one:",
-            self.on_mirror(ActionKind::Configure).with(&option),
+            configure.set("bootstrap.servers", former.unwrap_or("HOST:PORT")),
         )
     }
 
     fn fail_over(&self, recovers: &str) -> Advice {
-        let action = self.on_topics(ActionKind::Failover, &self.topics());
+        let action = self.on_topics(Subcommand::Failover, &self.topics());
         let is_consistent = self.advises_consistent();
         let action = match (self.is_consistent_by_default, is_consistent) {
             (Some(false) | None, true) => action.with("--consistent"),
@@ -240,22 +197,19 @@ impl Facts<'_> {
         Advice::run(text, action)
     }
 
-    /// The preview of an undo. The undo itself is never advised: the deletion may have been
-    /// intended, and returned records can displace newer ones.
-    pub(super) fn undo_action(&self) -> Option<AdvisedAction> {
+    /// The preview of an undo.
+    pub(super) fn undo_action(&self) -> Option<Command> {
         let offer = self.undo()?;
+        let undo = self.on_mirror(Subcommand::Undo);
         // Without a time, an undo applies only to the topics with a notice.
-        if offer.topics.len() > NAMED_MAX {
-            let action = self.on_topics(ActionKind::Undo, &self.topics());
-            return Some(action.with(DRY_RUN));
+        if offer.topics.len() > NAMED_TOPICS_MAX {
+            return Some(undo.on_all_topics());
         }
-        let mut action = self.on_mirror(ActionKind::Undo);
-        action.command += &format!(" {}", offer.topics.join(" "));
-        action.topics = Some(offer.topics);
-        if let Some(time_ms) = offer.since_ms {
-            action = action.with(&format!("--since {}", utc(time_ms)));
-        }
-        Some(action.with(DRY_RUN))
+        let undo = undo.on_topics(offer.topics);
+        Some(match offer.since_ms {
+            Some(time_ms) => undo.since(&utc(time_ms)),
+            None => undo,
+        })
     }
 
     /// Whether the topics of the undo are mirrored, so that it writes to the source.
@@ -270,11 +224,11 @@ impl Facts<'_> {
         match self.is_deleted_at_source() {
             true => Advice {
                 text: format!("That is no reason to fail over. {text}"),
-                action: self.undo_action().map(|action| self.for_source(action)),
+                action: self.undo_action().map(|undo| self.for_source(undo).into()),
             },
             false => Advice {
                 text: text.into(),
-                action: self.undo_action(),
+                action: self.undo_action().map(AdvisedAction::from),
             },
         }
     }
@@ -285,23 +239,22 @@ impl Facts<'_> {
         match self.needs_salvage() {
             true => Advice::run(
                 format!("{stop} Then save their records:"),
-                self.on_topics(ActionKind::Salvage, &self.failed_over_topics()),
+                self.on_topics(Subcommand::Salvage, &self.failed_over_topics()),
             ),
             false => Advice::say(stop),
         }
     }
 
     fn fail_back(&self) -> Advice {
-        let action = self.on_topics(ActionKind::Failback, &self.failed_over_topics());
+        let action = self.on_topics(Subcommand::Failback, &self.failed_over_topics());
         let action = self.for_source(action);
         // Releasing a failback ends its notice, but not the deletion that it has begun.
         if !self.topics_with_begun_deletion().is_empty() {
             return Advice::say(format!(
                 "{} {} Any failback finishes a deletion that has begun. If you choose to return to \
-                 Kafka: {}",
+                 Kafka: {action}",
                 self.move_applications(),
-                destructive_effects(&[StoredOption::DeleteLostRecords]).concat(),
-                action.command
+                destructive_effects(&[StoredOption::DeleteLostRecords]).concat()
             ));
         }
         let text = match self.has_lost_nothing() {
@@ -314,7 +267,7 @@ impl Facts<'_> {
         self.while_failed_over(text, action)
     }
 
-    fn while_failed_over(&self, later: &str, action: AdvisedAction) -> Advice {
+    fn while_failed_over(&self, later: &str, action: Command) -> Advice {
         Advice::run(format!("{} {later}", self.move_applications()), action)
     }
 
@@ -327,8 +280,8 @@ impl Facts<'_> {
         format!("Point the applications{whose} at {address}.")
     }
 
-    fn failback_with(&self, topics: &TopicSet<'_>, options: &[StoredOption]) -> AdvisedAction {
-        let mut action = self.on_topics(ActionKind::Failback, topics);
+    fn failback_with(&self, topics: &TopicSet<'_>, options: &[StoredOption]) -> Command {
+        let mut action = self.on_topics(Subcommand::Failback, topics);
         for option in options {
             action = action.with(option.flag());
         }
@@ -352,9 +305,9 @@ impl Facts<'_> {
         let effects = destructive_effects(&options);
         if !effects.is_empty() {
             return Advice::say(format!(
-                "{STOP} {} If its command is no longer running, and you choose to continue it: {}",
-                effects.join(" "),
-                action.command
+                "{STOP} {} If its command is no longer running, and you choose to continue it: \
+                 {action}",
+                effects.join(" ")
             ));
         }
         let text = match self.memory.records_steps {
@@ -374,11 +327,11 @@ impl Facts<'_> {
         let choice = table_choice(self.differing_keys);
         Advice::run(
             format!("{choice} To count the keys of each table:"),
-            self.for_source(action.with(DRY_RUN)),
+            self.for_source(action.with("--dry-run")),
         )
     }
 
-    fn resume_mirroring(&self) -> AdvisedAction {
+    fn resume_mirroring(&self) -> Command {
         let (topics, marks) = self.failback(Cause::FailbackVerified);
         let action = self.failback_with(&topics, &marks.options_among(&LASTING_OPTIONS));
         self.for_source(action.with(StoredOption::ResumeMirroring.flag()))

@@ -2,8 +2,8 @@
 //! that command could delete or replace data on Kafka. Pure.
 
 use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::remedy::Subcommand::{Add, Failback, Failover, Promote, Resume};
 
-use super::advice::ActionKind::{Add, Failback, Failover, Resume};
 use super::facts::Facts;
 use super::situation::Situation;
 use crate::describe::PartitionRow;
@@ -11,7 +11,7 @@ use crate::health::Health;
 
 pub(super) fn command(facts: &Facts<'_>, situation: Situation) -> Option<String> {
     if let Some(action) = facts.undo_action() {
-        return Some(action.command);
+        return Some(action.to_string());
     }
     let of_all = |kind| facts.on_topics(kind, &facts.topics());
     let resume = |health| facts.on_topics(Resume, &facts.topics_with_health(health));
@@ -25,9 +25,7 @@ pub(super) fn command(facts: &Facts<'_>, situation: Situation) -> Option<String>
         }
         Situation::Empty => of_all(Add),
         Situation::Healthy if !failed_over.is_empty() => facts.on_topics(Failback, &failed_over),
-        Situation::Healthy | Situation::Lagging => {
-            return Some(format!("tarn mirror promote {} --all", facts.mirror));
-        }
+        Situation::Healthy | Situation::Lagging => of_all(Promote),
         Situation::Paused => resume(Health::Paused),
         Situation::Stalled if facts.outage().is_some() => of_all(Failover),
         Situation::Stalled if facts.active().any(PartitionRow::is_failed) => resume(Health::Failed),
@@ -41,5 +39,5 @@ pub(super) fn command(facts: &Facts<'_>, situation: Situation) -> Option<String>
         | Situation::PartlyUnreachable
         | Situation::SplitBrain => return None,
     };
-    Some(action.command)
+    Some(action.to_string())
 }

@@ -2,6 +2,7 @@
 
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::promotion::FenceState;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 
 use super::advice::advice_line;
 use super::diagnosis::Diagnosis;
@@ -57,7 +58,6 @@ impl NextSteps<'_> {
     }
 
     pub(crate) fn list(&self, fences: &[FenceState]) -> Vec<String> {
-        let mirror = self.mirror;
         let condition = self.condition();
         let mut steps = vec![fence_step(fences)];
         if self.any(may_have_lost) && self.any(|row| row.topic.ends_with(CHANGELOG_SUFFIX)) {
@@ -79,12 +79,14 @@ impl NextSteps<'_> {
             )
         }));
         if self.any(may_have_lost) && !self.is_salvaged {
+            let salvage = Command::mirror(Subcommand::Salvage, self.mirror).on_all_topics();
             steps.push(format!(
-                "To save lost records once Kafka is back: tarn mirror salvage {mirror} --all"
+                "To save lost records once Kafka is back: {salvage}"
             ));
         }
+        let status = Command::mirror(Subcommand::Status, self.mirror);
         steps.push(format!(
-            "Keep the mirror. For each step of the failback to Kafka: tarn mirror status {mirror}"
+            "Keep the mirror. For each step of the failback to Kafka: {status}"
         ));
         steps
     }

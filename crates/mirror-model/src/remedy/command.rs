@@ -1,12 +1,17 @@
-//! The command line of each remedy. Names come from other clusters, so none is trusted.
+//! Builds the command lines that Tarn advises, and has the command of each remedy.
+
+use std::fmt;
 
 use tarn_metadata::acl::{Acl, AclResourceType, Operation, PatternType, Permission, WILDCARD};
 use tarn_security::acl::Resource;
 
 use super::kinds::{Remedy, Side};
+use super::subcommand::Subcommand;
 
 /// Maximum number of topics in one command. The next report names the others.
 const TOPICS_MAX: usize = 100;
+/// Maximum number of topics of a command in a sentence. For more, it has a placeholder.
+pub const NAMED_TOPICS_MAX: usize = 10;
 const LINE_BYTES_MAX: usize = 30_000;
 /// The operator supplies this file. Without the option, TARN_COMMAND_CONFIG would send the
 /// destination's credentials to the source.
@@ -47,12 +52,16 @@ pub fn allow(principal: &str, operation: Operation, resource: Resource<'_>) -> A
     }
 }
 
-#[derive(Clone, Debug, Default)]
-pub(super) struct Command {
-    subcommand: &'static str,
+/// A command line that Tarn advises. An undo is always a dry run: the deletion may have been
+/// intended, and returned records can displace newer ones on Kafka.
+#[derive(Clone, Debug)]
+pub struct Command {
+    subcommand: Subcommand,
     operands: Vec<String>,
-    options: Vec<String>,
-    topics: Vec<String>,
+    /// The words of each option.
+    options: Vec<Vec<String>>,
+    topics: Option<Vec<String>>,
+    is_for_all_topics: bool,
     /// The option that takes each topic. Without one, the topics are the last operands.
     topic_option: Option<&'static str>,
 }
@@ -68,14 +77,14 @@ fn option_words(name: &str, value: &str) -> Vec<String> {
 impl Command {
     /// `None` if the remedy is not a command, or needs a topic that the scope lacks.
     pub(super) fn of(remedy: Remedy<'_>, scope: Scope<'_>) -> Option<Command> {
-        let mirror = |subcommand| Command::new(subcommand).operand(scope.mirror);
-        let config = |key: &str, value: &str| mirror("mirror config").set(key, value);
+        let mirror = |subcommand| Command::mirror(subcommand, scope.mirror);
+        let config = |key: &str, value: &str| mirror(Subcommand::Configure).set(key, value);
         let command = match remedy {
-            Remedy::AddTopic => mirror("mirror add").topic(scope.topic?),
-            Remedy::Resume => mirror("mirror resume").topic(scope.topic?),
-            Remedy::Verify => mirror("mirror verify").topic(scope.topic?),
-            Remedy::Unfence => mirror("mirror unfence").topic(scope.topic?),
-            Remedy::Undo => mirror("mirror undo").topic(scope.topic?).flag("--dry-run"),
+            Remedy::AddTopic => mirror(Subcommand::Add).topic(scope.topic?),
+            Remedy::Resume => mirror(Subcommand::Resume).topic(scope.topic?),
+            Remedy::Verify => mirror(Subcommand::Verify).topic(scope.topic?),
+            Remedy::Unfence => mirror(Subcommand::Unfence).topic(scope.topic?),
+            Remedy::Undo => mirror(Subcommand::Undo).topic(scope.topic?),
             Remedy::SyncAcls => config("mirror.acl.sync.enable", "true"),
             Remedy::TrackTransactions => config("mirror.transactions.tracking.enable", "true"),
             Remedy::SetOffsetGap => config("mirror.failover.offset.gap", OFFSET_GAP),
@@ -83,26 +92,27 @@ impl Command {
             Remedy::SelectTwoPhase(all) => {
                 config("mirror.transactions.two.phase.ids", &all.join(","))
             }
-            Remedy::Finalize => Command::new("features upgrade"),
-            Remedy::EnableFeature(name, level) => {
-                Command::new("features upgrade").option("--feature", &format!("{name}={level}"))
-            }
-            Remedy::SetTopicConfig(key, value) => Command::new("topic config")
+            Remedy::Finalize => Command::new(Subcommand::UpgradeFeatures),
+            Remedy::EnableFeature(name, level) => Command::new(Subcommand::UpgradeFeatures)
+                .option("--feature", &format!("{name}={level}")),
+            Remedy::SetTopicConfig(key, value) => Command::new(Subcommand::ConfigureTopic)
                 .topic(scope.topic?)
                 .set(key, value),
-            Remedy::SetBrokerConfig(key, value) => Command::new("cluster config").set(key, value),
-            Remedy::AddReplicas(count) => Command::new("topic replicas")
+            Remedy::SetBrokerConfig(key, value) => {
+                Command::new(Subcommand::ConfigureCluster).set(key, value)
+            }
+            Remedy::AddReplicas(count) => Command::new(Subcommand::SetReplicas)
                 .topic(scope.topic?)
                 .option("--count", &count.to_string()),
-            Remedy::SetListenerMode(name, mode) => Command::new("cluster listener")
+            Remedy::SetListenerMode(name, mode) => Command::new(Subcommand::SetListener)
                 .operand(name)
                 .operand(mode.name()),
-            Remedy::CreateUser(name) => Command::new("user create").operand(name),
+            Remedy::CreateUser(name) => Command::new(Subcommand::CreateUser).operand(name),
             Remedy::CreateAcl(acl) | Remedy::GrantAtSource(acl) => {
-                Command::new("acl create").acl(acl)?
+                Command::new(Subcommand::CreateAcl).acl(acl)?
             }
-            Remedy::DeleteAcl(acl) => Command::new("acl delete").acl(acl)?,
-            Remedy::DeleteFence([mark, fence]) => Command::new("acl delete")
+            Remedy::DeleteAcl(acl) => Command::new(Subcommand::DeleteAcl).acl(acl)?,
+            Remedy::DeleteFence([mark, fence]) => Command::new(Subcommand::DeleteAcl)
                 .option("--principal", &mark.principal)
                 .acl(fence)?,
             _ => return None,
@@ -115,11 +125,24 @@ impl Command {
         })
     }
 
-    fn new(subcommand: &'static str) -> Command {
-        Command {
+    fn new(subcommand: Subcommand) -> Command {
+        let command = Command {
             subcommand,
-            ..Command::default()
+            operands: Vec::new(),
+            options: Vec::new(),
+            topics: None,
+            is_for_all_topics: false,
+            topic_option: None,
+        };
+        match subcommand {
+            Subcommand::Undo => command.with("--dry-run"),
+            _ => command,
         }
+    }
+
+    /// A subcommand of `tarn mirror`, without topics.
+    pub fn mirror(subcommand: Subcommand, mirror: &str) -> Command {
+        Command::new(subcommand).operand(mirror)
     }
 
     fn operand(mut self, value: &str) -> Command {
@@ -127,23 +150,58 @@ impl Command {
         self
     }
 
-    fn topic(mut self, name: &str) -> Command {
-        self.topics.push(name.into());
+    fn topic(self, name: &str) -> Command {
+        self.on_topics([name])
+    }
+
+    /// Selects these topics.
+    pub fn on_topics(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Command {
+        self.topics = Some(names.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Selects all topics of the mirror.
+    pub fn on_all_topics(mut self) -> Command {
+        self.is_for_all_topics = true;
         self
     }
 
     fn option(mut self, name: &str, value: &str) -> Command {
-        self.options.extend(option_words(name, value));
+        self.options.push(option_words(name, value));
         self
     }
 
-    fn flag(mut self, name: &str) -> Command {
-        self.options.push(name.into());
+    /// Adds a flag, or an option with a placeholder, such as `--config-file FILE`.
+    pub fn with(mut self, option: &'static str) -> Command {
+        let words = option.split(' ').map(String::from);
+        self.options.push(words.collect());
         self
     }
 
-    fn set(self, key: &str, value: &str) -> Command {
+    /// Adds the time of an undo, which precedes its `--dry-run`.
+    pub fn since(mut self, time: &str) -> Command {
+        self.options.insert(0, option_words("--since", time));
+        self
+    }
+
+    /// Adds the option that sets a config.
+    pub fn set(self, key: &str, value: &str) -> Command {
         self.option("--set", &format!("{key}={value}"))
+    }
+
+    /// What the command does.
+    pub fn subcommand(&self) -> Subcommand {
+        self.subcommand
+    }
+
+    /// The topics, if the command names them.
+    pub fn topics(&self) -> Option<&[String]> {
+        self.topics.as_deref()
+    }
+
+    /// Each option with its value, apart from the selection of topics.
+    pub fn options(&self) -> Vec<String> {
+        self.options.iter().map(|words| words.join(" ")).collect()
     }
 
     fn acl(mut self, acl: &Acl) -> Option<Command> {
@@ -154,18 +212,18 @@ impl Command {
             AclResourceType::Group => self.option("--group", name),
             AclResourceType::TransactionalId => self.option("--transactional-id", name),
             AclResourceType::ClusterMirror => self.option("--mirror", name),
-            AclResourceType::Cluster => self.flag("--cluster"),
+            AclResourceType::Cluster => self.with("--cluster"),
             AclResourceType::DelegationToken | AclResourceType::User => return None,
         };
         if acl.pattern_type == PatternType::Prefixed {
-            self = self.flag("--prefixed");
+            self = self.with("--prefixed");
         }
         let operation = acl.operation.to_string().to_lowercase().replace('_', "-");
         self = self
             .option("--principal", &acl.principal)
             .option("--operation", &operation);
         if acl.permission == Permission::Deny {
-            self = self.flag("--deny");
+            self = self.with("--deny");
         }
         if acl.host != WILDCARD {
             self = self.option("--host", &acl.host);
@@ -178,35 +236,53 @@ impl Command {
         let is_alike = self.subcommand == other.subcommand
             && self.operands == other.operands
             && self.options == other.options;
-        for topic in other.topics.iter().filter(|_| is_alike) {
-            if self.topics.len() < TOPICS_MAX && !self.topics.contains(topic) {
-                self.topics.push(topic.clone());
+        for topic in other.topics.iter().flatten().filter(|_| is_alike) {
+            let topics = self.topics.get_or_insert_default();
+            if topics.len() < TOPICS_MAX && !topics.contains(topic) {
+                topics.push(topic.clone());
             }
         }
         is_alike
     }
 
-    /// `None` if it is too long, or has a character that a terminal would interpret.
+    /// The line of a remedy. Its names come from other clusters, so each is quoted. `None` if it
+    /// is too long, or has a character that a terminal would interpret.
     pub(super) fn line(&self) -> Option<String> {
         let mut operands = self.operands.clone();
         let mut options = Vec::new();
-        for topic in &self.topics {
+        for topic in self.topics.iter().flatten() {
             match self.topic_option {
                 Some(name) => options.extend(option_words(name, topic)),
                 None => operands.push(topic.clone()),
             }
         }
-        options.extend_from_slice(&self.options);
+        options.extend(self.is_for_all_topics.then(|| "--all".into()));
+        options.extend(self.options.concat());
         let words = if operands.iter().any(|operand| operand.starts_with('-')) {
             [options, vec!["--".into()], operands].concat()
         } else {
             [operands, options].concat()
         };
-        let mut line = format!("tarn {}", self.subcommand);
+        let mut line = format!("tarn {}", self.subcommand.words());
         for word in words {
             line.push(' ');
             line.push_str(&quoted(&word));
         }
         (line.len() <= LINE_BYTES_MAX && !line.contains(char::is_control)).then_some(line)
+    }
+}
+
+/// The line of a subcommand of `tarn mirror` in a sentence. Nothing is quoted, because the names of
+/// mirrors and of their topics have no character that a shell interprets.
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut words = self.operands.clone();
+        words.extend(self.topics().map(|names| match names.len() {
+            ..=NAMED_TOPICS_MAX => names.join(" "),
+            _ => "TOPIC...".into(),
+        }));
+        words.extend(self.is_for_all_topics.then(|| "--all".into()));
+        words.extend(self.options());
+        write!(f, "tarn {} {}", self.subcommand.words(), words.join(" "))
     }
 }

@@ -1,0 +1,57 @@
+//! The subcommands of `tarn` that a [`Command`](super::Command) can have.
+
+use serde::Serialize;
+
+/// A subcommand that Tarn can advise. A verdict has its name in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[expect(missing_docs, reason = "each is named after its words")]
+pub enum Subcommand {
+    Add,
+    Resume,
+    Configure,
+    Status,
+    Check,
+    Verify,
+    Undo,
+    Promote,
+    Failover,
+    Salvage,
+    Unfence,
+    Failback,
+    UpgradeFeatures,
+    ConfigureTopic,
+    SetReplicas,
+    ConfigureCluster,
+    SetListener,
+    CreateUser,
+    CreateAcl,
+    DeleteAcl,
+}
+
+impl Subcommand {
+    pub(super) fn words(self) -> &'static str {
+        match self {
+            Self::Add => "mirror add",
+            Self::Resume => "mirror resume",
+            Self::Configure => "mirror config",
+            Self::Status => "mirror status",
+            Self::Check => "mirror check",
+            Self::Verify => "mirror verify",
+            Self::Undo => "mirror undo",
+            Self::Promote => "mirror promote",
+            Self::Failover => "mirror failover",
+            Self::Salvage => "mirror salvage",
+            Self::Unfence => "mirror unfence",
+            Self::Failback => "mirror failback",
+            Self::UpgradeFeatures => "features upgrade",
+            Self::ConfigureTopic => "topic config",
+            Self::SetReplicas => "topic replicas",
+            Self::ConfigureCluster => "cluster config",
+            Self::SetListener => "cluster listener",
+            Self::CreateUser => "user create",
+            Self::CreateAcl => "acl create",
+            Self::DeleteAcl => "acl delete",
+        }
+    }
+}
