@@ -14,6 +14,7 @@ pub mod incident;
 mod ledger;
 mod operations;
 mod random;
+pub mod recorded;
 mod requests;
 mod run;
 mod scenario;
