@@ -13,6 +13,7 @@ mod generator;
 mod plan;
 mod records;
 mod salvage;
+mod script;
 mod standby;
 mod takeover;
 mod tour;
@@ -24,6 +25,7 @@ use std::time::Duration;
 pub use claims::Claim;
 pub use faults::{Arrival, Faults, Interruption, KILLED, Link, TOOL, Unsynced};
 pub use plan::{Audit, Command, Direction, Nodes, Partial, Plan, Shape, Step, Story, Tour};
+pub use script::{PRINTED_FILE, Printed, SCRIPT_FILE};
 
 use crate::requests::Result;
 use crate::state::Side;
@@ -39,7 +41,7 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     for step in plan.steps.iter().chain(&[Step::Heal]) {
         world.note(&format!("{step:?}"));
         apply(&mut world, *step)?;
-        if matches!(step, Step::DeleteLost) {
+        if matches!(step, Step::DeleteLost | Step::Script) {
             break;
         }
         world.check_nothing_is_truncated()?;
@@ -79,6 +81,7 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::Salvage => world.salvage()?,
         Step::DeleteLost => world.delete_lost()?,
         Step::Follow(story) => world.follow_advice(story)?,
+        Step::Script => world.run_script()?,
         Step::Audit(audit) => world.audit(audit)?,
         Step::Tour(tour) => world.tour(tour)?,
         Step::ExpectStaleLeader(side) => world.expect_stale_leader(side)?,

@@ -9,6 +9,7 @@ mod advice;
 mod archive;
 mod cases;
 mod child;
+mod diagnoses;
 mod disk;
 mod distant;
 mod host;

@@ -135,6 +135,8 @@ pub enum Step {
     /// The same failover, and an interrupted failback that deletes the lost records. It ends the
     /// run, because the ledgers cannot follow the new offsets.
     DeleteLost,
+    /// Runs the script in [`SCRIPT_FILE`](super::SCRIPT_FILE), and ends the run.
+    Script,
     /// Runs the commands of a mirror's whole life, and logs their times. It must be the only step.
     Tour(Tour),
     /// Checks `tarn mirror report` during these events.

@@ -1,0 +1,222 @@
+//! In every diagnosis, the status, the check and the previews print what a release printed.
+//!
+//! Text must be equal, and JSON may only gain fields, list items and warnings. The scripts, the
+//! patterns of what varies between runs and the corrections are in `tests/releases`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use regex::Regex;
+use serde_json::Value;
+use tarn_model::incident::Shape::{SeparateController, Single};
+use tarn_model::incident::{PRINTED_FILE, Plan, Printed, SCRIPT_FILE, Shape, Step};
+use tarn_model::recorded::includes;
+
+use crate::{child, run_selected};
+
+const RELEASE: &str = "fa04d19e";
+/// The number of diagnoses in that release.
+const DIAGNOSES: usize = 23;
+
+/// A part of `diagnoses.txt`.
+struct Script {
+    name: &'static str,
+    shapes: [Shape; 2],
+}
+
+const MISTAKES: Script = Script {
+    name: "mistakes",
+    shapes: [Single, Single],
+};
+const ROUND_TRIPS: Script = Script {
+    name: "round-trips",
+    shapes: [Single, Single],
+};
+const BROKEN_SOURCE: Script = Script {
+    name: "broken-source",
+    shapes: [SeparateController, Single],
+};
+const BROKEN_STANDBY: Script = Script {
+    name: "broken-standby",
+    shapes: [Single, SeparateController],
+};
+const SCRIPTS: [Script; 4] = [MISTAKES, ROUND_TRIPS, BROKEN_SOURCE, BROKEN_STANDBY];
+
+fn path(name: &str) -> PathBuf {
+    let releases = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/releases");
+    Path::new(releases).join(name)
+}
+
+fn gzip(option: &str, file: &Path) -> Vec<u8> {
+    let output = Command::new("gzip").arg(option).arg(file).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    output.stdout
+}
+
+impl Script {
+    /// The lines that precede the first part, and those of this part.
+    fn lines(&self) -> String {
+        let all = fs::read_to_string(path("diagnoses.txt")).unwrap();
+        let mut parts = all.split("\n== ");
+        let common = parts.next().unwrap();
+        let own = parts.find_map(|part| part.strip_prefix(self.name));
+        format!("{common}{}", own.unwrap())
+    }
+
+    fn run(&self, seed: u64, dir: &Path) -> Result<Vec<Printed>, String> {
+        fs::write(dir.join(SCRIPT_FILE), self.lines()).unwrap();
+        let plan = Plan {
+            seed,
+            shapes: self.shapes,
+            partitions: 1,
+            configs: vec!["auto.leader.rebalance.enable=false".into()],
+            steps: vec![Step::Script],
+            ..Plan::script([])
+        };
+        child::incident(&plan, dir)?;
+        Ok(serde_json::from_slice(&fs::read(dir.join(PRINTED_FILE)).unwrap()).unwrap())
+    }
+
+    fn recording(&self, release: &str) -> PathBuf {
+        path(&format!("{release}/diagnoses-{}.json.gz", self.name))
+    }
+
+    fn recorded(&self) -> Vec<Printed> {
+        serde_json::from_slice(&gzip("-dc", &self.recording(RELEASE))).unwrap()
+    }
+}
+
+/// A paragraph with lines that begin with `in`, `-` and `+`.
+struct Replacement {
+    scenes: Vec<String>,
+    old: String,
+    new: String,
+}
+
+fn replacements(file: &str) -> Vec<Replacement> {
+    let parse = |paragraph: &str| {
+        let lines_with = |prefix: &str| {
+            let lines = paragraph.lines();
+            let rests = lines.filter_map(|line| line.strip_prefix(prefix));
+            Vec::from_iter(rests.map(|rest| rest.strip_prefix(' ').unwrap_or(rest))).join("\n")
+        };
+        let scenes = lines_with("in");
+        Replacement {
+            scenes: scenes.split_whitespace().map(String::from).collect(),
+            old: lines_with("-"),
+            new: lines_with("+"),
+        }
+    };
+    let content = fs::read_to_string(path(file)).unwrap();
+    let paragraphs = content.split("\n\n").map(parse);
+    paragraphs.filter(|it| !it.old.is_empty()).collect()
+}
+
+/// Replaces what depends on the schedule of a run.
+fn normalize(outputs: &mut [Printed]) {
+    for replacement in replacements("varying.txt") {
+        let pattern = Regex::new(&replacement.old).unwrap();
+        let scenes = &replacement.scenes;
+        let applies = |output: &&mut Printed| scenes.is_empty() || scenes.contains(&output.scene);
+        for output in outputs.iter_mut().filter(applies) {
+            for text in [&mut output.text, &mut output.json] {
+                *text = pattern.replace_all(text, &replacement.new).into_owned();
+            }
+        }
+    }
+}
+
+fn corrections() -> Vec<Replacement> {
+    replacements(&format!("{RELEASE}/corrections.txt"))
+}
+
+/// Applies the changes that were made on purpose since the release.
+fn correct(outputs: &mut [Printed]) {
+    for Replacement { scenes, old, new } in corrections() {
+        for scene in &scenes {
+            let of_scene = outputs.iter_mut().filter(|output| output.scene == *scene);
+            let texts = Vec::from_iter(of_scene.flat_map(|it| [&mut it.text, &mut it.json]));
+            // The scene of another script has no text here.
+            let is_needed = texts.is_empty() || texts.iter().any(|text| text.contains(&old));
+            assert!(is_needed, "the scene {scene} does not have: {old}");
+            for text in texts {
+                *text = text.replace(&old, &new);
+            }
+        }
+    }
+}
+
+fn difference(now: &Printed, recorded: &Printed) -> Option<String> {
+    let parse = |json: &str| serde_json::from_str::<Value>(json).expect(json);
+    let detail = if now.text == recorded.text {
+        let reason = includes(&parse(&now.json), &parse(&recorded.json)).err()?;
+        format!("{reason}\n{}", now.json)
+    } else {
+        format!("{}instead of\n{}", now.text, recorded.text)
+    };
+    Some(format!("{}, {}:\n{detail}", now.scene, now.command))
+}
+
+fn compare(script: &Script) {
+    let mut recorded = script.recorded();
+    normalize(&mut recorded);
+    correct(&mut recorded);
+    run_selected(0..1, |seed, dir| {
+        let mut outputs = script.run(seed, dir)?;
+        assert_eq!(outputs.len(), recorded.len());
+        normalize(&mut outputs);
+        let pairs = outputs.iter().zip(&recorded);
+        let differences = Vec::from_iter(pairs.filter_map(|(now, old)| difference(now, old)));
+        match differences.is_empty() {
+            true => Ok(()),
+            false => Err(differences.join("\n\n")),
+        }
+    });
+}
+
+#[test]
+fn the_output_after_mistakes_is_as_recorded() {
+    compare(&MISTAKES);
+}
+
+#[test]
+fn the_output_of_failovers_and_failbacks_is_as_recorded() {
+    compare(&ROUND_TRIPS);
+}
+
+#[test]
+fn the_output_for_a_broken_source_is_as_recorded() {
+    compare(&BROKEN_SOURCE);
+}
+
+#[test]
+fn the_output_for_a_broken_standby_is_as_recorded() {
+    compare(&BROKEN_STANDBY);
+}
+
+#[test]
+fn every_diagnosis_and_every_corrected_scene_is_recorded() {
+    let outputs = SCRIPTS.iter().flat_map(Script::recorded);
+    let scenes = BTreeSet::from_iter(outputs.map(|output| output.scene));
+    let diagnoses = BTreeSet::from_iter(scenes.iter().map(|scene| scene.split('-').next()));
+    assert_eq!(diagnoses.len(), DIAGNOSES);
+    for scene in corrections().iter().flat_map(|it| &it.scenes) {
+        assert!(scenes.contains(scene), "{scene} is not recorded");
+    }
+}
+
+#[test]
+#[ignore = "rewrites the diagnoses of tests/releases/$TARN_TEST_RELEASE with this build"]
+fn record() {
+    let release = std::env::var("TARN_TEST_RELEASE").expect("TARN_TEST_RELEASE");
+    fs::create_dir_all(path(&release)).unwrap();
+    for script in SCRIPTS {
+        run_selected(0..1, |seed, dir| {
+            script.run(seed, dir)?;
+            let compressed = gzip("-9nc", &dir.join(PRINTED_FILE));
+            fs::write(script.recording(&release), compressed).map_err(|error| error.to_string())
+        });
+    }
+}

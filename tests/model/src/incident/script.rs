@@ -1,0 +1,208 @@
+//! Runs a script that leads a mirror through diagnoses, and keeps what commands print in each.
+//!
+//! A script names every command, so its states do not depend on what a release advises.
+//! `tests/releases/diagnoses.txt` describes the lines.
+
+use std::fs;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::claims::Claim;
+use super::faults::Link;
+use super::records::{ACKS_ALL, append};
+use super::world::World;
+use crate::cluster::text;
+use crate::host::Output;
+use crate::requests::{Admin, Fault, MIRROR, Outage, Record, Result};
+use crate::state::Side;
+
+/// The file that has the script of a [`Step::Script`](super::Step::Script).
+pub const SCRIPT_FILE: &str = "script.txt";
+/// The file that receives a list of [`Printed`].
+pub const PRINTED_FILE: &str = "printed.json";
+/// Refreshes, syncs and request timeouts all take less simulated time than this.
+const SETTLE_TIME: Duration = Duration::from_secs(15);
+
+/// The output of one command.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Printed {
+    /// The diagnosis, which may be followed by a hyphen and a variant.
+    pub scene: String,
+    /// The arguments of `tarn mirror`.
+    pub command: String,
+    /// The exit code, the standard output and the standard error.
+    pub text: String,
+    /// The exit code and the standard output with `--json`.
+    pub json: String,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// The commands that run in every scene.
+    queries: Vec<String>,
+    scene: String,
+    printed: Vec<Printed>,
+}
+
+fn side(name: &str) -> Side {
+    match name.starts_with('A') {
+        true => Side::A,
+        false => Side::B,
+    }
+}
+
+fn number<T: std::str::FromStr>(word: &str) -> Result<T> {
+    word.parse().map_err(|_| format!("{word} is not a number"))
+}
+
+impl World<'_> {
+    pub(super) fn run_script(&mut self) -> Result {
+        // A stall could exceed the time for which a verdict waits for its facts.
+        self.host.stop_stalls();
+        let script = fs::read_to_string(self.dir.join(SCRIPT_FILE)).map_err(text)?;
+        let mut progress = Progress::default();
+        for line in script.lines() {
+            self.note(line);
+            let words = Vec::from_iter(line.split_whitespace());
+            self.run_line(&words, &mut progress)
+                .map_err(|error| format!("{line}: {error}"))?;
+        }
+        let printed = serde_json::to_vec(&progress.printed).map_err(text)?;
+        fs::write(self.dir.join(PRINTED_FILE), printed).map_err(text)
+    }
+
+    fn run_line(&mut self, words: &[&str], progress: &mut Progress) -> Result {
+        match *words {
+            [] | ["#", ..] => {}
+            ["query", ref command @ ..] => progress.queries.push(command.join(" ")),
+            ["scene", scene] => {
+                self.settle_in(scene)?;
+                progress.scene = scene.into();
+                for command in &progress.queries {
+                    progress.printed.push(self.print(scene, command)?);
+                }
+            }
+            ["print", ref command @ ..] => {
+                let printed = self.print(&progress.scene, &command.join(" "))?;
+                progress.printed.push(printed);
+            }
+            ["await", diagnosis] => self.settle_in(diagnosis)?,
+            ["run", ref command @ ..] => self.expect_code(&command.join(" "), 0)?,
+            ["exit", code, ref command @ ..] => {
+                self.expect_code(&command.join(" "), number(code)?)?;
+            }
+            ["settle"] => self.host.sleep(SETTLE_TIME),
+            ["file", name, ref content @ ..] => {
+                let lines = content.join(" ").replace("\\n", "\n");
+                fs::write(self.dir.join(name), lines).map_err(text)?;
+            }
+            ["kill", node] => self.inject_into(node, Fault::Down(Outage::Kill))?,
+            ["start", node] => self.inject_into(node, Fault::Up)?,
+            ["block", first, second] => {
+                self.host.set_link(first, second, Link::Blocked);
+                self.host.set_link(second, first, Link::Blocked);
+            }
+            [cluster @ ("A" | "B"), ref request @ ..] => self.send(side(cluster), request)?,
+            _ => return Err("the line is unknown".into()),
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, side: Side, words: &[&str]) -> Result {
+        let request = match *words {
+            ["write", topic, key] => {
+                let mut batch = self.next_batch(0, ACKS_ALL);
+                batch.topic = topic.into();
+                batch.records[0].key = number(key)?;
+                let write = self.available(side, "accept a write", |it| append(it, &batch));
+                return write.map(drop);
+            }
+            ["write-to-leader", node] => {
+                let batch = self.next_batch(0, None);
+                return append(self[side].cluster.via(number(node)?), &batch).map(drop);
+            }
+            ["transact", ref topics @ ..] => return self.commit_to(side, topics),
+            ["delete", topic] => return self[side].cluster.delete_topic(topic),
+            ["delete-records", offset] => {
+                return self[side].cluster.delete_records(0, number(offset)?);
+            }
+            ["create", topic] => Admin::CreateTopic(topic.into(), 1, &[]),
+            ["create-table", topic] => {
+                Admin::CreateTopic(topic.into(), 1, &[("cleanup.policy", "compact")])
+            }
+            ["commit", offset] => Admin::CommitOffset(number(offset)?),
+            ["grant"] => Admin::SetAcl(0, true),
+            ["reassign", ref nodes @ ..] => {
+                let nodes = nodes.iter().map(|node| number(node));
+                Admin::Reassign(nodes.collect::<Result<_>>()?)
+            }
+            _ => return Err("the request is unknown".into()),
+        };
+        self.available(side, "serve a request", |cluster| cluster.admin(&request))
+    }
+
+    /// Commits one transaction with a record in each topic.
+    fn commit_to(&mut self, side: Side, topics: &[&str]) -> Result {
+        let transaction = self.next_transaction();
+        let producer = self.available(side, "begin a transaction", |cluster| {
+            cluster.init_transactions(&transaction)
+        })?;
+        for topic in topics {
+            let mut batch = self.next_batch(0, Some(producer));
+            batch.topic = (*topic).into();
+            batch.records[0].key = Record::FIRST_COMMITTED;
+            batch.transaction = Some(transaction);
+            append(self[side].client(), &batch)?;
+        }
+        let cluster = self[side].client();
+        cluster.end_transaction(&transaction, producer, true)
+    }
+
+    fn inject_into(&mut self, node: &str, fault: Fault) -> Result {
+        self[side(node)].cluster.inject(number(&node[1..])?, fault)
+    }
+
+    /// Waits for the diagnosis of a scene, and then for whatever follows from its cause.
+    fn settle_in(&self, scene: &str) -> Result {
+        let diagnosis = scene.split('-').next().unwrap_or(scene);
+        let check = || {
+            let status = self.query(&format!("status {MIRROR}"))?;
+            let is_reached = status["mirrors"][0]["verdict"]["diagnosis"] == diagnosis;
+            is_reached.then_some(()).ok_or(status.to_string())
+        };
+        self.eventually(Claim::Advice, Side::B, "reach the scene", |_| check())?;
+        self.host.sleep(SETTLE_TIME);
+        check()
+    }
+
+    fn run_mirror(&self, command: &str) -> Result<Output> {
+        let site = &self[Side::B];
+        let command = command
+            .replace("$A", &self[Side::A].bootstrap())
+            .replace("$B", &site.bootstrap());
+        let line = format!("mirror {command} -b {}", site.bootstrap());
+        site.cluster.tarn(&Vec::from_iter(line.split(' ')))
+    }
+
+    fn expect_code(&self, command: &str, code: i32) -> Result {
+        let output = self.run_mirror(command)?;
+        Claim::Outcome.require(output.code == code, format_args!("{output:?}"))
+    }
+
+    fn print(&self, scene: &str, command: &str) -> Result<Printed> {
+        let plain = self.run_mirror(command)?;
+        let json = self.run_mirror(&format!("{command} --json"))?;
+        let report: serde_json::Value = serde_json::from_str(&json.stdout)
+            .map_err(|error| format!("{command}: {error} in {json:?}"))?;
+        Ok(Printed {
+            scene: scene.into(),
+            command: command.into(),
+            text: format!(
+                "exit code {}\n{}standard error:\n{}",
+                plain.code, plain.stdout, plain.stderr
+            ),
+            json: serde_json::json!({"code": json.code, "stdout": report}).to_string(),
+        })
+    }
+}
