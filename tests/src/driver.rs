@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::cpu::{self, Account};
 use crate::jars::{self, KAFKA_CURRENT, Logging};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(180);
@@ -36,7 +37,7 @@ impl std::fmt::Display for DriverError {
 pub struct Driver {
     input: Mutex<(ChildStdin, u64)>,
     waiting: Waiting,
-    _child: Child,
+    child: Child,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -49,7 +50,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// When the JVM cannot be started.
 pub fn driver() -> &'static Driver {
     static DRIVER: OnceLock<Driver> = OnceLock::new();
-    DRIVER.get_or_init(|| Driver::start(KAFKA_CURRENT, "Driver"))
+    DRIVER.get_or_init(|| {
+        let driver = Driver::start(KAFKA_CURRENT, "Driver");
+        cpu::assign(driver.child.id(), Account::Shared("the Java driver"));
+        driver
+    })
 }
 
 impl Driver {
@@ -76,6 +81,7 @@ impl Driver {
             .stdout(Stdio::piped())
             .stderr(log);
         let mut child = command.spawn().expect("java runs");
+        cpu::assign(child.id(), Account::current());
         let input = child.stdin.take().expect("piped");
         let output = child.stdout.take().expect("piped");
         let waiting: Waiting = Arc::default();
@@ -94,7 +100,7 @@ impl Driver {
         Self {
             input: Mutex::new((input, 0)),
             waiting,
-            _child: child,
+            child,
         }
     }
 

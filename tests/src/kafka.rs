@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use serde_json::json;
 
+use crate::cpu::{self, Account};
 use crate::driver::Cluster;
 use crate::jars::{self, KAFKA_CURRENT, Logging};
 use crate::network::Network;
@@ -134,8 +135,10 @@ impl Kafka {
         static SHARED: OnceLock<Kafka> = OnceLock::new();
         // Statics are never dropped: the node removes its folder itself when this process is gone.
         SHARED.get_or_init(|| {
-            Self::try_start_at(KAFKA_CURRENT, &[], Jvm::Fast, true)
-                .unwrap_or_else(|e| panic!("shared kafka: {e:#}"))
+            let kafka = Self::try_start_at(KAFKA_CURRENT, &[], Jvm::Fast, true)
+                .unwrap_or_else(|e| panic!("shared kafka: {e:#}"));
+            cpu::assign(kafka.process.id(), Account::Shared("the shared Kafka"));
+            kafka
         })
     }
 

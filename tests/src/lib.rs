@@ -7,6 +7,7 @@
 //! killed, because they watch their standard input.
 
 pub mod cluster;
+mod cpu;
 pub mod disk;
 pub mod driver;
 pub mod history;

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use crate::cpu::{self, Account, Times};
+
 /// A running child process whose output goes to a log file. Killed when dropped; a panic or an
 /// invariant violation in its log then fails the test.
 #[derive(Debug)]
@@ -42,6 +44,7 @@ impl Process {
         let mut child = command
             .spawn()
             .with_context(|| format!("cannot start {name}: {command:?}"))?;
+        cpu::assign(child.id(), Account::current());
         let stdin = child.stdin.take();
         Ok(Self {
             name: name.into(),
@@ -99,12 +102,7 @@ impl Process {
     #[must_use]
     pub fn processor_time(&self) -> Duration {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.id())).expect("its stat");
-        let fields = stat.rsplit_once(") ").expect("its name").1.split(' ');
-        let ticks = fields
-            .skip(11)
-            .take(2)
-            .map(|n| n.parse::<u64>().expect("ticks"));
-        Duration::from_millis(ticks.sum::<u64>() * 10)
+        Times::parse(&stat).own
     }
 
     /// How many sockets it holds open.
@@ -138,7 +136,7 @@ impl Process {
     /// # Errors
     /// The process has ended.
     pub fn check_running(&mut self) -> Result<()> {
-        if let Some(status) = self.child.try_wait()? {
+        if let Some(status) = cpu::try_wait(&mut self.child)? {
             bail!(
                 "{} ended with {status}; the end of its log:\n{}",
                 self.name,
@@ -158,8 +156,7 @@ impl Process {
 
     /// Ends it the hard way (signal 9) and waits.
     pub fn kill(&mut self) {
-        self.child.kill().ok();
-        self.child.wait().ok();
+        kill(&mut self.child);
     }
 
     /// Sends the signal that asks for an orderly end (15) and does not wait.
@@ -195,7 +192,7 @@ impl Process {
     pub fn wait(&mut self, limit: Duration) -> Result<ExitStatus> {
         let deadline = Instant::now() + limit;
         loop {
-            if let Some(status) = self.child.try_wait()? {
+            if let Some(status) = cpu::try_wait(&mut self.child)? {
                 return Ok(status);
             }
             if Instant::now() > deadline {
@@ -218,6 +215,13 @@ impl Drop for Process {
         } else if let Some(defect) = defect_in(&self.output()) {
             panic!("{} reported a defect:\n{defect}", self.name);
         }
+    }
+}
+
+fn kill(child: &mut Child) {
+    child.kill().ok();
+    while let Ok(None) = cpu::try_wait(child) {
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -254,14 +258,14 @@ pub fn run(mut command: Command, limit: Duration) -> Result<Output> {
     let mut child = command
         .spawn()
         .with_context(|| format!("cannot start {command:?}"))?;
+    cpu::assign(child.id(), Account::current());
     let deadline = Instant::now() + limit;
     let status = loop {
-        if let Some(status) = child.try_wait()? {
+        if let Some(status) = cpu::try_wait(&mut child)? {
             break status;
         }
         if Instant::now() > deadline {
-            child.kill().ok();
-            child.wait().ok();
+            kill(&mut child);
             bail!(
                 "{command:?} did not end within {limit:?}; it said: {}",
                 String::from_utf8_lossy(&fs::read(err.path())?)

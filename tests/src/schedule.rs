@@ -1,4 +1,4 @@
-//! Decides when each black-box case starts, and records how long it took.
+//! Decides when each black-box case starts, and records its CPU time and duration.
 //!
 //! Most cases wait for timers most of the time, and a few keep every CPU busy, so no fixed number
 //! of threads fits. `bin/test.sh` gives every case a thread. One case for each CPU always runs, and
@@ -6,11 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write;
-use std::sync::LazyLock;
+use std::io::{self, Write};
+use std::path::Path;
 use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, thread};
+
+use crate::cpu;
 
 /// The limit of concurrent cases for each CPU. Idle cases can all become busy at once.
 const CASES_PER_CPU_MAX: usize = 3;
@@ -47,7 +50,7 @@ static SCHEDULER: LazyLock<Sender<Event>> = LazyLock::new(|| {
     sender
 });
 
-/// The permission of a case to run. Dropping it appends the duration to `TARN_TEST_TIMES`.
+/// The permission of a case to run. Dropping it adds the case's row to `TARN_TEST_TIMES`.
 #[derive(Debug)]
 pub struct Turn {
     case: Case,
@@ -65,6 +68,7 @@ pub fn await_turn(weight: Weight) -> Turn {
     let (start, permission) = mpsc::channel();
     SCHEDULER.send(Event::Queued(case.clone(), start)).ok();
     permission.recv().expect("the scheduler runs");
+    cpu::begin_case();
     Turn {
         case,
         started: Instant::now(),
@@ -77,12 +81,28 @@ impl Drop for Turn {
         let Some(path) = env::var_os("TARN_TEST_TIMES") else {
             return;
         };
-        let seconds = self.started.elapsed().as_secs_f64();
-        let line = format!("{seconds:7.1} s  {}\n", self.case.name);
-        let file = File::options().append(true).create(true).open(path);
-        if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
-            eprintln!("cannot record the duration of the case: {error}");
+        if let Err(error) = self.record(Path::new(&path)) {
+            eprintln!("cannot record the times of the case: {error}");
         }
+    }
+}
+
+impl Turn {
+    /// The test harness has no hook at its end, so each case rewrites the rows after the cases.
+    fn record(&self, path: &Path) -> io::Result<()> {
+        static TRAILER_BYTES: Mutex<u64> = Mutex::new(0);
+        let mut trailer_bytes = TRAILER_BYTES.lock().unwrap_or_else(PoisonError::into_inner);
+        let used = cpu::end_case().as_secs_f64();
+        let wall = self.started.elapsed().as_secs_f64();
+        let row = format!("{used:7.1} s CPU {wall:7.1} s wall  {}\n", self.case.name);
+        let mut trailer = String::new();
+        for (name, used) in cpu::outside_cases() {
+            trailer += &format!("{:7.1} s CPU {:14}  ({name})\n", used.as_secs_f64(), "");
+        }
+        let mut file = File::options().append(true).create(true).open(path)?;
+        file.set_len(file.metadata()?.len().saturating_sub(*trailer_bytes))?;
+        *trailer_bytes = trailer.len() as u64;
+        file.write_all((row + &trailer).as_bytes())
     }
 }
 
