@@ -38,7 +38,7 @@ public final class KafkaNode {
         }
     }
 
-    private static void format(String config, String clusterId) throws Exception {
+    static void format(String config, String clusterId) throws Exception {
         Method execute = Class.forName("kafka.tools.StorageTool").getMethod("execute", String[].class, PrintStream.class);
         String[] command = {"format", "-t", clusterId, "-c", config, "--ignore-formatted"};
         int code = (int) execute.invoke(null, command, System.out);
@@ -72,7 +72,7 @@ public final class KafkaNode {
     }
 
     /** A node that many tests share has no owner left that could remove its folder. */
-    private static void deleteAtEnd() {
+    static void deleteAtEnd() {
         String dir = System.getenv("TARN_DELETE_AT_END");
         if (dir == null) {
             return;

@@ -80,7 +80,7 @@ fn classes() -> &'static Path {
     static CLASSES: OnceLock<PathBuf> = OnceLock::new();
     CLASSES.get_or_init(|| {
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
-        let files: Vec<PathBuf> = ["Driver.java", "KafkaNode.java"]
+        let files: Vec<PathBuf> = ["Driver.java", "KafkaHost.java", "KafkaNode.java"]
             .iter()
             .map(|f| sources.join(f))
             .collect();

@@ -1,6 +1,8 @@
 //! Owns one real Kafka node: configuration, format, start, kill, restart on the same folder and
 //! port.
 
+mod pool;
+
 use std::fmt::Write as _;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,14 +12,17 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use kafka_protocol::messages::MetadataRequest;
 use serde_json::json;
 
+use self::pool::{Host, Lease};
 use crate::cpu::{self, Account};
 use crate::driver::Cluster;
 use crate::jars::{self, KAFKA_CURRENT, Logging};
 use crate::network::Network;
 use crate::ports::{Placement, free_port, placements, placements_at};
 use crate::process::{Process, Scratch};
+use crate::raw::RawClient;
 use crate::settings::with_settings;
 use crate::{raw, wait};
 
@@ -40,12 +45,43 @@ const ZOOKEEPER_CONNECT_MS: u32 = 60_000;
 pub struct Kafka {
     version: String,
     port: u16,
-    process: Process,
+    process: Runner,
     logging: Logging,
     scratch: Scratch,
     jvm: Jvm,
     /// Where it runs and listens, when that is not this network namespace.
     elsewhere: Option<(String, Ipv4Addr)>,
+}
+
+/// The JVM that runs a node.
+#[derive(Debug)]
+enum Runner {
+    /// A JVM with special options, or in another network namespace. It ends with its node.
+    Own(Process),
+    Pooled(Lease),
+}
+
+impl Runner {
+    fn get(&self) -> &Process {
+        match self {
+            Self::Own(process) => process,
+            Self::Pooled(lease) => lease.process(),
+        }
+    }
+
+    fn get_mut(&mut self) -> &mut Process {
+        match self {
+            Self::Own(process) => process,
+            Self::Pooled(lease) => lease.process_mut(),
+        }
+    }
+
+    fn check_running(&mut self) -> Result<()> {
+        match self {
+            Self::Own(process) => process.check_running(),
+            Self::Pooled(lease) => lease.check_running(),
+        }
+    }
 }
 
 /// How the JVM of a node is set up.
@@ -135,10 +171,8 @@ impl Kafka {
         static SHARED: OnceLock<Kafka> = OnceLock::new();
         // Statics are never dropped: the node removes its folder itself when this process is gone.
         SHARED.get_or_init(|| {
-            let kafka = Self::try_start_at(KAFKA_CURRENT, &[], Jvm::Fast, true)
-                .unwrap_or_else(|e| panic!("shared kafka: {e:#}"));
-            cpu::assign(kafka.process.id(), Account::Shared("the shared Kafka"));
-            kafka
+            Self::try_start_at(KAFKA_CURRENT, &[], Jvm::Fast, true)
+                .unwrap_or_else(|e| panic!("shared kafka: {e:#}"))
         })
     }
 
@@ -214,6 +248,7 @@ impl Kafka {
             elsewhere,
         };
         kafka.await_ready();
+        kafka.await_brokers(1);
         Ok(kafka)
     }
 
@@ -302,6 +337,7 @@ impl Kafka {
         };
         let mut all: Vec<Self> = placements.iter().zip(settings).map(start).collect();
         all.iter_mut().for_each(Self::await_ready);
+        all.iter().for_each(|node| node.await_brokers(all.len()));
         all
     }
 
@@ -367,7 +403,23 @@ impl Kafka {
             elsewhere: None,
         };
         kafka.await_ready();
+        kafka.await_brokers(2);
         kafka
+    }
+
+    /// A node in a used JVM can respond before it has received the cluster's first metadata.
+    fn await_brokers(&self, count: usize) {
+        if matches!(self.process, Runner::Own(_)) {
+            return;
+        }
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        wait::until(START_LIMIT, "kafka lists its brokers", || {
+            let response = RawClient::connect_to(self.address())
+                .and_then(|mut client| client.call(4, &request))
+                .map_err(|e| format!("{e:#}"))?;
+            let is_complete = response.brokers.len() >= count && response.controller_id.0 >= 0;
+            is_complete.then_some(()).ok_or(format!("{response:?}"))
+        });
     }
 
     fn await_ready(&mut self) {
@@ -443,12 +495,12 @@ impl Kafka {
     /// The broker process, for freezing it.
     #[must_use]
     pub fn process(&self) -> &Process {
-        &self.process
+        self.process.get()
     }
 
     /// Ends it the hard way.
     pub fn kill(&mut self) {
-        self.process.kill();
+        self.process.get_mut().kill();
     }
 
     /// Ends it in order.
@@ -456,8 +508,9 @@ impl Kafka {
     /// # Panics
     /// When it does not end in time.
     pub fn stop(&mut self) {
-        self.process.terminate();
-        self.process.wait(STOP_LIMIT).expect("kafka ends");
+        let process = self.process.get_mut();
+        process.terminate();
+        process.wait(STOP_LIMIT).expect("kafka ends");
     }
 
     /// Starts it again on the same folder and port, after [`Kafka::kill`] or [`Kafka::stop`].
@@ -499,8 +552,47 @@ fn launch(
     namespace: Option<&str>,
     first_as: Option<&str>,
     delete_at_end: bool,
-) -> Result<Process> {
-    let mut command = match jvm {
+) -> Result<Runner> {
+    let arguments = node_arguments(version, dir, first_as);
+    // A setting that begins with `-` is an option of the JVM, such as a system property.
+    let settings = fs::read_to_string(dir.join("server.properties"))?;
+    let options = Vec::from_iter(settings.lines().filter(|line| line.starts_with('-')));
+    // The setting `LD_PRELOAD` becomes that environment variable.
+    let library = settings.lines().find_map(|l| l.strip_prefix("LD_PRELOAD="));
+
+    let is_ordinary_jvm = jvm == Jvm::Fast && options.is_empty() && library.is_none();
+    let is_here = namespace.is_none() && pool::is_reachable();
+    if is_ordinary_jvm && is_here && !delete_at_end {
+        // A restart gets a new JVM, so that the outage is as long as a real one.
+        let idle = first_as.and_then(|_| Host::take_idle(version));
+        let host = match idle {
+            Some(host) => host,
+            None => Host::start(version, |logging| java(version, jvm, logging))?,
+        };
+        return Ok(Runner::Pooled(host.run(dir, &arguments)));
+    }
+
+    let mut command = java(version, jvm, logging);
+    command.args(options).arg("KafkaNode").args(arguments);
+    if let Some(library) = library {
+        command.env("LD_PRELOAD", library);
+    }
+    if delete_at_end {
+        command.env("TARN_DELETE_AT_END", dir);
+    }
+    if let Some(namespace) = namespace {
+        command = inside(namespace, &command);
+    }
+    command.current_dir(dir);
+    let process = Process::spawn(&format!("kafka-{version}"), command, &dir.join("kafka.log"))?;
+    if delete_at_end {
+        cpu::assign(process.id(), Account::Shared("the shared Kafka"));
+    }
+    Ok(Runner::Own(process))
+}
+
+fn java(version: &str, jvm: Jvm, logging: &Logging) -> Command {
+    match jvm {
         Jvm::Fast => {
             let mut command = jars::java(version, 512, logging);
             command.args(FEWER_PAGE_FAULTS);
@@ -511,46 +603,29 @@ fn launch(
             command.arg(format!("-Xms{MEASURED_HEAP_MB}m"));
             command
         }
-    };
-    let config = dir.join("server.properties");
-    // A setting that begins with `-` is an option of the JVM, such as a system property.
-    let settings = fs::read_to_string(&config)?;
-    command.args(settings.lines().filter(|line| line.starts_with('-')));
-    // The setting `LD_PRELOAD` becomes that environment variable.
-    if let Some(library) = settings.lines().find_map(|l| l.strip_prefix("LD_PRELOAD=")) {
-        command.env("LD_PRELOAD", library);
     }
-    command.arg("KafkaNode");
+}
+
+/// The arguments of `tests/java/KafkaNode.java`.
+fn node_arguments(version: &str, dir: &Path, first_as: Option<&str>) -> Vec<String> {
+    let config = dir.join("server.properties").display().to_string();
     if has_kraft(version) {
-        command.arg("kraft").arg(config);
-        if let Some(cluster_id) = first_as {
-            command.arg(cluster_id);
-        }
+        let mut arguments = vec!["kraft".to_owned(), config];
+        arguments.extend(first_as.map(str::to_owned));
+        return arguments;
+    }
+    let delay_ms = match first_as {
+        Some(_) => 0,
+        None => ZOOKEEPER_SESSION_MS + 1_000,
+    };
+    let zookeeper = dir.join("zookeeper.properties");
+    let mut arguments = if zookeeper.exists() {
+        vec!["zookeeper".to_owned(), zookeeper.display().to_string()]
     } else {
-        let zookeeper = dir.join("zookeeper.properties");
-        if zookeeper.exists() {
-            command.arg("zookeeper").arg(zookeeper);
-        } else {
-            command.arg("broker");
-        }
-        command.arg(config);
-        command.arg(
-            if first_as.is_some() {
-                0
-            } else {
-                ZOOKEEPER_SESSION_MS + 1_000
-            }
-            .to_string(),
-        );
-    }
-    if delete_at_end {
-        command.env("TARN_DELETE_AT_END", dir);
-    }
-    if let Some(namespace) = namespace {
-        command = inside(namespace, &command);
-    }
-    command.current_dir(dir);
-    Process::spawn(&format!("kafka-{version}"), command, &dir.join("kafka.log"))
+        vec!["broker".to_owned()]
+    };
+    arguments.extend([config, delay_ms.to_string()]);
+    arguments
 }
 
 /// The same command in a network namespace, with the same process id. See [`Network::launcher`].

@@ -59,8 +59,13 @@ impl Process {
     /// # Panics
     /// When it does not run any more.
     pub fn write_line(&self, line: &str) {
+        self.try_write_line(line)
+            .unwrap_or_else(|error| panic!("{}: {error}", self.name));
+    }
+
+    pub(crate) fn try_write_line(&self, line: &str) -> std::io::Result<()> {
         let mut stdin = self.stdin.as_ref().expect("a piped standard input");
-        writeln!(stdin, "{line}").unwrap_or_else(|error| panic!("{}: {error}", self.name));
+        writeln!(stdin, "{line}")
     }
 
     /// The process id.
