@@ -127,7 +127,7 @@ pub(crate) fn three_transactions(cluster: &Cluster, topic: &str, name: &str) {
 }
 
 /// Opens a transactional producer in the driver; it stays until `producer_close` or the end of the
-/// tests.
+/// case.
 pub(crate) fn open_transactional(cluster: &Cluster, name: &str) {
     cluster.call(
         "producer_open",

@@ -1,7 +1,7 @@
 // One JVM that serves many client commands for the tests: a JSON object a line in, a JSON object a line out.
 // Owns: Kafka's own Java clients (admin, producers, consumers) and the generated load. Does not own: what is right; the Rust tests judge.
 //
-// Every command has "op" and mostly "b" (bootstrap servers). The answer has "ok"; false comes with "error" (class name) and "message".
+// Every command has "op", "case" (its sender), and mostly "b" (bootstrap servers). The answer has "ok"; false comes with "error" (class name) and "message".
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -16,11 +16,13 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Properties;
 import java.util.Random;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
@@ -67,6 +69,9 @@ public final class Driver {
     private static final Duration ADMIN_IDLE_MAX = Duration.ofSeconds(120);
     private final Map<String, Admin> admins = new ConcurrentHashMap<>();
     private final Map<String, Long> adminUsedAt = new ConcurrentHashMap<>();
+    /** The running cases that have used each admin client. */
+    private final Map<String, Set<String>> adminUsers = new HashMap<>();
+    private final Map<KafkaProducer<byte[], byte[]>, String> producerOwners = new ConcurrentHashMap<>();
     private final Named<KafkaProducer<byte[], byte[]>> producers = new Named<>();
     private final Named<Load> loads = new Named<>();
 
@@ -86,7 +91,10 @@ public final class Driver {
         T get(JsonNode c) { return byAddress.getOrDefault(key(c), latest.get(c.get("name").asText())); }
 
         T remove(JsonNode c) {
-            T value = get(c);
+            return removeValue(get(c));
+        }
+
+        T removeValue(T value) {
             byAddress.values().remove(value);
             latest.values().remove(value);
             return value;
@@ -183,13 +191,14 @@ public final class Driver {
                 break;
             case "txn_commit": producers.get(c).commitTransaction(); break;
             case "txn_abort": producers.get(c).abortTransaction(); break;
-            case "producer_close": producers.remove(c).close(Duration.ofSeconds(5)); break;
+            case "producer_close": producerClose(c); break;
             case "load_start": loadStart(c); break;
             case "load_stop": loadStop(c, a); break;
             case "consume": consume(c, a); break;
             case "seek_to_end": seekToEnd(c, a); break;
             case "subscribe": subscribe(c, a); break;
             case "forget": forget(c); break;
+            case "end_case": endCase(c.get("case").asText()); break;
             default: extension.run(c, a, admin(c));
         }
     }
@@ -197,6 +206,7 @@ public final class Driver {
     // ---- admin ----
 
     private Admin admin(JsonNode c) {
+        addAdminUser(c);
         closeIdleAdmins(c.get("b").asText());
         return admins.computeIfAbsent(c.get("b").asText(), b -> {
             Properties p = new Properties();
@@ -206,6 +216,34 @@ public final class Driver {
             p.put("reconnect.backoff.max.ms", 200);
             return Admin.create(p);
         });
+    }
+
+    private synchronized void addAdminUser(JsonNode c) {
+        adminUsers.computeIfAbsent(c.get("b").asText(), b -> new HashSet<>()).add(c.path("case").asText());
+    }
+
+    /** Closes the clients that only this case has used. Otherwise they would keep reconnecting to its clusters. */
+    private void endCase(String name) {
+        removeAdminUser(name).forEach(admin -> admin.close(Duration.ZERO));
+        producerOwners.forEach((producer, owner) -> {
+            if (owner.equals(name)) {
+                producerOwners.remove(producer);
+                producers.removeValue(producer).close(Duration.ZERO);
+            }
+        });
+    }
+
+    /** Returns the admin clients that have no user left. */
+    private synchronized List<Admin> removeAdminUser(String name) {
+        List<Admin> unused = new ArrayList<>();
+        for (String bootstrap : List.copyOf(adminUsers.keySet())) {
+            Set<String> users = adminUsers.get(bootstrap);
+            if (users.remove(name) && users.isEmpty()) {
+                adminUsers.remove(bootstrap);
+                Optional.ofNullable(admins.remove(bootstrap)).ifPresent(unused::add);
+            }
+        }
+        return unused;
     }
 
     /** A client whose cluster is gone keeps reconnecting, and hundreds of them use a whole CPU. */
@@ -391,6 +429,13 @@ public final class Driver {
             }
         }
         producers.put(c, producer);
+        producerOwners.put(producer, c.path("case").asText());
+    }
+
+    private void producerClose(JsonNode c) {
+        KafkaProducer<byte[], byte[]> producer = producers.remove(c);
+        producerOwners.remove(producer);
+        producer.close(Duration.ofSeconds(5));
     }
 
     /** Sends "records" and/or "count" generated ones; with "name" through that open producer, else through one of its own. */

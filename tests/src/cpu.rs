@@ -29,8 +29,13 @@ pub(crate) enum Account {
 impl Account {
     /// The account of the case that the calling thread belongs to.
     pub(crate) fn current() -> Self {
-        Self::Threads(fs::read_to_string(THREAD_NAME).unwrap_or_default())
+        Self::Threads(case_tag())
     }
+}
+
+/// Identifies the case that the calling thread belongs to. It is empty without `/proc`.
+pub(crate) fn case_tag() -> String {
+    fs::read_to_string(THREAD_NAME).unwrap_or_default()
 }
 
 #[derive(Debug)]

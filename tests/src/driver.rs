@@ -15,6 +15,8 @@ use crate::jars::{self, KAFKA_CURRENT, Logging};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(180);
 
+static DRIVER: OnceLock<Driver> = OnceLock::new();
+
 type Waiting = Arc<Mutex<HashMap<u64, Sender<Value>>>>;
 
 /// What the driver refused: the class name of Kafka's exception and its text.
@@ -49,12 +51,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// # Panics
 /// When the JVM cannot be started.
 pub fn driver() -> &'static Driver {
-    static DRIVER: OnceLock<Driver> = OnceLock::new();
     DRIVER.get_or_init(|| {
         let driver = Driver::start(KAFKA_CURRENT, "Driver");
         cpu::assign(driver.child.id(), Account::Shared("the Java driver"));
         driver
     })
+}
+
+/// Closes the clients that the calling case has left in the driver, without waiting.
+pub(crate) fn end_case() {
+    let tag = cpu::case_tag();
+    if let Some(driver) = DRIVER.get()
+        && !tag.is_empty()
+    {
+        let command = json!({"op": "end_case", "case": tag, "id": 0});
+        writeln!(lock(&driver.input).0, "{command}").ok();
+    }
 }
 
 impl Driver {
@@ -112,6 +124,7 @@ impl Driver {
     /// # Panics
     /// When the driver is gone or does not answer.
     pub fn call(&self, mut command: Value) -> Result<Value, DriverError> {
+        command["case"] = json!(cpu::case_tag());
         let (to, answer) = channel();
         {
             let mut input = lock(&self.input);

@@ -13,7 +13,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use crate::cpu;
+use crate::{cpu, driver};
 
 /// The limit of concurrent cases for each CPU. Idle cases can all become busy at once.
 const CASES_PER_CPU_MAX: usize = 3;
@@ -77,6 +77,7 @@ pub fn await_turn(weight: Weight) -> Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
+        driver::end_case();
         SCHEDULER.send(Event::Finished(self.case.clone())).ok();
         let Some(path) = env::var_os("TARN_TEST_TIMES") else {
             return;
