@@ -74,6 +74,15 @@ fn option_words(name: &str, value: &str) -> Vec<String> {
     }
 }
 
+/// A name can start with a dash, and must never be taken for an option.
+fn arranged(operands: Vec<String>, options: Vec<String>) -> Vec<String> {
+    if operands.iter().any(|operand| operand.starts_with('-')) {
+        [options, vec!["--".into()], operands].concat()
+    } else {
+        [operands, options].concat()
+    }
+}
+
 impl Command {
     /// `None` if the remedy is not a command, or needs a topic that the scope lacks.
     pub(super) fn of(remedy: Remedy<'_>, scope: Scope<'_>) -> Option<Command> {
@@ -258,13 +267,8 @@ impl Command {
         }
         options.extend(self.is_for_all_topics.then(|| "--all".into()));
         options.extend(self.options.concat());
-        let words = if operands.iter().any(|operand| operand.starts_with('-')) {
-            [options, vec!["--".into()], operands].concat()
-        } else {
-            [operands, options].concat()
-        };
         let mut line = format!("tarn {}", self.subcommand.words());
-        for word in words {
+        for word in arranged(operands, options) {
             line.push(' ');
             line.push_str(&quoted(&word));
         }
@@ -276,13 +280,28 @@ impl Command {
 /// mirrors and of their topics have no character that a shell interprets.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut words = self.operands.clone();
-        words.extend(self.topics().map(|names| match names.len() {
-            ..=NAMED_TOPICS_MAX => names.join(" "),
-            _ => "TOPIC...".into(),
-        }));
-        words.extend(self.is_for_all_topics.then(|| "--all".into()));
-        words.extend(self.options());
+        let mut operands = self.operands.clone();
+        match self.topics().unwrap_or_default() {
+            names if names.len() > NAMED_TOPICS_MAX => operands.push("TOPIC...".into()),
+            names => operands.extend_from_slice(names),
+        }
+        let mut options = Vec::from_iter(self.is_for_all_topics.then(|| "--all".to_owned()));
+        options.extend(self.options());
+        let words = arranged(operands, options);
         write!(f, "tarn {} {}", self.subcommand.words(), words.join(" "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_that_is_named_like_an_option_stays_a_topic() {
+        let failback = Command::mirror(Subcommand::Failback, "m").with("--dry-run");
+        let command = failback.on_topics(["a", "--reconcile-tables"]);
+        let expected = "tarn mirror failback --dry-run -- m a --reconcile-tables";
+        assert_eq!(command.to_string(), expected);
+        assert_eq!(command.line().as_deref(), Some(expected));
     }
 }
