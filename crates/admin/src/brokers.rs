@@ -2,6 +2,7 @@
 
 mod ends;
 mod groups;
+mod logs;
 mod reads;
 mod transactions;
 

@@ -26,6 +26,7 @@ mod lookup;
 mod operations;
 mod race;
 mod rate_limiter;
+mod reader;
 mod versions;
 
 pub use address::{HostPort, Peer};
@@ -44,6 +45,10 @@ pub use operations::{
     PartitionKey, PerPartition, Read, Retention, fetch_request,
 };
 pub use rate_limiter::RateLimiter;
+pub use reader::{
+    FetchSize, IsolationLevel, Leader, LogReader, REMOTE_READ_WAIT_MS, ReadError, ReadOutcome,
+    THROTTLE_MS_MAX,
+};
 pub use tarn_security::ClientSecurity;
 pub use versions::Versions;
 

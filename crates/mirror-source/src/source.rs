@@ -52,7 +52,6 @@ use crate::seam::{
     SourceCluster, SourceError, SourceMirror, SourceTopic, SourceTopicConfigs, SourceTransaction,
     TopicAnswer,
 };
-pub use content::REMOTE_READ_WAIT_MS;
 pub(crate) use content::{Finding, Subject, batch_from, compare_all};
 pub(crate) use epoch_ends::{EpochQuestion, ends_of_epochs};
 pub(crate) use offsets::LeaderOf;

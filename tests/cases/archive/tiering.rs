@@ -1,14 +1,15 @@
 //! Everything that reads a tiered topic, and what it sees of a bucket that is corrupt.
 
 use std::fs;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
-use tarn_tests::process::Scratch;
+use tarn_tests::process::{self, Scratch};
 use tarn_tests::raw::{self, RawClient, Topic};
 use tarn_tests::settings::Settings;
-use tarn_tests::tarn::Tarn;
+use tarn_tests::tarn::{self, Tarn};
 use tarn_tests::{librdkafka, segments, wait};
 
 use super::{
@@ -137,6 +138,33 @@ fn every_reader_gets_the_remote_offsets() {
         Vec::from_iter(records.map(|it| it.splitn(3, ':').last().unwrap().to_owned()))
     };
     assert!(content(&source) == content(&here));
+    tarn.check_healthy();
+}
+
+#[test]
+fn tail_waits_for_remote_records() {
+    let bucket = Scratch::new("bucket");
+    let mut tarn = Tarn::start_with(&directory_bucket(bucket.path()).pairs());
+    let cluster = tarn.cluster();
+    let configs = json!({
+        "remote.storage.enable": "true",
+        "local.retention.bytes": "1",
+        "segment.bytes": "1048576",
+    });
+    cluster.create_topic("t", 1, configs);
+    cluster.produce_many("t", 1, 50, 100_000, json!({}));
+    await_evicted(&tarn, "t", 30);
+
+    // Nothing has read the topic yet, so each first fetch of an object returns no records.
+    let mut command = Command::new(tarn::program());
+    command.args(["topic", "tail", "t", "-n", "50", "--json"]);
+    command.args(["--bootstrap-server", &tarn.bootstrap()]);
+    let output = process::run(command, 4 * SOON).unwrap();
+    assert_eq!(output.code, 0, "{output:?}");
+    let report: Value = serde_json::from_str(&output.stdout).unwrap();
+    let records = report["records"].as_array().unwrap().iter();
+    let offsets = Vec::from_iter(records.map(|record| record["offset"].as_i64().unwrap()));
+    assert_eq!(offsets, Vec::from_iter(0..50));
     tarn.check_healthy();
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tarn_client::{Bound, FetchOptions, Read};
+use tarn_client::{Bound, IsolationLevel, Read, ReadOutcome};
 use tarn_records::{BatchHeader, DECOMPRESSED_BYTES_MAX_DEFAULT, Record};
 
 use super::connection::ClusterAdmin;
@@ -90,6 +90,8 @@ impl ClusterAdmin {
     }
 }
 
+/// Passes the records of `offsets` to `visit`. Fails unless the log has all of these offsets, apart
+/// from those that compaction has removed.
 pub(super) async fn read(
     leaders: &Brokers,
     key: &Key,
@@ -98,17 +100,21 @@ pub(super) async fn read(
 ) -> Result<()> {
     let corrupt = |error| AdminError::Failed(format!("Cannot read {}: {error}", label(key)));
     while !offsets.is_empty() {
-        let reads = [Read {
+        let read = Read {
             key: key.clone(),
             offset: offsets.start,
             max_bytes: FETCH_BYTES,
-        }];
-        let fetch = async || {
-            let leader = leaders.cluster.broker(leaders.leader(key)?).await?;
-            let mut response = leader.fetch(&reads, FetchOptions::new(FETCH_BYTES)).await?;
-            leaders.take(&mut response.partitions, key, "read")
         };
-        let fetched = leaders.retrying(fetch).await?;
+        let outcome = leaders
+            .read_log(&read, IsolationLevel::ReadUncommitted)
+            .await?;
+        let ReadOutcome::Batches {
+            fetched,
+            next_offset,
+        } = outcome
+        else {
+            return Err(leaders.no_records(&read));
+        };
         for batch in tarn_records::batches(&fetched.records) {
             let batch = batch.map_err(corrupt)?;
             batch.check_crc().map_err(corrupt)?;
@@ -121,12 +127,8 @@ pub(super) async fn read(
                     }
                 }
             }
-            offsets.start = offsets.start.max(batch.header.next_offset());
         }
-        // Compaction has removed the rest.
-        if offsets.start == reads[0].offset {
-            break;
-        }
+        offsets.start = next_offset;
     }
     Ok(())
 }

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-use tarn_client::{FetchOptions, Fetched, PerPartition, Read};
-use tarn_records::BatchHeader;
+use tarn_client::IsolationLevel::ReadCommitted;
+use tarn_client::{FetchOptions, Fetched, PerPartition, REMOTE_READ_WAIT_MS, Read};
 use tarn_types::NodeId;
 use tokio::sync::oneshot;
 
@@ -80,7 +80,8 @@ impl Reads {
         let had_room = sizes.sum::<usize>() < FETCH_BYTES as usize / 2;
         for (index, mut waiter) in taken.into_iter().enumerate() {
             let found = response.remove_entry(&waiter.read.key);
-            let is_short = matches!(&found, Some((_, Ok(data))) if lacks_batch(&waiter.read, data));
+            let lacks_batch = |data: &Fetched| data.lacks_batch(waiter.read.offset, ReadCommitted);
+            let is_short = matches!(&found, Some((_, Ok(data))) if lacks_batch(data));
             if index == 0 || !is_short {
                 let _ = waiter.result.send(Ok(PerPartition::from_iter(found)));
                 continue;
@@ -93,17 +94,11 @@ impl Reads {
     }
 }
 
-/// Whether the log has a batch for this read, and the response does not.
-fn lacks_batch(read: &Read, data: &Fetched) -> bool {
-    let header = BatchHeader::parse(&data.records);
-    let has_batch = header.is_ok_and(|header| header.size() <= data.records.len());
-    !has_batch && read.offset < data.last_stable_offset
-}
-
 impl Brokers {
     /// One fetch, without a retry. Only the first read is sure to get a batch.
     pub async fn fetch_at(&self, leader: NodeId, reads: &[Read]) -> Result<PerPartition<Fetched>> {
         let options = FetchOptions {
+            max_wait_ms: REMOTE_READ_WAIT_MS,
             read_committed: true,
             ..FetchOptions::new(FETCH_BYTES)
         };
@@ -124,7 +119,7 @@ impl Brokers {
     }
 
     /// As [`Brokers::fetch_at`] for one partition, but it may return more than was requested.
-    pub async fn fetch_shared(&self, read: &Read) -> Result<PerPartition<Fetched>> {
+    pub(super) async fn fetch_shared(&self, read: &Read) -> Result<PerPartition<Fetched>> {
         let mut received = self.reads.add(read, self.leader(&read.key)?);
         loop {
             let mut limit = tokio::select! {

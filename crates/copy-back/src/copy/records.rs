@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_admin::overlap::overlap;
-use tarn_client::{Bound, PerPartition, Read};
+use tarn_client::{IsolationLevel, PerPartition, Read, ReadOutcome};
 use tarn_mirror_model::task::join_all;
 use tarn_records::BatchHeader;
 use tarn_types::NodeId;
@@ -35,7 +35,8 @@ pub(crate) async fn fetch(brokers: &Brokers, reads: &[Read]) -> Result<Vec<(usiz
     brokers.retrying(|| fetch_once(brokers, reads)).await
 }
 
-/// As [`fetch`], for one partition. Concurrent calls share their requests.
+/// As [`fetch`], for one partition. Concurrent calls share their requests. The result has no batch
+/// only at or above the last stable offset, and for a deleted offset.
 pub(crate) async fn read(
     brokers: &Brokers,
     key: &Key,
@@ -47,8 +48,18 @@ pub(crate) async fn read(
         offset,
         max_bytes,
     };
-    let attempt = || async { fetched(brokers, &read, brokers.fetch_shared(&read).await?).await };
-    brokers.retrying(attempt).await
+    match brokers
+        .read_log(&read, IsolationLevel::ReadCommitted)
+        .await?
+    {
+        ReadOutcome::Batches { fetched, .. } | ReadOutcome::LogEnd(fetched) => {
+            parse(brokers, &read, fetched)
+        }
+        ReadOutcome::DeletedUpTo(log_start) => Ok(Fetched {
+            deleted_to: Some(log_start),
+            ..Fetched::default()
+        }),
+    }
 }
 
 async fn fetch_once(brokers: &Brokers, reads: &[Read]) -> Result<Vec<(usize, Fetched)>> {
@@ -80,28 +91,25 @@ async fn fetched(
     read: &Read,
     mut response: PerPartition<tarn_client::Fetched>,
 ) -> Result<Fetched> {
-    let (name, partition, offset) = (brokers.name, label(&read.key), read.offset);
-    if let Some(Err(error)) = response.get(&read.key)
-        && error.code == ErrorCode::OFFSET_OUT_OF_RANGE
-    {
-        let keys = std::slice::from_ref(&read.key);
-        let log_start = brokers.list_offsets(keys, Bound::LogStart).await?[0];
-        if offset >= log_start {
-            return Err(AdminError::Differs(format!(
-                "{name} has lost records: {partition} ends before offset {offset}. Run the \
-                 command again"
-            )));
-        }
-        return Ok(Fetched {
-            deleted_to: Some(log_start),
-            ..Fetched::default()
-        });
+    match brokers.take(&mut response, &read.key, "read") {
+        // A single read finds out whether the offset was deleted or lost.
+        Err(AdminError::Rejected {
+            code: ErrorCode::OFFSET_OUT_OF_RANGE,
+            ..
+        }) => self::read(brokers, &read.key, read.offset, read.max_bytes).await,
+        data => parse(brokers, read, data?),
     }
-    let data = brokers.take(&mut response, &read.key, "read")?;
+}
+
+fn parse(brokers: &Brokers, read: &Read, data: tarn_client::Fetched) -> Result<Fetched> {
     let mut batches = batches::parse(&data.records, &data.aborted).map_err(|error| {
-        AdminError::Failed(format!("Cannot read {partition} on {name}: {error}"))
+        let partition = label(&read.key);
+        AdminError::Failed(format!(
+            "Cannot read {partition} on {}: {error}",
+            brokers.name
+        ))
     })?;
-    batches.retain(|it| it.header.next_offset() > offset);
+    batches.retain(|it| it.header.next_offset() > read.offset);
     Ok(Fetched {
         batches,
         aborted: data.aborted,

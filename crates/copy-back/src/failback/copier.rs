@@ -110,7 +110,7 @@ impl Copier<'_> {
             unread.retain(|log| log.has_more);
             match has_advanced {
                 true => retry = Retry::new(self.kafka.retry_limit),
-                false => retry.after(no_records(self.kafka, &reads[0])).await?,
+                false => retry.after(self.kafka.no_records(&reads[0])).await?,
             }
         }
         Ok(())
@@ -290,7 +290,7 @@ impl Copier<'_> {
             });
         }
         match work.is_empty() {
-            true => Err(no_records(self.tarn, &reads[0])),
+            true => Err(self.tarn.no_records(&reads[0])),
             false => Ok(work),
         }
     }
@@ -314,13 +314,4 @@ fn topics_of<T>(partitions: &BTreeMap<Key, T>) -> Vec<Str> {
     let mut topics = Vec::from_iter(partitions.keys().map(|(topic, _)| topic.clone()));
     topics.dedup();
     topics
-}
-
-fn no_records(brokers: &Brokers, read: &Read) -> AdminError {
-    AdminError::Retriable(format!(
-        "{} returned no records of {} at offset {}",
-        brokers.name,
-        label(&read.key),
-        read.offset
-    ))
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result, Retry, label};
-use tarn_client::{FetchOptions, Read};
+use tarn_client::{IsolationLevel, Read, ReadOutcome};
 use tarn_records::{Record, RecordsError};
 
 use crate::copy::batches::{self, Batch};
@@ -117,26 +117,21 @@ pub(super) struct Uncommitted {
 
 impl Uncommitted {
     pub(super) async fn read(brokers: &Brokers, key: &Key, offset: i64) -> Result<Uncommitted> {
-        let reads = [Read {
+        let read = Read {
             key: key.clone(),
             offset,
             max_bytes: FETCH_BYTES,
-        }];
-        let attempt = || async {
-            let leader = brokers.cluster.broker(brokers.leader(key)?).await?;
-            let mut response = leader.fetch(&reads, FetchOptions::new(FETCH_BYTES)).await?;
-            brokers.check(response.code.0, None, || "fetch".into())?;
-            let data = brokers.take(&mut response.partitions, key, "read")?;
-            let batches =
-                batches::parse(&data.records, &[]).map_err(|error| unreadable(key, error))?;
-            if batches.is_empty() && offset < data.high_watermark {
-                return Err(brokers.omitted(key));
-            }
-            Ok(Uncommitted {
-                batches,
-                high_watermark: data.high_watermark,
-            })
         };
-        brokers.retrying(attempt).await
+        let outcome = brokers
+            .read_log(&read, IsolationLevel::ReadUncommitted)
+            .await?;
+        let (ReadOutcome::Batches { fetched, .. } | ReadOutcome::LogEnd(fetched)) = outcome else {
+            return Err(brokers.no_records(&read));
+        };
+        let batches = batches::parse(&fetched.records, &[]);
+        Ok(Uncommitted {
+            batches: batches.map_err(|error| unreadable(key, error))?,
+            high_watermark: fetched.high_watermark,
+        })
     }
 }

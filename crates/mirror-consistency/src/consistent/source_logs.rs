@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_client::{
-    Bound, FetchOptions, Handle, LeaderView, MetadataTopics, PartitionKey, PerPartition, Read,
+    Bound, FetchOptions, FetchSize, Handle, LeaderView, MetadataTopics, PartitionKey, PerPartition,
+    Read,
 };
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::task::join_all;
@@ -30,7 +31,11 @@ const READ_ONLY_METADATA: VersionRange = VersionRange::new(10..=i16::MAX);
 const LISTING_VALID_PER_PARTITION: Duration = Duration::from_millis(1);
 const LISTING_VALID_MAX: Duration = Duration::from_secs(30);
 /// The size of a Fetch response adapts to the link within these bounds.
-const FETCH_BYTES: (i32, i32) = (16 << 10, 4 << 20);
+const FETCH_SIZE: FetchSize = FetchSize {
+    bytes: 512 << 10,
+    bytes_min: 16 << 10,
+    ..FetchSize::up_to(4 << 20)
+};
 const NAMES_PER_REQUEST: usize = 1_000;
 const PARTITIONS_MAX: usize = 100_000;
 
@@ -105,7 +110,7 @@ pub(super) struct SourceLogs {
     listing_valid_until: Instant,
     /// When [`SourceLogs::all_topics`] may ask again.
     next_listing: Instant,
-    fetch_bytes: i32,
+    fetch_size: FetchSize,
     /// Rotates the partitions of a Fetch, so that all get a share of the response.
     turn: usize,
 }
@@ -118,7 +123,7 @@ impl SourceLogs {
             topics: HashMap::new(),
             listing_valid_until: Instant::now(),
             next_listing: Instant::now(),
-            fetch_bytes: FETCH_BYTES.1 / 8,
+            fetch_size: FETCH_SIZE,
             turn: 0,
         }
     }
@@ -370,11 +375,11 @@ impl SourceLogs {
             led.entry(leader).or_default().push(Read {
                 key: (topic, partition),
                 offset,
-                max_bytes: self.fetch_bytes,
+                max_bytes: self.fetch_size.bytes,
             });
         }
         let began = Instant::now();
-        let options = FetchOptions::new(self.fetch_bytes);
+        let options = FetchOptions::new(self.fetch_size.bytes);
         let calls = Vec::from_iter(led.into_iter().map(|(node, reads)| {
             self.at(node, move |broker| async move {
                 broker.fetch(&reads, options).await
@@ -382,10 +387,10 @@ impl SourceLogs {
         }));
         let responses = join_all(calls).await;
         let is_throttled = responses.iter().flatten().any(|it| it.throttle_ms > 0);
-        self.fetch_bytes = match is_throttled || began.elapsed() > REQUEST_LIMIT / 2 {
-            true => (self.fetch_bytes / 4).max(FETCH_BYTES.0),
-            false => (self.fetch_bytes * 2).min(FETCH_BYTES.1),
-        };
+        match is_throttled || began.elapsed() > REQUEST_LIMIT / 2 {
+            true => self.fetch_size.shrink(),
+            false => self.fetch_size.grow(),
+        }
         let partitions = responses.into_iter().flatten().flat_map(|it| it.partitions);
         let fetched = partitions.map(|((topic, partition), result)| {
             let code = result

@@ -3,9 +3,12 @@
 
 use std::time::Duration;
 
-use tarn_client::{Bound, Cluster, Connection, FetchOptions, Fetched, Handle, PartitionKey, Read};
+use tarn_client::{
+    Bound, Cluster, Connection, FetchSize, Fetched, Handle, IsolationLevel, LogReader,
+    PartitionKey, ReadError, ReadOutcome,
+};
 use tarn_mirror_model::task::join_all;
-use tarn_mirror_source::source::{REMOTE_READ_WAIT_MS, throttled};
+use tarn_mirror_source::source::throttled;
 use tarn_records::{BatchHeader, BatchView};
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
@@ -16,37 +19,46 @@ use tokio::time::timeout;
 use super::problem::{Problem, Result};
 
 /// The first fetch shares its connection with other partitions.
-const FIRST_FETCH_BYTES: i32 = 64 << 10;
-const FETCH_BYTES_MAX: i32 = 1 << 20;
+const FETCH_SIZE: FetchSize = FetchSize {
+    bytes: 64 << 10,
+    growth: 4,
+    ..FetchSize::up_to(1 << 20)
+};
 const COORDINATOR_WAIT: Duration = Duration::from_secs(2);
-const THROTTLE_MS_MAX: i32 = 30_000;
-/// Responses in a row that may lack a batch, because of a quota or remote storage.
-const EMPTY_RESPONSES_MAX: usize = 8;
+/// Retries after a response that lacks a batch, because of a quota or remote storage.
+const RETRIES_MAX: u32 = 7;
 
 pub(super) struct Reader {
     cluster: Cluster,
     key: PartitionKey,
     leader: NodeId,
-    leader_epoch: i32,
     shared: Handle,
     /// For a long tail: over a distant link, each connection adds throughput.
     dedicated: Option<Connection>,
     fetches: u64,
-    fetch_bytes: i32,
+    committed: LogReader,
+    single_batches: LogReader,
 }
 
 impl Reader {
     pub(super) async fn open(cluster: &Cluster, key: PartitionKey, leader: NodeId) -> Result<Self> {
         let shared = cluster.broker(leader).await?;
+        let leader_epoch = shared.leader_epoch(&key.0, key.1).0;
+        let log_reader = |isolation, size| {
+            let mut reader = LogReader::new(key.clone(), isolation, size);
+            reader.leader_epoch = leader_epoch;
+            reader.retries_max = RETRIES_MAX;
+            reader
+        };
         Ok(Reader {
             cluster: cluster.clone(),
             leader,
-            leader_epoch: shared.leader_epoch(&key.0, key.1).0,
+            committed: log_reader(IsolationLevel::ReadCommitted, FETCH_SIZE),
+            single_batches: log_reader(IsolationLevel::ReadUncommitted, FetchSize::fixed(1)),
             key,
             shared,
             dedicated: None,
             fetches: 0,
-            fetch_bytes: FIRST_FETCH_BYTES,
         })
     }
 
@@ -77,7 +89,7 @@ impl Reader {
 
     /// The batch that contains `offset`, which is below the high watermark, or the next one.
     pub(super) async fn batch_from(&mut self, offset: i64) -> Result<BatchHeader> {
-        let fetched = self.fetch(offset, FetchOptions::new(1)).await?;
+        let fetched = self.fetch(offset, IsolationLevel::ReadUncommitted).await?;
         Ok(BatchView::first(&fetched.records)?.header)
     }
 
@@ -93,46 +105,33 @@ impl Reader {
             // The source may limit connections.
             self.dedicated = open.await.ok();
         }
-        let options = FetchOptions {
-            read_committed: true,
-            ..FetchOptions::new(FETCH_BYTES_MAX)
-        };
-        let fetched = self.fetch(offset, options).await?;
-        self.fetch_bytes = (self.fetch_bytes * 4).min(FETCH_BYTES_MAX);
-        Ok(fetched)
+        self.fetch(offset, IsolationLevel::ReadCommitted).await
     }
 
-    async fn fetch(&mut self, offset: i64, mut options: FetchOptions) -> Result<Fetched> {
-        options.leader_epoch = self.leader_epoch;
-        options.max_wait_ms = REMOTE_READ_WAIT_MS;
-        let mut throttle_ms = 0;
-        for _ in 0..EMPTY_RESPONSES_MAX {
-            let reads = [Read {
-                key: self.key.clone(),
-                offset,
-                max_bytes: self.fetch_bytes.min(options.max_bytes),
-            }];
-            let mut response = match &mut self.dedicated {
-                Some(connection) => connection.fetch(&reads, options).await?,
-                None => self.shared.fetch(&reads, options).await?,
-            };
-            if !response.code.is_none() {
-                return Err(response.code.into());
+    async fn fetch(&mut self, offset: i64, isolation: IsolationLevel) -> Result<Fetched> {
+        let reader = match isolation {
+            IsolationLevel::ReadCommitted => &mut self.committed,
+            IsolationLevel::ReadUncommitted => &mut self.single_batches,
+        };
+        let result = match &mut self.dedicated {
+            Some(connection) => reader.read(connection, offset).await?,
+            None => reader.read(&mut self.shared, offset).await?,
+        };
+        Err(match result {
+            Ok(ReadOutcome::Batches { fetched, .. }) => return Ok(fetched),
+            Err(ReadError::NoBatch { throttle_ms }) if throttle_ms > 0 => {
+                Problem::retriable(throttled(throttle_ms))
             }
-            throttle_ms = response.throttle_ms.min(THROTTLE_MS_MAX);
-            if throttle_ms > 0 {
-                tokio::time::sleep(Duration::from_millis(throttle_ms as u64)).await;
+            Ok(ReadOutcome::LogEnd(_)) | Err(ReadError::NoBatch { .. }) => {
+                Problem::retriable(format!("the source returns no batch at offset {offset}"))
             }
-            match response.partitions.remove(&self.key) {
-                Some(Err(error)) => return Err(error.code.into()),
-                Some(Ok(fetched)) if !fetched.records.is_empty() => return Ok(fetched),
-                // A quota withholds a response that is too large.
-                _ => self.fetch_bytes = (self.fetch_bytes / 8).max(1),
+            // The next attempt lists the log start offset, and reports what was deleted.
+            Ok(ReadOutcome::DeletedUpTo(_)) | Err(ReadError::BeyondLogEnd) => {
+                ErrorCode::OFFSET_OUT_OF_RANGE.into()
             }
-        }
-        Err(Problem::retriable(match throttle_ms {
-            1.. => throttled(throttle_ms),
-            _ => format!("the source returns no batch at offset {offset}"),
-        }))
+            Err(ReadError::RequestRejected(code)) => code.into(),
+            Err(ReadError::PartitionRejected(error)) => error.code.into(),
+            Err(ReadError::Malformed(error, _)) => error.into(),
+        })
     }
 }

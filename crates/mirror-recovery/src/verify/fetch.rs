@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_client::{
-    ClientError, Connection, FETCH_VERSIONS, FetchOptions, Handle, RateLimiter, Read, fetch_request,
+    ClientError, Connection, FETCH_VERSIONS, FetchOptions, FetchSize, Handle, REMOTE_READ_WAIT_MS,
+    RateLimiter, Read, THROTTLE_MS_MAX, fetch_request,
 };
 use tarn_fetch::Chunk;
-use tarn_mirror_source::source::{REMOTE_READ_WAIT_MS, source_error};
+use tarn_mirror_source::source::source_error;
 use tarn_records::BatchView;
 use tarn_wire::fetch_stream::{FetchEvent, FetchLimits};
 use tarn_wire::messages::FetchRequest;
@@ -28,8 +29,6 @@ const FETCHES_PER_SECOND: i64 = 8;
 const RATE_WINDOW: Duration = Duration::from_secs(1);
 /// A lower rate is left to one connection.
 const PARALLEL_RATE_MIN: f64 = 5e6;
-/// The longest pause that a quota of the source can ask for.
-const THROTTLE_MS_MAX: i32 = 30_000;
 
 /// What came for one partition.
 pub(super) struct Answer {
@@ -149,7 +148,7 @@ impl Rate {
 /// Sends the Fetches of one pass to one broker.
 pub(super) struct Fetcher {
     pub(super) rate: Rate,
-    bytes_max: i32,
+    size: FetchSize,
     /// The end of the broker's throttle time.
     not_before: Instant,
 }
@@ -158,14 +157,14 @@ impl Fetcher {
     pub(super) fn new(rate: Rate) -> Fetcher {
         Fetcher {
             rate,
-            bytes_max: FETCH_BYTES_MAX,
+            size: FetchSize::up_to(FETCH_BYTES_MAX),
             not_before: Instant::now(),
         }
     }
 
     /// Whether the rate and the source's quota leave room for more connections.
     pub(super) fn may_go_faster(&self) -> bool {
-        self.rate.bytes_per_second() >= PARALLEL_RATE_MIN && self.bytes_max == FETCH_BYTES_MAX
+        self.rate.bytes_per_second() >= PARALLEL_RATE_MIN && self.size.bytes == FETCH_BYTES_MAX
     }
 
     /// After an error neither the connection nor the answers are of use.
@@ -183,7 +182,7 @@ impl Fetcher {
         let allowed = self.rate.bytes_per_second() as i64 / FETCHES_PER_SECOND;
         let options = FetchOptions {
             max_wait_ms: REMOTE_READ_WAIT_MS,
-            ..FetchOptions::new(allowed.clamp(1, self.bytes_max.into()) as i32)
+            ..FetchOptions::new(allowed.clamp(1, self.size.bytes.into()) as i32)
         };
         let request = leader.fence_fetch(fetch_request(&wanted, options));
         for wanted in wanted {
@@ -211,11 +210,13 @@ impl Fetcher {
             .await
             .map_err(text)?;
         into.receive(connection).await?;
-        // A quota refuses an answer as a whole, so a smaller one gets through sooner.
-        self.bytes_max = match into.throttle_ms {
-            0 => (self.bytes_max * 2).min(FETCH_BYTES_MAX),
-            _ => (request.max_bytes / 8).max(1),
-        };
+        if into.throttle_ms > 0 {
+            // The rate may have limited the request to less than the current size.
+            self.size.bytes = request.max_bytes;
+            self.size.shrink();
+        } else {
+            self.size.grow();
+        }
         self.rate.record(into.buffer.len(), sent);
         self.not_before = sent + Duration::from_millis(into.throttle_ms as u64);
         Ok(())

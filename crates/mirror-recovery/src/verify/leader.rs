@@ -6,11 +6,10 @@ use std::mem::take;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_client::{Connection, Handle};
+use tarn_client::{Connection, Handle, REMOTE_READ_WAIT_MS};
 use tarn_fetch::{ConnectionPool, LogBounds, RangeKey, RangeRead, RangeReader};
 use tarn_mirror_model::config::SourceSettings;
-use tarn_mirror_source::source::{PARALLEL_BYTES_MIN, REMOTE_READ_WAIT_MS};
-use tarn_mirror_source::source::{SourceClient, list_bounds};
+use tarn_mirror_source::source::{PARALLEL_BYTES_MIN, SourceClient, list_bounds};
 use tarn_types::NodeId;
 use tarn_wire::messages::VerifyMirrorResponse;
 use tokio::time::Instant;

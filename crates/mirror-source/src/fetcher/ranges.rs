@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use tarn_client::REMOTE_READ_WAIT_MS;
 use tarn_fetch::{
     Chunk, ConnectionPool, FetchedPartition, PoolLimit, Predecessor, RangeEnd, RangeKey,
     RangeOptions, RangeRead, RangeReader, Requested,
@@ -26,7 +27,6 @@ use super::mirror::MirrorPlane;
 use super::partition_response::{PartitionResponse, RequestedFrom};
 use super::partition_state::{PartitionFetchState, last_epoch};
 use super::proof::local_header;
-use crate::source::REMOTE_READ_WAIT_MS;
 
 /// One connection can carry a lower rate, and a fetcher keeps to it more evenly.
 const THROTTLED_RATE_MIN: i64 = 1 << 20;

@@ -10,7 +10,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tarn_client::Handle;
+use tarn_client::{Handle, REMOTE_READ_WAIT_MS};
 use tarn_fetch::{fetch_name, push_partition};
 use tarn_log::PartitionLog;
 use tarn_records::BatchHeader;
@@ -35,9 +35,6 @@ const BYTES_MAX: usize = 4 << 20;
 const GUESS_BYTES: usize = 16 << 10;
 /// Fetches spent on finding a record that both cleaners have kept.
 const SEARCH_ROUNDS_MAX: usize = 8;
-/// `max_wait_ms` of a Fetch with `min_bytes` 0. It delays no local read, but a broker may use it as
-/// the time limit for reading remote storage.
-pub const REMOTE_READ_WAIT_MS: i32 = 2_000;
 /// Bytes read at once when looking for a local batch.
 const SCAN_BYTES: u64 = 256 << 10;
 /// Versions of Fetch that name topics by name, and by id.

@@ -6,29 +6,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_client::{Connection, FetchOptions, Read};
+use tarn_client::{
+    Connection, FetchSize, IsolationLevel, LogReader, REMOTE_READ_WAIT_MS, ReadError, ReadOutcome,
+};
 use tarn_fetch::{ConnectionPool, Predecessor, RangeRead, RangeReader};
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_types::{BoxFuture, LeaderEpoch};
+use tarn_wire::ErrorCode;
 use tarn_wire::messages::ApiVersionsRequest;
 use tokio::time::Instant;
 
-use super::{REMOTE_READ_WAIT_MS, SourceClient, source_error};
+use super::{SourceClient, source_error};
 use crate::seam::{PartitionAssignment, Source, SourceError, SourceLog, TopicAnswer};
 
 /// A verification or repair of less data is not worth extra connections.
 pub const PARALLEL_BYTES_MIN: u64 = 4 << 20;
-const FETCH_BYTES_MAX: i32 = 4 << 20;
-const THROTTLE_MS_MAX: i32 = 30_000;
+const FETCH_SIZE: FetchSize = FetchSize::up_to(4 << 20);
 /// How often the dedicated connection is used during ranges, so that the source keeps it open.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 pub(crate) struct SourceReader {
     connection: Connection,
     partition: MirrorPartition,
-    leader_epoch: i32,
-    fetch_bytes: i32,
+    log: LogReader,
     pool: ConnectionPool,
     ranges: Option<Ranges>,
 }
@@ -66,13 +67,14 @@ impl SourceReader {
         let connection = cluster
             .open_dedicated(found.leader, client_id, timeout)
             .await;
+        let key = (partition.topic.clone(), partition.partition);
+        let mut log = LogReader::new(key, IsolationLevel::ReadUncommitted, FETCH_SIZE);
+        let leader_epoch = client.fencing_epoch(found.leader_epoch.unwrap_or_default());
+        log.leader_epoch = leader_epoch.0;
         Ok(SourceReader {
             connection: connection.map_err(|e| source_error(&e))?,
             partition,
-            leader_epoch: client
-                .fencing_epoch(found.leader_epoch.unwrap_or_default())
-                .0,
-            fetch_bytes: FETCH_BYTES_MAX,
+            log,
             pool: client.pool(found.leader, settings),
             ranges: None,
         })
@@ -122,7 +124,7 @@ impl SourceReader {
         let MirrorPartition {
             topic, partition, ..
         } = self.partition.clone();
-        let epoch = LeaderEpoch(self.leader_epoch);
+        let epoch = LeaderEpoch(self.log.leader_epoch);
         let mut read = RangeRead::new(topic, partition, epoch, next_offset..end);
         read.predecessor = Predecessor::Epoch(LeaderEpoch(last.leader_epoch));
         let mut reader = RangeReader::new(self.pool.clone());
@@ -144,36 +146,20 @@ impl SourceReader {
     }
 
     async fn fetch(&mut self, offset: i64) -> Result<Bytes, SourceError> {
-        let key = (self.partition.topic.clone(), self.partition.partition);
-        let reads = [Read {
-            key: key.clone(),
-            offset,
-            max_bytes: self.fetch_bytes,
-        }];
-        let options = FetchOptions {
-            max_wait_ms: REMOTE_READ_WAIT_MS,
-            leader_epoch: self.leader_epoch,
-            ..FetchOptions::new(self.fetch_bytes)
+        let result = self.log.read(&mut self.connection, offset).await;
+        let code = match result.map_err(|e| source_error(&e))? {
+            Ok(ReadOutcome::Batches { fetched, .. }) => return Ok(fetched.records),
+            // The repair reports a malformed batch as it does for a replica.
+            Err(ReadError::Malformed(_, records)) => return Ok(records),
+            // The repair waits for a limited time, and checks meanwhile that it is still needed.
+            Ok(ReadOutcome::LogEnd(_)) | Err(ReadError::NoBatch { .. }) => return Ok(Bytes::new()),
+            Ok(ReadOutcome::DeletedUpTo(_)) | Err(ReadError::BeyondLogEnd) => {
+                ErrorCode::OFFSET_OUT_OF_RANGE
+            }
+            Err(ReadError::RequestRejected(code)) => code,
+            Err(ReadError::PartitionRejected(error)) => error.code,
         };
-        let response = self.connection.fetch(&reads, options).await;
-        let mut response = response.map_err(|e| source_error(&e))?;
-        let batches = match response.partitions.remove(&key) {
-            Some(result) => result.map(|data| data.records).map_err(|error| error.code),
-            None if response.code.is_none() => Ok(Bytes::new()),
-            None => Err(response.code),
-        };
-        let batches =
-            batches.map_err(|code| other(format!("the source rejected Fetch: {}", code.name())))?;
-        // A quota withholds a response that is too large.
-        self.fetch_bytes = match batches.is_empty() {
-            true => (self.fetch_bytes / 8).max(1),
-            false => (self.fetch_bytes * 2).min(FETCH_BYTES_MAX),
-        };
-        if response.throttle_ms > 0 {
-            let throttle_ms = response.throttle_ms.min(THROTTLE_MS_MAX);
-            tokio::time::sleep(Duration::from_millis(throttle_ms as u64)).await;
-        }
-        Ok(batches)
+        Err(other(format!("the source rejected Fetch: {}", code.name())))
     }
 }
 
