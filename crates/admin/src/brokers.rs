@@ -11,12 +11,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tarn_client::operations::{ResourceError, ResourceResult};
 use tarn_client::{
     Backoff, Bound, Cluster, CoordinatorKind, Handle, MetadataTopics, PartitionError, PartitionKey,
     PerPartition, text_cut,
 };
 use tarn_types::NodeId;
-use tarn_wire::{ErrorCode, Request, Str, Uuid};
+use tarn_wire::{ErrorCode, Str, Uuid};
 
 pub use self::groups::{Group, Offsets};
 pub use self::transactions::OPEN_TRANSACTION_REMEDY;
@@ -144,6 +145,25 @@ impl Brokers {
         Err(self.rejected(&PartitionError { code, message }, &what()))
     }
 
+    /// As [`Brokers::check`], for the result of one resource.
+    pub fn accepted<T>(&self, result: ResourceResult<T>, what: &str) -> Result<T> {
+        result.map_err(|error| match error {
+            ResourceError::Rejected { code, message } => {
+                let message = message.map(|text| text_cut(&text).into());
+                self.rejected(&PartitionError { code, message }, what)
+            }
+            ResourceError::Omitted => {
+                AdminError::Retriable(format!("Cannot {what} on {}: {error}", self.name))
+            }
+        })
+    }
+
+    /// The error for `code`, with the meaning of the code in place of the broker's message.
+    pub fn rejected_with(&self, code: ErrorCode, what: &str) -> AdminError {
+        let message = None;
+        self.rejected(&PartitionError { code, message }, what)
+    }
+
     fn rejected(&self, error: &PartitionError, what: &str) -> AdminError {
         let (cluster, code) = (self.name, error.code);
         AdminError::Rejected {
@@ -221,11 +241,6 @@ impl Brokers {
             topics.insert(name, info);
         }
         Ok(topics)
-    }
-
-    /// Sends a request to the controller, without a retry.
-    pub async fn call_controller<R: Request>(&self, request: &R) -> Result<R::Response> {
-        Ok(self.cluster.controller().await?.call(request).await?)
     }
 
     pub(crate) async fn coordinator(&self, group: &Str) -> Result<Handle> {

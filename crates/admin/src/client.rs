@@ -9,9 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tarn_client::operations::{
+    ConfigOperation, ConfigQuery, DescribedConfig, ResourceError, ResourceResult, Route,
+    alter_configs, describe_resource,
+};
 use tarn_client::{
     ClientError, Cluster, ClusterOptions, ConnectionOptions, Handle, HostPort, MetadataTopics,
 };
+use tarn_metadata::ResourceType;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::older_peers;
 use tarn_security::ClientSecurity;
@@ -31,10 +36,6 @@ use crate::events::Events;
 use crate::topics::{Selection, Topics};
 use crate::units::without_unit;
 
-/// Config resource type of mirrors.
-const MIRROR_RESOURCE: i8 = 64;
-/// Config resource type of brokers.
-const BROKER_RESOURCE: i8 = 4;
 /// How long the response to one request may take.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(60);
 /// How long it may take to connect to one broker.
@@ -142,15 +143,12 @@ async fn call_on<R: Request>(handle: &Handle, request: &R) -> Result<R::Response
     decode(call_raw(handle, request).await?)
 }
 
-/// One key in a response to DescribeConfigs.
-type Config = m::describe_configs_response::DescribeConfigsResourceResult;
+impl Route for Admin {
+    type Error = AdminError;
 
-/// Whether DescribeConfigs of a mirror also gives the keys that have their default. Only a Tarn
-/// knows this field.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum MirrorDefaults {
-    Include,
-    Omit,
+    async fn send<R: Request>(&self, request: &R) -> Result<R::Response, AdminError> {
+        self.call(request).await
+    }
 }
 
 impl Admin {
@@ -369,46 +367,31 @@ impl Admin {
         changes: Vec<ConfigChange>,
         dry_run: bool,
     ) -> Result<(), AdminError> {
-        use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-        let configs = changes.into_iter().map(|change| {
-            let (name, config_operation, value) = match change {
-                ConfigChange::Set(name, value) => {
-                    let value = without_unit(&name, &value);
-                    (name, 0, Some(value))
-                }
-                ConfigChange::Unset(name) => (name, 1, None),
-                ConfigChange::Subtract(name, value) => (name, 3, Some(value)),
-            };
-            AlterableConfig {
-                name: name.into(),
-                config_operation,
-                value: value.map(Str::from),
-                ..Default::default()
+        let configs = changes.into_iter().map(|change| match change {
+            ConfigChange::Set(name, value) => {
+                let value = without_unit(&name, &value);
+                ConfigOperation::Set.on(name.into(), Some(value.into()))
+            }
+            ConfigChange::Unset(name) => ConfigOperation::Delete.on(name.into(), None),
+            ConfigChange::Subtract(name, value) => {
+                ConfigOperation::Subtract.on(name.into(), Some(value.into()))
             }
         });
-        let resource = AlterConfigsResource {
-            resource_type: MIRROR_RESOURCE,
-            resource_name: mirror.into(),
-            configs: configs.collect(),
-            ..Default::default()
-        };
-        let request = m::IncrementalAlterConfigsRequest {
-            resources: vec![resource],
-            validate_only: dry_run,
-            ..Default::default()
-        };
-        for result in self.call(&request).await?.responses {
-            self.check_mirror(mirror, result.error_code, result.error_message.as_ref())?;
+        let changes = [(mirror.into(), configs.collect())];
+        for (_, result) in alter_configs(self, ResourceType::MIRROR, &changes, dry_run).await? {
+            if let Err(ResourceError::Rejected { code, message }) = &result {
+                self.check_mirror(mirror, code.0, message.as_ref())?;
+            }
+            self.accepted(result, mirror)?;
         }
         Ok(())
     }
 
     /// The keys that are set for the mirror, without values that the cluster does not disclose.
     pub async fn mirror_config(&self, mirror: &str) -> Result<Vec<(String, String)>, AdminError> {
-        let configs = self
-            .configs(MIRROR_RESOURCE, mirror, None, MirrorDefaults::Omit)
-            .await?;
-        let pair = |c: Config| Some((c.name.to_string(), c.value?.to_string()));
+        let query = ConfigQuery::all(ResourceType::MIRROR);
+        let configs = self.configs(&query, mirror).await?;
+        let pair = |c: DescribedConfig| Some((c.name.to_string(), c.value?.to_string()));
         Ok(configs.into_iter().filter_map(pair).collect())
     }
 
@@ -418,11 +401,9 @@ impl Admin {
         mirror: &str,
         keys: &[&str],
     ) -> Result<MirrorConfig, AdminError> {
-        let keys = Some(keys.iter().copied().map(Str::from).collect());
-        let configs = self
-            .configs(MIRROR_RESOURCE, mirror, keys, MirrorDefaults::Omit)
-            .await?;
-        let pair = |config: Config| Some((config.name.to_string(), config.value?));
+        let query = ConfigQuery::of_keys(ResourceType::MIRROR, keys);
+        let configs = self.configs(&query, mirror).await?;
+        let pair = |config: DescribedConfig| Some((config.name.to_string(), config.value?));
         Ok(MirrorConfig::new(configs.into_iter().filter_map(pair)))
     }
 
@@ -443,10 +424,10 @@ impl Admin {
         mirror: &str,
         key: &str,
     ) -> Result<Option<Str>, AdminError> {
-        let keys = Some(vec![key.into()]);
-        let request = configs_request(MIRROR_RESOURCE, mirror, keys, MirrorDefaults::Omit);
-        let response = self.cluster.call_broker(broker, &request).await?;
-        let mut configs = self.config_entries(response)?.into_iter();
+        let query = ConfigQuery::of_keys(ResourceType::MIRROR, &[key]);
+        let broker = self.cluster.broker(broker).await?;
+        let result = describe_resource(&broker, &query, mirror).await?;
+        let mut configs = self.accepted(result, mirror)?.into_iter();
         Ok(configs.find(|it| it.name == key).and_then(|it| it.value))
     }
 
@@ -455,10 +436,12 @@ impl Admin {
     pub async fn config_rows(&self, mirror: &str) -> Result<Vec<ConfigRow>, AdminError> {
         /// `config_source` of a default.
         const DEFAULT: i8 = 5;
-        let configs = self
-            .configs(MIRROR_RESOURCE, mirror, None, MirrorDefaults::Include)
-            .await?;
-        let row = |c: Config| ConfigRow {
+        let query = ConfigQuery {
+            include_mirror_defaults: true,
+            ..ConfigQuery::all(ResourceType::MIRROR)
+        };
+        let configs = self.configs(&query, mirror).await?;
+        let row = |c: DescribedConfig| ConfigRow {
             mirror: mirror.to_owned(),
             key: c.name.to_string(),
             value: c.value.map(|v| v.to_string()),
@@ -470,28 +453,25 @@ impl Admin {
         Ok(rows)
     }
 
-    /// DescribeConfigs of one resource; `keys`: only these, `None` for all.
+    /// DescribeConfigs of one resource.
     async fn configs(
         &self,
-        resource_type: i8,
+        query: &ConfigQuery,
         name: &str,
-        keys: Option<Vec<Str>>,
-        defaults: MirrorDefaults,
-    ) -> Result<Vec<Config>, AdminError> {
-        let request = configs_request(resource_type, name, keys, defaults);
-        self.config_entries(self.call(&request).await?)
+    ) -> Result<Vec<DescribedConfig>, AdminError> {
+        self.accepted(describe_resource(self, query, name).await?, name)
     }
 
-    fn config_entries(
-        &self,
-        response: m::DescribeConfigsResponse,
-    ) -> Result<Vec<Config>, AdminError> {
-        let mut configs = Vec::new();
-        for result in response.results {
-            self.check(result.error_code, result.error_message.as_ref())?;
-            configs.extend(result.configs);
-        }
-        Ok(configs)
+    /// As [`Admin::check`], for the result of the resource `name`.
+    fn accepted<T>(&self, result: ResourceResult<T>, name: &str) -> Result<T, AdminError> {
+        result.map_err(|error| match error {
+            ResourceError::Rejected { code, message } => {
+                error_codes::rejection(self.revision(), code.0, message.as_ref())
+            }
+            ResourceError::Omitted => {
+                AdminError::Retriable(format!("The response has no result for '{name}'"))
+            }
+        })
     }
 
     /// `mirror.failed.retry.max.attempts` of the first broker.
@@ -500,15 +480,8 @@ impl Admin {
         let Some(broker) = self.cluster.view().brokers.keys().next().copied() else {
             return RETRY_ATTEMPTS_MAX_DEFAULT;
         };
-        let keys = Some(vec![KEY.into()]);
-        let found = self
-            .configs(
-                BROKER_RESOURCE,
-                &broker.to_string(),
-                keys,
-                MirrorDefaults::Omit,
-            )
-            .await;
+        let query = ConfigQuery::of_keys(ResourceType::BROKER, &[KEY]);
+        let found = self.configs(&query, &broker.to_string()).await;
         found
             .ok()
             .and_then(|list| {
@@ -699,25 +672,6 @@ impl Admin {
             }
         }
         Ok(rows)
-    }
-}
-
-fn configs_request(
-    resource_type: i8,
-    name: &str,
-    keys: Option<Vec<Str>>,
-    defaults: MirrorDefaults,
-) -> m::DescribeConfigsRequest {
-    let resource = m::describe_configs_request::DescribeConfigsResource {
-        resource_type,
-        resource_name: name.into(),
-        configuration_keys: keys,
-        ..Default::default()
-    };
-    m::DescribeConfigsRequest {
-        resources: vec![resource],
-        include_mirror_defaults: defaults == MirrorDefaults::Include,
-        ..Default::default()
     }
 }
 

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tarn_client::operations::{self, CreateOptions, ResourceError, new_topic};
 use tarn_client::{Cluster, HostPort, MetadataTopics};
 use tarn_security::{ClientSecurity, LoginRules, Properties};
 use tarn_wire::messages as m;
-use tarn_wire::{ProtocolRevision, Str, Uuid};
+use tarn_wire::{ErrorCode, ProtocolRevision, Str, Uuid};
 
 use crate::action::{Action, TopicChange};
 use crate::client::{self, Admin, Implementation};
@@ -20,7 +21,6 @@ const SOURCE_LIMIT: Duration = Duration::from_secs(15);
 /// Pause between creating topics and adding them, so that all brokers have learned of them; the
 /// tool of April 2026 waits as long.
 const TOPIC_CREATION_WAIT: Duration = Duration::from_secs(1);
-const TOPIC_ALREADY_EXISTS: i16 = tarn_wire::ErrorCode::TOPIC_ALREADY_EXISTS.0;
 /// What a mirror logs in with that names no mechanism.
 const DEFAULT_MECHANISM: (&str, &str) = ("sasl.mechanism", "PLAIN");
 /// Mirror key with the addresses of the source.
@@ -314,34 +314,33 @@ async fn create_topics(
     replication_factor: Option<i16>,
 ) -> Result<Vec<TopicResult>, AdminError> {
     use m::create_topics_request::{CreatableTopic, MirrorInfo};
-    let wanted = topics.iter().map(|t| CreatableTopic {
-        name: t.name.as_str().into(),
-        num_partitions: t.partitions,
-        replication_factor: replication_factor.unwrap_or(-1),
+    let replicas = replication_factor.unwrap_or(-1);
+    let wanted = Vec::from_iter(topics.iter().map(|topic| CreatableTopic {
         mirror_info: Some(MirrorInfo {
-            topic_id: t.id,
+            topic_id: topic.id,
             ..Default::default()
         }),
-        ..Default::default()
-    });
-    let response = admin
-        .call(&m::CreateTopicsRequest {
-            topics: wanted.collect(),
-            ..Default::default()
-        })
-        .await?;
-    let rejected = response
-        .topics
-        .into_iter()
-        .filter(|t| t.error_code != 0 && t.error_code != TOPIC_ALREADY_EXISTS);
-    Ok(rejected
-        .map(|t| TopicResult {
-            error: Some(error_codes::topic_text(
-                admin.revision(),
-                t.error_code,
-                t.error_message.as_ref(),
-            )),
-            topic: t.name.to_string(),
-        })
-        .collect())
+        ..new_topic(topic.name.as_str().into(), topic.partitions, replicas, &[])
+    }));
+    let mut failed = Vec::new();
+    for (topic, result) in
+        operations::create_topics(admin, wanted, CreateOptions::default()).await?
+    {
+        let error = match result {
+            Ok(_) => continue,
+            Err(ResourceError::Rejected {
+                code: ErrorCode::TOPIC_ALREADY_EXISTS,
+                ..
+            }) => continue,
+            Err(ResourceError::Rejected { code, message }) => {
+                error_codes::topic_text(admin.revision(), code.0, message.as_ref())
+            }
+            Err(error) => error.to_string(),
+        };
+        failed.push(TopicResult {
+            error: Some(error),
+            topic: topic.into(),
+        });
+    }
+    Ok(failed)
 }

@@ -5,6 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use tarn_client::Handle;
+use tarn_client::operations::{
+    ResourceError, ResourceResult, create_acls, delete_acls, describe_acls,
+};
 use tarn_security::acl::{
     ANY, Acl, AclFields, AclResourceType, MATCH, Operation, PatternType, Permission,
 };
@@ -146,34 +149,40 @@ fn named(arguments: &MirrorAclsArguments) -> Result<Vec<Acl>, CliError> {
 pub(crate) fn check(code: i16, text: Option<&str>) -> Result<(), CliError> {
     match ErrorCode(code) {
         ErrorCode::NONE => Ok(()),
-        code => Err(CliError::Failed(format!(
-            "{}: {}",
-            code.name(),
-            text.unwrap_or(code.message())
-        ))),
+        code => Err(rejection(code, text)),
     }
 }
 
-fn check_count(acls: &[Acl], results: usize) -> Result<(), CliError> {
-    if results == acls.len() {
+fn rejection(code: ErrorCode, text: Option<&str>) -> CliError {
+    let text = text.unwrap_or(code.message());
+    CliError::Failed(format!("{}: {text}", code.name()))
+}
+
+fn accepted<T>(result: ResourceResult<T>) -> Result<T, CliError> {
+    result.map_err(|error| match error {
+        ResourceError::Rejected { code, message } => rejection(code, message.as_deref()),
+        ResourceError::Omitted => CliError::failed(error),
+    })
+}
+
+fn check_count<T>(results: &[ResourceResult<T>]) -> Result<(), CliError> {
+    let is_reported = |result: &&ResourceResult<T>| !matches!(result, Err(ResourceError::Omitted));
+    let reported = results.iter().filter(is_reported).count();
+    if reported == results.len() {
         return Ok(());
     }
     Err(CliError::failed(format!(
-        "the response has {results} results for {} ACLs; check with --list",
-        acls.len()
+        "the response has {reported} results for {} ACLs; check with --list",
+        results.len()
     )))
 }
 
 async fn add(broker: &Handle, acls: &[Acl]) -> Result<(), CliError> {
     crate::literals::warn_of_acls(acls);
-    let request = m::CreateAclsRequest {
-        creations: acls.iter().map(Acl::creation).collect(),
-        ..Default::default()
-    };
-    let answer = broker.call(&request).await.map_err(CliError::failed)?;
-    check_count(acls, answer.results.len())?;
-    for (acl, result) in acls.iter().zip(answer.results) {
-        check(result.error_code, result.error_message.as_deref())?;
+    let results = create_acls(broker, acls).await.map_err(CliError::failed)?;
+    check_count(&results)?;
+    for (acl, result) in acls.iter().zip(results) {
+        accepted(result)?;
         println!("Added {acl}");
     }
     Ok(())
@@ -181,23 +190,16 @@ async fn add(broker: &Handle, acls: &[Acl]) -> Result<(), CliError> {
 
 /// An ACL that is not there is an error: after a typing mistake the right would still be in force.
 async fn remove(broker: &Handle, acls: &[Acl]) -> Result<(), CliError> {
-    let request = m::DeleteAclsRequest {
-        filters: acls.iter().map(Acl::deletion).collect(),
-        ..Default::default()
-    };
-    let answer = broker.call(&request).await.map_err(CliError::failed)?;
-    report_removed(acls, &answer)
+    let results = delete_acls(broker, acls).await.map_err(CliError::failed)?;
+    report_removed(acls, results)
 }
 
-fn report_removed(acls: &[Acl], response: &m::DeleteAclsResponse) -> Result<(), CliError> {
-    check_count(acls, response.filter_results.len())?;
+fn report_removed(acls: &[Acl], results: Vec<ResourceResult<bool>>) -> Result<(), CliError> {
+    check_count(&results)?;
     let mut outcome = Ok(());
-    for (acl, result) in acls.iter().zip(&response.filter_results) {
-        check(result.error_code, result.error_message.as_deref())?;
-        for matched in &result.matching_acls {
-            check(matched.error_code, matched.error_message.as_deref())?;
-        }
-        if result.matching_acls.is_empty() {
+    for (acl, result) in acls.iter().zip(results) {
+        let has_existed = accepted(result)?;
+        if !has_existed {
             eprintln!("Not found, see --list: {acl}");
             outcome = Err(CliError::Partly);
         } else {
@@ -218,21 +220,15 @@ async fn list(broker: &Handle, mirror: Option<&str>) -> Result<(), CliError> {
         permission_type: ANY,
         ..Default::default()
     };
-    let answer = broker.call(&request).await.map_err(CliError::failed)?;
-    check(answer.error_code, answer.error_message.as_deref())?;
-    for pattern in &answer.resources {
-        for entry in &pattern.acls {
-            let acl = Acl::described(pattern, entry);
-            println!("{}", acl.map_err(CliError::failed)?);
-        }
+    let listed = describe_acls(broker, &request).await;
+    for acl in accepted(listed.map_err(CliError::failed)?)? {
+        println!("{}", acl.map_err(CliError::failed)?);
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use m::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
-
     use super::*;
 
     #[test]
@@ -246,18 +242,13 @@ mod tests {
             operation: Operation::Alter,
             permission: Permission::Allow,
         }];
-        let matched = |code: ErrorCode| m::DeleteAclsResponse {
-            filter_results: vec![DeleteAclsFilterResult {
-                matching_acls: vec![DeleteAclsMatchingAcl {
-                    error_code: code.0,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
+        let rejected = ResourceError::Rejected {
+            code: ErrorCode::UNKNOWN_SERVER_ERROR,
+            message: None,
         };
-        assert!(report_removed(&acls, &matched(ErrorCode::NONE)).is_ok());
-        assert!(report_removed(&acls, &matched(ErrorCode::UNKNOWN_SERVER_ERROR)).is_err());
-        assert!(report_removed(&acls, &m::DeleteAclsResponse::default()).is_err());
+        assert!(report_removed(&acls, vec![Ok(true)]).is_ok());
+        for result in [Ok(false), Err(rejected), Err(ResourceError::Omitted)] {
+            assert!(report_removed(&acls, vec![result]).is_err());
+        }
     }
 }

@@ -23,7 +23,7 @@ mod handle;
 mod inbound;
 mod leaders;
 mod lookup;
-mod operations;
+pub mod operations;
 mod race;
 mod rate_limiter;
 mod reader;

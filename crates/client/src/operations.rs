@@ -1,22 +1,40 @@
-//! Typed operations on records and offsets.
+//! Typed operations on records, offsets, configs, ACLs and topics.
 //!
-//! Each is one request to one broker. The caller chooses the broker and the retries. A failed
-//! request is a [`crate::ClientError`], and a failed partition is a [`PartitionError`] in the
-//! result. A partition that the response omits is missing from the result.
+//! The caller chooses the broker and the retries. A failed request is an error of the operation.
+//! A failed partition is a [`PartitionError`] in the result, and a partition that the response
+//! omits is missing from the result. A config resource, an ACL or a topic that has failed, or that
+//! the response omits, is a [`ResourceError`].
 
+mod acls;
 mod commits;
+mod configs;
 mod fetch;
 mod offsets;
 mod produce;
+mod resources;
 mod share_offsets;
+mod topics;
 
 use std::collections::BTreeMap;
 
 use tarn_wire::{ErrorCode, Str};
 
+pub use self::acls::{create_acls, delete_acls, describe_acls};
 pub use self::commits::{Commit, Retention};
+pub use self::configs::{
+    ConfigOperation, ConfigQuery, DescribedConfig, alter_configs, describe_configs,
+    describe_resource, set_or_delete,
+};
 pub use self::fetch::{FETCH_VERSIONS, FetchOptions, FetchResult, Fetched, Read, fetch_request};
 pub use self::offsets::Bound;
+pub use self::resources::{
+    PerResource, RESOURCES_PER_REQUEST_MAX, Repeating, ResourceError, ResourceResult, Route,
+    has_code,
+};
+pub use self::topics::{
+    CreateOptions, TOPIC_CHANGE_MS, create_partitions, create_topics, delete_topic_by_id,
+    delete_topics, new_topic,
+};
 use crate::text_cut;
 
 /// A topic and a partition.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use tarn_client::Handle;
+use tarn_client::{Handle, operations};
 use tarn_metadata::acl::{Acl, AclResourceType};
 use tarn_wire::messages as m;
 
-use super::connection::{ClusterAdmin, check};
+use super::connection::{ClusterAdmin, accepted};
 use crate::brokers::Result;
 use crate::error::AdminError;
 
@@ -21,16 +21,9 @@ async fn acls_at(broker: Handle) -> Result<BTreeSet<Acl>> {
     }
     let mut acls = BTreeSet::new();
     for request in requests {
-        let response = broker.call(&request).await?;
-        check(
-            response.error_code,
-            &response.error_message,
-            "list the ACLs",
-        )?;
-        for resource in &response.resources {
-            for entry in &resource.acls {
-                acls.insert(Acl::described(resource, entry).map_err(AdminError::failed)?);
-            }
+        let listed = operations::describe_acls(&broker, &request).await?;
+        for acl in accepted(listed, "list the ACLs")? {
+            acls.insert(acl.map_err(AdminError::failed)?);
         }
     }
     Ok(acls)
@@ -50,13 +43,10 @@ impl ClusterAdmin {
 
     /// Creates those of the ACLs that do not exist.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<()> {
-        let request = m::CreateAclsRequest {
-            creations: acls.iter().map(Acl::creation).collect(),
-            ..Default::default()
-        };
         let send = async || {
-            for (it, acl) in self.call(&request).await?.results.iter().zip(acls) {
-                check(it.error_code, &it.error_message, &format!("create {acl}"))?;
+            let results = operations::create_acls(self, acls).await?;
+            for (result, acl) in results.into_iter().zip(acls) {
+                accepted(result, &format!("create {acl}"))?;
             }
             Ok(())
         };
@@ -68,16 +58,9 @@ impl ClusterAdmin {
 
     /// Deletes exactly these ACLs.
     pub async fn delete_acls(&self, acls: &[Acl]) -> Result<()> {
-        let request = m::DeleteAclsRequest {
-            filters: acls.iter().map(Acl::deletion).collect(),
-            ..Default::default()
-        };
         let send = async || {
-            for result in self.call(&request).await?.filter_results {
-                check(result.error_code, &result.error_message, "delete an ACL")?;
-                for matched in &result.matching_acls {
-                    check(matched.error_code, &matched.error_message, "delete an ACL")?;
-                }
+            for result in operations::delete_acls(self, acls).await? {
+                accepted(result, "delete an ACL")?;
             }
             Ok(())
         };

@@ -3,19 +3,17 @@
 use std::collections::BTreeMap;
 
 use tarn_client::Handle;
-use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
-use tarn_wire::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use tarn_wire::{ErrorCode, Str, messages as m};
+use tarn_client::operations::{self, ConfigQuery, DescribedConfig, has_code, set_or_delete};
+use tarn_metadata::ResourceType;
+use tarn_wire::{ErrorCode, Str};
 
-use super::connection::{BATCH_MAX, check};
+use super::connection::{BATCH_MAX, accepted};
 use crate::brokers::Result;
 
 /// The configs of each resource, by its name. In a change, `None` unsets a config.
 pub(super) type Configs = BTreeMap<String, BTreeMap<String, Option<String>>>;
 
-pub(super) type Described = m::describe_configs_response::DescribeConfigsResourceResult;
+pub(super) type Described = DescribedConfig;
 
 /// With its number on the wire.
 #[derive(Clone, Copy)]
@@ -60,26 +58,17 @@ pub(super) async fn describe(
     names: &[&str],
     keys: Option<&[&str]>,
 ) -> Result<BTreeMap<String, Vec<Described>>> {
+    let query = ConfigQuery {
+        keys: keys.map(|keys| keys.iter().copied().map(Str::from).collect()),
+        include_synonyms: true,
+        ..ConfigQuery::all(ResourceType(resource as i8))
+    };
+    let names = Vec::from_iter(names.iter().copied().map(Str::from));
     let mut configs = BTreeMap::new();
-    for names in names.chunks(BATCH_MAX) {
-        let resources = names.iter().map(|name| DescribeConfigsResource {
-            resource_type: resource as i8,
-            resource_name: Str::from(*name),
-            configuration_keys: keys.map(|keys| keys.iter().copied().map(Str::from).collect()),
-            ..Default::default()
-        });
-        let request = m::DescribeConfigsRequest {
-            resources: resources.collect(),
-            include_synonyms: true,
-            ..Default::default()
-        };
-        for result in broker.call(&request).await?.results {
-            if result.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
-                continue;
-            }
-            let what = format!("describe the configs of {}", result.resource_name);
-            check(result.error_code, &result.error_message, &what)?;
-            configs.insert(result.resource_name.into(), result.configs);
+    for (name, result) in operations::describe_configs(broker, &query, &names).await? {
+        if !has_code(&result, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
+            let described = accepted(result, &format!("describe the configs of {name}"))?;
+            configs.insert(name.into(), described);
         }
     }
     Ok(configs)
@@ -99,33 +88,23 @@ pub(super) async fn send_changes(
     changes: &Configs,
     validate_only: bool,
 ) -> Result<()> {
-    const SET: i8 = 0;
-    const DELETE: i8 = 1;
-    let config = |(key, value): (&String, &Option<String>)| AlterableConfig {
-        name: key.into(),
-        config_operation: if value.is_some() { SET } else { DELETE },
-        value: value.as_ref().map(Str::from),
-        ..Default::default()
-    };
-    for changes in Vec::from_iter(changes).chunks(BATCH_MAX) {
-        let resources = changes.iter().map(|(name, configs)| AlterConfigsResource {
-            resource_type: resource as i8,
-            resource_name: Str::from(*name),
-            configs: configs.iter().map(config).collect(),
-            ..Default::default()
-        });
-        let request = m::IncrementalAlterConfigsRequest {
-            validate_only,
-            resources: resources.collect(),
-            ..Default::default()
-        };
-        for result in broker.call(&request).await?.responses {
-            let what = match (resource, result.resource_name.as_str()) {
+    let mut resources = Vec::new();
+    for (name, configs) in changes {
+        let configs = configs.iter();
+        let configs =
+            configs.map(|(key, value)| set_or_delete(key.into(), value.as_ref().map(Str::from)));
+        resources.push((Str::from(name), configs.collect()));
+    }
+    let resource_type = ResourceType(resource as i8);
+    for batch in resources.chunks(BATCH_MAX) {
+        let results = operations::alter_configs(broker, resource_type, batch, validate_only);
+        for (name, result) in results.await? {
+            let what = match (resource, name.as_str()) {
                 (Resource::Topic, name) => format!("alter the configs of {name}"),
                 (Resource::Broker, "") => "alter the configs of all brokers".to_owned(),
                 (Resource::Broker, id) => format!("alter the configs of broker {id}"),
             };
-            check(result.error_code, &result.error_message, &what)?;
+            accepted(result, &what)?;
         }
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use tarn_client::operations::{ResourceError, ResourceResult, Route};
 use tarn_client::{Cluster, ConnectFault, Handle, MetadataTopics, text_cut};
 use tarn_security::ClientSecurity;
 use tarn_types::NodeId;
@@ -25,19 +26,39 @@ pub(super) fn check(code: i16, text: &Option<Str>, what: &str) -> Result<()> {
     if code.is_none() {
         return Ok(());
     }
+    Err(rejection(code, text, what))
+}
+
+/// As [`check`], for the result of one resource.
+pub(super) fn accepted<T>(result: ResourceResult<T>, what: &str) -> Result<T> {
+    result.map_err(|error| match error {
+        ResourceError::Rejected { code, message } => rejection(code, &message, what),
+        ResourceError::Omitted => AdminError::Retriable(format!("Cannot {what}: {error}")),
+    })
+}
+
+fn rejection(code: ErrorCode, text: &Option<Str>, what: &str) -> AdminError {
     let text = text.as_deref().filter(|text| !text.is_empty());
     let text = text.map_or(code.message(), text_cut);
-    Err(AdminError::Rejected {
+    AdminError::Rejected {
         code,
         message: format!("Cannot {what}: {}: {text}", code.name()),
         exception: None,
-    })
+    }
 }
 
 /// A client of one Tarn or Kafka cluster.
 pub struct ClusterAdmin {
     pub(crate) brokers: Brokers,
     pub(super) events: Events,
+}
+
+impl Route for ClusterAdmin {
+    type Error = AdminError;
+
+    async fn send<R: Request>(&self, request: &R) -> Result<R::Response> {
+        self.call(request).await
+    }
 }
 
 impl Admin {

@@ -3,20 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_client::Bound;
-use tarn_wire::messages::create_partitions_request::CreatePartitionsTopic;
-use tarn_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use tarn_wire::{ErrorCode, Str, VersionRange, messages as m};
+use tarn_client::operations::{self, CreateOptions, TOPIC_CHANGE_MS, has_code, new_topic};
+use tarn_wire::{ErrorCode, Str};
 
-use super::connection::{BATCH_MAX, ClusterAdmin, check};
+use super::connection::{BATCH_MAX, ClusterAdmin, accepted};
 use super::layout::{Partition, partitions_at, reassignments_at};
 use crate::brokers::{Key, Result};
 use crate::effects::Effect;
 use crate::error::AdminError;
 use crate::topics::Topics;
 use crate::units::without_unit;
-
-/// How long the controller may take to change topics.
-const CHANGE_MS: i32 = 30_000;
 
 /// Topics to create. `None` selects the broker's default.
 #[derive(Debug)]
@@ -57,28 +53,20 @@ impl ClusterAdmin {
 
     /// Creates topics, or only has the cluster validate them.
     pub async fn create_topics(&self, topics: &NewTopics, validate_only: bool) -> Result<()> {
-        let config = |(key, value): &(String, String)| CreatableTopicConfig {
-            name: key.into(),
-            value: Some(without_unit(key, value).into()),
-            ..Default::default()
-        };
-        let topic = |name: &String| CreatableTopic {
-            name: name.into(),
-            num_partitions: topics.partitions.unwrap_or(-1),
-            replication_factor: topics.replication_factor.unwrap_or(-1),
-            configs: topics.configs.iter().map(config).collect(),
-            ..Default::default()
+        let config =
+            |(key, value): &(String, String)| (key.into(), without_unit(key, value).into());
+        let configs: Vec<(Str, Str)> = topics.configs.iter().map(config).collect();
+        let partitions = topics.partitions.unwrap_or(-1);
+        let replicas = topics.replication_factor.unwrap_or(-1);
+        let topic = |name: &String| new_topic(name.into(), partitions, replicas, &configs);
+        let options = CreateOptions {
+            validate_only,
+            timeout_ms: Some(TOPIC_CHANGE_MS),
         };
         for names in topics.names.chunks(BATCH_MAX) {
-            let request = m::CreateTopicsRequest {
-                topics: names.iter().map(topic).collect(),
-                timeout_ms: CHANGE_MS,
-                validate_only,
-                ..Default::default()
-            };
-            for result in self.call(&request).await?.topics {
-                let what = format!("create topic {}", result.name);
-                check(result.error_code, &result.error_message, &what)?;
+            let batch = Vec::from_iter(names.iter().map(topic));
+            for (name, result) in operations::create_topics(self, batch, options).await? {
+                accepted(result, &format!("create topic {name}"))?;
             }
         }
         match validate_only {
@@ -97,22 +85,11 @@ impl ClusterAdmin {
         count: i32,
         validate_only: bool,
     ) -> Result<()> {
-        let topic = |name: &String| CreatePartitionsTopic {
-            name: name.into(),
-            count,
-            assignments: None,
-            ..Default::default()
-        };
         for names in names.chunks(BATCH_MAX) {
-            let request = m::CreatePartitionsRequest {
-                topics: names.iter().map(topic).collect(),
-                timeout_ms: CHANGE_MS,
-                validate_only,
-                ..Default::default()
-            };
-            for result in self.call(&request).await?.results {
-                let what = format!("add partitions to {}", result.name);
-                check(result.error_code, &result.error_message, &what)?;
+            let names = Vec::from_iter(names.iter().map(Str::from));
+            let results = operations::create_partitions(self, &names, count, validate_only);
+            for (name, result) in results.await? {
+                accepted(result, &format!("add partitions to {name}"))?;
             }
         }
         match validate_only {
@@ -168,21 +145,12 @@ impl ClusterAdmin {
     /// Deletes topics. Those that the cluster rejects do not stop the others.
     pub async fn delete_topics(&self, names: &[String]) -> Result<()> {
         let mut problems = Vec::new();
-        for names in names.chunks(BATCH_MAX) {
-            let request = m::DeleteTopicsRequest {
-                topic_names: names.iter().map(Str::from).collect(),
-                timeout_ms: CHANGE_MS,
-                ..Default::default()
-            };
-            // Not retried, because a client may have created the topic again by then.
-            let by_name = VersionRange::new(1..=5);
-            let response = self.broker().await?.call_within(&request, by_name).await?;
-            for result in response.responses {
-                if result.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
-                    let what = format!("delete topic {}", result.name.unwrap_or_default());
-                    let checked = check(result.error_code, &result.error_message, &what);
-                    problems.extend(checked.err().map(|error| error.to_string()));
-                }
+        let topics = Vec::from_iter(names.iter().map(Str::from));
+        // Not retried, because a client may have created the topic again by then.
+        for (name, result) in operations::delete_topics(&self.broker().await?, &topics).await? {
+            if !has_code(&result, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
+                let deleted = accepted(result, &format!("delete topic {name}"));
+                problems.extend(deleted.err().map(|error| error.to_string()));
             }
         }
         AdminError::unless_empty(problems)?;

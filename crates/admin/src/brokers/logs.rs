@@ -1,8 +1,8 @@
 //! Reads one partition with the client's [`LogReader`], across leader changes.
 
 use tarn_client::{
-    Bound, FetchOptions, FetchResult, FetchSize, IsolationLevel, Leader, LogReader, PartitionError,
-    Read, ReadError, ReadOutcome,
+    Bound, FetchOptions, FetchResult, FetchSize, IsolationLevel, Leader, LogReader, Read,
+    ReadError, ReadOutcome,
 };
 use tarn_wire::ErrorCode;
 
@@ -57,10 +57,7 @@ impl Brokers {
         let name = self.name;
         let partition = label(&read.key);
         match error {
-            ReadError::RequestRejected(code) => {
-                let message = None;
-                self.rejected(&PartitionError { code, message }, "fetch")
-            }
+            ReadError::RequestRejected(code) => self.rejected_with(code, "fetch"),
             ReadError::PartitionRejected(error) => {
                 self.rejected(&error, &format!("read {partition}"))
             }

@@ -1,81 +1,67 @@
 //! The configs of a drill's groups, which are those of the original groups.
 
-use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
-use tarn_wire::messages::describe_configs_response::DescribeConfigsResult;
-use tarn_wire::messages::drill_mirror_topics_response::DrillGroup;
-use tarn_wire::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
+use tarn_client::operations::{
+    ConfigOperation, ConfigQuery, DescribedConfig, PerResource, ResourceError, ResourceResult,
+    alter_configs, describe_configs,
 };
-use tarn_wire::{ErrorCode, Str, messages as m};
+use tarn_metadata::ResourceType;
+use tarn_wire::Str;
+use tarn_wire::messages::drill_mirror_topics_response::DrillGroup;
 
 use crate::client::Admin;
 use crate::error::AdminError;
 
 const GROUPS_PER_REQUEST_MAX: usize = 100;
-const GROUP_RESOURCE: i8 = 32;
 /// The source of a value that is set for the group itself.
 const DYNAMIC_GROUP_CONFIG: i8 = 8;
-const SET: i8 = 0;
-const DELETE: i8 = 1;
 
-async fn describe(
-    admin: &Admin,
-    groups: impl Iterator<Item = &Str>,
-) -> Result<Vec<DescribeConfigsResult>, AdminError> {
-    let resources = groups.map(|id| DescribeConfigsResource {
-        resource_type: GROUP_RESOURCE,
-        resource_name: id.clone(),
-        configuration_keys: None,
-        ..Default::default()
-    });
-    let request = m::DescribeConfigsRequest {
-        resources: resources.collect(),
-        ..Default::default()
-    };
-    Ok(admin.cluster.call_any(&request).await?.results)
+type Described = PerResource<Vec<DescribedConfig>>;
+
+async fn describe(admin: &Admin, groups: &[Str]) -> Result<Described, AdminError> {
+    let query = ConfigQuery::all(ResourceType::GROUP);
+    let described = describe_configs(&admin.cluster, &query, groups).await?;
+    for (group, result) in &described {
+        if let Err(error @ ResourceError::Omitted) = result {
+            let text = format!("Cannot describe the configs of group {group:?}: {error}");
+            return Err(AdminError::Retriable(text));
+        }
+    }
+    Ok(described)
 }
 
 /// Applies `operation` with the configs of each described group to the group `<prefix>ID`.
 async fn alter(
     admin: &Admin,
-    described: &[DescribeConfigsResult],
+    described: Described,
     prefix: &str,
-    operation: i8,
+    operation: ConfigOperation,
 ) -> Result<(), AdminError> {
-    let mut request = m::IncrementalAlterConfigsRequest::default();
-    for group in described {
-        let own = group
-            .configs
-            .iter()
-            .filter(|it| it.config_source == DYNAMIC_GROUP_CONFIG);
-        let configs = own.map(|it| AlterableConfig {
-            name: it.name.clone(),
-            config_operation: operation,
-            value: it.value.clone(),
-            ..Default::default()
-        });
-        request.resources.push(AlterConfigsResource {
-            resource_type: GROUP_RESOURCE,
-            resource_name: format!("{prefix}{}", group.resource_name).into(),
-            configs: configs.collect(),
-            ..Default::default()
-        });
+    let mut changes = Vec::new();
+    for (group, result) in described {
+        let Ok(mut configs) = result else {
+            continue;
+        };
+        configs.retain(|config| config.config_source == DYNAMIC_GROUP_CONFIG);
+        if !configs.is_empty() {
+            let configs = configs.into_iter();
+            let configs = configs.map(|config| operation.on(config.name, config.value));
+            changes.push((format!("{prefix}{group}").into(), configs.collect()));
+        }
     }
-    request.resources.retain(|it| !it.configs.is_empty());
-    if request.resources.is_empty() {
+    if changes.is_empty() {
         return Ok(());
     }
-    for result in admin.cluster.call_any(&request).await?.responses {
-        warn(admin, &result.resource_name, result.error_code);
+    let results = alter_configs(&admin.cluster, ResourceType::GROUP, &changes, false);
+    for (group, result) in results.await? {
+        warn(admin, &group, &result);
     }
     Ok(())
 }
 
-fn warn(admin: &Admin, group: &str, code: i16) {
-    if code != 0 {
-        let code = ErrorCode(code).name();
+fn warn<T>(admin: &Admin, group: &str, result: &ResourceResult<T>) {
+    if let Err(error) = result {
         admin.events.warn(format!(
-            "The configs of group {group:?} were not changed: {code}"
+            "The configs of group {group:?} were not changed: {error}"
         ));
     }
 }
@@ -87,16 +73,18 @@ pub(super) async fn copy(
     groups: &[&DrillGroup],
 ) -> Result<(), AdminError> {
     for groups in groups.chunks(GROUPS_PER_REQUEST_MAX) {
-        let described = describe(admin, groups.iter().map(|it| &it.group_id)).await?;
-        // Most other groups are classic ones, on which configs have no effect.
-        for group in groups.iter().filter(|it| it.is_share) {
-            let result = described
+        let ids = Vec::from_iter(groups.iter().map(|group| group.group_id.clone()));
+        let described = describe(admin, &ids).await?;
+        for (id, result) in &described {
+            // Most other groups are classic ones, on which configs have no effect.
+            if groups
                 .iter()
-                .find(|it| it.resource_name == group.group_id);
-            let twin = format!("{prefix}{}", group.group_id);
-            warn(admin, &twin, result.map_or(0, |it| it.error_code));
+                .any(|group| group.is_share && group.group_id == *id)
+            {
+                warn(admin, &format!("{prefix}{id}"), result);
+            }
         }
-        alter(admin, &described, prefix, SET).await?;
+        alter(admin, described, prefix, ConfigOperation::Set).await?;
     }
     Ok(())
 }
@@ -104,7 +92,8 @@ pub(super) async fn copy(
 /// Deletes the configs of twins that the caller may describe.
 pub(super) async fn delete(admin: &Admin, twins: &[Str]) -> Result<(), AdminError> {
     for twins in twins.chunks(GROUPS_PER_REQUEST_MAX) {
-        alter(admin, &describe(admin, twins.iter()).await?, "", DELETE).await?;
+        let described = describe(admin, twins).await?;
+        alter(admin, described, "", ConfigOperation::Delete).await?;
     }
     Ok(())
 }

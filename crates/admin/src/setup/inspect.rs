@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tarn_client::{ClientError, MetadataTopics};
+use tarn_client::MetadataTopics;
+use tarn_client::operations::{ConfigQuery, DescribedConfig, ResourceError, describe_resource};
 use tarn_metadata::ResourceType;
 use tarn_mirror_model::config::applications::SPARK_GROUPS;
 use tarn_mirror_model::config::exclusions::MIN_ISR;
 use tarn_security::acl::Operation;
-use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
-use tarn_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
 use tarn_wire::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use tarn_wire::{ErrorCode, Request, Str, VersionRange, messages as m};
 
@@ -218,7 +217,7 @@ async fn probe_permissions(
     Ok(())
 }
 
-async fn may_describe_groups(brokers: &Brokers) -> std::result::Result<bool, ClientError> {
+async fn may_describe_groups(brokers: &Brokers) -> Result<bool> {
     let request = m::DescribeGroupsRequest {
         groups: vec![ANY_NAME.into()],
         ..Default::default()
@@ -230,24 +229,13 @@ async fn may_describe_groups(brokers: &Brokers) -> std::result::Result<bool, Cli
         .await
         .is_ok()
     {
-        let request = configs_request(ResourceType::GROUP, ANY_NAME);
-        let results = brokers.cluster.call_any(&request).await?.results;
-        codes.extend(results.iter().map(|result| result.error_code));
+        let query = ConfigQuery::all(ResourceType::GROUP);
+        match describe_resource(&brokers.cluster, &query, ANY_NAME).await? {
+            Err(ResourceError::Rejected { code, .. }) => codes.push(code.0),
+            result => drop(brokers.accepted(result, "describe a group")?),
+        }
     }
     Ok(!codes.contains(&ErrorCode::GROUP_AUTHORIZATION_FAILED.0))
-}
-
-fn configs_request(kind: ResourceType, name: &str) -> m::DescribeConfigsRequest {
-    let resource = DescribeConfigsResource {
-        resource_type: kind.0,
-        resource_name: name.into(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    m::DescribeConfigsRequest {
-        resources: vec![resource],
-        ..Default::default()
-    }
 }
 
 async fn authorizer(admin: &ClusterAdmin) -> Result<Authorizer> {
@@ -362,15 +350,16 @@ async fn min_isr(brokers: &Brokers) -> Option<usize> {
 }
 
 /// The configs of the first broker.
-async fn broker_configs(brokers: &Brokers) -> Result<Vec<DescribeConfigsResourceResult>> {
+async fn broker_configs(brokers: &Brokers) -> Result<Vec<DescribedConfig>> {
     let node = brokers.cluster.view().brokers.into_keys().next();
     let node = node.ok_or_else(|| AdminError::failed("no broker is running"))?;
-    let request = configs_request(ResourceType::BROKER, &node.to_string());
-    let mut results = brokers.cluster.call_broker(node, &request).await?.results;
-    let result = results.pop();
-    let result = result.ok_or_else(|| AdminError::failed("the response has no configs"))?;
-    brokers.check(result.error_code, None, || "describe a broker".into())?;
-    Ok(result.configs)
+    let broker = brokers.cluster.broker(node).await?;
+    let query = ConfigQuery::all(ResourceType::BROKER);
+    let result = describe_resource(&broker, &query, &node.to_string()).await?;
+    result.map_err(|error| match error.code() {
+        Some(code) => brokers.rejected_with(code, "describe a broker"),
+        None => AdminError::failed("the response has no configs"),
+    })
 }
 
 impl ClusterAdmin {

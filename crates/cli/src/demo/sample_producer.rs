@@ -8,12 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tarn_client::operations::{CreateOptions, ResourceError, create_topics, new_topic};
 use tarn_client::{Cluster, ClusterOptions, HostPort};
 use tarn_records::BatchBuilder;
 use tarn_types::now_ms;
-use tarn_wire::ErrorCode;
-use tarn_wire::messages::CreateTopicsRequest;
-use tarn_wire::messages::create_topics_request::CreatableTopic;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -48,28 +46,22 @@ impl SampleProducer {
     ) -> Result<Self, CliError> {
         let addresses = HostPort::parse_list(bootstrap).map_err(CliError::failed)?;
         let cluster = Cluster::new(ClusterOptions::new(addresses));
-        let wanted = topics.iter().map(|(name, partitions)| CreatableTopic {
-            name: (*name).into(),
-            num_partitions: *partitions,
-            replication_factor: 1,
-            ..Default::default()
-        });
-        let request = CreateTopicsRequest {
-            topics: wanted.collect(),
-            ..Default::default()
-        };
-        let answer = cluster
-            .call_any(&request)
+        let topic =
+            |(name, partitions): &(&str, i32)| new_topic((*name).into(), *partitions, 1, &[]);
+        let wanted = Vec::from_iter(topics.iter().map(topic));
+        let results = create_topics(&cluster, wanted, CreateOptions::default())
             .await
             .map_err(|e| CliError::failed(format!("cannot create the sample topics: {e}")))?;
-        if let Some(refused) = answer.topics.iter().find(|t| t.error_code != 0) {
-            let text = refused
-                .error_message
-                .as_ref()
-                .map_or(ErrorCode(refused.error_code).message(), |t| t.as_str());
+        for (name, result) in results {
+            let text = match result {
+                Ok(_) => continue,
+                Err(ResourceError::Rejected { code, message }) => {
+                    message.as_deref().unwrap_or(code.message()).to_owned()
+                }
+                Err(error) => error.to_string(),
+            };
             return Err(CliError::failed(format!(
-                "cannot create sample topic {}: {text}",
-                refused.name.as_str()
+                "cannot create sample topic {name}: {text}"
             )));
         }
         let progress = Arc::new(Progress::default());

@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Result};
 use tarn_admin::overlap::overlap;
+use tarn_client::operations::{
+    ConfigQuery, ResourceError, alter_configs, describe_configs, set_or_delete,
+};
+use tarn_metadata::ResourceType;
 use tarn_mirror_model::config::comparison::{Difference, Effect, EffectiveConfigs, compare_topic};
 use tarn_mirror_model::config::exclusions::{Exclusions, is_tiering_config};
 use tarn_wire::Str;
-use tarn_wire::messages as m;
 
-const TOPIC_RESOURCE: i8 = 2;
 /// The `config_source` of a config that is set on the topic.
 const SET_ON_TOPIC: i8 = 1;
 /// Topics in one DescribeConfigs request.
@@ -190,27 +192,16 @@ pub(crate) async fn read(
 }
 
 async fn describe(brokers: &Brokers, topics: &[Str]) -> Result<BTreeMap<Str, TopicConfigs>> {
-    let resource = |name: &Str| m::describe_configs_request::DescribeConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: name.clone(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    let request = m::DescribeConfigsRequest {
-        resources: topics.iter().map(resource).collect(),
-        ..Default::default()
-    };
+    let query = ConfigQuery::all(ResourceType::TOPIC);
     let mut found = BTreeMap::new();
-    for result in brokers.cluster.call_any(&request).await?.results {
-        let what = || format!("read the configs of {}", result.resource_name);
-        brokers.check(result.error_code, result.error_message.as_ref(), what)?;
+    for (topic, result) in describe_configs(&brokers.cluster, &query, topics).await? {
         let mut configs = TopicConfigs::default();
-        for config in result.configs {
+        for config in brokers.accepted(result, &format!("read the configs of {topic}"))? {
             if let Some(value) = &config.value {
                 configs.insert(&config.name, value, config.config_source == SET_ON_TOPIC);
             }
         }
-        found.insert(result.resource_name.detach(), configs);
+        found.insert(topic.detach(), configs);
     }
     Ok(found)
 }
@@ -236,31 +227,20 @@ pub(crate) async fn alter(
     changes: Vec<(Str, Option<Str>)>,
     validate_only: bool,
 ) -> Result<()> {
-    use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-    const SET: i8 = 0;
-    const DELETE: i8 = 1;
-    let configs = Vec::from_iter(changes.into_iter().map(|(name, value)| AlterableConfig {
-        name,
-        config_operation: if value.is_some() { SET } else { DELETE },
-        value,
-        ..Default::default()
-    }));
-    let request = m::IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: TOPIC_RESOURCE,
-            resource_name: topic.clone(),
-            configs,
-            ..Default::default()
-        }],
-        validate_only,
-        ..Default::default()
-    };
+    let configs = changes.into_iter();
+    let configs = configs.map(|(name, value)| set_or_delete(name, value));
+    let changes = [(topic.clone(), configs.collect())];
     let send = || async {
-        let responses = kafka.cluster.call_any(&request).await?.responses;
-        let omitted = || AdminError::Retriable(format!("Kafka did not report topic {topic}"));
-        let response = responses.first().ok_or_else(omitted)?;
-        let what = || format!("set the configs of {topic}");
-        kafka.check(response.error_code, response.error_message.as_ref(), what)
+        let results = alter_configs(&kafka.cluster, ResourceType::TOPIC, &changes, validate_only);
+        for (_, result) in results.await? {
+            if result == Err(ResourceError::Omitted) {
+                return Err(AdminError::Retriable(format!(
+                    "Kafka did not report topic {topic}"
+                )));
+            }
+            kafka.accepted(result, &format!("set the configs of {topic}"))?;
+        }
+        Ok(())
     };
     kafka.retrying(send).await
 }

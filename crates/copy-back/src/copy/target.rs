@@ -16,6 +16,9 @@ use std::time::Duration;
 use tarn_admin::brokers::{Brokers, Key, Result, TopicInfo};
 use tarn_admin::overlap::overlap;
 use tarn_admin::{AdminError, MirrorRow, cluster_client};
+use tarn_client::operations::{
+    CreateOptions, create_partitions, create_topics, has_code, new_topic,
+};
 use tarn_client::{Cluster, ClusterOptions, LeaderView, MetadataTopics};
 use tarn_mirror_model::config::comparison::Difference;
 use tarn_mirror_model::config::exclusions::Exclusions;
@@ -226,32 +229,33 @@ async fn existing(kafka: &Brokers, wanted: &BTreeMap<Str, TopicInfo>) -> Result<
         defaults: BTreeMap::new(),
     };
     let missing = wanted.keys().filter(|it| !found.topics.contains_key(*it));
-    let topics = missing.map(|name| m::create_topics_request::CreatableTopic {
-        name: name.clone(),
-        num_partitions: 1,
-        replication_factor: -1,
-        ..Default::default()
-    });
-    let request = m::CreateTopicsRequest {
-        topics: topics.collect(),
-        validate_only: true,
-        ..Default::default()
-    };
-    if request.topics.is_empty() {
+    let topics = Vec::from_iter(missing.map(|name| new_topic(name.clone(), 1, -1, &[])));
+    if topics.is_empty() {
         return Ok(found);
     }
-    for it in kafka.call_controller(&request).await?.topics {
-        let code = ErrorCode(it.error_code);
-        if code == ErrorCode::TOPIC_ALREADY_EXISTS || code.is_retriable() {
-            let error = format!("Kafka does not list topic {} yet", it.name);
-            return Err(AdminError::Retriable(error));
-        }
-        if code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
-            kafka.check(code.0, None, || format!("create topic {}", it.name))?;
-        }
-        for config in it.configs.iter().flatten() {
+    let options = CreateOptions {
+        validate_only: true,
+        ..CreateOptions::default()
+    };
+    let controller = kafka.cluster.controller().await?;
+    for (name, result) in create_topics(&controller, topics, options).await? {
+        let configs = match result.map_err(|error| error.code()) {
+            Ok(configs) => configs,
+            Err(Some(code @ ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
+                return Err(kafka.rejected_with(code, &format!("create topic {name}")));
+            }
+            // The real creation has other settings, which Kafka may accept.
+            Err(Some(code)) if code != ErrorCode::TOPIC_ALREADY_EXISTS && !code.is_retriable() => {
+                continue;
+            }
+            Err(_) => {
+                let error = format!("Kafka does not list topic {name} yet");
+                return Err(AdminError::Retriable(error));
+            }
+        };
+        for config in configs {
             if let Some(value) = &config.value {
-                let defaults = found.defaults.entry(it.name.detach()).or_default();
+                let defaults = found.defaults.entry(name.detach()).or_default();
                 defaults.insert(&config.name, value, false);
             }
         }
@@ -307,51 +311,28 @@ pub(crate) async fn set_configs(
 }
 
 async fn create(kafka: &Brokers, name: &Str, topic: &Topic) -> Result<()> {
-    use m::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-    let config = |(name, value): &(Str, Str)| CreatableTopicConfig {
-        name: name.clone(),
-        value: Some(value.clone()),
-        ..Default::default()
+    // A standby with one replica says nothing about what the primary should have.
+    let replicas = match topic.replicas {
+        0 | 1 => -1,
+        replicas => replicas.min(kafka.cluster.view().brokers.len()) as i16,
     };
-    let request = m::CreateTopicsRequest {
-        topics: vec![CreatableTopic {
-            name: name.clone(),
-            num_partitions: topic.partitions,
-            // A standby with one replica says nothing about what the primary should have.
-            replication_factor: match topic.replicas {
-                0 | 1 => -1,
-                replicas => replicas.min(kafka.cluster.view().brokers.len()) as i16,
-            },
-            configs: topic.configs.iter().map(config).collect(),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    for it in kafka.call_controller(&request).await?.topics {
-        if it.error_code != ErrorCode::TOPIC_ALREADY_EXISTS.0 {
-            let what = || format!("create topic {name}");
-            kafka.check(it.error_code, it.error_message.as_ref(), what)?;
+    let topic = new_topic(name.clone(), topic.partitions, replicas, &topic.configs);
+    let controller = kafka.cluster.controller().await?;
+    for (_, result) in create_topics(&controller, vec![topic], CreateOptions::default()).await? {
+        if !has_code(&result, ErrorCode::TOPIC_ALREADY_EXISTS) {
+            kafka.accepted(result, &format!("create topic {name}"))?;
         }
     }
     Ok(())
 }
 
 async fn grow(kafka: &Brokers, name: &Str, topic: &Topic) -> Result<()> {
-    let request = m::CreatePartitionsRequest {
-        topics: vec![m::create_partitions_request::CreatePartitionsTopic {
-            name: name.clone(),
-            count: topic.partitions,
-            assignments: None,
-            ..Default::default()
-        }],
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
-    for it in kafka.call_controller(&request).await?.results {
+    let controller = kafka.cluster.controller().await?;
+    let names = std::slice::from_ref(name);
+    for (_, result) in create_partitions(&controller, names, topic.partitions, false).await? {
         // An earlier attempt has added them.
-        if it.error_code != ErrorCode::INVALID_PARTITIONS.0 {
-            let what = || format!("add partitions to {name}");
-            kafka.check(it.error_code, it.error_message.as_ref(), what)?;
+        if !has_code(&result, ErrorCode::INVALID_PARTITIONS) {
+            kafka.accepted(result, &format!("add partitions to {name}"))?;
         }
     }
     Ok(())

@@ -14,6 +14,9 @@ use std::collections::BTreeSet;
 
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Result};
+use tarn_client::operations::{
+    ResourceError, ResourceResult, create_acls, delete_acls, describe_acls,
+};
 use tarn_metadata::acl::{Acl, AclResourceType, Operation, Permission};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::acl_rules::{AclRules, Selection};
@@ -102,19 +105,15 @@ fn differences(
 }
 
 async fn list(brokers: &Brokers) -> Result<Listing> {
-    let response = brokers.cluster.call_any(&Acl::describe_all()).await?;
-    match ErrorCode(response.error_code) {
-        ErrorCode::SECURITY_DISABLED => return Ok(Listing::NoAuthorizer),
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => return Ok(Listing::Denied),
-        code => brokers.check(code.0, None, || "list the ACLs".into())?,
-    }
-    let mut acls = Vec::new();
-    for resource in &response.resources {
-        // One that Tarn cannot represent was never synced, and stays as it is.
-        let entries = resource.acls.iter();
-        acls.extend(entries.filter_map(|entry| Acl::described(resource, entry).ok()));
-    }
-    Ok(Listing::Acls(acls))
+    let listed = describe_acls(&brokers.cluster, &Acl::describe_all()).await?;
+    let acls = match listed.as_ref().err().and_then(ResourceError::code) {
+        Some(ErrorCode::SECURITY_DISABLED) => return Ok(Listing::NoAuthorizer),
+        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => return Ok(Listing::Denied),
+        Some(code) => return Err(brokers.rejected_with(code, "list the ACLs")),
+        None => brokers.accepted(listed, "list the ACLs")?,
+    };
+    // One that Tarn cannot represent was never synced, and stays as it is.
+    Ok(Listing::Acls(acls.into_iter().flatten().collect()))
 }
 
 pub(super) async fn is_allowed_on_cluster(kafka: &Brokers, operation: Operation) -> Result<bool> {
@@ -161,38 +160,27 @@ impl AclDifferences {
 }
 
 async fn create(kafka: &Brokers, acls: &[Acl]) -> Result<()> {
-    let request = m::CreateAclsRequest {
-        creations: acls.iter().map(Acl::creation).collect(),
-        ..Default::default()
-    };
-    let results = kafka.cluster.call_any(&request).await?.results;
-    for (acl, result) in acls.iter().zip(&results) {
-        let what = || format!("create the ACL {acl}");
-        kafka.check(result.error_code, result.error_message.as_ref(), what)?;
-    }
-    check_complete(acls, results.len())
+    let results = create_acls(&kafka.cluster, acls).await?;
+    check(kafka, "create", acls, results)
 }
 
 async fn delete(kafka: &Brokers, acls: &[Acl]) -> Result<()> {
-    let request = m::DeleteAclsRequest {
-        filters: acls.iter().map(Acl::deletion).collect(),
-        ..Default::default()
-    };
-    let results = kafka.cluster.call_any(&request).await?.filter_results;
-    for (acl, result) in acls.iter().zip(&results) {
-        let what = || format!("delete the ACL {acl}");
-        kafka.check(result.error_code, result.error_message.as_ref(), what)?;
-        for matched in &result.matching_acls {
-            kafka.check(matched.error_code, matched.error_message.as_ref(), what)?;
-        }
-    }
-    check_complete(acls, results.len())
+    let results = delete_acls(&kafka.cluster, acls).await?;
+    check(kafka, "delete", acls, results)
 }
 
-fn check_complete(acls: &[Acl], results: usize) -> Result<()> {
-    if results != acls.len() {
-        let message = "Kafka did not report the result of every ACL";
-        return Err(AdminError::Retriable(message.into()));
+fn check<T>(
+    kafka: &Brokers,
+    action: &str,
+    acls: &[Acl],
+    results: Vec<ResourceResult<T>>,
+) -> Result<()> {
+    for (acl, result) in acls.iter().zip(results) {
+        if let Err(ResourceError::Omitted) = result {
+            let message = "Kafka did not report the result of every ACL";
+            return Err(AdminError::Retriable(message.into()));
+        }
+        kafka.accepted(result, &format!("{action} the ACL {acl}"))?;
     }
     Ok(())
 }

@@ -27,9 +27,8 @@ use tarn_admin::{
     Action, Admin, AdminError, Cancellation, Event, Events, RestorePlan, TopicChange, Topics,
 };
 use tarn_client::Bound;
+use tarn_client::operations::{delete_topic_by_id, has_code};
 use tarn_mirror_model::drill::copy_id;
-use tarn_wire::messages::DeleteTopicsRequest;
-use tarn_wire::messages::delete_topics_request::DeleteTopicState;
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use super::checkpoint::Mistake;
@@ -41,25 +40,13 @@ use super::context::{
 use crate::copy::configs;
 use crate::copy::records;
 
-const DELETE_TIMEOUT_MS: i32 = 30_000;
-
 /// Deletes the topic with this ID, and never a later one of its name.
 async fn delete(tarn: &Brokers, name: &Str, topic_id: Uuid) -> Result<()> {
-    let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopicState {
-            topic_id,
-            ..Default::default()
-        }],
-        timeout_ms: DELETE_TIMEOUT_MS,
-        ..Default::default()
-    };
     let attempt = || async {
-        for result in tarn.call_controller(&request).await?.responses {
-            if result.error_code != ErrorCode::UNKNOWN_TOPIC_ID.0 {
-                tarn.check(result.error_code, result.error_message.as_ref(), || {
-                    format!("delete topic {name}")
-                })?;
-            }
+        let controller = tarn.cluster.controller().await?;
+        let result = delete_topic_by_id(&controller, topic_id).await?;
+        if !has_code(&result, ErrorCode::UNKNOWN_TOPIC_ID) {
+            tarn.accepted(result, &format!("delete topic {name}"))?;
         }
         match tarn.metadata().await?.get(name) {
             Some(info) if info.id == topic_id => Err(AdminError::Retriable(format!(

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tarn_client::operations::{
+    ConfigQuery, DescribedConfig, Repeating, ResourceResult, describe_configs,
+};
 use tarn_client::{ClientError, Cluster};
 use tarn_metadata::{Configs, GroupType, ResourceType};
 use tarn_mirror_model::task::join_all;
 use tarn_types::NodeId;
-use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
-use tarn_wire::messages::describe_configs_response::DescribeConfigsResult;
-use tarn_wire::messages::{DescribeConfigsRequest, ListConfigResourcesRequest, ListGroupsRequest};
-use tarn_wire::{ErrorCode, Str, VersionRange};
+use tarn_wire::messages::{ListConfigResourcesRequest, ListGroupsRequest};
+use tarn_wire::{Str, VersionRange};
 use tokio::time::timeout;
 
 use super::{SourceClient, is_denial};
@@ -21,8 +22,6 @@ use crate::seam::groups::{GroupConfigQuery, SourceGroupConfigs};
 const LIST_RESOURCES: VersionRange = VersionRange::new(1..=1);
 /// ListGroups with the type of each group. A source without it has only classic groups.
 const LIST_TYPES: VersionRange = VersionRange::new(5..=5);
-/// DescribeConfigs with the source of each value.
-const DESCRIBE: VersionRange = VersionRange::new(1..=4);
 /// The source of a value that is set for the group itself.
 const DYNAMIC_GROUP_CONFIG: i8 = 8;
 const GROUPS_MAX: usize = 20_000;
@@ -46,23 +45,11 @@ pub(super) async fn all(
         let text = format!("more than {GROUPS_MAX} groups match; narrow mirror.groups.include");
         return Err(SourceError::Other(text));
     }
+    let all_configs = ConfigQuery::all(ResourceType::GROUP);
     for ids in Vec::from_iter(ids).chunks(GROUPS_PER_REQUEST_MAX) {
-        let resource = |id: &Str| DescribeConfigsResource {
-            resource_type: ResourceType::GROUP.0,
-            resource_name: id.clone(),
-            configuration_keys: None,
-            ..Default::default()
-        };
-        let request = DescribeConfigsRequest {
-            resources: ids.iter().map(resource).collect(),
-            ..Default::default()
-        };
-        let response = client.note_answer(cluster.ask_any(&request, DESCRIBE).await)?;
-        for id in ids {
-            let result = response.results.iter().find(|it| it.resource_name == *id);
-            let configs =
-                result.map_or_else(|| Err("the source omits them".to_owned()), configs_of);
-            found.groups.insert(id.detach(), configs);
+        let results = describe_configs(&Repeating(cluster), &all_configs, ids).await;
+        for (id, result) in client.note_answer(results)? {
+            found.groups.insert(id.detach(), configs_of(result));
         }
     }
     Ok(found)
@@ -106,18 +93,18 @@ async fn list(
     Ok(ids)
 }
 
-fn configs_of(result: &DescribeConfigsResult) -> Result<Configs, String> {
-    match ErrorCode(result.error_code) {
-        ErrorCode::NONE if result.configs.is_empty() => {
-            return Err("the source returned no configs".to_owned());
+fn configs_of(result: ResourceResult<Vec<DescribedConfig>>) -> Result<Configs, String> {
+    let entries = result.map_err(|error| match error.code() {
+        None => "the source omits them".to_owned(),
+        Some(code) if is_denial(code) => {
+            "the mirror lacks DESCRIBE_CONFIGS on them at the source".to_owned()
         }
-        ErrorCode::NONE => {}
-        code if is_denial(code) => {
-            return Err("the mirror lacks DESCRIBE_CONFIGS on them at the source".to_owned());
-        }
-        code => return Err(format!("the source returned {}", code.name())),
+        Some(code) => format!("the source returned {}", code.name()),
+    })?;
+    if entries.is_empty() {
+        return Err("the source returned no configs".to_owned());
     }
-    let entries = result.configs.iter();
+    let entries = entries.iter();
     let own = entries.filter(|it| it.config_source == DYNAMIC_GROUP_CONFIG);
     let mut configs = Configs::new();
     for entry in own {

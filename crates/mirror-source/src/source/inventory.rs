@@ -3,16 +3,16 @@
 
 use std::collections::BTreeSet;
 
+use tarn_client::operations::{ConfigQuery, ResourceError, describe_resource};
 use tarn_client::{HostPort, MetadataTopics, Versions, text_cut};
 use tarn_metadata::ResourceType;
 use tarn_metadata::acl::Operation;
 use tarn_mirror_model::config::comparison::{EffectiveConfigs, compared_broker_configs};
 use tarn_mirror_model::task::join_all;
 use tarn_types::NodeId;
-use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
 use tarn_wire::messages::{
-    DescribeConfigsRequest, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse, ListTransactionsRequest, MetadataRequest,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    ListTransactionsRequest, MetadataRequest,
 };
 use tarn_wire::{ErrorCode, Message, Str, VersionRange};
 
@@ -25,11 +25,17 @@ const USERS_MAX: usize = 100_000;
 const VALUE_BYTES_MAX: usize = 32 * 1024;
 
 pub(super) fn accepted(api: &str, code: i16) -> Result<(), SourceError> {
-    let text = || format!("{api} returned {}", ErrorCode(code).name());
     match ErrorCode(code) {
         ErrorCode::NONE => Ok(()),
-        code if is_denial(code) => Err(SourceError::Denied(text())),
-        _ => Err(SourceError::Other(text())),
+        code => Err(rejection(api, code)),
+    }
+}
+
+fn rejection(api: &str, code: ErrorCode) -> SourceError {
+    let text = format!("{api} returned {}", code.name());
+    match is_denial(code) {
+        true => SourceError::Denied(text),
+        false => SourceError::Other(text),
     }
 }
 
@@ -59,29 +65,29 @@ pub(super) async fn api_versions(client: &SourceClient) -> Result<Versions, Sour
 pub(super) async fn broker_configs(client: &SourceClient) -> Result<EffectiveConfigs, SourceError> {
     let node = broker_ids(client).await?.pop_first();
     let node = node.ok_or_else(|| SourceError::Other("the source lists no broker".into()))?;
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: ResourceType::BROKER.0,
-            resource_name: node.to_string().into(),
-            configuration_keys: Some(compared_broker_configs().map(Str::from).collect()),
-            ..Default::default()
-        }],
-        ..Default::default()
+    let no_configs = || SourceError::Other("the response has no configs".into());
+    let keys = Vec::from_iter(compared_broker_configs());
+    let query = ConfigQuery::of_keys(ResourceType::BROKER, &keys);
+    let broker = client.cluster()?.broker(node).await;
+    let broker = broker.map_err(|error| source_error(&error))?;
+    let result = describe_resource(&broker, &query, &node.to_string()).await;
+    let entries = match result.map_err(|error| source_error(&error))? {
+        Ok(entries) => entries,
+        Err(ResourceError::Rejected { code, .. }) => {
+            return Err(rejection("DescribeConfigs", code));
+        }
+        Err(ResourceError::Omitted) => return Err(no_configs()),
     };
-    let response = client.cluster()?.call_broker(node, &request).await;
     let mut configs = EffectiveConfigs::default();
-    for result in response.map_err(|error| source_error(&error))?.results {
-        accepted("DescribeConfigs", result.error_code)?;
-        for name in compared_broker_configs() {
-            let entry = result.configs.iter().find(|entry| entry.name == name);
-            if let Some(entry) = entry.filter(|entry| !entry.is_sensitive) {
-                let value = entry.value.as_deref().unwrap_or_default();
-                configs.set(name, &value[..value.floor_char_boundary(VALUE_BYTES_MAX)]);
-            }
+    for name in keys {
+        let entry = entries.iter().find(|entry| entry.name == name);
+        if let Some(entry) = entry.filter(|entry| !entry.is_sensitive) {
+            let value = entry.value.as_deref().unwrap_or_default();
+            configs.set(name, &value[..value.floor_char_boundary(VALUE_BYTES_MAX)]);
         }
     }
     if configs == EffectiveConfigs::default() {
-        return Err(SourceError::Other("the response has no configs".into()));
+        return Err(no_configs());
     }
     Ok(configs)
 }

@@ -4,16 +4,17 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use tarn_client::operations::{
+    ConfigQuery, DescribedConfig, Repeating, ResourceError, ResourceResult, describe_configs,
+};
 use tarn_client::{ClientError, MetadataTopics, text_cut};
-use tarn_metadata::check_topic_name;
 use tarn_metadata::config::topic as topic_keys;
+use tarn_metadata::{ResourceType, check_topic_name};
 use tarn_mirror_model::config::comparison::COMPARED_TOPIC_CONFIGS;
 use tarn_mirror_model::task::join_all;
 use tarn_types::{LeaderEpoch, NodeId};
-use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
-use tarn_wire::messages::describe_configs_response::DescribeConfigsResult;
 use tarn_wire::messages::metadata_response::MetadataResponseTopic;
-use tarn_wire::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
+use tarn_wire::messages::{MetadataRequest, MetadataResponse};
 use tarn_wire::{ErrorCode, Message, Str, VersionRange};
 use tokio::time::Instant;
 
@@ -30,8 +31,6 @@ pub(super) const NAMES_CHUNK: usize = 1_000;
 const PARTITIONS_MAX: usize = 100_000;
 /// `DescribeConfigsResponse` source of an entry that was set on the topic itself.
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
-/// `DescribeConfigsRequest` resource type of a topic.
-const TOPIC_RESOURCE: i8 = 2;
 /// Longest cluster id that is believed; Kafka's own have 22 characters.
 const CLUSTER_ID_BYTES_MAX: usize = 255;
 /// Longest name of a topic config that is taken over.
@@ -238,54 +237,46 @@ pub(super) async fn configs(
     client: &SourceClient,
     names: Vec<Str>,
 ) -> Result<Vec<SourceTopicConfigs>, SourceError> {
-    let mut found: HashMap<Str, Result<SourceEntries, String>> = HashMap::new();
-    // Version 1 is the first that says where an entry comes from.
-    let wanted = VersionRange::new(1..=DescribeConfigsRequest::VERSIONS.max);
-    let describe = |chunk: &[Str]| {
-        let resource = |name: &Str| DescribeConfigsResource {
-            resource_type: TOPIC_RESOURCE,
-            resource_name: name.clone(),
-            configuration_keys: None,
-            ..Default::default()
-        };
-        let request = DescribeConfigsRequest {
-            resources: chunk.iter().map(resource).collect(),
-            ..Default::default()
-        };
-        // Some services disconnect at this request, which does not make them unreachable.
-        async move {
-            let cluster = client.confirmed_cluster()?;
-            client.note_answer(cluster.ask_any(&request, wanted).await)
-        }
-    };
+    let mut found = Vec::new();
     for in_flight in names.chunks(NAMES_CHUNK) {
-        let requests = Vec::from_iter(in_flight.chunks(CONFIGS_CHUNK).map(describe));
-        for response in join_all(requests).await {
-            for result in &response?.results {
-                found.insert(result.resource_name.detach(), entries_of(result));
-            }
+        let chunks = in_flight.chunks(CONFIGS_CHUNK);
+        let requests = Vec::from_iter(chunks.map(|names| describe(client, names)));
+        for described in join_all(requests).await {
+            found.extend(described?);
         }
     }
-    let unanswered = || Err("the source's response omits this topic".to_string());
-    let answer = |name: Str| SourceTopicConfigs {
-        entries: found.remove(&name).unwrap_or_else(unanswered),
-        name,
-    };
-    Ok(names.into_iter().map(answer).collect())
+    Ok(found)
 }
 
-fn entries_of(result: &DescribeConfigsResult) -> Result<SourceEntries, String> {
-    let code = ErrorCode(result.error_code);
-    if code != ErrorCode::NONE {
-        let text = result
-            .error_message
-            .as_deref()
-            .filter(|text| !text.is_empty())
-            .unwrap_or_else(|| code.message());
-        return Err(format!("{}: {}", code.name(), text_cut(text)));
-    }
+async fn describe(
+    client: &SourceClient,
+    names: &[Str],
+) -> Result<Vec<SourceTopicConfigs>, SourceError> {
+    let query = ConfigQuery::all(ResourceType::TOPIC);
+    let results = describe_configs(&Repeating(client.confirmed_cluster()?), &query, names).await;
+    // Some services disconnect at this request, which does not make them unreachable.
+    let results = client.note_answer(results)?.into_iter();
+    let described = results.map(|(name, result)| SourceTopicConfigs {
+        name,
+        entries: entries_of(result),
+    });
+    Ok(described.collect())
+}
+
+fn entries_of(result: ResourceResult<Vec<DescribedConfig>>) -> Result<SourceEntries, String> {
+    let configs = result.map_err(|error| match error {
+        ResourceError::Rejected { code, message } => {
+            let text = message.as_deref().filter(|text| !text.is_empty());
+            format!(
+                "{}: {}",
+                code.name(),
+                text_cut(text.unwrap_or(code.message()))
+            )
+        }
+        ResourceError::Omitted => "the source's response omits this topic".to_owned(),
+    })?;
     let mut entries = SourceEntries::default();
-    for entry in &result.configs {
+    for entry in &configs {
         let Some(value) = &entry.value else { continue };
         if entry.name.len() > NAME_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
             continue;
