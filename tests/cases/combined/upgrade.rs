@@ -3,6 +3,7 @@
 mod bucket;
 mod compaction;
 mod configs;
+mod copies;
 mod failback;
 mod features;
 pub(crate) mod fixtures;

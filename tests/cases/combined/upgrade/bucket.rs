@@ -13,7 +13,7 @@ use tarn_tests::settings::Settings;
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::wait;
 
-use super::fixtures::{self, FOURTH, fill, keep_history, open, start_former, unpack};
+use super::fixtures::{self, FIFTH, FOURTH, fill, keep_history, open, start_former, unpack};
 use super::subcommands::Tool;
 use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
 use crate::archive::{await_uploaded, next_point, time_text};
@@ -60,8 +60,17 @@ fn content(cluster: &Cluster, prefix: &str) -> Value {
 
 #[test]
 fn an_empty_cluster_restores_from_the_bucket_of_the_fourth_release() {
-    let recorded = fixtures::read_json(FOURTH, "bucket");
-    let bucket = unpack(FOURTH, "bucket");
+    restore_from_bucket(FOURTH);
+}
+
+#[test]
+fn an_empty_cluster_restores_from_the_bucket_of_the_fifth_release() {
+    restore_from_bucket(FIFTH);
+}
+
+fn restore_from_bucket(release: &str) {
+    let recorded = fixtures::read_json(release, "bucket");
+    let bucket = unpack(release, "bucket");
     let mut node = Tarn::start_with(&settings(&bucket).pairs());
     let restore = recorded["changes"][0]["command"].as_str().unwrap();
     tool(&node, &recorded).json(restore);
@@ -71,19 +80,28 @@ fn an_empty_cluster_restores_from_the_bucket_of_the_fourth_release() {
 
 #[test]
 fn restore_points_tiers_and_offset_gaps_of_the_fourth_release_keep_working() {
-    let recorded = fixtures::read_json(FOURTH, "bucket");
-    let bucket = unpack(FOURTH, "bucket");
-    let mut node = open(FOURTH, "bucket-standby", &without_source(&bucket).pairs());
+    use_standby(FOURTH, 4);
+}
+
+#[test]
+fn restore_points_tiers_and_offset_gaps_of_the_fifth_release_keep_working() {
+    use_standby(FIFTH, 5);
+}
+
+fn use_standby(release: &str, level: i16) {
+    let recorded = fixtures::read_json(release, "bucket");
+    let bucket = unpack(release, "bucket");
+    let mut node = open(release, "bucket-standby", &without_source(&bucket).pairs());
     let cluster = node.cluster();
     tool(&node, &recorded).await_queries(&recorded["queries"]);
     assert_eq!(content(&cluster, ""), recorded["content"]);
     tool(&node, &recorded).check_changes(&recorded["changes"]);
     assert_eq!(content(&cluster, "restore."), recorded["atPoint"]);
-    // That release would not write a deferred gap after a rollback.
+    // The fourth release would not write a deferred gap after a rollback.
     assert_eq!(cluster.end_offset("tiered", 0), recorded["tieredEnd"]);
     cluster.produce_many("gap-expired", 1, 1, 8, json!({}));
     assert_continues(&cluster, "gap-expired", GAP_START, GAP_END);
-    assert_eq!(format_level(&node), 4);
+    assert_eq!(format_level(&node), level);
 
     tool(&node, &recorded).json("delete gaps --yes");
     succeeds(features(&node, "upgrade"));

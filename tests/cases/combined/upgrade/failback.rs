@@ -29,24 +29,28 @@ const MIRRORS: [&str; 3] = ["before", "across", "after"];
 const PARTITIONS: i32 = 3;
 /// Of each partition.
 const MIRRORED_RECORDS: usize = 2;
-const KAFKA_SETTINGS: [(&str, &str); 3] = [
+pub(super) const KAFKA_SETTINGS: [(&str, &str); 3] = [
     ("offsets.topic.num.partitions", "1"),
     ("offsets.retention.minutes", "2147483647"),
     ("metadata.max.idle.interval.ms", "0"),
 ];
-const TARN_SETTINGS: (&str, &str) = ("transaction.state.log.num.partitions", "1");
+pub(super) const TARN_SETTINGS: (&str, &str) = ("transaction.state.log.num.partitions", "1");
 
-struct Record {
-    offset: i64,
+pub(super) struct Record {
+    pub(super) offset: i64,
     /// The timestamp, key, value and headers.
-    content: String,
+    pub(super) content: String,
 }
 
-fn read(port: u16, topic: &str, partition: i32, committed: bool) -> Vec<Record> {
+pub(super) fn read(port: u16, topic: &str, partition: i32, committed: bool) -> Vec<Record> {
     let topic = Topic::Name(topic.into());
     let lines = wait::until(SETTLE_LIMIT, "the partition is readable", || {
         raw::consume(port, &topic, partition, committed).map_err(|error| error.to_string())
     });
+    parse_records(&lines)
+}
+
+pub(super) fn parse_records(lines: &[String]) -> Vec<Record> {
     let parse = |line: &String| {
         let fields = Vec::from_iter(line.splitn(3, ':'));
         Record {
@@ -57,16 +61,16 @@ fn read(port: u16, topic: &str, partition: i32, committed: bool) -> Vec<Record> 
     lines.iter().map(parse).collect()
 }
 
-fn content_from(records: &[Record], offset: i64) -> Vec<&str> {
+pub(super) fn content_from(records: &[Record], offset: i64) -> Vec<&str> {
     let records = records.iter().filter(|record| record.offset >= offset);
     records.map(|record| record.content.as_str()).collect()
 }
 
-fn failback(mirror: &str) -> String {
+pub(super) fn failback(mirror: &str) -> String {
     format!("failback {mirror} --all --quiet-period 0s --yes")
 }
 
-fn tool<'a>(node: &'a Tarn, kafka: &Kafka) -> Tool<'a> {
+pub(super) fn tool<'a>(node: &'a Tarn, kafka: &Kafka) -> Tool<'a> {
     Tool {
         program: program(),
         node,
@@ -88,7 +92,7 @@ fn assert_copied(kafka: &Kafka, mirror: &str, recorded: &Value) {
     }
 }
 
-fn finish_and_resume(node: &Tarn, kafka: &Kafka, mirror: &str, recorded: &Value) {
+pub(super) fn finish_and_resume(node: &Tarn, kafka: &Kafka, mirror: &str, recorded: &Value) {
     let report = tool(node, kafka).json(&format!("{} --resume-mirroring", failback(mirror)));
     assert_eq!([&report["verified"], &report["resumed"]], [true, true]);
     assert_copied(kafka, mirror, recorded);
@@ -211,7 +215,7 @@ fn checkpoints(node: &Tarn, mirror: &str) -> Value {
 
 /// Returns the records that each partition must have on Kafka after the failback, and those that
 /// the group has not read.
-fn populate(tool: &Tool<'_>, kafka: &Kafka, mirror: &str) -> Value {
+pub(super) fn populate(tool: &Tool<'_>, kafka: &Kafka, mirror: &str) -> Value {
     let (node, source, standby) = (tool.node, kafka.cluster(), tool.node.cluster());
     source.create_topic(mirror, PARTITIONS, json!({"retention.ms": "-1"}));
     source.produce_many(mirror, PARTITIONS, 6, 8, json!({}));

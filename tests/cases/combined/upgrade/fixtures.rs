@@ -2,7 +2,8 @@
 //!
 //! Each release has a source, a destination that mirrors it, and `recorded.json` with what that
 //! release returned. [`record`] writes all three. From the third release on, the modules
-//! `standby` and `failback` add their own, and from the fourth on, `bucket` does.
+//! `standby` and `failback` add their own, and from the fourth on, `bucket` does. From the fifth
+//! on, `copies` takes the place of `failback`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ pub(super) const FIRST: &str = "59f14b2";
 pub(crate) const SECOND: &str = "4652932";
 pub(super) const THIRD: &str = "c2014736";
 pub(crate) const FOURTH: &str = "2c6efc13";
+pub(super) const FIFTH: &str = "fa04d19e";
 
 const MIRRORED: [&str; 3] = ["a-live", "b-paused", "stopped"];
 /// Commands that change nothing.
@@ -350,6 +352,11 @@ fn data_and_subcommands_of_the_third_release_keep_working() {
 #[test]
 fn data_and_subcommands_of_the_fourth_release_keep_working() {
     upgrade(FOURTH, 4);
+}
+
+#[test]
+fn data_and_subcommands_of_the_fifth_release_keep_working() {
+    upgrade(FIFTH, 5);
 }
 
 /// The broker configs that can be set at run time, each with a value that was accepted.

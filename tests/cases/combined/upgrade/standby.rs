@@ -10,7 +10,7 @@ use tarn_tests::raw::{self, Topic};
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::wait;
 
-use super::fixtures::{self, FOURTH, THIRD, fill, keep_history, open, start_former};
+use super::fixtures::{self, FIFTH, FOURTH, THIRD, fill, keep_history, open, start_former};
 use super::subcommands::Tool;
 use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
 use crate::fixture::{leave_open, open_transactional, three_transactions};
@@ -97,6 +97,11 @@ fn a_killed_standby_of_the_third_release_keeps_its_state_and_fails_over_consiste
 #[test]
 fn a_killed_standby_of_the_fourth_release_keeps_its_state_and_fails_over_consistently() {
     fail_over(FOURTH, 4, &fixtures::read_json(FOURTH, "standby"));
+}
+
+#[test]
+fn a_killed_standby_of_the_fifth_release_keeps_its_state_and_fails_over_consistently() {
+    fail_over(FIFTH, 5, &fixtures::read_json(FIFTH, "standby"));
 }
 
 fn fail_over(release: &str, level: i16, recorded: &Value) {
@@ -253,6 +258,10 @@ fn record() {
     populate_mirror(&source.cluster(), &tool(&node, &address));
     populate_local(&node);
     source.kill();
+    if format_level(&node) >= 5 {
+        // The fence stays pending, because the source is lost.
+        tool(&node, &address).json("failover bank table --fence --yes");
+    }
     fill(&node.cluster(), "journaled");
     node.kill();
     // As after a power loss: only the journal has these records.

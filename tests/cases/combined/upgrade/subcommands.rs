@@ -13,7 +13,7 @@ use tarn_tests::wait;
 use super::{run, succeeds};
 
 /// Fields that vary, besides times and durations. Texts for people are not stable.
-const VARYING: [&str; 9] = [
+const VARYING: [&str; 13] = [
     "time",
     "text",
     "message",
@@ -23,9 +23,22 @@ const VARYING: [&str; 9] = [
     "omittedDetails",
     "lagBytesEstimate",
     "lagRecordsAtLeast",
+    "detail",
+    "throughput",
+    "seconds",
+    "transactionsPerSecond",
 ];
 /// Lists of such texts.
-const TEXT_LISTS: [&str; 5] = ["details", "problems", "notes", "warnings", "nextSteps"];
+const TEXT_LISTS: [&str; 8] = [
+    "details",
+    "problems",
+    "notes",
+    "warnings",
+    "nextSteps",
+    "problemDetails",
+    "remedies",
+    "steps",
+];
 /// Such texts in a verdict. Elsewhere, fields of these names are stable.
 const VERDICT_TEXTS: [&str; 3] = ["state", "loss", "advice"];
 
@@ -53,6 +66,7 @@ impl Tool<'_> {
     fn output(&self, command: &str) -> Value {
         let output = self.run(command);
         let stdout = output.stdout.replace(&self.source, "SOURCE");
+        let stdout = stdout.replace(&self.node.bootstrap(), "NODE");
         let stdout: Value = serde_json::from_str(&stdout).expect(&output.stderr);
         json!({"command": command, "code": output.code, "stdout": stdout})
     }
