@@ -115,15 +115,23 @@ pub(crate) fn three_transactions(cluster: &Cluster, topic: &str, name: &str) {
     }
     cluster.call("producer_close", json!({"name": name}));
     // The last marker is written after the end of its transaction was acknowledged.
+    await_stable(cluster, topic, 0);
+}
+
+/// Waits until the partition's last stable offset is its end.
+pub(crate) fn await_stable(cluster: &Cluster, topic: &str, partition: i32) {
     let end = |committed: bool| {
-        cluster.call("offset", json!({"topic": topic, "committed": committed}))["offset"].clone()
+        let fields = json!({"topic": topic, "partition": partition, "committed": committed});
+        cluster.call("offset", fields)["offset"].clone()
     };
-    wait::until(SOON, "no transaction is open", || {
-        match (end(true), end(false)) {
+    wait::until(
+        SOON,
+        &format!("no transaction is open in {topic}"),
+        || match (end(true), end(false)) {
             (stable, all) if stable == all => Ok(()),
             differ => Err(format!("{differ:?}")),
-        }
-    });
+        },
+    );
 }
 
 /// Opens a transactional producer in the driver; it stays until `producer_close` or the end of the

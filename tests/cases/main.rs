@@ -45,6 +45,7 @@ mod round_trips;
 mod scale;
 mod security;
 mod server;
+mod settle;
 mod setup;
 mod share_consumers;
 mod share_groups;

@@ -17,7 +17,7 @@ use serde_json::json;
 use tarn_tests::driver::Cluster;
 use tarn_tests::{librdkafka, wait};
 
-use crate::fixture::SOON;
+use crate::fixture::{SOON, await_stable};
 
 const SETTINGS: [(&str, &str); 6] = [
     ("log.write.buffer.min.rate", "0"),
@@ -30,22 +30,6 @@ const SETTINGS: [(&str, &str); 6] = [
     ("transaction.state.log.num.partitions", "3"),
     ("offsets.topic.num.partitions", "3"),
 ];
-
-/// Waits until the partition's last stable offset is its end.
-fn await_stable(cluster: &Cluster, topic: &str, partition: i32) {
-    let end = |committed: bool| {
-        let fields = json!({"topic": topic, "partition": partition, "committed": committed});
-        cluster.call("offset", fields)["offset"].clone()
-    };
-    wait::until(
-        SOON,
-        &format!("no transaction is open in {topic}"),
-        || match (end(true), end(false)) {
-            (stable, all) if stable == all => Ok(()),
-            differ => Err(format!("{differ:?}")),
-        },
-    );
-}
 
 /// The values that a read_committed consumer gets.
 fn committed(bootstrap: &str, topic: &str, partition: i32) -> Vec<String> {

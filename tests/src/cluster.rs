@@ -502,7 +502,7 @@ pub fn quorum_voters(broker: SocketAddr) -> Result<Vec<i32>> {
     Ok(voters.into_iter().map(|voter| voter.replica_id.0).collect())
 }
 
-fn quorum(address: SocketAddr) -> Result<describe_quorum_response::PartitionData> {
+pub(crate) fn quorum(address: SocketAddr) -> Result<describe_quorum_response::PartitionData> {
     let log = TopicName(StrBytes::from_static_str("__cluster_metadata"));
     let topic = TopicData::default()
         .with_topic_name(log)

@@ -34,6 +34,7 @@ pub mod schedule;
 pub mod schema;
 pub mod segments;
 pub mod settings;
+pub mod settle;
 pub mod tarn;
 pub mod timing;
 pub mod tools;

@@ -59,6 +59,7 @@ fn topics_and_groups_of_kafka() {
 fn transcripts(shell: &Shell, settings: &Settings) -> Transcript {
     let mut transcript = Transcript::new();
     transcript
+        .include(shell.bootstrap.parse().unwrap())
         .set("CLUSTER", &shell.bootstrap)
         .set("SASL", settings.bootstrap("SASL"));
     transcript

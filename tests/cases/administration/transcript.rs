@@ -8,14 +8,18 @@
 //!
 //! Expectations are indented: `exit N`, `prints TEXT`, `omits TEXT`, `PATH = JSON` and
 //! `let VARIABLE PATH`. The last two add `--json`. In a path, `*` stands for every element.
+//!
+//! The running brokers [`settle`] before each step. Use `until` only for what that does not cover.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
 
 use serde_json::Value;
 use tarn_tests::ports::{Placement, free_port, placements};
 use tarn_tests::process::{self, Output, Scratch};
+use tarn_tests::settle::settle;
 use tarn_tests::tarn::{Tarn, write_config};
 use tarn_tests::wait;
 
@@ -64,6 +68,8 @@ pub(super) struct Transcript {
     variables: BTreeMap<String, String>,
     configured: BTreeMap<String, (Scratch, Placement)>,
     nodes: BTreeMap<String, Tarn>,
+    /// The brokers that are neither stopped nor frozen.
+    running: BTreeSet<SocketAddr>,
     scratch: Scratch,
 }
 
@@ -73,6 +79,7 @@ impl Transcript {
             variables: BTreeMap::new(),
             configured: BTreeMap::new(),
             nodes: BTreeMap::new(),
+            running: BTreeSet::new(),
             scratch: Scratch::new("transcript"),
         }
     }
@@ -83,6 +90,16 @@ impl Transcript {
         self
     }
 
+    /// Includes a broker that the case has started in the barrier before each step.
+    pub(super) fn include(&mut self, broker: SocketAddr) -> &mut Self {
+        self.running.insert(broker);
+        self
+    }
+
+    fn settle(&self) {
+        settle(&Vec::from_iter(self.running.iter().copied()));
+    }
+
     pub(super) fn play(&mut self, name: &str) -> &mut Self {
         let path = format!("cases/administration/transcripts/{name}.txt");
         let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path));
@@ -90,12 +107,14 @@ impl Transcript {
         let steps = parse(&text);
         for (index, step) in steps.iter().enumerate() {
             println!("{name}: {} {}", step.verb, step.line);
+            self.settle();
             match step.verb {
                 "@" => self.act(step.line),
                 "$" => self.require(step, step.line),
                 "until" => wait::until(LIMIT, step.line, || self.judge(step, step.line)),
                 "change" => {
                     self.require(step, step.line);
+                    self.settle();
                     let next = &steps[index + 1];
                     let is_unchanged = self.judge(next, next.line).is_err();
                     assert!(is_unchanged, "`{}` passes after the dry run", next.line);
@@ -181,9 +200,9 @@ impl Transcript {
             ["now", name] => _ = self.set(name, jiff::Timestamp::now()),
             ["configure", name, id, ref settings @ ..] => self.configure(name, id, settings),
             ["start", name] => self.start(name),
-            ["stop", name] => _ = self.nodes.get_mut(name).unwrap().stop(),
-            ["freeze", name] => self.nodes.get_mut(name).unwrap().process().freeze(true),
-            ["kill", name] => self.nodes.get_mut(name).unwrap().kill(),
+            ["stop", name] => _ = self.take_down(name).stop(),
+            ["freeze", name] => self.take_down(name).process().freeze(true),
+            ["kill", name] => self.take_down(name).kill(),
             ["produce", address, topic, ref records @ ..] => {
                 application::produce(address, topic, records)
             }
@@ -230,6 +249,14 @@ impl Transcript {
             }
             None => self.nodes.get_mut(name).unwrap().restart(),
         }
+        self.running.insert(self.nodes[name].address());
+    }
+
+    /// Returns a node that is about to stop responding.
+    fn take_down(&mut self, name: &str) -> &mut Tarn {
+        let node = self.nodes.get_mut(name).unwrap();
+        self.running.remove(&node.address());
+        node
     }
 }
 

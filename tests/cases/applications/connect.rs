@@ -11,6 +11,7 @@ use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::ports::free_port;
 use tarn_tests::process::{Process, Scratch};
+use tarn_tests::settle::settle;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{http, wait};
 
@@ -109,15 +110,6 @@ fn await_worker_topics(source: &Cluster, tarn: &Tarn) {
     }
 }
 
-/// Waits until the consistent point keeps everything that was copied.
-fn await_point_at_the_end(tarn: &Tarn) {
-    wait::until(LIMIT, "the consistent point reaches the end", || {
-        let point = &json(tarn, "failover m --all --dry-run")["consistency"];
-        let is_there = point["available"] == true && point["truncatedOffsets"] == 0;
-        is_there.then_some(()).ok_or(point.to_string())
-    });
-}
-
 /// Returns a mirror of a dead Kafka that has the output of `COPIED` and the position behind `LOST`,
 /// and the connector's offsets behind `COPIED`.
 fn lose_output(connector: &Connector) -> (Tarn, Value) {
@@ -134,9 +126,7 @@ fn lose_output(connector: &Connector) -> (Tarn, Value) {
     let configs = [("mirror.groups.sync.interval.ms", "500"), GAP_CONFIG];
     tarn.create_mirror("m", &there.bootstrap, &configs);
     tarn.add_topics("m", "connect-.*");
-    tarn.await_caught_up(&there, &output, 1, LIMIT);
-    await_worker_topics(&there, &tarn);
-    await_point_at_the_end(&tarn);
+    settle(&[kafka.address(), tarn.address()]);
 
     text(&tarn, &format!("pause m {output}"));
     tarn.await_state("m", "PAUSED", LIMIT, |it| it["topic"] == output);

@@ -9,6 +9,7 @@ use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::{self, Topic};
 use tarn_tests::records::digest;
+use tarn_tests::settle::settle;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{segments, wait};
 
@@ -353,7 +354,7 @@ fn transactions_whose_markers_expired_during_an_outage_end_as_at_the_source() {
         source.call("txn_commit", json!({"name": topic}));
         source.call("producer_close", json!({"name": topic}));
     }
-    await_marker(&source, committed);
+    settle(&[kafka.address()]);
     put(&source, committed, "a", Some("after"));
     for topic in [aborted, committed] {
         await_dropped(&source, topic, &kafka.partition_dir(topic, 0), 2);
@@ -395,14 +396,6 @@ fn transactions_whose_markers_expired_during_an_outage_end_as_at_the_source() {
         promoted.code != 0 && promoted.stderr.contains("marker"),
         "{promoted:?}"
     );
-}
-
-/// The marker is written after the commit is acknowledged.
-fn await_marker(source: &Cluster, topic: &str) {
-    wait::until(SETTLE_LIMIT, "the marker is written", || {
-        let end = source.end_offset(topic, 0);
-        (end == 3).then_some(()).ok_or(end.to_string())
-    });
 }
 
 #[test]

@@ -19,6 +19,7 @@ use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::ports::free_port;
 use tarn_tests::process::{self, Scratch};
+use tarn_tests::settle::settle;
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::{librdkafka, wait};
 
@@ -29,7 +30,8 @@ use crate::archive::succeeds;
 use crate::archive::undo::read;
 
 const LIMIT: Duration = Duration::from_secs(120);
-/// A command with one of these changes nothing, so it is repeated until things have settled.
+/// A command with one of these changes nothing, so it is repeated until its output matches. The
+/// barrier before each step does not cover groups, notices or the detection of an outage.
 const ONLY_LOOKS: [&str; 7] = [
     "mirror status",
     "mirror check",
@@ -49,6 +51,7 @@ struct Site {
     applications: Option<Applications>,
     mistakes: Option<Mistakes>,
     kafka: Kafka,
+    is_kafka_running: bool,
     dr: Tarn,
     home: Tarn,
     /// Each address of the transcript, and the one that it has here.
@@ -90,12 +93,21 @@ impl Site {
             applications: None,
             mistakes: None,
             kafka,
+            is_kafka_running: true,
             dr,
             home,
             addresses,
             exports: String::new(),
             scratch,
         }
+    }
+
+    fn settle(&self) {
+        let mut running = vec![self.dr.address(), self.home.address()];
+        if self.is_kafka_running {
+            running.push(self.kafka.address());
+        }
+        settle(&running);
     }
 
     /// Carries out an event of the transcript.
@@ -115,7 +127,6 @@ impl Site {
             }
             "offsets are synced" => await_offset(&dr, "billing", "orders", 990),
             "payments fail over" => {
-                self.dr.await_caught_up(&kafka, "payments", 1, LIMIT);
                 succeeds(
                     &dr.bootstrap,
                     "failover prod payments --consistent=false --yes",
@@ -123,7 +134,6 @@ impl Site {
             }
             "a write on Tarn" => produce(&dr, "payments", 0, 5000..5001),
             "payments are mirrored" => {
-                self.dr.await_caught_up(&kafka, "payments", 1, LIMIT);
                 assert_eq!(read(&dr, "payments"), read(&kafka, "payments"));
             }
             "the shop runs" => self.mistakes = Some(Mistakes::start(kafka)),
@@ -133,10 +143,14 @@ impl Site {
                 self.applications = Some(Applications::start(self.scratch.path()));
             }
             "invoices lag" => self.let_invoices_lag(),
-            "disaster" => self.kafka.kill(),
+            "disaster" => {
+                self.kafka.kill();
+                self.is_kafka_running = false;
+            }
             "repair" => {
                 // The clients stay on Tarn, although the brokers that they knew are back.
                 self.kafka.restart();
+                self.is_kafka_running = true;
                 produce(&dr, "orders", 0, 1003..1010);
                 let applications = self.applications.take().expect("running applications");
                 applications.finish(&dr);
@@ -146,7 +160,7 @@ impl Site {
             "failover to home" => {
                 self.home.create_mirror("m", &self.dr.bootstrap(), &[]);
                 self.home.add_topics("m", "payments");
-                self.home.await_caught_up(&dr, "payments", 1, LIMIT);
+                self.settle();
                 self.home
                     .mirrors_ok(&["--remove", "--mirror", "m", "--all-topics", "--wait"]);
                 produce(&dr, "payments", 0, 1000..1002);
@@ -307,6 +321,7 @@ fn the_commands_of_the_runbook_print_what_it_shows() {
     let mut site = Site::start();
     let mut recorded = String::new();
     for step in transcript::steps() {
+        site.settle();
         let text = match step {
             Step::Event(event) => {
                 site.happen(&event);
