@@ -23,6 +23,11 @@ an_empty_directory_named     port-open-s                  max 0.1
 bad_handshakes_are_rejected  rejected-handshake-cpu-s     max 0.001
 floods_of_records            tls-flood-bystander-p99-s    max 0.1
 shared_broker_names          switchover-pause-s           max 15
+a_clean_restart_goes_on      clean-shutdown-s             max 5
+failover_works_with_the      remove-dead-source-s         max 1
+with_the_source_dead_the     stopped-dead-source-s        max 2
+a_source_broker_that_dies    source-broker-replaced-s     max 25
+wakes_the_fetches_that_wait  source-to-reader-median-s    max 0.15
 GOALS
 ) || { echo "No timing matches the filter." >&2; exit 2; }
 

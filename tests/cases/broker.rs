@@ -1,9 +1,11 @@
 //! Tarn as an ordinary broker, seen by librdkafka: no mirror in sight.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tarn_tests::librdkafka;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::{ClientConfig, Message};
 use tarn_tests::tarn::Tarn;
+use tarn_tests::{librdkafka, wait};
 
 /// Longest wait for a group to read what is there.
 const READ_LIMIT: Duration = Duration::from_secs(30);
@@ -55,22 +57,34 @@ fn a_librdkafka_group_subscribes_commits_and_goes_on_after_a_restart() {
     );
 }
 
-#[test(Sensitive)]
+/// The consumer's fetch would wait longer than the case does, so only the append can end it.
+#[test]
 fn a_waiting_consumer_sees_a_record_at_once() {
-    let tarn = Tarn::start_with(&[("auto.create.topics.enable", "true")]);
+    let tarn = Tarn::start_with(&[
+        ("auto.create.topics.enable", "true"),
+        ("fetch.wait.max.ms", "200000"),
+    ]);
     produce(&tarn, "live", &[]);
-    let bootstrap = tarn.bootstrap();
-    let reader = std::thread::spawn(move || {
-        librdkafka::subscribe(&bootstrap, "live", "live", 201, READ_LIMIT).unwrap()
-    });
-    std::thread::sleep(Duration::from_secs(3));
-    let sent = Instant::now();
-    let one: Vec<&[u8]> = vec![b"now"];
-    librdkafka::produce(&tarn.bootstrap(), "live", 0, &one, &[]).unwrap();
-    assert_eq!(reader.join().unwrap().len(), 201);
-    assert!(
-        sent.elapsed() < Duration::from_secs(2),
-        "{:?}",
-        sent.elapsed()
-    );
+    let consumer: BaseConsumer = ClientConfig::new()
+        .set("bootstrap.servers", tarn.bootstrap())
+        .set("group.id", "live")
+        .set("auto.offset.reset", "earliest")
+        .set("fetch.wait.max.ms", "200000")
+        .set("socket.timeout.ms", "300000")
+        .create()
+        .unwrap();
+    consumer.subscribe(&["live"]).unwrap();
+    let next_offset = || {
+        wait::until(READ_LIMIT, "a record arrives", || {
+            let record = consumer.poll(Duration::from_millis(100)).ok_or("none")?;
+            Ok(record.unwrap().offset())
+        })
+    };
+    for offset in 0..200 {
+        assert_eq!(next_offset(), offset);
+    }
+    // The consumer sends its next fetch during this poll, if it has not yet.
+    assert!(consumer.poll(Duration::from_millis(200)).is_none());
+    librdkafka::produce(&tarn.bootstrap(), "live", 0, &[b"now"], &[]).unwrap();
+    assert_eq!(next_offset(), 200);
 }

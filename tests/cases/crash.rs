@@ -100,10 +100,7 @@ fn a_clean_restart_goes_on_where_it_stopped() {
     let source = Kafka::shared();
     let topic = sample_topic(source, "restart", 2, 100);
     let mut tarn = mirrored(source, &[(&topic, 2)]);
-    assert!(
-        tarn.stop() < Duration::from_secs(5),
-        "a clean shutdown is quick"
-    );
+    tarn_tests::timing::report("clean-shutdown-s", tarn.stop().as_secs_f64());
     source
         .cluster()
         .produce_many(&topic, 2, 100, 100, json!({}));

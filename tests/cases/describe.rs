@@ -106,11 +106,7 @@ fn with_the_source_dead_the_last_known_offsets_stay_and_stderr_says_why() {
     });
     let started = Instant::now();
     tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", &topic, "--wait"]);
-    assert!(
-        started.elapsed() < Duration::from_secs(2),
-        "remove and wait with the source dead: {:?}",
-        started.elapsed()
-    );
+    tarn_tests::timing::report("stopped-dead-source-s", started.elapsed().as_secs_f64());
     let output = tarn.mirrors(&["--describe"]);
     assert_eq!(output.stderr, "", "a stopped topic waits for no source");
     assert!(output.stdout.contains("STOPPED"), "{output:?}");

@@ -26,7 +26,7 @@ fn control_types(batches: &[Batch]) -> Vec<Option<i16>> {
     batches.iter().map(Batch::control_type).collect()
 }
 
-#[test(Sensitive)]
+#[test]
 fn failover_works_with_the_source_dead_and_a_transaction_open() {
     let mut source = Kafka::start();
     let cluster = source.cluster();
@@ -41,11 +41,7 @@ fn failover_works_with_the_source_dead_and_a_transaction_open() {
     source.kill();
     let started = Instant::now();
     let said = tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", ".*"]);
-    assert!(
-        started.elapsed() < Duration::from_secs(1),
-        "remove took {:?}",
-        started.elapsed()
-    );
+    tarn_tests::timing::report("remove-dead-source-s", started.elapsed().as_secs_f64());
     assert_eq!(
         said,
         "Removed 3 topic(s) from mirror m: [data, empty, open]\n"

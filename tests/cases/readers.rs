@@ -131,7 +131,7 @@ fn a_mirrored_append_wakes_the_fetches_that_wait() {
     assert!(data.records.unwrap_or_default().is_empty());
     let waited = started.elapsed();
     assert!(
-        (Duration::from_millis(450)..Duration::from_millis(1500)).contains(&waited),
+        waited >= Duration::from_millis(450),
         "an empty fetch waited {waited:?}"
     );
     // The producer is warm before the clock runs.
@@ -151,8 +151,9 @@ fn a_mirrored_append_wakes_the_fetches_that_wait() {
             );
             started
         });
+        // The broker would wait longer than the client does, so only the append can end the fetch.
         let data =
-            raw::fetch_once(&mut client, &named, 0, 1 + round, 1 << 20, false, 10_000).unwrap();
+            raw::fetch_once(&mut client, &named, 0, 1 + round, 1 << 20, false, i32::MAX).unwrap();
         let arrived = Instant::now();
         assert!(
             !data.records.unwrap_or_default().is_empty(),
@@ -162,10 +163,7 @@ fn a_mirrored_append_wakes_the_fetches_that_wait() {
         delays.push(arrived.saturating_duration_since(producer.join().unwrap()));
     }
     delays.sort();
-    assert!(
-        delays[3] < Duration::from_millis(150),
-        "from produce at the source to the waiting reader: {delays:?}"
-    );
+    tarn_tests::timing::report("source-to-reader-median-s", delays[3].as_secs_f64());
 }
 
 /// The first batch comes even when it is larger than every limit.

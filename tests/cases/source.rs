@@ -212,12 +212,7 @@ fn a_source_broker_that_dies_is_replaced_by_the_others() {
         .cluster()
         .produce_many(&topic, PARTITIONS, 12, 100, json!({}));
     tarn.await_caught_up(&first.cluster(), &topic, PARTITIONS, SOON);
-    // Three seconds until the source itself notices, ten for us.
-    assert!(
-        died.elapsed() < Duration::from_secs(25),
-        "{:?}",
-        died.elapsed()
-    );
+    tarn_tests::timing::report("source-broker-replaced-s", died.elapsed().as_secs_f64());
     for partition in 0..PARTITIONS {
         assert_same_bytes(&first, &tarn, &topic, partition);
     }

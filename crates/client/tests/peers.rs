@@ -1,7 +1,7 @@
 //! What a connection says about peers that are not what they should be. The peers here are raw
 //! sockets, not mock brokers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tarn_client::{
     BrokerNode, ClientError, Cluster, ClusterOptions, Connection, ConnectionOptions, HostPort,
@@ -63,10 +63,14 @@ async fn a_closed_port_is_named_with_its_address() {
 #[tokio::test]
 async fn a_listener_that_never_answers_costs_the_connect_timeout_only() {
     let port = listener(b"", true).await;
-    let begun = Instant::now();
-    let error = Connection::open(peer(port), options()).await.unwrap_err();
+    let options = ConnectionOptions {
+        request_timeout: Duration::from_secs(3_600),
+        ..options()
+    };
+    let opening = Connection::open(peer(port), options);
+    let opened = tokio::time::timeout(Duration::from_secs(30), opening).await;
+    let error = opened.expect("the connect timeout ends it").unwrap_err();
     assert!(matches!(error, ClientError::TimedOut { .. }), "{error}");
-    assert!(begun.elapsed() < Duration::from_secs(2));
     assert!(
         error
             .to_string()

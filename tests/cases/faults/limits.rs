@@ -122,9 +122,13 @@ fn the_cost_of_an_answer_is_bounded() {
 }
 
 /// Connections that announce large requests and send nothing do not use up what others need.
-#[test(Sensitive)]
+#[test]
 fn announced_requests_do_not_keep_others_waiting() {
-    let mut tarn = Tarn::start_with(&[("queued.max.request.bytes", "67108864")]);
+    let mut tarn = Tarn::start_with(&[
+        ("queued.max.request.bytes", "67108864"),
+        // The announcing connections outlast the case, so a request that waits for them fails.
+        ("socket.frame.timeout.ms", "3600000"),
+    ]);
     create_topic(&tarn, "t", 1);
     let announce = [&(100_i32 << 20).to_be_bytes()[..], &[0; 8]].concat();
     let announcing: Vec<RawClient> = (0..62)
@@ -135,11 +139,9 @@ fn announced_requests_do_not_keep_others_waiting() {
         })
         .collect();
     let large = raw::batch(PLAIN, &["x".repeat(900_000).as_str()]);
-    let started = Instant::now();
     let topic = Topic::Name("t".into());
     let produced = raw::produce(&mut connect(&tarn), &topic, 0, large, 1, 9).unwrap();
     assert_eq!(produced.unwrap().code, 0);
-    assert!(started.elapsed() < PROMPT, "{:?}", started.elapsed());
     drop(announcing);
     tarn.check_healthy();
 }
@@ -151,14 +153,12 @@ fn a_wait_ends_with_its_client_and_has_a_cap() {
     let tarn = Tarn::start_with(&[("fetch.wait.max.ms", "1500")]);
     create_topic(&tarn, "t", 1);
     let started = Instant::now();
+    // The default cap is longer than the client waits for a response.
     let waiting = fetch(partitions("t", 0..1), i32::MAX, -1);
     let answer = connect(&tarn).call(11, &waiting).unwrap();
     assert_eq!(answer.error_code, 0);
     let waited = started.elapsed();
-    assert!(
-        waited > Duration::from_millis(1_400) && waited < Duration::from_secs(15),
-        "{waited:?}"
-    );
+    assert!(waited > Duration::from_millis(1_400), "{waited:?}");
     drop(tarn);
 
     let mut tarn = Tarn::start();
@@ -310,16 +310,15 @@ fn a_broker_key_takes_effect_at_once_or_is_refused() {
         connect(tarn).call(1, &request).unwrap().responses[0].error_code
     };
     assert_eq!(alter(&tarn, "fetch.wait.max.ms", "400"), 0);
-    let waits = |tarn: &Tarn| {
-        let started = Instant::now();
-        let waiting = fetch(partitions("t", 0..1), 20_000, -1);
+    // The default cap is longer than the client waits for a response.
+    let assert_capped = |tarn: &Tarn| {
+        let waiting = fetch(partitions("t", 0..1), i32::MAX, -1);
         assert_eq!(connect(tarn).call(11, &waiting).unwrap().error_code, 0);
-        started.elapsed()
     };
-    assert!(waits(&tarn) < Duration::from_secs(10));
+    assert_capped(&tarn);
     tarn.stop();
     tarn.restart();
-    assert!(waits(&tarn) < Duration::from_secs(10));
+    assert_capped(&tarn);
     assert_eq!(alter(&tarn, "max.connections.per.ip", "3"), 0);
     let mut open: Vec<RawClient> = (0..3).map(|_| connect(&tarn)).collect();
     let refused = |client: &mut RawClient| client.call(0, &ApiVersionsRequest::default()).is_err();

@@ -1,6 +1,6 @@
 //! Single requests. The first case runs the same scripts against Kafka and Tarn.
 
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
@@ -132,7 +132,8 @@ fn acknowledgements(broker: &Broker) {
 }
 
 fn close_and_disconnect(broker: &Broker) {
-    let share = broker.share(&[4], &[]);
+    // A lock lasts longer than a member waits for records, so that no expiry can release them.
+    let share = broker.share(&[4], &[("share.record.lock.duration.ms", "60000")]);
     let (mut a, mut b, mut c) = (share.member(), share.member(), share.member());
     assert_eq!(a.take(), [(0, 3, 1)]);
     b.assert_nothing();
@@ -141,13 +142,8 @@ fn close_and_disconnect(broker: &Broker) {
     let response = a.send("ShareAcknowledge", &[(0, 1, &[ACCEPT])], &close);
     assert_eq!(partition_of(&response)["ErrorCode"], 0);
     assert_eq!(b.take(), [(2, 3, 2)]);
-    let begun = Instant::now();
     drop(b);
     c.consume(&[(2, 3, 3)]);
-    assert!(
-        begun.elapsed() < Duration::from_secs(25),
-        "the lock expired"
-    );
 }
 
 fn start_offsets(broker: &Broker) {
@@ -223,19 +219,16 @@ fn requests_have_the_outcomes_that_they_have_in_kafka() {
     tarn.check_healthy();
 }
 
-/// `wake` ends a fetch long before its `MaxWaitMs`.
+/// `wake` ends a fetch whose `MaxWaitMs` is longer than the client waits for a response.
 fn wakes(member: &mut super::Member, wake: impl FnOnce()) -> Vec<super::Acquired> {
     member.assert_nothing();
-    let begun = Instant::now();
-    let ranges = std::thread::scope(|scope| {
-        let fetch = scope.spawn(|| member.poll(&json!({"MaxWaitMs": 20_000})));
+    std::thread::scope(|scope| {
+        let fetch = scope.spawn(|| member.poll(&json!({"MaxWaitMs": 60_000})));
         // The fetch should be waiting by then, but the outcome is the same if it is not.
         std::thread::sleep(Duration::from_millis(200));
         wake();
         fetch.join().unwrap()
-    });
-    assert!(begun.elapsed() < Duration::from_secs(20));
-    ranges
+    })
 }
 
 fn waiting_and_expiry(broker: &Broker) {

@@ -264,6 +264,7 @@ pub(crate) fn settings(refresh_interval_ms: i64, retry_ms: i64) -> BrokerSetting
     settings.state_topic_partitions = 3;
     settings.refresh_interval_ms = refresh_interval_ms;
     settings.retry.initial_backoff_ms = retry_ms;
+    settings.retry.backoff_ms_max = settings.retry.backoff_ms_max.max(retry_ms);
     settings
 }
 

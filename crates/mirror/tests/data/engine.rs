@@ -169,12 +169,11 @@ async fn a_partition_that_joins_does_not_wait_for_the_end_of_a_long_poll() {
     let source = Fake::start(16).await;
     source.put("t", 4, vec![batch(0, 4, 10, "first")]);
     source.put("later", 4, vec![batch(0, 4, 10, "first")]);
-    let configs = [("mirror.fetch.wait.max.ms", "20000")];
+    // The poll lasts longer than the test waits for a partition.
+    let configs = [("mirror.fetch.wait.max.ms", "120000")];
     let world = World::start_with(&source, &configs).await;
     world.mirrored("t").await;
-    let begun = std::time::Instant::now();
     world.mirrored("later").await;
-    assert!(begun.elapsed() < Duration::from_secs(15), "waited");
     world.stop().await;
 }
 

@@ -2,7 +2,7 @@
 //! wait ends.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_records::BatchBuilder;
@@ -329,7 +329,7 @@ async fn a_partition_that_an_answer_leaves_out_is_no_missing_topic() {
 async fn good_metadata_ends_a_long_wait() {
     let source = Fake::start(16).await;
     source.put("t", 4, vec![batch(0, 4, 10, "first")]);
-    let world = World::start_with(&source, &[("mirror.fetch.backoff.ms", "60000")]).await;
+    let world = World::start_with(&source, &[("mirror.fetch.backoff.ms", "600000")]).await;
     world.mirrored("t").await;
     source.state.lock().topic_error = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
     // A refresh that began before the error would give the partition its leader back.
@@ -341,9 +341,8 @@ async fn good_metadata_ends_a_long_wait() {
     tokio::time::sleep(Duration::from_millis(500)).await;
     source.with("t", |p| p.batches.push(batch(10, 4, 10, "first")));
     source.state.lock().topic_error = 0;
-    let begun = Instant::now();
+    // The backoff lasts much longer than this waits.
     world.until_caught_up("t").await;
-    assert!(begun.elapsed() < Duration::from_secs(20), "waited");
     world.stop().await;
 }
 
@@ -354,16 +353,15 @@ async fn the_return_of_the_source_ends_the_wait_of_what_failed_without_it() {
     let source = Fake::start(16).await;
     source.put("t", 4, vec![batch(0, 4, 10, "first")]);
     let configs = [("mirror.disconnect.fail.after.ms", "300")];
-    let world = World::start_retrying(&source, &configs, 300_000).await;
+    let world = World::start_retrying(&source, &configs, 3_600_000).await;
     world.mirrored("t").await;
     source.state.lock().away = true;
     source.hang_up();
     world.until_state("t", "FAILED").await;
     source.with("t", |p| p.batches.push(batch(10, 4, 10, "first")));
     source.state.lock().away = false;
-    let begun = Instant::now();
+    // The backoff lasts much longer than this waits.
     world.until_caught_up("t").await;
-    assert!(begun.elapsed() < Duration::from_secs(20), "waited");
     world.stop().await;
 }
 

@@ -9,8 +9,8 @@ use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::ErrorCode;
 
 use crate::world::{
-    NOW, World, abort_marker, batch, bytes_of, fetch_now, mirror, params, produce, read, sized,
-    source_batch, topic_records, until_waiting,
+    NOW, World, abort_marker, batch, bytes_of, fetch_now, fetch_until_woken, mirror, params,
+    produce, read, sized, source_batch, topic_records, until_waiting,
 };
 
 /// How long a fetch that waits at `offset` still waits after `append`. The best of some tries:
@@ -59,10 +59,11 @@ async fn a_mirrored_append_wakes_a_waiting_fetch_within_twenty_milliseconds() {
 async fn an_empty_answer_comes_after_the_wait_and_not_before() {
     let mut world = World::new().await;
     let partition = world.topic("t").await;
-    let started = Instant::now();
+    tokio::time::pause();
+    let started = tokio::time::Instant::now();
     let answers = fetch(&params(200, 1), &[read(&partition, 0)]).await;
     assert!(answers[0].is_empty() && answers[0].error.is_none());
-    assert!((190..700).contains(&(started.elapsed().as_millis() as u64)));
+    assert!((200..210).contains(&(started.elapsed().as_millis() as u64)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -93,10 +94,8 @@ async fn a_fetch_does_not_wait_at_the_end_of_a_segment_that_has_a_successor() {
     produce(&partition, sized(1, 100));
     produce(&partition, sized(1, 1_000_000));
     assert_eq!(partition.log().segment_count(), 2);
-    let started = Instant::now();
-    let answers = fetch(&params(5_000, 10_000), &[read(&partition, 1)]).await;
+    let answers = fetch_until_woken(10_000, &[read(&partition, 1)]).await;
     assert!((1..10_000).contains(&answers[0].len()));
-    assert!(started.elapsed() < Duration::from_secs(2));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,14 +1,14 @@
 //! The way of mirrored batches: visible as they arrive, below the epoch gate.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tarn_log::PRODUCED_BYTES_MAX;
 use tarn_records::Unpaced;
-use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, ReplicaError, fetch};
+use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, ReplicaError};
 use tarn_types::{LeaderEpoch, TimeMs};
 
 use crate::world::{
-    NOW, World, batch, bytes_of, fetch_now, mirror, params, produce, read, source_batch,
+    NOW, World, batch, bytes_of, fetch_now, fetch_until_woken, mirror, produce, read, source_batch,
     until_waiting,
 };
 
@@ -82,21 +82,15 @@ async fn a_batch_of_an_unpublished_epoch_is_hidden_until_the_image_shows_the_epo
         (4, 2)
     );
     let reads = [read(&partition, 2)];
-    let waiting =
-        tokio::spawn(async move { (fetch(&params(5_000, 1), &reads).await, Instant::now()) });
+    let waiting = tokio::spawn(async move { fetch_until_woken(1, &reads).await });
     until_waiting(&partition).await;
     world.bump("t", 4).await;
     assert_eq!(partition.high_watermark(), 2, "4 is not enough");
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert!(!waiting.is_finished());
-    let bumped = Instant::now();
     world.bump("t", 15).await;
-    let (answers, answered) = waiting.await.expect("no panic");
+    let answers = waiting.await.expect("no panic");
     assert!(!answers[0].is_empty());
-    assert!(
-        answered - bumped < Duration::from_millis(500),
-        "woken by the image, not by the wait"
-    );
     assert_eq!(partition.high_watermark(), 4);
 }
 

@@ -291,6 +291,14 @@ pub(crate) fn bytes_of(data: &FetchData) -> Bytes {
     }
 }
 
+/// A fetch that waits longer than the test does, so that only an event can end it.
+pub(crate) async fn fetch_until_woken(min_bytes: i32, reads: &[FetchRead]) -> Vec<FetchData> {
+    let params = params(3_600_000, min_bytes);
+    let fetching = tarn_replica::fetch(&params, reads);
+    let fetched = tokio::time::timeout(Duration::from_secs(30), fetching).await;
+    fetched.expect("the fetch does not wait for its timeout")
+}
+
 /// Waits until `partition` has a waiting fetch.
 pub(crate) async fn until_waiting(partition: &Partition) {
     let started = Instant::now();
