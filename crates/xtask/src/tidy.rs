@@ -3,7 +3,7 @@
 //!
 //! Here: length of files and functions, the `//!` head of every file, words that mean unfinished,
 //! paths of somebody's machine. In the modules: width, crates, public modules, references,
-//! signatures, invariants, tables, the manual.
+//! signatures, invariants, tables, the manual, time limits in tests.
 
 mod crates;
 mod cycles;
@@ -13,6 +13,7 @@ mod modules;
 mod references;
 mod signatures;
 mod tables;
+mod time_limits;
 mod width;
 
 use std::fmt::Display;
@@ -129,6 +130,7 @@ const CHECKS: &[fn(&Repository, &mut Violations)] = &[
     references::check,
     signatures::check,
     invariants::check,
+    time_limits::check,
     tables::check_protocol,
     tables::check_mirror_protocol,
     tables::check_limits,
@@ -218,9 +220,7 @@ fn source_problems(name: &str, text: &str, problems: &mut Vec<String>) {
     if lines > FILE_LINES_MAX {
         problems.push(format!("has {lines} lines, {FILE_LINES_MAX} are allowed"));
     }
-    let is_test =
-        name.starts_with("tests/") || name.contains("/tests/") || name.ends_with("tests.rs");
-    if is_test {
+    if is_test(name) {
         return;
     }
     let product = without_unit_tests(text);
@@ -236,6 +236,10 @@ fn source_problems(name: &str, text: &str, problems: &mut Vec<String>) {
             "fn {function} has {lines} lines, {FUNCTION_LINES_MAX} are allowed"
         ));
     }
+}
+
+fn is_test(name: &str) -> bool {
+    name.starts_with("tests/") || name.contains("/tests/") || name.ends_with("tests.rs")
 }
 
 /// What stands in front of a file's module of unit tests. Not cut off is what follows the
