@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::fs;
 use std::net::SocketAddr;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::driver::Cluster;
 use crate::ports::{Placement, placements};
 use crate::process::{self, Output, Scratch};
 use crate::raw::RawClient;
-use crate::settings::Settings;
+use crate::settings::{Settings, has_short_timeout};
 use crate::tarn::{Tarn, program, write_config};
 use crate::{segments, wait};
 
@@ -47,6 +48,8 @@ pub struct TarnCluster {
     /// Nodes that are only controllers; their ids follow those of `nodes`.
     controllers: Vec<Tarn>,
     placements: Vec<Placement>,
+    /// The data of the nodes with short timeouts. It is dropped after the nodes.
+    _memory: Scratch,
 }
 
 impl TarnCluster {
@@ -169,10 +172,18 @@ impl TarnCluster {
             ("min.insync.replicas", "2"),
             ("offsets.topic.replication.factor", "3"),
         ];
+        let memory = Scratch::in_memory("cluster");
         let start = |placement: &Placement| {
             let scratch = Scratch::new(&format!("node-{}", placement.id));
             let own = settings(placement, scratch.path());
             let all = [&replicated[..], &own.pairs()].concat();
+            let data = scratch.path().join("data");
+            // A case about disks has prepared its own.
+            if has_short_timeout(&all) && !data.exists() {
+                let in_memory = memory.path().join(placement.id.to_string());
+                fs::create_dir(&in_memory).expect("a data directory in memory");
+                symlink(in_memory, data).expect("a link to the data directory");
+            }
             write_config(scratch.path(), placement, &all);
             let formatted = storage_format(scratch.path(), cluster_id);
             assert_eq!(formatted.code, 0, "{formatted:?}");
@@ -182,6 +193,7 @@ impl TarnCluster {
             controllers: placements[brokers..].iter().map(start).collect(),
             nodes: placements[..brokers].iter().map(start).collect(),
             placements,
+            _memory: memory,
         };
         cluster.await_whole();
         cluster
@@ -543,5 +555,10 @@ fn coordinator(address: SocketAddr, group: &str) -> Result<i32> {
 /// # Panics
 /// When it cannot be removed.
 pub fn wipe(node: &Tarn) {
-    fs::remove_dir_all(node.dir().join("data")).expect("the data of a stopped node");
+    let data = node.dir().join("data");
+    let in_memory = fs::read_link(&data).ok();
+    fs::remove_dir_all(in_memory.as_ref().unwrap_or(&data)).expect("the data of a stopped node");
+    if let Some(directory) = in_memory {
+        fs::create_dir(directory).expect("a data directory in memory");
+    }
 }

@@ -10,6 +10,7 @@ use crate::ports::free_port;
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 /// The protocols of the listeners that every node of the tests has.
 const PLAIN_PROTOCOLS: &str = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT";
+const SHORT_TIMEOUT_MS: u64 = 10_000;
 
 /// Keys with their values, and the ports of the listeners among them.
 #[derive(Clone, Debug, Default)]
@@ -81,6 +82,15 @@ impl Settings {
         let pairs = self.pairs.iter();
         pairs.map(|(key, value)| (&**key, &**value)).collect()
     }
+}
+
+/// Whether `settings` shorten a session or lag timeout so much that a slow sync can exceed it. The
+/// harness keeps the data of such a node in memory, where the writes of other cases delay no sync.
+pub(crate) fn has_short_timeout(settings: &[(&str, &str)]) -> bool {
+    settings.iter().any(|(key, value)| {
+        let is_timeout = key.ends_with(".session.timeout.ms") || *key == "replica.lag.time.max.ms";
+        is_timeout && value.parse().is_ok_and(|ms: u64| ms <= SHORT_TIMEOUT_MS)
+    })
 }
 
 /// Properties text with more lines. Later lines win over earlier ones with the same key, as in

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::driver::Cluster;
 use crate::ports::{Placement, placements};
 use crate::process::{self, Output, Process, Scratch};
-use crate::settings::with_settings;
+use crate::settings::{has_short_timeout, with_settings};
 use crate::{raw, wait};
 
 const START_LIMIT: Duration = Duration::from_secs(30);
@@ -71,7 +71,11 @@ impl Tarn {
     /// When it does not come up.
     #[must_use]
     pub fn start_with(settings: &[(&str, &str)]) -> Self {
-        Self::start_in(Scratch::new("tarn"), settings)
+        let scratch = match has_short_timeout(settings) {
+            true => Scratch::in_memory("tarn"),
+            false => Scratch::new("tarn"),
+        };
+        Self::start_in(scratch, settings)
     }
 
     /// Starts a node that may have so many files and sockets open, with `settings` on top.

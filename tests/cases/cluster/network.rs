@@ -1,10 +1,7 @@
 //! The network between nodes fails: it loses everything, one direction, or one of two peers, or
 //! comes and goes. Clients write on every side of it. Needs root and the program `ip`.
 
-use std::fs;
 use std::net::SocketAddr;
-use std::os::unix::fs::symlink;
-use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,7 +12,6 @@ use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster, partitions};
 use tarn_tests::load::{Load, Plan, assert_sound};
 use tarn_tests::network::Network;
 use tarn_tests::ports::placements_at;
-use tarn_tests::process::Scratch;
 use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::run_under;
 use tarn_tests::{not_run, wait};
@@ -140,8 +136,7 @@ fn load_without(cluster: &TarnCluster, node: i32) -> Load {
     load
 }
 
-/// Starts three nodes whose data is in `memory`, where the writes of other cases delay no sync.
-fn start_cluster(network: &Network, memory: &Path) -> TarnCluster {
+fn start_cluster(network: &Network) -> TarnCluster {
     let session_ms = SESSION.as_millis().to_string();
     let settings = [
         ("broker.session.timeout.ms", session_ms.as_str()),
@@ -151,9 +146,6 @@ fn start_cluster(network: &Network, memory: &Path) -> TarnCluster {
     ];
     let places = placements_at(&network.addresses());
     TarnCluster::start_at(places, &settings, |placement, dir| {
-        let data = memory.join(placement.id.to_string());
-        fs::create_dir(&data).unwrap();
-        symlink(data, dir.join("data")).unwrap();
         run_under(dir, &network.launcher(placement.id));
     })
 }
@@ -210,8 +202,7 @@ fn faults_of_the_network_lose_nothing_and_leave_other_partitions_alone() {
         Ok(network) => network,
         Err(e) => return not_run::note(&format!("device: no network namespaces here: {e:#}")),
     };
-    let memory = Scratch::in_memory("network");
-    let mut cluster = start_cluster(&network, memory.path());
+    let mut cluster = start_cluster(&network);
     create(&cluster, "net", PARTITIONS, 3);
     let everywhere = Load::start(Plan {
         answer_limit: Some(ANSWER_LIMIT),
