@@ -14,28 +14,19 @@ pub(crate) mod undo;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
-use tarn_tests::process::{self, Output};
 use tarn_tests::settings::Settings;
-use tarn_tests::{tarn, wait};
+use tarn_tests::tarn::run_mirror as run;
+use tarn_tests::wait;
 
 use crate::fixture::SOON;
 
 /// The options of `tarn mirror create` for an archive with frequent points.
 pub(crate) const ARCHIVE: &str = "--set mirror.archive.retention.ms=3600000 \
     --set mirror.archive.point.interval.ms=300 --set mirror.groups.sync.interval.ms=1000";
-
-/// Runs `tarn mirror` with the words of `line`.
-fn run(bootstrap: &str, line: &str) -> Output {
-    let mut command = Command::new(tarn::program());
-    command.args(["mirror", "--bootstrap-server", bootstrap]);
-    command.args(line.split(' '));
-    process::run(command, 4 * SOON).unwrap()
-}
 
 /// The report of a command that must succeed.
 #[track_caller]

@@ -8,12 +8,11 @@ pub(crate) mod remedies;
 mod standby;
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use tarn_tests::cluster::SETTLE_LIMIT;
-use tarn_tests::process::{self, Output};
-use tarn_tests::tarn::program;
+use tarn_tests::process::Output;
+use tarn_tests::tarn::run_mirror;
 use tarn_tests::wait;
 
 /// The free space of the machine that runs the tests is not a fault.
@@ -24,11 +23,7 @@ struct Tool(String);
 
 impl Tool {
     fn run(&self, line: &str) -> Output {
-        let mut command = Command::new(program());
-        command
-            .args(["mirror", "-b", &self.0])
-            .args(line.split(' '));
-        process::run(command, SETTLE_LIMIT * 2).unwrap()
+        run_mirror(&self.0, line)
     }
 
     #[track_caller]

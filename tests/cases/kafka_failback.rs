@@ -13,12 +13,10 @@ mod salvage;
 mod state;
 mod tables;
 
-use std::process::Command;
-
 use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
 use tarn_tests::process::{self, Process};
-use tarn_tests::tarn::{Tarn, program};
+use tarn_tests::tarn::{Tarn, mirror_command as command};
 use tarn_tests::wait;
 
 use crate::fixture::{SOON, unique};
@@ -30,16 +28,6 @@ const CONSENT: &str = "mirror.allow.full.truncation";
 /// Whether to run the long form: every Kafka version, and every victim in every phase.
 fn is_full() -> bool {
     std::env::var_os("TARN_TEST_FAILBACK_FULL").is_some()
-}
-
-/// `tarn mirror LINE`.
-fn command(bootstrap: &str, line: &str) -> Command {
-    let mut command = Command::new(program());
-    command
-        .args(["mirror", "--bootstrap-server", bootstrap])
-        .args(line.split_whitespace())
-        .env_remove("TARN_COMMAND_CONFIG");
-    command
 }
 
 /// The JSON output of `tarn mirror LINE`, which must exit with `code`.

@@ -5,20 +5,12 @@ mod failover;
 pub(crate) mod fetching;
 mod requests;
 
-use std::process::Command;
-
 use serde_json::Value;
-use tarn_tests::process;
-use tarn_tests::tarn::{self, Tarn};
-
-use crate::fixture::SOON;
+use tarn_tests::tarn::{Tarn, run_mirror};
 
 /// Runs `tarn mirror`, and returns its output as JSON.
 fn mirror_command(tarn: &Tarn, line: &str) -> Value {
-    let mut command = Command::new(tarn::program());
-    command.args(["mirror", "-b", &tarn.bootstrap()]);
-    command.args(line.split(' ')).arg("--json");
-    let output = process::run(command, 4 * SOON).unwrap();
+    let output = run_mirror(&tarn.bootstrap(), &format!("{line} --json"));
     serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{line}: {output:?}"))
 }
 

@@ -45,6 +45,27 @@ pub fn program() -> PathBuf {
     path
 }
 
+/// `tarn mirror LINE` for the cluster at `bootstrap`. Whitespace separates the arguments.
+#[must_use]
+pub fn mirror_command(bootstrap: &str, line: &str) -> Command {
+    let mut command = Command::new(program());
+    command
+        .args(["mirror", "--bootstrap-server", bootstrap])
+        .args(line.split_whitespace())
+        .env_remove("TARN_COMMAND_CONFIG");
+    command
+}
+
+/// Runs a [`mirror_command`] to its end.
+///
+/// # Panics
+/// If it cannot be started, reports a defect or hangs.
+#[must_use]
+pub fn run_mirror(bootstrap: &str, line: &str) -> Output {
+    let output = process::run(mirror_command(bootstrap, line), COMMAND_LIMIT);
+    output.unwrap_or_else(|e| panic!("{e:#}"))
+}
+
 /// A running (or stopped) Tarn node on loopback.
 #[derive(Debug)]
 pub struct Tarn {

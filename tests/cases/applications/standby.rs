@@ -1,6 +1,5 @@
 //! A Tarn cluster with the mirror `m`, and the commands that an operator runs on it.
 
-use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
@@ -53,9 +52,7 @@ impl Standby {
 
     /// Runs `tarn mirror LINE --json`.
     fn run(&self, line: &str) -> (Output, Value) {
-        let mut command = Command::new(tarn::program());
-        command.arg("mirror").args(line.split_whitespace());
-        command.args(["--json", "--bootstrap-server", &self.bootstrap()]);
+        let command = tarn::mirror_command(&self.bootstrap(), &format!("{line} --json"));
         let output = process::run(command, LIMIT).unwrap();
         let report = serde_json::from_str(&output.stdout);
         let report = report.unwrap_or_else(|_| panic!("{line} printed no JSON: {output:?}"));

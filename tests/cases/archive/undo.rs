@@ -8,7 +8,6 @@ mod replicas;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::process::{Process, Scratch};
 use tarn_tests::settings::Settings;
-use tarn_tests::tarn::{self, Tarn};
+use tarn_tests::tarn::{Tarn, mirror_command};
 use tarn_tests::{librdkafka, wait};
 
 use super::{
@@ -120,11 +119,7 @@ fn own_kafka(settings: &Settings) -> Kafka {
 }
 
 fn spawn(at: &str, line: &str, log: &Path) -> Process {
-    let mut command = Command::new(tarn::program());
-    command
-        .args(["mirror", "--bootstrap-server", at])
-        .args(line.split(' '));
-    Process::spawn("undo", command, log).unwrap()
+    Process::spawn("undo", mirror_command(at, line), log).unwrap()
 }
 
 fn mirror(settings: Settings, options: &str, topics: &[&str]) -> Tarn {

@@ -1,6 +1,5 @@
 //! A source broker that is cut off from its cluster, and keeps responding with what it last knew.
 
-use std::process::Command;
 use std::time::Duration;
 
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -15,8 +14,8 @@ use serde_json::{Value, json};
 use tarn_tests::cluster::SETTLE_LIMIT;
 use tarn_tests::kafka_cluster::KafkaHosts;
 use tarn_tests::raw::RawClient;
-use tarn_tests::tarn::{Tarn, program};
-use tarn_tests::{process, wait};
+use tarn_tests::tarn::{Tarn, run_mirror};
+use tarn_tests::wait;
 
 const TOPICS: [&str; 2] = ["t", "promoted"];
 /// One for each partition of `__consumer_offsets`, so broker 1 coordinates one of them.
@@ -36,10 +35,7 @@ const MIRROR: [(&str, &str); 8] = [
 
 /// The exit code and the output of `tarn mirror LINE`.
 fn run(tarn: &Tarn, line: &str) -> (i32, String) {
-    let mut command = Command::new(program());
-    command.args(["mirror", "--bootstrap-server", &tarn.bootstrap()]);
-    command.args(line.split(' '));
-    let output = process::run(command, SETTLE_LIMIT * 2).unwrap();
+    let output = run_mirror(&tarn.bootstrap(), line);
     (output.code, output.stdout + &output.stderr)
 }
 

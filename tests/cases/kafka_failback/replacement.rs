@@ -1,6 +1,7 @@
 //! `--delete-lost-records` with slow or old brokers, crashes, share groups and a large log.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rdkafka::Message;
@@ -140,7 +141,7 @@ fn a_share_group_continues_at_the_reported_offset() {
     let first_new = read(&target, &topic, 0, true)[10].0;
     assert_eq!(report["groups"][0]["outcome"], "shareGroup", "{report:#}");
     assert_eq!(report["groups"][0]["kafkaOffset"], first_new);
-    let mut reset = Command::new(program());
+    let mut reset = Command::new(tarn_tests::tarn::program());
     reset.args(["group", "reset", "workers", "--yes", "--topic", &topic]);
     reset.args(["--to", &first_new.to_string(), "-b", &target.bootstrap]);
     let output = process::run(reset, SOON).unwrap();

@@ -1,5 +1,7 @@
 //! The salvage of the records that a failover has left on Kafka.
 
+use std::process::Command;
+
 use tarn_tests::cluster::TarnCluster;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::kafka_cluster::KafkaCluster;

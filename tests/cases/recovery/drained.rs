@@ -1,6 +1,5 @@
 //! Commands at a source that has acknowledged more than it serves, or has lost most of its brokers.
 
-use std::process::Command;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -9,8 +8,8 @@ use tarn_tests::cluster::TarnCluster;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::kafka_cluster::KafkaHosts;
 use tarn_tests::raw::{self, RawClient};
-use tarn_tests::tarn::{Tarn, program};
-use tarn_tests::{process, wait};
+use tarn_tests::tarn::{Tarn, run_mirror};
+use tarn_tests::wait;
 
 use crate::fixture::sample_topic;
 
@@ -21,10 +20,7 @@ const STAYS_REGISTERED: (&str, &str) = ("broker.session.timeout.ms", "600000");
 
 /// The exit code and the report of `tarn mirror LINE`.
 fn run(tarn: &Tarn, line: &str) -> (i32, Value) {
-    let mut command = Command::new(program());
-    command.args(["mirror", "--bootstrap-server", &tarn.bootstrap()]);
-    command.args(line.split(' ')).arg("--json");
-    let output = process::run(command, LIMIT).unwrap();
+    let output = run_mirror(&tarn.bootstrap(), &format!("{line} --json"));
     let report = serde_json::from_str(&output.stdout);
     (
         output.code,

@@ -10,7 +10,7 @@ use tarn_tests::cluster::TarnCluster;
 use tarn_tests::network::Network;
 use tarn_tests::ports::placements_at;
 use tarn_tests::settings::Settings;
-use tarn_tests::tarn::{program, run_under};
+use tarn_tests::tarn::{mirror_command, run_under};
 use tarn_tests::{process, wait};
 
 use super::cluster::{Cluster, LIMIT};
@@ -99,12 +99,7 @@ impl Standby {
 
     /// `tarn mirror LINE`.
     pub(super) fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(program());
-        command
-            .args(["mirror", "--bootstrap-server", &self.nodes.bootstrap()])
-            .args(line.split_whitespace())
-            .env_remove("TARN_COMMAND_CONFIG");
-        command
+        mirror_command(&self.nodes.bootstrap(), line)
     }
 
     pub(super) fn run(&self, line: &str) -> Outcome {

@@ -1,7 +1,6 @@
 //! The transactions of the source after a failover: a whole one can be committed again, a prepared
 //! one can still be committed, and any other gets the error that stops a job.
 
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -9,7 +8,7 @@ use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::process::Process;
-use tarn_tests::tarn::{Tarn, program};
+use tarn_tests::tarn::{Tarn, mirror_command};
 use tarn_tests::wait;
 
 use super::protocol::Raw;
@@ -290,9 +289,7 @@ fn many_ids_are_adopted_although_the_destination_is_killed() {
         await_preview(tarn, PLAIN, |it| it["available"] == true);
         let line = format!("{CONSISTENT} --yes");
         if let Some(delay_ms) = delay_ms {
-            let mut command = Command::new(program());
-            command.args(["mirror", "-b", &tarn.bootstrap()]);
-            command.args(line.split(' '));
+            let command = mirror_command(&tarn.bootstrap(), &line);
             let failover = Process::spawn("failover", command, &tarn.dir().join("failover.log"));
             thread::sleep(Duration::from_millis(delay_ms));
             tarn.kill();
