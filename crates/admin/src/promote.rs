@@ -3,6 +3,18 @@
 //! Whatever ends the phases before the commit point (`promote/approach.rs`), an abort is sent next,
 //! and its response says on which side of that point the cluster is. From there the workflow either
 //! leaves everything as before, or only goes forward. The brokers keep all state.
+//!
+//! 1. Begin, and keep renewing the lease. Run the checks, and wait until the mirror has nearly
+//!    caught up. A kill leaves the source unchanged, and the promotion ends with its lease.
+//! 2. Have the brokers fence the source. **After a kill from here to the commit, the source rejects
+//!    producers until the lease expires** and the brokers have lifted the fence.
+//! 3. With `--abort-transactions`, have the brokers abort the source's open transactions. They stay
+//!    aborted after a kill.
+//! 4. Wait until the source is quiet, and sync the groups a last time.
+//! 5. Commit. After a kill, all topics or none are promoted. If they are, the fence stays, and the
+//!    brokers make the topics writable without the tool.
+//! 6. Wait until the topics are writable, and compare the ends of the logs. After a kill, the next
+//!    run repeats this step.
 
 mod approach;
 mod gate;

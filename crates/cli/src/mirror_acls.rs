@@ -1,5 +1,10 @@
 //! `tarn mirror-acls`: adds, removes and lists the ACLs of mirrors, whose resource type the stock
 //! `kafka-acls.sh` cannot name. The options have that tool's names. Not here: all other ACLs.
+//!
+//! A change has two steps: check all ACLs that the options name, and send them in one request. The
+//! controller commits the changes of a request together, so a kill leaves all of them or none, and
+//! `--list` shows which. Repeating `--add` is harmless. Repeating `--remove` reports the ACLs as
+//! not found.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

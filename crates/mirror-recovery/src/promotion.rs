@@ -2,6 +2,20 @@
 //! source end, sets and lifts fences there, and has the decisions made.
 //!
 //! Not here: the decisions (`commands/promotion.rs`), and the phases, which the tool runs.
+//!
+//! A fence at the source takes these steps. Its state is in Tarn's metadata, so
+//! `promotion/leases.rs` continues on the mirror's coordinator after the tool or a broker is
+//! killed.
+//!
+//! 1. Store the fence as held. A kill leaves the source unchanged.
+//! 2. Create two ACLs at the source: the mark, and then the fence. After a kill, the source may
+//!    reject producers until the promotion's lease expires.
+//! 3. The commit stores the fence as kept, and it stays until an operator lifts it. An abort or an
+//!    expired lease stores it as released, unless the topic has failed over in the meantime.
+//! 4. Delete the ACLs of a released fence: the fence, and then the mark. After a kill, the
+//!    coordinator tries again. **While Tarn is down or cannot reach the source, the fence stays.**
+//! 5. Forget the released fence a minute later. Until then, step 4 is repeated, because a delayed
+//!    request of step 2 can set the fence again.
 
 mod check;
 mod late_fence;
@@ -297,6 +311,7 @@ impl Promotions {
             topics: found.fenceable(&run.topics),
             ..run.clone()
         };
+        // The fence is stored before it is set, so that no kill leaves one that nobody lifts.
         self.promotion_step(STORE_PROMOTION, &fenced, PromoteTopics::hold_fences)
             .await?;
         let acls = found.acls_of(fenced.topics.iter().filter(|it| !found.is_fenced(it)));
@@ -334,6 +349,7 @@ impl Promotions {
             .collect();
         if !ours.is_empty() {
             let mut marks_last = found.acls_of(ours.iter());
+            // A fence without its mark would count as somebody else's, and would never be lifted.
             marks_last.reverse();
             within(
                 PREFLIGHT_MS_MAX,

@@ -1,5 +1,15 @@
 //! The fence of `failover --fence`: its requests, and the task of the mirror's coordinator that
 //! sets it when the source responds. Not here: the stored states (`commands/fence.rs`).
+//!
+//! 1. The request stores the fence as pending. From then on, it does not depend on the tool.
+//! 2. The coordinator waits for the source, and checks its cluster ID, the topic and its ACLs. A
+//!    kill leaves the source unchanged.
+//! 3. The coordinator stores the fence as setting, and then creates the mark and the fence. After a
+//!    kill, the source may have them. Whatever cancels the fence from here on also releases it, so
+//!    that the brokers lift it.
+//! 4. The coordinator reads the source's ACLs again, and stores the fence as kept.
+//!
+//! After a broker is killed, the next coordinator continues with step 2.
 
 mod survey;
 

@@ -1,4 +1,8 @@
 //! Aborts the source's open transactions, so that a switchover need not wait for their timeouts.
+//!
+//! The broker renews the promotion, lists the open transactions, and aborts those that are not
+//! protected. An abort is final. A kill leaves some transactions aborted and the others open, also
+//! if the promotion never commits.
 
 use tarn_client::text_cut;
 use tarn_mirror_control::commands::promotion::PromoteTopics;

@@ -1,4 +1,8 @@
 //! Creates and deletes ACLs at the source. Not here: which ones (`promotion/fence.rs`).
+//!
+//! The ACLs are sent in their order, in one request after the other. A kill leaves the changes of
+//! the first requests, and the source may still apply the last one. The caller has stored its
+//! intent, and reads the source's ACLs again before it repeats a change.
 
 use tarn_client::operations::{Repeating, ResourceResult, create_acls, delete_acls};
 use tarn_metadata::acl::Acl;
