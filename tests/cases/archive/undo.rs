@@ -8,6 +8,7 @@ mod replicas;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
@@ -17,9 +18,9 @@ use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
-use tarn_tests::process::{Process, Scratch};
+use tarn_tests::process::{self, Process, Scratch};
 use tarn_tests::settings::Settings;
-use tarn_tests::tarn::{Tarn, mirror_command};
+use tarn_tests::tarn::{self, Tarn, mirror_command};
 use tarn_tests::{librdkafka, wait};
 
 use super::{
@@ -246,6 +247,36 @@ fn a_fetch_that_outlasts_a_pause_deletes_nothing() {
         let start = tarn.cluster().start_offset(topic, 0);
         (start == 10).then_some(()).ok_or(start.to_string())
     });
+}
+
+#[test]
+fn tail_reads_a_restored_topic_that_ends_with_a_gap() {
+    let source = &Kafka::shared().cluster();
+    let topic = &unique("emptied");
+    source.create_topic(topic, 1, json!({}));
+    write(source, topic, "old", 0..100);
+    let mut tarn = mirror(Settings::default(), ARCHIVE, &[topic]);
+    let at = &tarn.bootstrap();
+    let since = time_text(next_point(at));
+    succeeds(at, &format!("pause m {topic}"));
+    write(source, topic, "unmirrored", 100..150);
+    delete_records(source, topic, 0, 150);
+    succeeds(at, &format!("resume m {topic}"));
+    await_start(&tarn.cluster(), topic, 0, 150);
+    next_point(at);
+    succeeds(at, &format!("restore m {topic} --since {since}"));
+    let copy = &format!("restore.{topic}");
+    assert_eq!(tarn.cluster().end_offset(copy, 0), 150);
+
+    let mut tail = Command::new(tarn::program());
+    tail.args(["topic", "tail", copy, "-n", "3", "--json", "-b", at]);
+    let output = process::run(tail, 4 * SOON).unwrap();
+    assert_eq!(output.code, 0, "{output:?}");
+    let report: Value = serde_json::from_str(&output.stdout).unwrap();
+    let records = report["records"].as_array().unwrap().iter();
+    let offsets = Vec::from_iter(records.map(|record| record["offset"].clone()));
+    assert_eq!(offsets, [97, 98, 99]);
+    tarn.check_healthy();
 }
 
 #[test]

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tarn_client::{Bound, IsolationLevel, Read, ReadOutcome};
+use tarn_client::IsolationLevel::ReadUncommitted;
+use tarn_client::{Bound, Read, ReadOutcome};
 use tarn_records::{BatchHeader, DECOMPRESSED_BYTES_MAX_DEFAULT, Record};
 
 use super::connection::ClusterAdmin;
@@ -72,7 +73,7 @@ impl ClusterAdmin {
             while from > start && last.len() < count.into() {
                 let to = from;
                 from = start.max(to - (end - to).max(count.into()));
-                read(&leaders, key, from..to, |_, record| {
+                read(&leaders, key, from..to, EndGap::Accept, |_, record| {
                     last.insert(record.offset, TailRecord::new(key.1, &record, bytes_max));
                     if last.len() > count.into() {
                         last.pop_first();
@@ -90,12 +91,21 @@ impl ClusterAdmin {
     }
 }
 
-/// Passes the records of `offsets` to `visit`. Fails unless the log has all of these offsets, apart
-/// from those that compaction has removed.
+/// What a read does if the log ends with offsets that have no batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EndGap {
+    /// The read ends there.
+    Accept,
+    /// The read fails. This is for a caller that changes something because a record is absent.
+    Reject,
+}
+
+/// Passes the records of `offsets` to `visit`. Fails if the broker withholds any of them.
 pub(super) async fn read(
     leaders: &Brokers,
     key: &Key,
     mut offsets: std::ops::Range<i64>,
+    end_gap: EndGap,
     mut visit: impl FnMut(&BatchHeader, Record),
 ) -> Result<()> {
     let corrupt = |error| AdminError::Failed(format!("Cannot read {}: {error}", label(key)));
@@ -105,9 +115,18 @@ pub(super) async fn read(
             offset: offsets.start,
             max_bytes: FETCH_BYTES,
         };
-        let outcome = leaders
-            .read_log(&read, IsolationLevel::ReadUncommitted)
-            .await?;
+        let attempt = || async {
+            let result = leaders.read_once(&read, ReadUncommitted).await;
+            let may_be_gap =
+                end_gap == EndGap::Accept && matches!(result, Err(AdminError::Retriable(_)));
+            if may_be_gap && leaders.ends_with_gap(key, &offsets).await? {
+                return Ok(None);
+            }
+            result.map(Some)
+        };
+        let Some(outcome) = leaders.retrying(|| Box::pin(attempt())).await? else {
+            return Ok(());
+        };
         let ReadOutcome::Batches {
             fetched,
             next_offset,

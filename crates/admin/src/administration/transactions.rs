@@ -13,7 +13,7 @@ use tarn_wire::{Message, Reader, Str};
 
 use self::decision::{Decision, OpenRecords, Search};
 use super::connection::ClusterAdmin;
-use super::tail::read;
+use super::tail::{EndGap, read};
 use crate::brokers::{Brokers, Key, Result, label};
 use crate::error::AdminError;
 
@@ -167,16 +167,22 @@ impl ClusterAdmin {
         let end = leaders.offsets(&keys, Bound::HighWatermark).await?[0];
         let mut next = start.max(end.saturating_sub(LOG_OFFSETS_MAX));
         let mut search = Search::new(records);
-        let scan = read(&leaders, &keys[0], next..end, |_, record| {
-            let value = log_value(&record);
-            if record.offset != next || value.is_some() != record.value.is_some() {
-                search.skip_gap();
-            }
-            if let Some(value) = value {
-                search.add(&value);
-            }
-            next = record.offset + 1;
-        });
+        let scan = read(
+            &leaders,
+            &keys[0],
+            next..end,
+            EndGap::Reject,
+            |_, record| {
+                let value = log_value(&record);
+                if record.offset != next || value.is_some() != record.value.is_some() {
+                    search.skip_gap();
+                }
+                if let Some(value) = value {
+                    search.add(&value);
+                }
+                next = record.offset + 1;
+            },
+        );
         scan.await?;
         Ok(search.decision.filter(|_| next == end))
     }
@@ -209,6 +215,7 @@ async fn open_records(
         leaders,
         key,
         offset..offset.saturating_add(1),
+        EndGap::Reject,
         |header, record| {
             found = Some(OpenRecords {
                 key: key.clone(),

@@ -39,7 +39,12 @@ impl Brokers {
             .await
     }
 
-    async fn read_once(&self, read: &Read, isolation: IsolationLevel) -> Result<ReadOutcome> {
+    /// As [`Brokers::read_log`], without a retry.
+    pub(crate) async fn read_once(
+        &self,
+        read: &Read,
+        isolation: IsolationLevel,
+    ) -> Result<ReadOutcome> {
         let size = FetchSize::fixed(read.max_bytes);
         let mut reader = LogReader::new(read.key.clone(), isolation, size);
         let offset = read.offset;
