@@ -37,6 +37,22 @@ struct KafkaOnly {
 #[serde(rename_all = "camelCase")]
 struct Replacement {
     old_end: i64,
+    stage: ReplacementStage,
+}
+
+#[derive(Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+enum ReplacementStage {
+    Deleted,
+    #[serde(other)]
+    Unfinished,
+}
+
+/// Whether the next run of a failback deletes Kafka's old log, according to a stored checkpoint.
+pub fn has_begun_deletion(checkpoint: &str) -> bool {
+    let checkpoint = serde_json::from_str::<Checkpoint>(checkpoint).ok();
+    let replacement = checkpoint.and_then(|checkpoint| checkpoint.replacement);
+    replacement.is_some_and(|replacement| replacement.stage != ReplacementStage::Deleted)
 }
 
 /// The offset on Kafka from which no record is lost, according to a stored checkpoint. `None` if

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tarn_mirror_model::notice::Cause;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::diagnosis::Diagnosis;
@@ -11,7 +12,8 @@ use crate::brokers::Brokers;
 use crate::client::Admin;
 use crate::describe::Description;
 use crate::error::AdminError;
-use crate::failback_state::differing_keys;
+use crate::failback_marks::StoredOption;
+use crate::failback_state::{checkpoint_group, differing_keys, has_begun_deletion};
 use crate::retry::POLL;
 
 /// How long a verdict waits for one fact.
@@ -85,6 +87,7 @@ impl Admin {
         } else if facts.undo().is_some() {
             facts.is_source_secured = self.is_source_secured(mirror).await;
         }
+        self.find_begun_deletions(&mut facts).await;
         let undecided = facts.topics_awaiting_table_choice();
         if !undecided.is_empty() {
             facts.differing_keys = self.count_differing_keys(mirror, &undecided).await;
@@ -93,6 +96,26 @@ impl Admin {
             self.plan_advised_failover(&mut facts).await;
         }
         MirrorVerdict::of(&facts)
+    }
+
+    /// An earlier release stores only the options of a failback's latest run, although that run
+    /// also continues the deletion that the checkpoints describe.
+    async fn find_begun_deletions(&self, facts: &mut Facts<'_>) {
+        let unfinished = facts.topics_with_notice(Cause::FailbackUnfinished);
+        if unfinished.is_empty() {
+            return;
+        }
+        let tarn = Brokers::new("Tarn", self.cluster.clone(), vec![], FACT_WAIT_MAX);
+        let group = checkpoint_group(facts.mirror);
+        let Ok(Ok(checkpoints)) = timeout(FACT_WAIT_MAX, tarn.committed(&group)).await else {
+            return;
+        };
+        for ((topic, _), (_, checkpoint)) in checkpoints {
+            if unfinished.contains(topic.as_str()) && has_begun_deletion(&checkpoint) {
+                let marks = facts.memory.failbacks.entry(topic.to_string()).or_default();
+                marks.options |= StoredOption::DeleteLostRecords as i16;
+            }
+        }
     }
 
     /// `None` if the checkpoints of the failback are gone, or the caller may not read them.

@@ -261,7 +261,7 @@ impl Checkpoint {
 
 #[cfg(test)]
 mod tests {
-    use tarn_admin::failback_state::returned_offset;
+    use tarn_admin::failback_state::{has_begun_deletion, returned_offset};
 
     use super::*;
 
@@ -335,6 +335,24 @@ mod tests {
             state.kafka_only.records = later_records;
             let (_, metadata) = state.to_commit();
             assert_eq!(returned_offset(&metadata), expected, "{metadata}");
+        }
+    }
+
+    #[test]
+    fn the_status_reads_whether_a_deletion_has_begun() {
+        for (stage, expected) in [
+            (None, false),
+            (Some(ReplacementStage::Planned), true),
+            (Some(ReplacementStage::Copying), true),
+            (Some(ReplacementStage::Deleted), false),
+        ] {
+            let mut state = stored();
+            state.replacement = stage.map(|stage| Replacement {
+                stage,
+                ..replacement()
+            });
+            let (_, metadata) = state.to_commit();
+            assert_eq!(has_begun_deletion(&metadata), expected, "{metadata}");
         }
     }
 
