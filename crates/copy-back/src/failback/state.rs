@@ -129,7 +129,8 @@ impl StatePlanner<'_> {
         }
         for acl in &found.only_on_kafka {
             let detail = format!("only Kafka has {acl}");
-            let hint = "--copy-acls deletes it, and otherwise the mirror will copy it to Tarn";
+            let hint = "Kafka keeps it, and the mirror will copy it to Tarn, unless --copy-acls \
+                        deletes it";
             let consent = Consent { is_given, hint };
             self.differ(StateKind::Acl, &acl.resource_name, &detail, consent);
         }
