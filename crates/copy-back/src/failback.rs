@@ -17,8 +17,9 @@
 //! 4. Copy the records until the applications on Tarn have stopped (`follow.rs`, `copier.rs`). A
 //!    kill leaves the first records of each partition on Kafka, which can be part of a transaction.
 //!    One more batch for each partition may still arrive.
-//! 5. Compare the compacted topics. With `--reconcile-tables`, append Tarn's values (`tables.rs`).
-//!    A kill leaves some keys with Tarn's value and the others with Kafka's.
+//! 5. Store the end of the copy, and compare the compacted topics. With `--reconcile-tables`,
+//!    append Tarn's values (`tables.rs`). A kill leaves some keys with Tarn's value and the others
+//!    with Kafka's. No later run replaces a value that is written to Kafka after the stored end.
 //! 6. Commit the translated group offsets on Kafka (`groups.rs`). If Tarn has new records by then,
 //!    return to step 4. A kill leaves some groups at their old offsets, from which they would
 //!    process the copied records again.

@@ -139,9 +139,7 @@ impl Run<'_, '_> {
     async fn compare_tables(&self) -> Result<()> {
         let lanes = &self.copy.lanes;
         let reconciles = self.context.options.reconcile_tables;
-        let compare =
-            lanes.each(|mut lane| async move { tables::finish(&mut lane, reconciles).await });
-        compare.await?;
+        tables::finish(lanes, reconciles).await?;
         lanes.save().await?;
         keeping::verify(lanes).await?;
         let report = self.context.report_with(self.copy).await;

@@ -3,21 +3,22 @@
 //! Appending Tarn's records merges two logs, not two states: keys keep the values that only Kafka
 //! has, and those whose tombstones Tarn has already removed.
 //!
-//! With `--reconcile-tables`, each partition takes these steps after the copy:
+//! The end of the copy is stored for all partitions before the first table is compared again, and
+//! so before the first value is replaced. After a kill or an error, the next run therefore
+//! recognizes what applications have written to Kafka since then.
+//!
+//! With `--reconcile-tables`, each partition then takes these steps:
 //!
 //! 1. Fail if an application has written to Kafka since the copy was first complete.
 //! 2. Append Tarn's value for each key whose value differs, and then a tombstone for each key that
 //!    only Kafka has. A kill leaves some keys reconciled. No progress is stored, and the next run
 //!    compares the tables again. Kafka's former values last only until it compacts the log.
 //! 3. Read the records back, and compare the tables again.
-//!
-//! The caller stores the end of the copy only after step 3. If applications start on Kafka after a
-//! kill, the next run can therefore take their values for old ones and replace them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_admin::AdminError;
-use tarn_admin::brokers::{Brokers, Result, label};
+use tarn_admin::brokers::{Brokers, Offsets, Result, label};
 use tarn_admin::overlap::overlap;
 use tarn_records::Record;
 use tarn_types::now_ms;
@@ -26,7 +27,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::checkpoint;
 use super::copier::{Copier, select};
 use super::key_table::{Differences, Extent, KeyTable, Side};
-use super::lanes::Lane;
+use super::lanes::{Lane, Lanes};
 use super::partition::{Partition, SCAN_BYTES};
 use crate::copy::batches::{Batch, Producer, pack_selected};
 use crate::copy::key_slices::KEYS_MAX;
@@ -86,15 +87,71 @@ async fn reserve<'a>(
         .map_err(AdminError::failed)
 }
 
+/// Selects the tables that are compared after the copy.
+#[derive(Clone, Copy)]
+struct Selection {
+    reconciles: bool,
+    /// When the copy was complete. With a fixed time, every step selects the same tables.
+    copied_at_ms: i64,
+}
+
+impl Selection {
+    fn contains(self, partition: &Partition) -> bool {
+        let Some(compared_to) = partition.compared_to else {
+            return false;
+        };
+        let is_current = compared_to == partition.state.next.offset;
+        let is_settled = match partition.state.differing_keys {
+            // A spanning transaction is copied after mirrored records that may have replaced it.
+            Some(0) if partition.spanning.first_copied().is_some() => is_current,
+            // The copy cannot have missed a tombstone while Tarn holds them.
+            Some(0) => is_current || self.copied_at_ms < partition.tombstones_held_until_ms,
+            _ => is_current && !self.reconciles,
+        };
+        !is_settled
+    }
+}
+
 /// Compares the tables after the copy, unless their survey still holds.
-pub(super) async fn finish(lane: &mut Lane, reconciles: bool) -> Result<()> {
+pub(super) async fn finish(lanes: &Lanes, reconciles: bool) -> Result<()> {
+    let selection = Selection {
+        reconciles,
+        copied_at_ms: now_ms(),
+    };
+    let selected = lanes.map(|partition| selection.contains(partition)).await;
+    if !selected.into_values().any(|is_selected| is_selected) {
+        return Ok(());
+    }
+    let store = lanes.each(|mut lane| async move { store_copy_end(&mut lane, selection).await });
+    store.await?;
+    let compare = lanes.each(|mut lane| async move { finish_lane(&mut lane, selection).await });
+    compare.await.map(drop)
+}
+
+/// Stores the checkpoints of all partitions, because applications can also write to a table that
+/// is equal now.
+async fn store_copy_end(lane: &mut Lane, selection: Selection) -> Result<()> {
+    let mut checkpoints = Offsets::new();
+    for partition in &lane.partitions {
+        let mut state = partition.state.clone();
+        // A later run does not compare a complete copy again if its checkpoint says it is equal.
+        if selection.contains(partition) && state.differing_keys == Some(0) {
+            state.differing_keys = None;
+        }
+        checkpoints.insert(partition.key.clone(), state.to_commit());
+    }
+    let (copier, _) = lane.split();
+    copier.store(&checkpoints).await
+}
+
+async fn finish_lane(lane: &mut Lane, selection: Selection) -> Result<()> {
     let (copier, mut tables) = lane.split();
-    tables.retain(|partition| partition.rules.is_table);
+    tables.retain(|partition| selection.contains(partition));
     let room = Semaphore::new(KEYS_MAX);
     let finished = overlap(
         tables
             .into_iter()
-            .map(|partition| finish_table(copier, partition, reconciles, &room)),
+            .map(|partition| finish_table(copier, partition, selection.reconciles, &room)),
     );
     finished.await.map(drop)
 }
@@ -105,17 +162,6 @@ async fn finish_table(
     reconciles: bool,
     room: &Semaphore,
 ) -> Result<()> {
-    let is_current = partition.compared_to == Some(partition.state.next.offset);
-    let is_settled = match partition.state.differing_keys {
-        // A spanning transaction is copied after mirrored records that may have replaced it.
-        Some(0) if partition.spanning.first_copied().is_some() => is_current,
-        // The copy cannot have missed a tombstone while Tarn holds them.
-        Some(0) => is_current || now_ms() < partition.tombstones_held_until_ms,
-        _ => is_current && !reconciles,
-    };
-    if is_settled || partition.compared_to.is_none() {
-        return Ok(());
-    }
     let keys_min = if reconciles {
         KEYS_MAX / RECONCILED_MAX
     } else {
