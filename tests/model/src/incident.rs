@@ -15,6 +15,7 @@ mod records;
 mod salvage;
 mod script;
 mod standby;
+mod tables;
 mod takeover;
 mod tour;
 mod world;
@@ -24,7 +25,9 @@ use std::time::Duration;
 
 pub use claims::Claim;
 pub use faults::{Arrival, Faults, Interruption, KILLED, Link, TOOL, Unsynced};
-pub use plan::{Audit, Command, Direction, Nodes, Partial, Plan, Shape, Step, Story, Tour};
+pub use plan::{
+    AfterKill, Audit, Command, Direction, Nodes, Partial, Plan, Shape, Step, Story, Tour,
+};
 pub use script::{PRINTED_FILE, Printed, SCRIPT_FILE};
 
 use crate::requests::Result;
@@ -41,7 +44,10 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     for step in plan.steps.iter().chain(&[Step::Heal]) {
         world.note(&format!("{step:?}"));
         apply(&mut world, *step)?;
-        if matches!(step, Step::DeleteLost | Step::Script) {
+        if matches!(
+            step,
+            Step::DeleteLost | Step::KillReconciliation(_) | Step::Script
+        ) {
             break;
         }
         world.check_nothing_is_truncated()?;
@@ -80,6 +86,7 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::FailOverBlind => world.fail_over_blind()?,
         Step::Salvage => world.salvage()?,
         Step::DeleteLost => world.delete_lost()?,
+        Step::KillReconciliation(after_kill) => world.kill_reconciliation(after_kill)?,
         Step::Follow(story) => world.follow_advice(story)?,
         Step::Script => world.run_script()?,
         Step::Audit(audit) => world.audit(audit)?,

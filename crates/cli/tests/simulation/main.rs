@@ -21,6 +21,7 @@ mod round_trips;
 mod s3;
 mod salvage;
 mod system;
+mod tables;
 
 use std::fs;
 use std::path::Path;

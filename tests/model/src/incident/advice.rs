@@ -68,7 +68,7 @@ impl World<'_> {
         })
     }
 
-    fn expect_exit(&self, line: &str, code: i32) -> Result<Value> {
+    pub(super) fn expect_exit(&self, line: &str, code: i32) -> Result<Value> {
         let outcome = self.execute(line, TIMEOUT)?;
         let detail = format_args!("{line} exits with {}: {}", outcome.code, outcome.json);
         Claim::Advice.require(outcome.code == code, detail)?;
@@ -102,7 +102,7 @@ impl World<'_> {
     }
 
     /// Writes a record that the ledgers do not know.
-    fn put(&mut self, side: Side, topic: &str, key: u32) -> Result {
+    pub(super) fn put(&mut self, side: Side, topic: &str, key: u32) -> Result {
         let mut batch = self.next_batch(0, ACKS_ALL);
         batch.topic = topic.into();
         batch.records[0].key = key;
@@ -110,7 +110,7 @@ impl World<'_> {
         Ok(())
     }
 
-    fn values(&self, side: Side, topic: &str) -> Result<BTreeMap<u32, u32>> {
+    pub(super) fn values(&self, side: Side, topic: &str) -> Result<BTreeMap<u32, u32>> {
         let logs = self.available(side, "serve a table", |cluster| cluster.consume(topic))?;
         let mut values = BTreeMap::new();
         for (_, record) in &logs[0].records {
@@ -122,7 +122,12 @@ impl World<'_> {
         Ok(values)
     }
 
-    fn expect_values(&self, side: Side, topic: &str, expected: &BTreeMap<u32, u32>) -> Result {
+    pub(super) fn expect_values(
+        &self,
+        side: Side,
+        topic: &str,
+        expected: &BTreeMap<u32, u32>,
+    ) -> Result {
         self.eventually(Claim::Advice, side, "have the expected values", |_| {
             let found = self.values(side, topic)?;
             let is_equal = found == *expected;

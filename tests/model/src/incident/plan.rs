@@ -135,6 +135,9 @@ pub enum Step {
     /// The same failover, and an interrupted failback that deletes the lost records. It ends the
     /// run, because the ledgers cannot follow the new offsets.
     DeleteLost,
+    /// Kills a failback while it reconciles a table, and repeats it. The mirror must be empty. The
+    /// step ends the run.
+    KillReconciliation(AfterKill),
     /// Runs the script in [`SCRIPT_FILE`](super::SCRIPT_FILE), and ends the run.
     Script,
     /// Runs the commands of a mirror's whole life, and logs their times. It must be the only step.
@@ -143,6 +146,17 @@ pub enum Step {
     Audit(Audit),
     /// Does what the verdicts advise. It must be last.
     Follow(Story),
+}
+
+/// What an application does on the source before a [`Step::KillReconciliation`] repeats its run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AfterKill {
+    /// It stays stopped.
+    NoWrite,
+    /// It writes to the table that was being reconciled.
+    WriteToDifferingTable,
+    /// It writes to another table, which was equal on both clusters.
+    WriteToEqualTable,
 }
 
 /// The troubles of a [`Step::Follow`].
