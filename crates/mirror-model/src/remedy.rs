@@ -1,7 +1,7 @@
 //! What an operator does about a problem: a `tarn` command, or a step that no command can take.
 //!
 //! A [`Remedy`] and the names of a [`Scope`] give an [`Advice`], which brokers send and tools show.
-//! The command of a remedy or of a verdict is a [`Command`].
+//! The command of a remedy, of a verdict or of a failback's next step is a [`Command`].
 
 mod advice;
 mod command;

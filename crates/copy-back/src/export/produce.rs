@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tarn_admin::{AdminError, Truncation};
 use tarn_client::{Cluster, MetadataTopics};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 use tarn_records::{BatchBuilder, BatchHeader, Header, Record};
 use tarn_types::NodeId;
@@ -139,8 +140,10 @@ async fn leaders(cluster: &Cluster, topic: &Str) -> Result<BTreeMap<i32, NodeId>
     let omitted = || AdminError::failed("the metadata response omits it");
     let found = response.topics.first().ok_or_else(omitted)?;
     if found.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
+        let create = Command::new(Subcommand::CreateTopic).on_topics([topic.as_str()]);
         return Err(AdminError::failed(format!(
-            "it does not exist. Create it on that cluster first: tarn topic create {topic}"
+            "it does not exist. Create it on that cluster first: {}",
+            create.full_line()
         )));
     }
     if found.partitions.is_empty() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tarn_admin::{some_of, span, table_choice};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
 use super::report::{
@@ -107,10 +108,10 @@ impl FailbackReport {
             ));
         }
         if !notes.is_empty() {
+            let export =
+                Command::mirror(Subcommand::ExportTruncated, &self.mirror).with("--salvaged");
             notes.push(format!(
-                "The saved records are not replicated. Export them: tarn mirror truncated export \
-                 {} --salvaged",
-                self.mirror
+                "The saved records are not replicated. Export them: {export}"
             ));
         }
         notes.extend(pending);
@@ -274,15 +275,20 @@ impl FailbackReport {
                 "{start} To mirror the topics again, repeat the command with --resume-mirroring.\n"
             );
         }
+        let delete_topics = Command::new(Subcommand::DeleteTopic).on_topics(&self.rebuilt);
+        let delete_mirror = Command::mirror(Subcommand::Delete, mirror);
+        let create_mirror =
+            Command::mirror(Subcommand::Create, mirror).option("--source", &self.target);
+        let add_topics = Command::mirror(Subcommand::Add, mirror).on_topics(&self.rebuilt);
         format!(
             "{start} A new topic has another ID{offsets}, so Tarn must mirror it from the \
              start:\n  \
-             1. Delete these topics on Tarn: tarn topic delete {topics}\n  \
-             2. If Kafka is a new cluster: tarn mirror delete {mirror}, then tarn mirror create \
-             {mirror} --source {} with its former configs\n  \
-             3. tarn mirror add {mirror} {topics}\n{others}",
-            self.target,
-            topics = self.rebuilt.join(" "),
+             1. Delete these topics on Tarn: {}\n  \
+             2. If Kafka is a new cluster: {delete_mirror}, then {} with its former configs\n  \
+             3. {}\n{others}",
+            delete_topics.full_line(),
+            create_mirror.full_line(),
+            add_topics.full_line(),
             offsets = if self.padding.is_some() {
                 ""
             } else {
@@ -294,5 +300,43 @@ impl FailbackReport {
                 false => "",
             }
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn steps_after_rebuilding(topics: &str, target: &str) -> Vec<String> {
+        let report = FailbackReport {
+            target: target.into(),
+            rebuilt: topics.split(' ').map(String::from).collect(),
+            ..FailbackReport::default()
+        };
+        let text = report.next_steps("m");
+        text.lines().skip(1).map(String::from).collect()
+    }
+
+    #[test]
+    fn the_steps_name_every_rebuilt_topic() {
+        let expected = [
+            "  1. Delete these topics on Tarn: tarn topic delete a b c d e f g h i j k",
+            "  2. If Kafka is a new cluster: tarn mirror delete m, then tarn mirror create m \
+             --source a:9092,b:9092 with its former configs",
+            "  3. tarn mirror add m a b c d e f g h i j k",
+        ];
+        let steps = steps_after_rebuilding("a b c d e f g h i j k", "a:9092,b:9092");
+        assert_eq!(steps, expected);
+    }
+
+    #[test]
+    fn the_steps_keep_names_from_becoming_options_or_patterns() {
+        let expected = [
+            "  1. Delete these topics on Tarn: tarn topic delete -- --yes a",
+            "  2. If Kafka is a new cluster: tarn mirror delete m, then tarn mirror create m \
+             --source '[::1]:9092' with its former configs",
+            "  3. tarn mirror add -- m --yes a",
+        ];
+        assert_eq!(steps_after_rebuilding("--yes a", "[::1]:9092"), expected);
     }
 }

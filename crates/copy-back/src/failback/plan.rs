@@ -19,6 +19,7 @@ use tarn_metadata::PARTIAL_FAILURE_FORMAT;
 use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::exclusions::Exclusions;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::Str;
 
@@ -381,10 +382,11 @@ impl Context<'_> {
         fenced.retain(|it| !report.rebuilt.contains(it));
         let resumes = self.options.resume_mirroring;
         Err(AdminError::Precondition(if !fenced.is_empty() {
+            let unfence = Command::mirror(Subcommand::Unfence, mirror).on_topics(fenced);
             format!(
                 "Kafka denies writes to topics that a failover or a promote has fenced. Make sure \
-                 that their old producers are stopped, and run: tarn mirror unfence {mirror} {}",
-                fenced.join(" ")
+                 that their old producers are stopped, and run: {}",
+                unfence.full_line()
             )
         } else if resumes && !report.rebuilt.is_empty() {
             format!(

@@ -22,6 +22,7 @@ use tarn_admin::salvage::{ProblemKind, SalvageOptions};
 use tarn_admin::{Admin, AdminError, Topics};
 use tarn_client::Bound;
 use tarn_metadata::acl::Operation;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_types::{TimeMs, now_ms};
 use tarn_wire::Str;
 use tarn_wire::messages as m;
@@ -75,13 +76,13 @@ impl Replace<'_> {
         let planned = self.evidence(ReplacementStage::Planned, true).await?;
         objections.extend(uncovered(&planned));
         if !objections.is_empty() {
+            let topics = topics_of(objections.keys());
+            let failback = Command::mirror(Subcommand::Failback, self.mirror).on_topics(topics);
             return Err(AdminError::Precondition(format!(
                 "--delete-lost-records is not possible, and no record was changed:\n{}\nTo leave \
-                 the lost records of these topics on Kafka, run this with your other options: \
-                 tarn mirror failback {} {}",
+                 the lost records of these topics on Kafka, run this with your other options: {}",
                 explain(&objections),
-                self.mirror,
-                topics_of(objections.keys()).join(" ")
+                failback.full_line()
             )));
         }
         if planned.is_empty() {

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_admin::failback_state::checkpoint_group;
 use tarn_admin::{Action, Admin, AdminError, Cancellation, ConfigChange, TopicChange, Topics};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::subject;
 
@@ -68,9 +69,9 @@ impl Resume<'_> {
             0 => Ok(()),
             count => Err(AdminError::Differs(format!(
                 "Mirroring has resumed, but {} written to on Tarn after the verification. Kafka \
-                 does not have these records. Export them with: tarn mirror truncated export {}",
+                 does not have these records. Export them with: {}",
                 subject(count, "partition", ["was", "were"]),
-                self.mirror
+                Command::mirror(Subcommand::ExportTruncated, self.mirror)
             ))),
         }
     }
@@ -196,9 +197,8 @@ impl Resume<'_> {
                 return Err(error.into_retriable());
             }
             Err(error) if unseen.next().is_some() => self.admin.events().warn(format!(
-                "{error}. If it led a partition during this command, run tarn mirror truncated \
-                 list {} when it is back",
-                self.mirror
+                "{error}. If it led a partition during this command, run {} when it is back",
+                Command::mirror(Subcommand::ListTruncated, self.mirror)
             )),
             _ => {}
         }

@@ -134,7 +134,8 @@ impl Command {
         })
     }
 
-    fn new(subcommand: Subcommand) -> Command {
+    /// A subcommand without arguments.
+    pub fn new(subcommand: Subcommand) -> Command {
         let command = Command {
             subcommand,
             operands: Vec::new(),
@@ -175,7 +176,8 @@ impl Command {
         self
     }
 
-    fn option(mut self, name: &str, value: &str) -> Command {
+    /// Adds an option with its value.
+    pub fn option(mut self, name: &str, value: &str) -> Command {
         self.options.push(option_words(name, value));
         self
     }
@@ -254,9 +256,15 @@ impl Command {
         is_alike
     }
 
-    /// The line of a remedy. Its names come from other clusters, so each is quoted. `None` if it
-    /// is too long, or has a character that a terminal would interpret.
+    /// The line of a remedy. `None` if it is too long, or has a character that a terminal would
+    /// interpret.
     pub(super) fn line(&self) -> Option<String> {
+        let line = self.full_line();
+        (line.len() <= LINE_BYTES_MAX && !line.contains(char::is_control)).then_some(line)
+    }
+
+    /// The line with every topic. A name can come from another cluster, so each is quoted.
+    pub fn full_line(&self) -> String {
         let mut operands = self.operands.clone();
         let mut options = Vec::new();
         for topic in self.topics.iter().flatten() {
@@ -272,7 +280,7 @@ impl Command {
             line.push(' ');
             line.push_str(&quoted(&word));
         }
-        (line.len() <= LINE_BYTES_MAX && !line.contains(char::is_control)).then_some(line)
+        line
     }
 }
 

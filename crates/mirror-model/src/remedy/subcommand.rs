@@ -7,6 +7,8 @@ use serde::Serialize;
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "each is named after its words")]
 pub enum Subcommand {
+    Create,
+    Delete,
     Add,
     Resume,
     Configure,
@@ -19,7 +21,11 @@ pub enum Subcommand {
     Salvage,
     Unfence,
     Failback,
+    ListTruncated,
+    ExportTruncated,
     UpgradeFeatures,
+    CreateTopic,
+    DeleteTopic,
     ConfigureTopic,
     SetReplicas,
     ConfigureCluster,
@@ -32,6 +38,8 @@ pub enum Subcommand {
 impl Subcommand {
     pub(super) fn words(self) -> &'static str {
         match self {
+            Self::Create => "mirror create",
+            Self::Delete => "mirror delete",
             Self::Add => "mirror add",
             Self::Resume => "mirror resume",
             Self::Configure => "mirror config",
@@ -44,7 +52,11 @@ impl Subcommand {
             Self::Salvage => "mirror salvage",
             Self::Unfence => "mirror unfence",
             Self::Failback => "mirror failback",
+            Self::ListTruncated => "mirror truncated list",
+            Self::ExportTruncated => "mirror truncated export",
             Self::UpgradeFeatures => "features upgrade",
+            Self::CreateTopic => "topic create",
+            Self::DeleteTopic => "topic delete",
             Self::ConfigureTopic => "topic config",
             Self::SetReplicas => "topic replicas",
             Self::ConfigureCluster => "cluster config",
