@@ -26,6 +26,9 @@ use super::{table_copy, target};
 use crate::copy::configs::{self, TopicConfigs};
 use crate::copy::records;
 
+const PREVIEW_DELETION: &str =
+    "To see what an undo would return, run the command with --dry-run and without --to";
+
 /// Restores are planned under another prefix than they get, because a staging topic may be left.
 const PLANNING_PREFIX: &str = "tarn-undo.plan.";
 /// The size of the fetch from which that of a mirror partition is estimated.
@@ -235,7 +238,8 @@ impl<'a> Survey<'a> {
             && self.context.options.scope != UndoScope::Reported
         {
             return Err(AdminError::Precondition(format!(
-                "Another undo of {name} is unfinished. First run the command without a time"
+                "Another undo of {name} is unfinished. To see what remains of it, run the command \
+                 with --dry-run and without a time"
             )));
         }
         let is_verified = checkpoints.iter().all(|checkpoint| checkpoint.is_verified);
@@ -259,7 +263,7 @@ impl<'a> Survey<'a> {
         let replaced_ms = self.receipt(&(name.clone(), 0))?.replaced_ms;
         if let Some(time_ms) = self.last_point_ms(name) {
             return match self.context.options.scope {
-                UndoScope::Rollback { .. } => reject("was deleted. Run the command without --to"),
+                UndoScope::Rollback { .. } => reject(&format!("was deleted. {PREVIEW_DELETION}")),
                 _ if replaced_ms.is_some() => Ok(Origin::Nothing),
                 _ => Ok(Origin::Archive(time_ms)),
             };
@@ -296,11 +300,12 @@ impl<'a> Survey<'a> {
             .and_then(|notice| notice.since_ms);
         Ok(match self.context.options.scope {
             UndoScope::Rollback { .. } if is_lost => {
-                return reject("was deleted at the source. Run the command without --to");
+                return reject(&format!("was deleted at the source. {PREVIEW_DELETION}"));
             }
             UndoScope::Rollback { .. } if !is_table => {
                 return reject(
-                    "is not compacted, so --to does not apply. --since returns deleted records",
+                    "is not compacted, so --to does not apply. --since with --dry-run shows which \
+                     deleted records can return",
                 );
             }
             UndoScope::Rollback { to_ms, .. } => Origin::Archive(to_ms),
@@ -415,7 +420,8 @@ impl<'a> Survey<'a> {
                 let receipt = self.receipt(&(name.clone(), 0))?;
                 if receipt.rolled_back_to_ms == Some(plan.point_ms) && !context.options.force {
                     found.warnings.push(format!(
-                        "{name} has been rolled back to that point. --force does it again"
+                        "{name} has been rolled back to that point. --force with --dry-run shows \
+                         what another rollback would change"
                     ));
                     continue;
                 }
