@@ -200,8 +200,7 @@ impl Mirrors {
             let synced = Vec::from_iter(synced);
             let copied = Vec::from_iter(topics.iter().filter(|topic| mirror.copies(topic)));
             let text = format!(
-                "Mirror {} restores {} of {} if the source's topic sets it. In that case, change \
-                 it at the source",
+                "Mirror {} restores {} of {} if the source's topic sets it",
                 mirror.name,
                 listed(&synced),
                 listed(&copied)
@@ -220,7 +219,7 @@ impl Mirrors {
                 "If the source has group {group}, mirror {} restores its offsets in {}: lower or \
                  deleted ones at the next sync (every 30 s by default), higher ones only when \
                  the source passes them or in a switchover. A failover before then can use the \
-                 changed offsets. Change them at the source, or after the failover",
+                 changed offsets. To keep the change, make it after the failover",
                 mirror.name,
                 listed(&copied)
             );
@@ -235,7 +234,7 @@ impl Mirrors {
             let is_syncing = mirror.topics.keys().all(|topic| mirror.copies(topic));
             let is_synced = |acl| rules.select(acl) == Selection::Included;
             let text = format!(
-                "Mirror {} copies such an ACL again while the source has it. Delete it there",
+                "Mirror {} copies such an ACL again while the source has it",
                 mirror.name
             );
             (is_syncing && acls.iter().any(is_synced)).then(|| UndoneByMirror.with(text))
