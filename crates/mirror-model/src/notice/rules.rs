@@ -249,7 +249,7 @@ causes! {
         check: Some((Item::Configs, CheckStatus::Warn)),
         promote: Promote::Warns,
         summary: "Client quotas that are not synced:",
-        advice: "Tarn cannot apply these quotas. Correct or remove them at the source, or set \
+        advice: "Tarn cannot apply these quotas. Correct them at the source, or set \
                  mirror.quotas.sync.enable=false.",
         remedy: Remedy::ConfigureSource,
     }
