@@ -256,9 +256,8 @@ pub struct NoticeRow {
 impl NoticeRow {
     /// Whether it describes normal operation, and is shown only on request.
     pub fn is_routine(&self) -> bool {
-        let cause = self.notice.cause;
-        // Every secured source has cluster ACLs: those of the mirror itself.
-        cause.rule().attention == Attention::Routine || cause == Cause::ClusterAcl
+        let rule = self.notice.cause.rule();
+        rule.attention == Attention::Routine || rule.is_expected
     }
 
     /// Whether it makes the mirror unhealthy.

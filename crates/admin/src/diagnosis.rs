@@ -12,7 +12,6 @@ use crate::problems::{Problem, is_covered, source_fault};
 
 /// A cause with more lines than this gets a single one.
 const LINES_MAX: usize = 3;
-const STALLED_ADVICE: &str = "A stalled partition continues by itself once its error is resolved.";
 
 /// What needs attention, most serious first.
 #[derive(Default)]
@@ -40,12 +39,15 @@ impl Diagnosis {
             texts(Problem::stalled(rows)),
         );
 
-        let unreadable = topics_with(Cause::UnknownRetention, notices);
+        let reported: BTreeSet<(Cause, &str)> = notices
+            .iter()
+            .map(|row| (row.notice.cause, row.notice.item.as_str()))
+            .collect();
         let mut by_cause = BTreeMap::<Cause, Vec<&NoticeRow>>::new();
         for row in notices.iter().filter(|row| !is_covered(row, rows)) {
             let cause = row.notice.cause;
-            // The retention is unknown because the configs cannot be read.
-            if cause == Cause::TopicConfigs && unreadable.contains(row.notice.item.as_str()) {
+            let is_reported = |other: Cause| reported.contains(&(other, row.notice.item.as_str()));
+            if cause.rule().explained_by.is_some_and(is_reported) {
                 diagnosis.details.push(row.to_string());
             } else {
                 by_cause.entry(cause).or_default().push(row);
@@ -57,8 +59,11 @@ impl Diagnosis {
             topic,
         };
         let mut remedies = AdviceList::default();
-        let lost = topics_with(Cause::LostTopic, notices);
-        for row in rows.iter().filter(|row| !lost.contains(row.topic.as_str())) {
+        let advised = topics_with_own_remedy(notices);
+        for row in rows
+            .iter()
+            .filter(|row| !advised.contains(row.topic.as_str()))
+        {
             let (remedy, advice) = partition_remedy(row);
             remedies.add(remedy, scope(Some(row.topic.as_str())), advice);
         }
@@ -90,8 +95,10 @@ impl Diagnosis {
     }
 }
 
-fn topics_with(cause: Cause, notices: &[NoticeRow]) -> BTreeSet<&str> {
-    let alike = notices.iter().filter(|row| row.notice.cause == cause);
+fn topics_with_own_remedy(notices: &[NoticeRow]) -> BTreeSet<&str> {
+    let alike = notices
+        .iter()
+        .filter(|row| row.notice.cause.rule().replaces_partition_remedy);
     alike.map(|row| row.notice.item.as_str()).collect()
 }
 
@@ -103,7 +110,7 @@ fn partition_remedy(row: &PartitionRow) -> (Remedy<'static>, &'static str) {
     let rule = match row.health().0 {
         Health::Failed => PartitionRule::FAILED,
         Health::Paused => PartitionRule::PAUSED,
-        Health::Stalled => return (Remedy::ResolveError, STALLED_ADVICE),
+        Health::Stalled => return (Remedy::ResolveError, PartitionRule::STALLED_ADVICE),
         Health::Changing | Health::Ok | Health::FailedOver => return (Remedy::Nothing, ""),
     };
     (rule.check.remedy, rule.advice)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use tarn_mirror_model::notice::{Cause, Notice, SourceRule, Subject};
+use tarn_mirror_model::notice::{Attention, Cause, Notice, SourceRule, Subject};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::subject;
 
@@ -143,10 +143,10 @@ impl Problem {
     /// The lines of the scripts for notices, and for offsets that were skipped or truncated.
     pub fn of_notices(notices: &[NoticeRow], rows: &[PartitionRow]) -> Vec<Problem> {
         let shown = notices.iter().filter(|row| {
-            let cause = row.notice.cause;
-            // The scripts of earlier releases list the cluster ACLs.
-            let is_shown = !row.is_routine() || cause == Cause::ClusterAcl;
-            is_shown && cause != Cause::Tombstones && !is_covered(row, rows)
+            let rule = row.notice.cause.rule();
+            // The scripts of earlier releases also list the expected notices.
+            let is_shown = rule.is_in_scripts && rule.attention != Attention::Routine;
+            is_shown && !is_covered(row, rows)
         });
         let shown = shown.map(|NoticeRow { mirror, notice }| {
             let since = notice.since_ms.map(|ms| format!(" since {}", utc(ms)));

@@ -91,4 +91,8 @@ impl PartitionRule {
         advice: "Run tarn mirror resume.",
         check: Partitions.warn("Paused topics:", "Run tarn mirror resume.", Remedy::Resume),
     };
+
+    /// The advice for a partition with any other error. Only the status has it.
+    pub const STALLED_ADVICE: &'static str =
+        "A stalled partition continues by itself once its error is resolved.";
 }

@@ -51,6 +51,14 @@ pub struct Rule {
     pub is_grouped: bool,
     /// Whether a source that cannot be connected to explains it. The status then omits the notice.
     pub follows_source_fault: bool,
+    /// The cause that explains it. The status omits the notice if its item has that cause too.
+    pub explained_by: Option<Cause>,
+    /// Whether the status gives its remedy instead of the remedies of its topic's partitions.
+    pub replaces_partition_remedy: bool,
+    /// Whether a healthy setup has it too. The status then shows it only on request.
+    pub is_expected: bool,
+    /// Whether the KIP's scripts list it, unless it is routine.
+    pub is_in_scripts: bool,
     /// The item of the readiness check that lists it, and the status that it gives that item.
     /// `None` if the check finds the same by other means, or if it does not affect a failover.
     pub check: Option<(Item, CheckStatus)>,
@@ -89,6 +97,10 @@ const fn defaults(name: &'static str) -> Rule {
         attention: Attention::Problem,
         is_grouped: true,
         follows_source_fault: false,
+        explained_by: None,
+        replaces_partition_remedy: false,
+        is_expected: false,
+        is_in_scripts: true,
         check: None,
         visibility: Visibility::Cluster,
         failover: None,
@@ -223,6 +235,8 @@ causes! {
     TopicConfigs = "topic-configs" {
         kind: "configs",
         attention: Attention::Problem,
+        // Both notices mean that the source's configs cannot be read.
+        explained_by: Some(Cause::UnknownRetention),
         check: Some((Item::Configs, CheckStatus::Warn)),
         visibility: Visibility::Topic,
         failover: Some(FindingKind::Configs),
@@ -263,6 +277,8 @@ causes! {
     ClusterAcl = "cluster-acl" {
         kind: "acl",
         attention: Attention::Fact,
+        // Every secured source has cluster ACLs: those of the mirror itself.
+        is_expected: true,
         check: Some((Item::Acls, CheckStatus::Pass)),
         summary: "ACLs on the source cluster itself, which are copied only on request:",
         advice: "If applications need them, create them with tarn acl create.",
@@ -437,6 +453,7 @@ causes! {
     }
     Tombstones = "tombstones" {
         attention: Attention::Fact,
+        is_in_scripts: false,
         visibility: Visibility::Topic,
         summary: "Topics that keep tombstones for a failback:",
         advice: "If there will be no failback, run tarn mirror failback with --release.",
@@ -475,6 +492,7 @@ causes! {
     }
     LostTopic = "lost-topic" {
         attention: Attention::Problem,
+        replaces_partition_remedy: true,
         visibility: Visibility::Topic,
         summary: "The topic was deleted or recreated at the source, so Tarn has the only copy",
         advice: "If it was a mistake, tarn mirror undo --dry-run shows what can return.",
