@@ -5,7 +5,7 @@ mod faults;
 mod protocol;
 
 use serde_json::{Value, json};
-use tarn_tests::raw::{self, RawClient, Topic};
+use tarn_tests::raw::{self, RawClient};
 use tarn_tests::wait;
 
 use crate::fixture::{SOON, unique};
@@ -111,13 +111,11 @@ impl Share {
 
     /// Appends one batch.
     fn produce(&self, records: usize) {
-        let topic = Topic::Name(self.topic.clone());
         wait::until(SOON, "the batch is appended", || {
             let mut client = RawClient::connect(self.port).unwrap();
             let batch = raw::batch(raw::PLAIN, &vec!["value"; records]);
-            let produced = raw::produce(&mut client, &topic, 0, batch, -1, 9);
-            let code = produced.unwrap().unwrap().code;
-            (code == 0).then_some(()).ok_or(code.to_string())
+            let appended = client.append(&self.topic, 0, batch, -1, 9);
+            appended.map_err(|rejected| format!("{rejected:?}"))
         });
     }
 

@@ -9,7 +9,7 @@ use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::link::Recorder;
 use tarn_tests::ports::free_port;
-use tarn_tests::raw::{self, RawClient, Topic};
+use tarn_tests::raw::{self, RawClient};
 use tarn_tests::tarn::Tarn;
 
 use crate::fixture::assert_same_bytes;
@@ -38,11 +38,7 @@ fn over_a_wan_link_ranges_are_parallel_and_the_copy_is_exact() {
         let values = vec![value.as_str(); BATCH_BYTES / record_bytes];
         let batch = raw::batch(raw::PLAIN, &values);
         for _ in 0..PART_BYTES / BATCH_BYTES {
-            let topic = Topic::Name(TOPIC.to_owned());
-            let said = raw::produce(&mut client, &topic, 0, batch.clone(), 1, 9)
-                .expect("produce")
-                .expect("an answer");
-            assert_eq!(said.code, 0, "{said:?}");
+            client.append(TOPIC, 0, batch.clone(), 1, 9).unwrap();
         }
     }
     let tarn = Tarn::start();

@@ -287,6 +287,31 @@ impl RawClient {
         );
         Ok(decoded)
     }
+
+    /// Produces one batch to a topic by its name, and returns the base offset.
+    ///
+    /// # Errors
+    /// The response, if the broker rejects the batch.
+    ///
+    /// # Panics
+    /// If the connection fails, or if `acks` is 0. Use [`produce`] for those cases.
+    #[track_caller]
+    pub fn append(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        batch: Bytes,
+        acks: i16,
+        version: i16,
+    ) -> Result<i64, Produced> {
+        let topic = Topic::Name(topic.to_owned());
+        let response = produce(self, &topic, partition, batch, acks, version);
+        let produced = response.expect("a response").expect("acks other than 0");
+        match produced.code {
+            0 => Ok(produced.offset),
+            _ => Err(produced),
+        }
+    }
 }
 
 /// The API keys and version ranges that a broker announces.

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use tarn_tests::cluster::{CLUSTER_ID, SETTLE_LIMIT, TarnCluster, wipe};
 use tarn_tests::ports::placements;
-use tarn_tests::raw::{self, PLAIN, RawClient, Topic};
+use tarn_tests::raw::{self, PLAIN, RawClient};
 use tarn_tests::settings::{Settings, with_settings};
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::{process, segments, wait};
@@ -35,11 +35,8 @@ fn start() -> TarnCluster {
         let leader = cluster.leader("t", partition);
         let mut client = RawClient::connect(cluster.node(leader).port()).unwrap();
         wait::until(SETTLE_LIMIT, "the leader accepts a record", || {
-            let (topic, batch) = (Topic::Name("t".into()), raw::batch(PLAIN, &["value"]));
-            match raw::produce(&mut client, &topic, partition, batch, -1, 9).unwrap() {
-                Some(produced) if produced.code == 0 => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
+            let appended = client.append("t", partition, raw::batch(PLAIN, &["value"]), -1, 9);
+            appended.map_err(|rejected| format!("{rejected:?}"))
         });
     }
     await_replicas(&mut cluster, [6, 6]);

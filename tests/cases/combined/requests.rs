@@ -7,7 +7,7 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeProducersRequest,
 use kafka_protocol::protocol::Request;
 use serde_json::{Value, json};
 use tarn_tests::kafka::Kafka;
-use tarn_tests::raw::{self, PLAIN, RawClient, Topic, Writer};
+use tarn_tests::raw::{self, PLAIN, RawClient, Writer};
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
@@ -64,8 +64,7 @@ fn the_empty_group_id_is_mirrored_and_validated_as_in_kafka() {
 
 fn produce(client: &mut RawClient, writer: Writer, acks: i16) {
     let batch = raw::batch(writer, &["value"]);
-    let produced = raw::produce(client, &Topic::Name("t".into()), 0, batch, acks, 9);
-    assert_eq!(produced.unwrap().unwrap().code, 0);
+    client.append("t", 0, batch, acks, 9).unwrap();
 }
 
 #[test]

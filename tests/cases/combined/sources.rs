@@ -46,9 +46,8 @@ impl Scene {
         let mut client = RawClient::connect(self.source.port()).unwrap();
         wait::until(LIMIT, "the partition has a leader", || {
             let batch = raw::batch(PLAIN, &[value; 10]);
-            let produced = raw::produce(&mut client, &topic(), partition, batch, -1, 9);
-            let code = produced.unwrap().unwrap().code;
-            (code == 0).then_some(()).ok_or(code.to_string())
+            let appended = client.append("t", partition, batch, -1, 9);
+            appended.map_err(|rejected| format!("{rejected:?}"))
         });
     }
 

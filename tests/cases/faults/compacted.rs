@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use serde_json::json;
-use tarn_tests::raw::{self, RawClient, Topic};
+use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
@@ -179,7 +179,6 @@ fn a_compacted_topic_is_cleaned_for_stock_consumers() {
     let configs = json!({"cleanup.policy": "compact", "segment.bytes": "1048576"});
     tarn.cluster().create_topic("c", 1, configs);
     let mut client = RawClient::connect(tarn.port()).unwrap();
-    let topic = Topic::Name("c".to_owned());
     let (batches, records) = (40, 100);
     for b in 0..batches {
         let forged = Forged::new(now_ms(), records).with(|f| {
@@ -189,8 +188,7 @@ fn a_compacted_topic_is_cleaned_for_stock_consumers() {
             };
             f.payload = (0..records).flat_map(one).collect();
         });
-        let produced = raw::produce(&mut client, &topic, 0, forged.bytes().into(), -1, 9);
-        assert_eq!(produced.unwrap().unwrap().code, 0);
+        client.append("c", 0, forged.bytes().into(), -1, 9).unwrap();
     }
     let dir = tarn.partition_dir("c", 0);
     wait::until(Duration::from_secs(60), "a small log", || {

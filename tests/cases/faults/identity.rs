@@ -65,10 +65,8 @@ fn delete_records(client: &mut RawClient, topic: &str, offset: i64) {
 }
 
 fn produce(client: &mut RawClient, topic: &str, values: &[&str]) -> i16 {
-    let topic = Topic::Name(topic.to_owned());
-    let batch = raw::batch(PLAIN, values);
-    let done = raw::produce(client, &topic, 0, batch, -1, 9).unwrap();
-    done.unwrap().code
+    let appended = client.append(topic, 0, raw::batch(PLAIN, values), -1, 9);
+    appended.err().map_or(0, |rejected| rejected.code)
 }
 
 /// First offset and log end.

@@ -1,7 +1,7 @@
 //! Faults found by power cuts: what an idempotent producer meets when it sends batches again.
 
 use serde_json::json;
-use tarn_tests::raw::{self, RawClient, Topic, Writer};
+use tarn_tests::raw::{self, RawClient, Writer};
 use tarn_tests::tarn::Tarn;
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -17,12 +17,8 @@ fn send(client: &mut RawClient, partition: i32, sequence: i32) -> Result<i64, i1
         sequence,
         transactional: false,
     };
-    let (topic, batch) = (Topic::Name("t".into()), raw::batch(writer, &["v"]));
-    let produced = raw::produce(client, &topic, partition, batch, -1, 9);
-    let produced = produced.unwrap().unwrap();
-    (produced.code == 0)
-        .then_some(produced.offset)
-        .ok_or(produced.code)
+    let appended = client.append("t", partition, raw::batch(writer, &["v"]), -1, 9);
+    appended.map_err(|rejected| rejected.code)
 }
 
 #[test]

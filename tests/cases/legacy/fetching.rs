@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Buf;
 use serde_json::json;
-use tarn_tests::raw::{self, PLAIN, RawClient, Topic};
+use tarn_tests::raw::{self, PLAIN, RawClient};
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 use tarn_wire::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -105,9 +105,8 @@ fn a_converted_response_is_limited_and_starves_no_partition() {
     let mut producer = RawClient::connect(tarn.port()).unwrap();
     let batch = raw::batch(PLAIN, &[&"x".repeat(1_000_000)]);
     for partition in 0..PARTITIONS {
-        let topic = Topic::Name("t".into());
-        let produced = raw::produce(&mut producer, &topic, partition, batch.clone(), -1, 9);
-        assert_eq!(produced.unwrap().unwrap().code, 0);
+        let appended = producer.append("t", partition, batch.clone(), -1, 9);
+        appended.unwrap();
     }
     let consumer = OldConsumer {
         port: tarn.port(),

@@ -217,8 +217,7 @@ fn a_late_marker_is_a_difference_only_if_it_ends_a_transaction() {
 /// Writes 100 records to the topic `held` with `acks=1`.
 fn write_unreplicated(client: &mut RawClient) {
     let batch = raw::batch(raw::PLAIN, &["record"; 100]);
-    let response = raw::produce(client, &raw::Topic::Name("held".into()), 0, batch, 1, 7);
-    assert_eq!(response.unwrap().unwrap().code, 0);
+    client.append("held", 0, batch, 1, 7).unwrap();
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tarn_tests::cluster::TarnCluster;
 use tarn_tests::kafka::Kafka;
-use tarn_tests::raw::{self, RawClient, Topic};
+use tarn_tests::raw::{self, RawClient};
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
@@ -65,11 +65,10 @@ impl Filled {
         let batch = raw::batch(raw::PLAIN, &[&"x".repeat(record_bytes)]);
         self.batch_bytes = batch.len() as i64;
         let mut client = RawClient::connect(source.port()).unwrap();
-        let topic = Topic::Name(self.name.clone());
         for (partition, end) in (0..).zip(&mut self.ends) {
             for _ in 0..=bytes(partition) / self.batch_bytes {
-                let produced = raw::produce(&mut client, &topic, partition, batch.clone(), -1, 7);
-                assert_eq!(produced.unwrap().unwrap().code, 0);
+                let appended = client.append(&self.name, partition, batch.clone(), -1, 7);
+                appended.unwrap();
                 *end += 1;
             }
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::process::{self, Output};
-use tarn_tests::raw::{self, RawClient, Topic};
+use tarn_tests::raw::{self, RawClient};
 use tarn_tests::{tarn, wait};
 
 use crate::fixture::{SOON, unique};
@@ -55,7 +55,7 @@ fn offline(roots: [&Path; 2], topic: &str, code: i32) -> Value {
 fn filled(source: &Kafka, partitions: i32, batches: usize) -> (String, usize) {
     let name = unique("verify");
     source.cluster().create_topic(&name, partitions, json!({}));
-    let (topic, port) = (&Topic::Name(name.clone()), source.port());
+    let (topic, port) = (name.as_str(), source.port());
     let batch = &raw::batch(raw::PLAIN, &["v".repeat(1000).as_str(); RECORDS]);
     std::thread::scope(|threads| {
         for partition in 0..partitions {
@@ -64,11 +64,8 @@ fn filled(source: &Kafka, partitions: i32, batches: usize) -> (String, usize) {
                 client.set_read_limit(LIMIT).unwrap();
                 for _ in 0..batches {
                     wait::until(SOON, "the source takes a batch", || {
-                        let sent = raw::produce(&mut client, topic, partition, batch.clone(), 1, 9);
-                        let answer = sent.unwrap().unwrap();
-                        (answer.code == 0)
-                            .then_some(())
-                            .ok_or(format!("{answer:?}"))
+                        let appended = client.append(topic, partition, batch.clone(), 1, 9);
+                        appended.map_err(|rejected| format!("{rejected:?}"))
                     });
                 }
             });

@@ -101,16 +101,11 @@ impl Broken {
     pub(super) fn write(&mut self, scene: &mut Scene<'_>) {
         let value = scene.workload.next_number().to_string();
         let cluster = scene.cluster(self.fault.side);
-        let topic = raw::Topic::Name(self.partition.topic.clone());
         let mut client = RawClient::connect_to(cluster.address(self.leader)).unwrap();
         let offset = wait::until(LIMIT, "the leader accepts a record", || {
             let batch = raw::batch(raw::PLAIN, &[&value]);
-            let response = raw::produce(&mut client, &topic, 0, batch, 1, 9)
-                .unwrap()
-                .unwrap();
-            (response.code == 0)
-                .then_some(response.offset)
-                .ok_or(format!("{response:?}"))
+            let appended = client.append(&self.partition.topic, 0, batch, 1, 9);
+            appended.map_err(|rejected| format!("{rejected:?}"))
         });
         self.late = Some((offset, value));
         if self.fault.state == State::TooFewInSync {

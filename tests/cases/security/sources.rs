@@ -189,10 +189,9 @@ pub(super) fn await_words(tarn: &Tarn, mirror: &str, words: &str) -> String {
 
 /// Produces one batch of three records.
 pub(super) fn write(port: u16, topic: &str, partition: i32) {
-    let (mut client, topic) = (RawClient::connect(port).unwrap(), Topic::Name(topic.into()));
+    let mut client = RawClient::connect(port).unwrap();
     let batch = raw::batch(raw::PLAIN, &["a", "b", "c"]);
-    let produced = raw::produce(&mut client, &topic, partition, batch, -1, 8);
-    assert_eq!(produced.unwrap().unwrap().code, 0, "{topic:?}");
+    client.append(topic, partition, batch, -1, 8).expect(topic);
 }
 
 /// Sets a password for SCRAM-SHA-512 through a plain listener.

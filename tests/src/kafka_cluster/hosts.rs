@@ -87,16 +87,13 @@ impl KafkaHosts {
         let address = self.address(id);
         let client = self.network.inside(id, || RawClient::connect_to(address));
         let mut client = client.expect("a connection to the broker");
-        let name = raw::Topic::Name(topic.into());
         let batch = raw::batch(raw::PLAIN, &vec!["record"; count]);
         wait::until(IN_SYNC_LIMIT, &format!("broker {id} leads {topic}"), || {
-            let response = raw::produce(&mut client, &name, partition, batch.clone(), acks, 9);
-            let response = response.expect("a response").expect("acks other than 0");
-            match response.code {
-                0 => Ok(response.offset),
-                NOT_LEADER_OR_FOLLOWER => Err(format!("{response:?}")),
+            let appended = client.append(topic, partition, batch.clone(), acks, 9);
+            appended.map_err(|response| match response.code {
+                NOT_LEADER_OR_FOLLOWER => format!("{response:?}"),
                 _ => panic!("broker {id} rejects a write to {topic}: {response:?}"),
-            }
+            })
         })
     }
 

@@ -28,13 +28,7 @@ fn send_on(
         ..producer
     };
     let batch = raw::batch(writer, &vec!["value"; sequences.len()]);
-    let response = raw::produce(client, &Topic::Name(topic.into()), 0, batch, -1, 9);
-    let produced = response.unwrap().unwrap();
-    if produced.code == 0 {
-        Ok(produced.offset)
-    } else {
-        Err(produced.code)
-    }
+    client.append(topic, 0, batch, -1, 9).map_err(|it| it.code)
 }
 
 /// A failed-over topic with one batch of a producer of Kafka.

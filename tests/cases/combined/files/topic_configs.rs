@@ -11,7 +11,7 @@ use kafka_protocol::messages::describe_configs_response::DescribeConfigsResource
 use kafka_protocol::protocol::{Decodable, Encodable};
 use serde_json::{Value, json};
 use tarn_tests::ports::free_port;
-use tarn_tests::raw::{self, RawClient, Topic};
+use tarn_tests::raw::{self, RawClient};
 use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
@@ -124,10 +124,9 @@ fn create_with_records(node: &Tarn, name: &str, configs: &[(&str, &str)]) {
     let created = call(node, "CreateTopics", 7, request);
     assert_eq!(created["Topics"][0]["ErrorCode"], 0, "{created}");
     await_value("a leader", 0, || offset(node, name, LATEST));
-    let (topic, batch) = (Topic::Name(name.into()), raw::batch(raw::PLAIN, &["v"; 10]));
+    let batch = raw::batch(raw::PLAIN, &["v"; 10]);
     let mut client = RawClient::connect(node.port()).unwrap();
-    let produced = raw::produce(&mut client, &topic, 0, batch, 1, 9).unwrap();
-    assert_eq!(produced.unwrap().code, 0);
+    client.append(name, 0, batch, 1, 9).unwrap();
 }
 
 const LATEST: i64 = -1;

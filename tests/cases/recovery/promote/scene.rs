@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::process::{Process, Scratch};
-use tarn_tests::raw::{self, RawClient, Topic};
+use tarn_tests::raw::{self, RawClient};
 use tarn_tests::tarn::{self, Tarn};
 use tarn_tests::{jars, wait};
 
@@ -71,16 +71,13 @@ pub(super) fn await_acls(port: u16, name: &str, count: usize) {
 
 /// The offset of a new record; `None` when the topic is fenced.
 pub(super) fn write(port: u16, topic: &str) -> Option<i64> {
-    let (topic, batch) = (Topic::Name(topic.into()), raw::batch(raw::PLAIN, &["r"]));
+    let batch = raw::batch(raw::PLAIN, &["r"]);
     let mut client = RawClient::connect(port).unwrap();
-    let done = raw::produce(&mut client, &topic, 0, batch, -1, 9)
-        .unwrap()
-        .unwrap();
-    assert!(
-        matches!(done.code, 0 | TOPIC_AUTHORIZATION_FAILED),
-        "{done:?}"
-    );
-    (done.code == 0).then_some(done.offset)
+    let appended = client.append(topic, 0, batch, -1, 9);
+    if let Err(rejected) = &appended {
+        assert_eq!(rejected.code, TOPIC_AUTHORIZATION_FAILED, "{rejected:?}");
+    }
+    appended.ok()
 }
 
 /// Writes until it is stopped, whatever the answers are.
