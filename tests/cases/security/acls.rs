@@ -145,7 +145,7 @@ pub(crate) fn produce(topic: &str, batch: &[u8]) -> Value {
         "TopicData": [{"Name": topic, "PartitionData": [{"Records": batch}]}]})
 }
 
-fn write_one(admin: &mut RawClient, topic: &str) {
+pub(crate) fn write_one(admin: &mut RawClient, topic: &str) {
     let batch = raw::batch(raw::PLAIN, &["v"]);
     call_until(admin, 0, "Produce", 9, produce(topic, &batch));
 }

@@ -8,13 +8,12 @@ use tarn_tests::tarn::Tarn;
 use super::fixtures::{SECOND, open};
 use super::{features, succeeds};
 use crate::quotas::connect;
-use crate::security::acls::{self, call_until, create_topic};
+use crate::security::acls::{create_topic, write_one};
 
 fn write(node: &Tarn, topic: &str) {
     let mut admin = connect(node.port(), "admin");
     create_topic(&mut admin, topic);
-    let request = acls::produce(topic, &raw::batch(raw::PLAIN, &["v"]));
-    call_until(&mut admin, 0, "Produce", 9, request);
+    write_one(&mut admin, topic);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use tarn_tests::wait;
 use super::fixtures::{SECOND, open};
 use super::{alter_brokers, await_log, features, former_program, install, succeeds};
 use crate::quotas::{PRODUCE, alter, connect, describe, metric, produce, set};
-use crate::security::acls::{self, call_until, create_topic};
+use crate::security::acls::{create_topic, write_one};
 
 const ENFORCE: &str = "mirror.quotas.enforce";
 
@@ -56,9 +56,7 @@ impl Pair {
     fn restart(&mut self) {
         self.node.stop();
         self.node.restart();
-        let request = acls::produce("t", &tarn_tests::raw::batch(tarn_tests::raw::PLAIN, &["v"]));
-        let mut admin = connect(self.node.port(), "admin");
-        call_until(&mut admin, 0, "Produce", 9, request);
+        write_one(&mut connect(self.node.port(), "admin"), "t");
     }
 
     fn throttled(&self) -> [bool; 2] {
