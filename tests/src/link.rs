@@ -223,7 +223,7 @@ fn relay(
     let condition = || lock(shared).condition;
     loop {
         let bytes = match tap {
-            Some((_, tap)) => &read_frame(from, tap)?[..],
+            Some((_, tap)) => &read_tapped(from, tap)?[..],
             None => match from.read(&mut buffer)? {
                 0 => return Ok(()),
                 length => &buffer[..length],
@@ -239,11 +239,26 @@ fn relay(
 }
 
 /// The next frame with its length, as `tap` leaves it.
-fn read_frame(mut from: &TcpStream, tap: &dyn Fn(&mut Vec<u8>)) -> io::Result<Vec<u8>> {
+fn read_tapped(mut from: &TcpStream, tap: &dyn Fn(&mut Vec<u8>)) -> io::Result<Vec<u8>> {
+    let mut frame = read_frame(&mut from)?;
+    tap(&mut frame);
+    Ok(framed(&frame))
+}
+
+/// Reads one frame, without its length.
+///
+/// # Errors
+/// The connection fails or ends before the end of the frame.
+pub fn read_frame(from: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;
     let mut frame = vec![0; u32::from_be_bytes(length) as usize];
     from.read_exact(&mut frame)?;
-    tap(&mut frame);
-    Ok([&(frame.len() as u32).to_be_bytes()[..], &frame].concat())
+    Ok(frame)
+}
+
+/// The frame with its length in front.
+#[must_use]
+pub fn framed(frame: &[u8]) -> Vec<u8> {
+    [&(frame.len() as u32).to_be_bytes()[..], frame].concat()
 }

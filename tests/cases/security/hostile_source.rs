@@ -1,7 +1,7 @@
 //! A source with a good certificate that lies: a real Kafka behind a relay that ends TLS and
 //! changes its answers. What is lied about stops and says why, and nothing else moves.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -14,6 +14,7 @@ use kafka_protocol::messages::{FetchResponse, MetadataResponse, TopicName};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use rustls::{ServerConnection, StreamOwned};
 use tarn_tests::kafka::Kafka;
+use tarn_tests::link::{framed, read_frame};
 use tarn_tests::pki::{Identity, Store};
 use tarn_tests::ports::{free_port, on_loopback};
 use tarn_tests::settings::Settings;
@@ -119,18 +120,6 @@ struct Relay {
 }
 
 type Tls = StreamOwned<ServerConnection, TcpStream>;
-
-fn read_frame(from: &mut impl Read) -> Result<Vec<u8>> {
-    let mut length = [0; 4];
-    from.read_exact(&mut length)?;
-    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-    from.read_exact(&mut frame)?;
-    Ok(frame)
-}
-
-fn framed(frame: &[u8]) -> Vec<u8> {
-    [&(frame.len() as u32).to_be_bytes(), frame].concat()
-}
 
 fn rewrite<M: Decodable + Encodable>(frame: &mut Vec<u8>, version: i16, edit: impl Fn(&mut M)) {
     let mut message = M::decode(&mut Bytes::from(frame.split_off(HEADER_BYTES)), version).unwrap();

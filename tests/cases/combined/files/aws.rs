@@ -11,9 +11,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Encodable;
 use serde_json::{Value, json};
+use tarn_tests::link::{framed, read_frame};
 use tarn_tests::process::Output;
 
-use super::topic_configs::read_frame;
 use super::{assert_output, run};
 
 const ROLE: &str = "arn:aws:iam::123456789012:role/mirror";
@@ -58,8 +58,7 @@ fn broker(mut client: TcpStream) -> io::Result<()> {
             }
         };
         encoded.unwrap();
-        client.write_all(&(frame.len() as u32).to_be_bytes())?;
-        client.write_all(&frame)?;
+        client.write_all(&framed(&frame))?;
     }
 }
 

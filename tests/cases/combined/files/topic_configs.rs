@@ -1,6 +1,6 @@
 //! Sources that withhold topic configs, or have configs that Tarn does not.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -10,6 +10,7 @@ use kafka_protocol::messages::DescribeConfigsResponse;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use serde_json::{Value, json};
+use tarn_tests::link::{framed, read_frame};
 use tarn_tests::ports::free_port;
 use tarn_tests::raw::{self, RawClient};
 use tarn_tests::settings::Settings;
@@ -64,16 +65,8 @@ impl Source {
     }
 }
 
-pub(super) fn read_frame(from: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let mut length = [0; 4];
-    from.read_exact(&mut length)?;
-    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-    from.read_exact(&mut frame).map(|()| frame)
-}
-
 fn relay(mut client: TcpStream, port: u16, behavior: &Mutex<Behavior>) -> io::Result<()> {
     const DESCRIBE_CONFIGS_V4: [u8; 4] = [0, 32, 0, 4];
-    let framed = |frame: &[u8]| [&(frame.len() as u32).to_be_bytes()[..], frame].concat();
     let mut server = TcpStream::connect(("127.0.0.1", port))?;
     loop {
         let request = read_frame(&mut client)?;

@@ -1,11 +1,12 @@
 //! A loopback proxy that makes one broker behave like another kind of source.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 
 use bytes::Bytes;
+use tarn_tests::link::{framed, read_frame};
 use tarn_wire::messages::fetch_request::FetchPartition;
 use tarn_wire::messages::fetch_response::PartitionData;
 use tarn_wire::messages::{FetchRequest, MetadataRequest};
@@ -122,7 +123,7 @@ fn serve(mut client: TcpStream, port: u16, state: &Weak<Mutex<State>>) -> Option
     let upstream = state.upgrade()?.lock().unwrap().upstream;
     let mut broker = TcpStream::connect(("127.0.0.1", upstream)).ok()?;
     loop {
-        let frame = read(&mut client)?;
+        let frame = Bytes::from(read_frame(&mut client).ok()?);
         let (header, request) = tarn_wire::decode_request_header(frame.clone()).unwrap();
         let client_id = header.client_id.as_deref().unwrap_or_default().to_owned();
         state
@@ -131,8 +132,8 @@ fn serve(mut client: TcpStream, port: u16, state: &Weak<Mutex<State>>) -> Option
             .unwrap()
             .seen
             .push((header.key, client_id));
-        write(&mut broker, &frame)?;
-        let response = read(&mut broker)?;
+        broker.write_all(&framed(&frame)).ok()?;
+        let response = Bytes::from(read_frame(&mut broker).ok()?);
         let mut exchange = Exchange {
             header,
             request,
@@ -147,20 +148,7 @@ fn serve(mut client: TcpStream, port: u16, state: &Weak<Mutex<State>>) -> Option
             rule(&mut exchange);
         }
         if !exchange.response.is_empty() {
-            write(&mut client, &exchange.response)?;
+            client.write_all(&framed(&exchange.response)).ok()?;
         }
     }
-}
-
-fn read(from: &mut TcpStream) -> Option<Bytes> {
-    let mut length = [0; 4];
-    from.read_exact(&mut length).ok()?;
-    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-    from.read_exact(&mut frame).ok()?;
-    Some(frame.into())
-}
-
-fn write(to: &mut TcpStream, frame: &[u8]) -> Option<()> {
-    to.write_all(&[&(frame.len() as u32).to_be_bytes(), frame].concat())
-        .ok()
 }
