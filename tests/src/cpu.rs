@@ -98,9 +98,11 @@ pub(crate) fn assign(pid: u32, account: Account) {
 pub(crate) fn try_wait(child: &mut Child) -> io::Result<Option<ExitStatus>> {
     // The kernel keeps one sum for all reaped children, so the lock admits one child at a time.
     let mut ledger = ledger();
-    let before = Times::read(THREAD_STAT).children;
+    // Most calls find the child running, and need not parse the text.
+    let stat_before = fs::read_to_string(THREAD_STAT).unwrap_or_default();
     let status = child.try_wait()?;
     if status.is_some() {
+        let before = Times::parse(&stat_before).children;
         let after = Times::read(THREAD_STAT).children;
         ledger.charge(child.id(), after.saturating_sub(before));
         ledger.running.remove(&child.id());

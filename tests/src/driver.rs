@@ -2,7 +2,7 @@
 //! it.
 
 use std::collections::HashMap;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Stdio};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -46,6 +46,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Formatting directly into the pipe would make a system call for each JSON token.
+fn send(input: &mut ChildStdin, command: &Value) -> io::Result<()> {
+    input.write_all(format!("{command}\n").as_bytes())
+}
+
 /// The driver of this test process, started at the first call. It ends with the process.
 ///
 /// # Panics
@@ -65,7 +70,7 @@ pub(crate) fn end_case() {
         && !tag.is_empty()
     {
         let command = json!({"op": "end_case", "case": tag, "id": 0});
-        writeln!(lock(&driver.input).0, "{command}").ok();
+        send(&mut lock(&driver.input).0, &command).ok();
     }
 }
 
@@ -131,7 +136,7 @@ impl Driver {
             input.1 += 1;
             command["id"] = json!(input.1);
             lock(&self.waiting).insert(input.1, to);
-            writeln!(input.0, "{command}").expect("the driver JVM runs");
+            send(&mut input.0, &command).expect("the driver JVM runs");
         }
         let answer = answer
             .recv_timeout(ANSWER_LIMIT)

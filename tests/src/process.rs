@@ -34,7 +34,8 @@ impl Process {
             .append(true)
             .open(log)
             .with_context(|| format!("log {}", log.display()))?;
-        writeln!(out, "--- {name}: {command:?}")?;
+        // Formatting directly into the file would make a system call for each character.
+        out.write_all(format!("--- {name}: {command:?}\n").as_bytes())?;
         command
             .envs([("NO_PROXY", "*"), ("no_proxy", "*")])
             .env("AWS_EC2_METADATA_DISABLED", "true")
