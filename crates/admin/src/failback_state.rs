@@ -49,10 +49,11 @@ enum ReplacementStage {
 }
 
 /// Whether the next run of a failback deletes Kafka's old log, according to a stored checkpoint.
-pub fn has_begun_deletion(checkpoint: &str) -> bool {
-    let checkpoint = serde_json::from_str::<Checkpoint>(checkpoint).ok();
-    let replacement = checkpoint.and_then(|checkpoint| checkpoint.replacement);
-    replacement.is_some_and(|replacement| replacement.stage != ReplacementStage::Deleted)
+/// `None` if the checkpoint is invalid.
+pub fn has_begun_deletion(checkpoint: &str) -> Option<bool> {
+    let checkpoint: Checkpoint = serde_json::from_str(checkpoint).ok()?;
+    let stage = checkpoint.replacement.map(|replacement| replacement.stage);
+    Some(stage == Some(ReplacementStage::Unfinished))
 }
 
 /// The offset on Kafka from which no record is lost, according to a stored checkpoint. `None` if

@@ -13,6 +13,7 @@ use super::diagnosis::Diagnosis;
 use super::facts::{Facts, TopicSet};
 use crate::consistent::some_of;
 use crate::failback_marks::StoredOption;
+use crate::failback_state::checkpoint_group;
 use crate::format::utc;
 use crate::health::Health;
 use crate::table_choice::table_choice;
@@ -303,6 +304,9 @@ impl Facts<'_> {
         let options = marks.options_among(&StoredOption::ALL);
         let action = self.for_source(self.failback_with(&topics, &options));
         let effects = destructive_effects(&options);
+        if !topics.is_disjoint(&self.topics_with_unknown_deletion()) {
+            return self.preview_failback(action, &effects);
+        }
         if !effects.is_empty() {
             return Advice::say(format!(
                 "{STOP} {} If its command is no longer running, and you choose to continue it: \
@@ -318,6 +322,22 @@ impl Facts<'_> {
             }
         };
         Advice::run(format!("{STOP} {text}"), action)
+    }
+
+    /// For a failback that may delete records. `effects` are those of its stored options.
+    fn preview_failback(&self, action: Command, effects: &[String]) -> Advice {
+        let group = checkpoint_group(self.mirror);
+        let text = format!(
+            "It is unknown whether continuing the failback deletes records on Kafka, because its \
+             checkpoints in the group {group} could not be read. Reading them needs DESCRIBE on \
+             that group and on the topics. The plan of the failback lists any deletion. To see the \
+             plan:"
+        );
+        let preview = action.with("--dry-run");
+        match effects.is_empty() {
+            true => Advice::run(text, preview),
+            false => Advice::say(format!("{} {text} {preview}", effects.join(" "))),
+        }
     }
 
     fn offer_table_choice(&self) -> Advice {

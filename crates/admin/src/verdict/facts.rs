@@ -8,10 +8,12 @@ use tarn_mirror_model::check::Item;
 use tarn_mirror_model::notice::{Cause, Notice};
 
 use super::situation::{Situation, is_active};
+use crate::brokers::Offsets;
 use crate::client_access::ClientAccess;
 use crate::consistent::Consistency;
 use crate::describe::{MirrorMemory, NoticeRow, PartitionRow};
 use crate::failback_marks::{Difference, FailbackMarks, StoredOption};
+use crate::failback_state::has_begun_deletion;
 use crate::health::Health;
 use crate::loss::Loss;
 
@@ -72,6 +74,8 @@ pub(super) struct Facts<'a> {
     pub clients: ClientAccess,
     /// The keys that a failback has left with other values on Kafka, if their number is known.
     pub differing_keys: Option<i64>,
+    /// The topics of unfinished failbacks whose checkpoints were read and are all valid.
+    pub topics_with_known_checkpoints: TopicSet<'a>,
 }
 
 impl<'a> Facts<'a> {
@@ -91,6 +95,27 @@ impl<'a> Facts<'a> {
             recorded_loss: Loss::default(),
             clients: ClientAccess::default(),
             differing_keys: None,
+            topics_with_known_checkpoints: TopicSet::new(),
+        }
+    }
+
+    /// An earlier release stores only the options of a failback's latest run, although that run
+    /// also continues the deletion that the checkpoints describe.
+    pub(super) fn add_checkpoints(&mut self, checkpoints: &Offsets) {
+        let unfinished = self.topics_with_notice(Cause::FailbackUnfinished);
+        self.topics_with_known_checkpoints = unfinished.clone();
+        for ((topic, _), (_, checkpoint)) in checkpoints {
+            if !unfinished.contains(topic.as_str()) {
+                continue;
+            }
+            match has_begun_deletion(checkpoint) {
+                Some(true) => {
+                    let marks = self.memory.failbacks.entry(topic.to_string()).or_default();
+                    marks.options |= StoredOption::DeleteLostRecords as i16;
+                }
+                Some(false) => {}
+                None => _ = self.topics_with_known_checkpoints.remove(topic.as_str()),
+            }
         }
     }
 
@@ -192,6 +217,18 @@ impl<'a> Facts<'a> {
         let verified = self.topics_with_notice(Cause::FailbackVerified);
         let mut topics = &self.failed_over_topics() - &verified;
         topics.retain(|topic| self.marks_of(topic).has(StoredOption::DeleteLostRecords));
+        topics
+    }
+
+    /// The topics of unfinished failbacks in which a deletion can have begun unnoticed.
+    pub(super) fn topics_with_unknown_deletion(&self) -> TopicSet<'a> {
+        // A failback cannot delete records at a lower format level.
+        if !self.memory.records_steps {
+            return TopicSet::new();
+        }
+        let unfinished = self.topics_with_notice(Cause::FailbackUnfinished);
+        let mut topics = &unfinished - &self.topics_with_known_checkpoints;
+        topics.retain(|topic| !self.marks_of(topic).has(StoredOption::DeleteLostRecords));
         topics
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tarn_mirror_model::notice::Cause;
+use tarn_wire::Str;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::diagnosis::Diagnosis;
@@ -12,8 +13,7 @@ use crate::brokers::Brokers;
 use crate::client::Admin;
 use crate::describe::Description;
 use crate::error::AdminError;
-use crate::failback_marks::StoredOption;
-use crate::failback_state::{checkpoint_group, differing_keys, has_begun_deletion};
+use crate::failback_state::{checkpoint_group, differing_keys};
 use crate::retry::POLL;
 
 /// How long a verdict waits for one fact.
@@ -98,23 +98,22 @@ impl Admin {
         MirrorVerdict::of(&facts)
     }
 
-    /// An earlier release stores only the options of a failback's latest run, although that run
-    /// also continues the deletion that the checkpoints describe.
+    /// If the read fails, it stays unknown whether a deletion has begun.
     async fn find_begun_deletions(&self, facts: &mut Facts<'_>) {
         let unfinished = facts.topics_with_notice(Cause::FailbackUnfinished);
         if unfinished.is_empty() {
             return;
         }
-        let tarn = Brokers::new("Tarn", self.cluster.clone(), vec![], FACT_WAIT_MAX);
+        let topics = Vec::from_iter(unfinished.into_iter().map(Str::from));
+        let tarn = Brokers::new("Tarn", self.cluster.clone(), topics, FACT_WAIT_MAX);
         let group = checkpoint_group(facts.mirror);
-        let Ok(Ok(checkpoints)) = timeout(FACT_WAIT_MAX, tarn.committed(&group)).await else {
-            return;
+        let read = async {
+            // This fails for a topic that the caller may not describe. OffsetFetch would omit it.
+            tarn.topics().await?;
+            tarn.committed(&group).await
         };
-        for ((topic, _), (_, checkpoint)) in checkpoints {
-            if unfinished.contains(topic.as_str()) && has_begun_deletion(&checkpoint) {
-                let marks = facts.memory.failbacks.entry(topic.to_string()).or_default();
-                marks.options |= StoredOption::DeleteLostRecords as i16;
-            }
+        if let Ok(Ok(checkpoints)) = timeout(FACT_WAIT_MAX, read).await {
+            facts.add_checkpoints(&checkpoints);
         }
     }
 

@@ -10,6 +10,7 @@ use tarn_wire::messages::describe_mirror_loss_response::{MirrorLossPartition, Mi
 
 use super::facts::Facts;
 use super::*;
+use crate::brokers::Offsets;
 use crate::consistent::Consistency;
 use crate::describe::{NoticeRow, PartitionRow};
 use crate::failback_marks::{Difference, FailbackMarks, StoredOption};
@@ -344,6 +345,81 @@ fn continuing_a_failback_that_deletes_or_replaces_is_the_operators_choice() {
         assert_eq!(verdict.action, None);
         assert!(verdict.advice.contains(effect), "{verdict}");
         assert!(verdict.advice.ends_with(&command), "{verdict}");
+    }
+}
+
+const APPENDING: &str = r#"{"kafkaOnly":{"records":3}}"#;
+const DELETING: &str = r#"{"kafkaOnly":{"records":0},
+    "replacement":{"oldEnd":9,"stage":"copying"}}"#;
+
+/// The checkpoints of these topics, each in a partition of its own.
+fn checkpoints(stored: &[(&str, &str)]) -> Offsets {
+    let mut offsets = Offsets::new();
+    for (partition, &(topic, checkpoint)) in (0..).zip(stored) {
+        offsets.insert((topic.into(), partition), (0, checkpoint.into()));
+    }
+    offsets
+}
+
+#[test]
+fn only_the_preview_of_a_failback_is_advised_while_its_checkpoints_are_unknown() {
+    const PLAIN: Option<&str> = Some("tarn mirror failback m a");
+    const PREVIEW: Option<&str> = Some("tarn mirror failback m a --dry-run");
+    let notices = [notice_of("a", Cause::FailbackUnfinished)];
+    let read = |stored: &[(&str, &str)]| Some(checkpoints(stored));
+    // Whether the format level allows a deletion, what was read, and the advised command.
+    let cases = [
+        (true, None, PREVIEW),
+        (true, read(&[("a", "")]), PREVIEW),
+        (true, read(&[("a", "{"), ("a", APPENDING)]), PREVIEW),
+        (true, read(&[("a", "{"), ("a", DELETING)]), None),
+        (true, read(&[("a", DELETING)]), None),
+        (true, read(&[("a", APPENDING)]), PLAIN),
+        (true, read(&[("a", APPENDING), ("b", "{")]), PLAIN),
+        (true, read(&[]), PLAIN),
+        (false, None, PLAIN),
+    ];
+    for other_state in [MirrorState::Stopped, MirrorState::Mirroring] {
+        let rows = [row("a", MirrorState::Stopped), row("b", other_state)];
+        for (records_steps, stored, expected) in cases.clone() {
+            let mut facts = Facts::new("m", &rows, &notices);
+            facts.memory.records_steps = records_steps;
+            if let Some(stored) = &stored {
+                facts.add_checkpoints(stored);
+            }
+            let verdict = MirrorVerdict::of(&facts);
+            let advised = verdict
+                .action
+                .as_ref()
+                .map(|action| action.command.as_str());
+            assert_eq!(advised, expected, "{stored:?}");
+            let has_reason = verdict.advice.contains("tarn-failback-m could not be read");
+            assert_eq!(has_reason, expected == PREVIEW, "{verdict}");
+            let released = verdict.released_command.as_deref();
+            assert_eq!(released, PLAIN.filter(|_| expected == PLAIN), "{stored:?}");
+            assert_eq!(verdict.next_steps.last(), Some(&verdict.advice_line()));
+        }
+    }
+}
+
+#[test]
+fn stored_options_do_not_hide_that_a_deletion_is_unknown() {
+    use StoredOption::{DeleteLostRecords, ReconcileTables, ResumeMirroring};
+    let rows = [row("a", MirrorState::Stopped)];
+    let notices = [notice_of("a", Cause::FailbackUnfinished)];
+    for (option, has_action, ending) in [
+        (ResumeMirroring, true, "--resume-mirroring --dry-run"),
+        (ReconcileTables, false, "--reconcile-tables --dry-run"),
+        (DeleteLostRecords, false, "--delete-lost-records"),
+    ] {
+        let mut facts = Facts::new("m", &rows, &notices);
+        facts.memory.records_steps = true;
+        let stored = marks(&[option], &[]);
+        facts.memory.failbacks.insert("a".into(), stored);
+        let verdict = MirrorVerdict::of(&facts);
+        assert_eq!(verdict.action.is_some(), has_action, "{verdict}");
+        assert!(verdict.advice_line().ends_with(ending), "{verdict}");
+        assert_eq!(verdict.released_command, None);
     }
 }
 

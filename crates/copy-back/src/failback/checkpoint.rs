@@ -352,7 +352,7 @@ mod tests {
                 ..replacement()
             });
             let (_, metadata) = state.to_commit();
-            assert_eq!(has_begun_deletion(&metadata), expected, "{metadata}");
+            assert_eq!(has_begun_deletion(&metadata), Some(expected), "{metadata}");
         }
     }
 
