@@ -89,7 +89,8 @@ impl TruncationPreview {
         if rows.any(|row| row.obstacle.is_some() && row.records > Some(0)) {
             problems.push(format!(
                 "This cluster has records that the source does not have. If they were written \
-                 after a failover, return them to Kafka first: tarn mirror failback {} --all",
+                 after a failover, return them to Kafka first: tarn mirror failback {} --all \
+                 --dry-run",
                 self.mirror
             ));
         }
