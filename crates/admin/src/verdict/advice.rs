@@ -273,7 +273,7 @@ impl Facts<'_> {
     }
 
     fn move_applications(&self) -> String {
-        let whose = match self.situation.is_after_failover() {
+        let whose = match self.is_after_failover() {
             true => "",
             false => " of the failed-over topics",
         };

@@ -3,10 +3,9 @@
 use serde::Serialize;
 use tarn_mirror_model::notice::Cause;
 
-use super::facts::Facts;
-use super::situation::Situation;
-use crate::describe::PartitionRow;
+use super::facts::{Facts, SourceFault};
 use crate::failback_marks::Difference;
+use crate::health::Health;
 
 /// What decides the advice. Each has a simulation that follows that advice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -61,32 +60,47 @@ pub enum Diagnosis {
 }
 
 impl Diagnosis {
+    /// The first condition that holds decides.
     pub(super) fn of(facts: &Facts<'_>) -> Diagnosis {
+        let fault = facts.source_fault();
+        let is_down = fault == Some(SourceFault::Down);
         let has_moved = facts.memory.former_bootstrap.is_some();
-        match facts.situation {
-            _ if !facts.has_quorum => Diagnosis::NoQuorum,
-            Situation::Empty => Diagnosis::Empty,
-            Situation::SourceDown | Situation::Stalled if has_moved => Diagnosis::WrongAddress,
-            Situation::Rejected | Situation::CredentialsUnusable => Diagnosis::BadCredentials,
-            Situation::SourceDown => Diagnosis::SourceDown,
-            _ if facts.undo().is_some() => Diagnosis::Deletion,
-            Situation::FailedOver
-            | Situation::SplitBrain
-            | Situation::FailingBack
-            | Situation::FailedBack => Diagnosis::after_failover(facts),
-            _ if facts.outage().is_some() || facts.has_notice(Cause::SourceUnreplicated) => {
-                Diagnosis::SourceDegraded
-            }
-            Situation::PartlyUnreachable => Diagnosis::PartlyUnreachable,
-            Situation::Stalled if facts.active().any(PartitionRow::is_failed) => Diagnosis::Failed,
-            Situation::Stalled => Diagnosis::Stalled,
-            Situation::Paused => Diagnosis::Paused,
-            _ if facts.has_notice(Cause::SplitBrain) => Diagnosis::after_failover(facts),
-            _ if !facts.failing_ids().is_empty() => Diagnosis::NotReady,
-            Situation::Lagging => Diagnosis::Lagging,
-            Situation::NeedsAttention => Diagnosis::Problems,
-            Situation::Healthy if facts.failed_over_topics().is_empty() => Diagnosis::Healthy,
-            Situation::Healthy => Diagnosis::after_failover(facts),
+        if !facts.has_quorum {
+            Diagnosis::NoQuorum
+        } else if facts.rows.is_empty() {
+            Diagnosis::Empty
+        } else if has_moved && (is_down || facts.is_stalled()) {
+            Diagnosis::WrongAddress
+        } else if let Some(SourceFault::Rejected | SourceFault::CredentialsUnusable) = fault {
+            Diagnosis::BadCredentials
+        } else if is_down {
+            Diagnosis::SourceDown
+        } else if facts.undo().is_some() {
+            Diagnosis::Deletion
+        } else if facts.is_after_failover() {
+            Diagnosis::after_failover(facts)
+        } else if facts.outage().is_some() || facts.has_notice(Cause::SourceUnreplicated) {
+            Diagnosis::SourceDegraded
+        } else if fault == Some(SourceFault::PartlyUnreachable) {
+            Diagnosis::PartlyUnreachable
+        } else if facts.has_health(Health::Failed) {
+            Diagnosis::Failed
+        } else if facts.has_health(Health::Stalled) {
+            Diagnosis::Stalled
+        } else if facts.has_health(Health::Paused) {
+            Diagnosis::Paused
+        } else if facts.has_notice(Cause::SplitBrain) {
+            Diagnosis::after_failover(facts)
+        } else if !facts.failing_ids().is_empty() {
+            Diagnosis::NotReady
+        } else if facts.is_lagging() {
+            Diagnosis::Lagging
+        } else if facts.has_problem() {
+            Diagnosis::Problems
+        } else if facts.failed_over_topics().is_empty() {
+            Diagnosis::Healthy
+        } else {
+            Diagnosis::after_failover(facts)
         }
     }
 

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use tarn_client::ConnectFault;
 use tarn_mirror_model::archive::undo_since_ms;
 use tarn_mirror_model::check::Item;
 use tarn_mirror_model::notice::{Cause, Notice};
+use tarn_mirror_model::state::MirrorState;
 
-use super::situation::{Situation, is_active};
 use crate::brokers::Offsets;
 use crate::client_access::ClientAccess;
 use crate::consistent::Consistency;
@@ -19,8 +20,23 @@ use crate::loss::Loss;
 
 /// The partitions and notices show these items, and are more recent than the last check.
 const LIVE_ITEMS: [Item; 2] = [Item::Partitions, Item::Rpo];
+/// A mirror whose oldest uncopied record is younger than this is up to date.
+const CURRENT_LAG_MS_MAX: i64 = 5_000;
 
 pub(super) type TopicSet<'a> = BTreeSet<&'a str>;
+
+/// Why brokers cannot use the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SourceFault {
+    /// Authentication or the TLS handshake fails.
+    Rejected,
+    /// The mirror cannot load its credentials.
+    CredentialsUnusable,
+    /// Some brokers reach the source, and others do not.
+    PartlyUnreachable,
+    /// No broker reaches the source.
+    Down,
+}
 
 /// The arguments of the undo that returns what the mirror reports as lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -53,7 +69,6 @@ pub(crate) struct FailingItem {
 
 /// The fields from `check` on are gathered only where they matter.
 pub(super) struct Facts<'a> {
-    pub situation: Situation,
     pub mirror: &'a str,
     pub rows: &'a [PartitionRow],
     pub notices: &'a [NoticeRow],
@@ -81,7 +96,6 @@ pub(super) struct Facts<'a> {
 impl<'a> Facts<'a> {
     pub(super) fn new(mirror: &'a str, rows: &'a [PartitionRow], notices: &'a [NoticeRow]) -> Self {
         Facts {
-            situation: Situation::of(rows, notices),
             mirror,
             rows,
             notices,
@@ -121,6 +135,72 @@ impl<'a> Facts<'a> {
 
     pub(super) fn active(&self) -> impl Iterator<Item = &'a PartitionRow> {
         self.rows.iter().filter(|row| is_active(row))
+    }
+
+    pub(super) fn has_health(&self, health: Health) -> bool {
+        self.active().any(|row| row.health().0 == health)
+    }
+
+    pub(super) fn source_fault(&self) -> Option<SourceFault> {
+        let has = |fault| {
+            self.active()
+                .any(|row| row.tarn.source_fault == Some(fault))
+        };
+        if has(ConnectFault::Rejected) {
+            Some(SourceFault::Rejected)
+        } else if !has(ConnectFault::NoResponse) {
+            // A broker without credentials knows nothing about the source, so the others decide.
+            has(ConnectFault::Credentials).then_some(SourceFault::CredentialsUnusable)
+        } else if self.has_health(Health::Ok) {
+            Some(SourceFault::PartlyUnreachable)
+        } else {
+            Some(SourceFault::Down)
+        }
+    }
+
+    /// Whether a partition is not copied, for a reason other than a pause or the connection.
+    pub(super) fn is_stalled(&self) -> bool {
+        let has_error = self.has_health(Health::Failed) || self.has_health(Health::Stalled);
+        has_error && self.source_fault().is_none()
+    }
+
+    /// Whether nothing stops the copy of any partition that has not failed over.
+    pub(super) fn is_copying(&self) -> bool {
+        self.source_fault().is_none() && !self.is_stalled() && !self.has_health(Health::Paused)
+    }
+
+    /// Whether the mirror is copying, and has not caught up.
+    pub(super) fn is_lagging(&self) -> bool {
+        let is_current = |row: &PartitionRow| {
+            row.lag == 0 || (row.lag > 0 && (0..CURRENT_LAG_MS_MAX).contains(&row.lag_ms))
+        };
+        self.is_copying() && !self.active().all(is_current)
+    }
+
+    pub(super) fn has_problem(&self) -> bool {
+        self.notices.iter().any(NoticeRow::is_problem)
+    }
+
+    /// Whether the mirror has topics, and all of them have failed over.
+    pub(super) fn is_after_failover(&self) -> bool {
+        !self.rows.is_empty() && self.active().next().is_none()
+    }
+
+    /// The most urgent notice about what has happened since all topics have failed over.
+    pub(super) fn notice_since_failover(&self) -> Option<Cause> {
+        let causes = [
+            Cause::SplitBrain,
+            Cause::FailbackUnfinished,
+            Cause::FailbackVerified,
+        ];
+        let first = causes.into_iter().find(|cause| self.has_notice(*cause));
+        first.filter(|_| self.is_after_failover())
+    }
+
+    /// Whether all applications belong on this cluster.
+    pub(super) fn serves_applications(&self) -> bool {
+        let notice = self.notice_since_failover();
+        self.is_after_failover() && matches!(notice, None | Some(Cause::SplitBrain))
     }
 
     fn notices_of(&self, cause: Cause) -> impl Iterator<Item = &'a Notice> {
@@ -235,10 +315,8 @@ impl<'a> Facts<'a> {
     /// What the source cannot serve, if that stalls the mirror although some brokers respond.
     pub(super) fn outage(&self) -> Option<&'a str> {
         let outage = self.notices_of(Cause::SourceUnavailable).next()?;
-        let is_stalled = matches!(
-            self.situation,
-            Situation::Stalled | Situation::PartlyUnreachable
-        );
+        let is_stalled =
+            self.is_stalled() || self.source_fault() == Some(SourceFault::PartlyUnreachable);
         is_stalled.then_some(&outage.text)
     }
 
@@ -270,13 +348,12 @@ impl<'a> Facts<'a> {
             || point.unmatched_commits > 0
             || point.truncated_offsets > 0;
         // A source that is partly up can deliver half of a transaction at any moment.
-        let may_differ_later = self.situation != Situation::SourceDown;
+        let may_differ_later = self.source_fault() != Some(SourceFault::Down);
         point.available && (is_configured || differs_from_plain || may_differ_later)
     }
 
     /// `None` if nothing is reported as lost, or if something else must be done first.
     pub(super) fn undo(&self) -> Option<UndoOffer> {
-        use Situation::{FailedOver, Lagging, NeedsAttention, Paused, Stalled};
         let mut topics = self.topics_with_notice(Cause::Deletion);
         topics.extend(self.topics_with_notice(Cause::LostTopic));
         topics = &topics & &self.topics();
@@ -285,10 +362,7 @@ impl<'a> Facts<'a> {
         if !mirrored.is_empty() {
             topics = mirrored;
         }
-        let is_possible = matches!(
-            self.situation,
-            NeedsAttention | Lagging | Paused | Stalled | FailedOver
-        );
+        let is_possible = self.source_fault().is_none() && self.notice_since_failover().is_none();
         if topics.is_empty() || !is_possible || self.outage().is_some() {
             return None;
         }
@@ -301,6 +375,11 @@ impl<'a> Facts<'a> {
             topics: topics.into_iter().map(String::from).collect(),
         })
     }
+}
+
+/// Whether the partition has not failed over, and is not doing so.
+fn is_active(row: &PartitionRow) -> bool {
+    row.state != MirrorState::Stopped && !row.is_removed()
 }
 
 pub(super) fn is_live_item(id: &str) -> bool {

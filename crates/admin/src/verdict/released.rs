@@ -6,7 +6,6 @@ use tarn_mirror_model::remedy::Subcommand::{Add, Failback, Failover, Promote, Re
 
 use super::facts::Facts;
 use super::situation::Situation;
-use crate::describe::PartitionRow;
 use crate::health::Health;
 
 pub(super) fn command(facts: &Facts<'_>, situation: Situation) -> Option<String> {
@@ -29,7 +28,7 @@ pub(super) fn command(facts: &Facts<'_>, situation: Situation) -> Option<String>
         Situation::Healthy | Situation::Lagging => of_all(Promote),
         Situation::Paused => resume(Health::Paused),
         Situation::Stalled if facts.outage().is_some() => of_all(Failover),
-        Situation::Stalled if facts.active().any(PartitionRow::is_failed) => resume(Health::Failed),
+        Situation::Stalled if facts.has_health(Health::Failed) => resume(Health::Failed),
         Situation::Rejected | Situation::CredentialsUnusable => facts.replace_credentials(),
         Situation::SourceDown => of_all(Failover),
         Situation::FailedOver => of_all(Failback),

@@ -70,15 +70,7 @@ impl MirrorVerdict {
 
     pub(super) fn of(facts: &Facts<'_>) -> MirrorVerdict {
         let diagnosis = Diagnosis::of(facts);
-        let only_warns = facts.failing_item().is_some_and(|item| item.is_warning);
-        let situation = match (facts.situation, diagnosis) {
-            // Scripts read the situation, which does not depend on `--strict`.
-            (situation, Diagnosis::NotReady) if only_warns => situation,
-            (Situation::Healthy, Diagnosis::NoQuorum | Diagnosis::NotReady) => {
-                Situation::NeedsAttention
-            }
-            (situation, _) => situation,
-        };
+        let situation = Situation::of(facts, diagnosis);
         let advice = facts.advice(diagnosis);
         let loss = facts.loss(diagnosis);
         MirrorVerdict {

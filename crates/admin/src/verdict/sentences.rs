@@ -5,8 +5,7 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::{count, subject};
 
 use super::diagnosis::Diagnosis;
-use super::facts::{Facts, is_live_item};
-use super::situation::Situation;
+use super::facts::{Facts, SourceFault, is_live_item};
 use crate::consistent::some_of;
 use crate::describe::PartitionRow;
 use crate::failback_marks::Difference;
@@ -53,11 +52,7 @@ impl Facts<'_> {
         if !failing.is_empty() && !matches!(diagnosis, Diagnosis::NotReady | Diagnosis::NoQuorum) {
             sentences.push(format!("Its check fails: {}.", failing.join(", ")));
         }
-        let has_clients = matches!(
-            self.situation,
-            Situation::FailedOver | Situation::SplitBrain
-        );
-        if has_clients && self.clients.is_closed {
+        if self.serves_applications() && self.clients.is_closed {
             sentences.push("A standby listener is closed, so applications cannot connect.".into());
         }
         sentences.extend(self.left_behind());
@@ -99,7 +94,20 @@ impl Facts<'_> {
                 format!("Records were deleted {place} of mirror {mirror}: {topics}.")
             }
             Diagnosis::NotReady => self.failed_check(),
-            _ => self.situation_headline(),
+            Diagnosis::BadCredentials if self.source_fault() == Some(SourceFault::Rejected) => {
+                format!("The source of mirror {mirror} is up, but the mirror cannot authenticate.")
+            }
+            Diagnosis::SourceDown => {
+                let source = format!("The source of mirror {mirror}");
+                match self.silent_since_ms().map(utc) {
+                    Some(time) => format!("{source} has been unreachable since {time}."),
+                    None => format!("{source} is unreachable."),
+                }
+            }
+            _ if self.is_after_failover() => {
+                format!("Mirror {mirror} {}.", self.failover_predicate())
+            }
+            _ => format!("Mirror {mirror} {}.", self.copy_predicate(diagnosis)),
         }
     }
 
@@ -113,36 +121,47 @@ impl Facts<'_> {
         format!("Mirror {mirror} fails its check: {ids}. {detail}.")
     }
 
-    fn situation_headline(&self) -> String {
-        let mirror = self.mirror;
-        let source = format!("The source of mirror {mirror}");
-        let predicate = match self.situation {
-            Situation::Rejected => {
-                return format!("{source} is up, but the mirror cannot authenticate.");
-            }
-            Situation::SourceDown => {
-                return match self.silent_since_ms().map(utc) {
-                    Some(time) => format!("{source} has been unreachable since {time}."),
-                    None => format!("{source} is unreachable."),
-                };
-            }
-            Situation::PartlyUnreachable if self.outage().is_none() => {
-                "reaches its source from only some brokers".into()
-            }
-            Situation::CredentialsUnusable => "cannot load its credentials".into(),
-            Situation::Empty => "has no topics".into(),
-            Situation::Healthy => "is up to date with its source".into(),
-            Situation::NeedsAttention => "is copying its topics, but has problems".into(),
-            Situation::Lagging => "has not caught up with its source".into(),
-            Situation::Paused => format!("is paused in {}", self.share(&[Health::Paused])),
-            Situation::Stalled | Situation::PartlyUnreachable => {
+    /// The rest of a sentence about a mirror that has not failed over as a whole.
+    fn copy_predicate(&self, diagnosis: Diagnosis) -> String {
+        match diagnosis {
+            Diagnosis::Empty => "has no topics".into(),
+            Diagnosis::BadCredentials => "cannot load its credentials".into(),
+            Diagnosis::PartlyUnreachable => "reaches its source from only some brokers".into(),
+            Diagnosis::SourceDegraded | Diagnosis::Failed | Diagnosis::Stalled => {
                 let stalled = self.share(&[Health::Failed, Health::Stalled]);
                 match self.outage().or_else(|| self.stall_reason()) {
                     Some(cause) => format!("is not copying {stalled}: {cause}"),
                     None => format!("is not copying {stalled}"),
                 }
             }
-            Situation::FailedOver => {
+            Diagnosis::Paused => format!("is paused in {}", self.share(&[Health::Paused])),
+            // The diagnosis can be about other topics, which have failed over.
+            _ if self.is_lagging() => "has not caught up with its source".into(),
+            _ if self.has_problem() => "is copying its topics, but has problems".into(),
+            _ => "is up to date with its source".into(),
+        }
+    }
+
+    /// The rest of a sentence about a mirror whose topics have all failed over.
+    fn failover_predicate(&self) -> String {
+        match self.notice_since_failover() {
+            Some(Cause::SplitBrain) if self.has_open_split() => {
+                "has failed over, but its source has accepted writes since".into()
+            }
+            Some(Cause::SplitBrain) => {
+                "has failed over. Its source accepted writes after that, and is now fenced".into()
+            }
+            Some(Cause::FailbackUnfinished) => "is failing back to Kafka".into(),
+            Some(Cause::FailbackVerified) => {
+                let back = self.topics_with_notice(Cause::FailbackVerified).len();
+                match self.topics().len() {
+                    all if all == back => "has failed back to Kafka".into(),
+                    all => {
+                        format!("has failed back only {back} of {all} failed-over topics to Kafka")
+                    }
+                }
+            }
+            _ => {
                 let stopping = self
                     .rows
                     .iter()
@@ -155,24 +174,7 @@ impl Facts<'_> {
                     }
                 }
             }
-            Situation::SplitBrain if self.has_open_split() => {
-                "has failed over, but its source has accepted writes since".into()
-            }
-            Situation::SplitBrain => {
-                "has failed over. Its source accepted writes after that, and is now fenced".into()
-            }
-            Situation::FailingBack => "is failing back to Kafka".into(),
-            Situation::FailedBack => {
-                let back = self.topics_with_notice(Cause::FailbackVerified).len();
-                match self.topics().len() {
-                    all if all == back => "has failed back to Kafka".into(),
-                    all => {
-                        format!("has failed back only {back} of {all} failed-over topics to Kafka")
-                    }
-                }
-            }
-        };
-        format!("Mirror {mirror} {predicate}.")
+        }
     }
 
     /// The partitions of the failover that the loss is about.
@@ -183,35 +185,35 @@ impl Facts<'_> {
     }
 
     pub(super) fn lost_offsets(&self) -> Option<i64> {
-        match self.situation {
-            Situation::Empty | Situation::FailingBack | Situation::FailedBack => None,
-            Situation::FailedOver | Situation::SplitBrain => self.recorded_loss.lost(),
-            _ => {
-                let planned = self.cost.as_ref().and_then(|cost| cost.lost_offsets);
-                let lags = self.rows_at_stake().map(|row| row.lag);
-                planned.or_else(|| lags.filter(|lag| *lag >= 0).reduce(i64::saturating_add))
-            }
+        if self.serves_applications() {
+            return self.recorded_loss.lost();
+        } else if self.rows.is_empty() || self.is_after_failover() {
+            return None;
         }
+        let planned = self.cost.as_ref().and_then(|cost| cost.lost_offsets);
+        let lags = self.rows_at_stake().map(|row| row.lag);
+        planned.or_else(|| lags.filter(|lag| *lag >= 0).reduce(i64::saturating_add))
     }
 
     /// `None` if there is nothing to lose, or if a failover is beside the point.
     pub(super) fn loss(&self, diagnosis: Diagnosis) -> Option<String> {
         let is_irrelevant = matches!(diagnosis, Diagnosis::NoQuorum | Diagnosis::Deletion);
-        match self.situation {
-            _ if is_irrelevant && self.cost.is_none() => None,
-            Situation::Empty => None,
-            Situation::FailedOver | Situation::SplitBrain => {
+        if self.rows.is_empty() || (is_irrelevant && self.cost.is_none()) {
+            return None;
+        }
+        match self.notice_since_failover() {
+            Some(Cause::FailbackUnfinished) => {
+                Some("Kafka may still lack records written since the failover.".into())
+            }
+            Some(Cause::FailbackVerified) => {
+                Some("What either cluster has accepted since then has no copy.".into())
+            }
+            _ if self.is_after_failover() => {
                 let mut text = self.recorded_loss.headline()?;
                 if self.lost_offsets() > Some(0) && self.is_salvaged() {
                     text += " The salvage is done; see tarn mirror truncated list.";
                 }
                 Some(text)
-            }
-            Situation::FailingBack => {
-                Some("Kafka may still lack records written since the failover.".into())
-            }
-            Situation::FailedBack => {
-                Some("What either cluster has accepted since then has no copy.".into())
             }
             _ => Some(self.expected_loss()),
         }
@@ -219,11 +221,12 @@ impl Facts<'_> {
 
     fn expected_loss(&self) -> String {
         let is_counted = self.cost.is_some() && self.lost_offsets() > Some(0);
-        let mut parts = match self.situation {
-            _ if is_counted => self.lag(),
-            Situation::Healthy => vec!["only the records that are still being copied".into()],
-            Situation::NeedsAttention => vec!["at least the records still being copied".into()],
-            _ => self.lag(),
+        let mut parts = if is_counted || !self.is_copying() || self.is_lagging() {
+            self.lag()
+        } else if self.has_problem() {
+            vec!["at least the records still being copied".into()]
+        } else {
+            vec!["only the records that are still being copied".into()]
         };
         if self.has_notice(Cause::SourceUnreplicated) && !is_counted {
             parts.push("the records that the source has not replicated".into());
@@ -251,7 +254,7 @@ impl Facts<'_> {
         if let Some(lost @ 1..) = self.lost_offsets() {
             let offsets = format!("at least {}", count(lost, "offset"));
             parts.push(match Lag::of(self.rows).ms {
-                Some(ms) if self.situation == Situation::Lagging => {
+                Some(ms) if self.is_lagging() => {
                     format!("{offsets}, some of them {} old", span(ms))
                 }
                 _ => offsets,

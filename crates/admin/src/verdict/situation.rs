@@ -1,15 +1,12 @@
-//! Classifies a mirror by the states of its partitions and its notices. Pure.
+//! The JSON field `situation`, which scripts and the console read. It is derived from the facts
+//! and the diagnosis, and decides neither the diagnosis nor the advice. Pure.
 
 use serde::Serialize;
-use tarn_client::ConnectFault;
 use tarn_mirror_model::notice::Cause;
-use tarn_mirror_model::state::MirrorState;
 
-use crate::describe::{NoticeRow, PartitionRow};
+use super::diagnosis::Diagnosis;
+use super::facts::{Facts, SourceFault};
 use crate::health::Health;
-
-/// A mirror whose oldest uncopied record is younger than this is up to date.
-const CURRENT_LAG_MS_MAX: i64 = 5_000;
 
 /// What is the case with a mirror. While it has topics that have not failed over, they decide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -45,58 +42,31 @@ pub enum Situation {
     FailedBack,
 }
 
-/// Whether the partition has not failed over, and is not doing so.
-pub(super) fn is_active(row: &PartitionRow) -> bool {
-    row.state != MirrorState::Stopped && !row.is_removed()
-}
-
 impl Situation {
-    /// The situation of the mirror that has these `rows`, sorted by topic, and `notices`.
-    pub fn of(rows: &[PartitionRow], notices: &[NoticeRow]) -> Situation {
-        let active = Vec::from_iter(rows.iter().filter(|row| is_active(row)));
-        if rows.is_empty() {
-            return Situation::Empty;
-        } else if active.is_empty() {
-            return Situation::after_failover(notices);
-        }
-        let has = |health| active.iter().any(|row| row.health().0 == health);
-        let has_fault = |fault| {
-            active
-                .iter()
-                .any(|row| row.tarn.source_fault == Some(fault))
+    pub(super) fn of(facts: &Facts<'_>, diagnosis: Diagnosis) -> Situation {
+        let is_unready = match diagnosis {
+            Diagnosis::NoQuorum => true,
+            // The situation does not depend on `--strict`.
+            Diagnosis::NotReady => facts.failing_item().is_none_or(|item| !item.is_warning),
+            _ => false,
         };
-        let is_current = |row: &&PartitionRow| {
-            row.lag == 0 || (row.lag > 0 && (0..CURRENT_LAG_MS_MAX).contains(&row.lag_ms))
-        };
-        // A broker without credentials knows nothing about the source, so the others decide.
-        let faults = [
-            ConnectFault::Rejected,
-            ConnectFault::NoResponse,
-            ConnectFault::Credentials,
-        ];
-        match faults.into_iter().find(|fault| has_fault(*fault)) {
-            Some(ConnectFault::Rejected) => Situation::Rejected,
-            Some(ConnectFault::Credentials) => Situation::CredentialsUnusable,
-            Some(ConnectFault::NoResponse) if has(Health::Ok) => Situation::PartlyUnreachable,
-            Some(ConnectFault::NoResponse) => Situation::SourceDown,
-            None if has(Health::Failed) || has(Health::Stalled) => Situation::Stalled,
-            None if has(Health::Paused) => Situation::Paused,
-            None if !active.iter().all(is_current) => Situation::Lagging,
-            None if notices.iter().any(NoticeRow::is_problem) => Situation::NeedsAttention,
+        match facts.source_fault() {
+            Some(SourceFault::Rejected) => Situation::Rejected,
+            Some(SourceFault::CredentialsUnusable) => Situation::CredentialsUnusable,
+            Some(SourceFault::PartlyUnreachable) => Situation::PartlyUnreachable,
+            Some(SourceFault::Down) => Situation::SourceDown,
+            None if facts.rows.is_empty() => Situation::Empty,
+            None if facts.is_after_failover() => match facts.notice_since_failover() {
+                Some(Cause::SplitBrain) => Situation::SplitBrain,
+                Some(Cause::FailbackUnfinished) => Situation::FailingBack,
+                Some(Cause::FailbackVerified) => Situation::FailedBack,
+                _ => Situation::FailedOver,
+            },
+            None if facts.is_stalled() => Situation::Stalled,
+            None if facts.has_health(Health::Paused) => Situation::Paused,
+            None if facts.is_lagging() => Situation::Lagging,
+            None if facts.has_problem() || is_unready => Situation::NeedsAttention,
             None => Situation::Healthy,
-        }
-    }
-
-    fn after_failover(notices: &[NoticeRow]) -> Situation {
-        let has = |cause| notices.iter().any(|row| row.notice.cause == cause);
-        if has(Cause::SplitBrain) {
-            Situation::SplitBrain
-        } else if has(Cause::FailbackUnfinished) {
-            Situation::FailingBack
-        } else if has(Cause::FailbackVerified) {
-            Situation::FailedBack
-        } else {
-            Situation::FailedOver
         }
     }
 
