@@ -266,6 +266,15 @@ impl NoticeRow {
     }
 }
 
+/// The topics that are fenced at the source, or will be when it responds. An unfence applies to
+/// these topics, and a failback rejects them.
+pub(crate) fn topics_to_unfence(notices: &[NoticeRow]) -> impl Iterator<Item = &str> {
+    let notices = notices.iter().map(|row| &row.notice);
+    let fences =
+        notices.filter(|notice| matches!(notice.cause, Cause::Fence | Cause::FencePending));
+    fences.map(|notice| notice.item.as_str())
+}
+
 impl Serialize for NoticeRow {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let notice = &self.notice;

@@ -8,7 +8,7 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_types::now_ms;
 
 use crate::client::Admin;
-use crate::describe::Description;
+use crate::describe::{Description, topics_to_unfence};
 use crate::error::AdminError;
 use crate::prototype;
 use crate::topics::Topics;
@@ -23,9 +23,9 @@ pub struct DeletePlan {
     pub fenced: Vec<String>,
 }
 
-fn fenced(description: &Description, causes: &[Cause]) -> Vec<String> {
+fn fenced(description: &Description, cause: Cause) -> Vec<String> {
     let notices = description.notices.iter().map(|row| &row.notice);
-    let fences = notices.filter(|notice| causes.contains(&notice.cause));
+    let fences = notices.filter(|notice| notice.cause == cause);
     fences.map(|notice| notice.item.to_string()).collect()
 }
 
@@ -102,7 +102,7 @@ impl Admin {
         }
         let mut topics = Vec::from_iter(rows.iter().map(|it| it.topic.clone()));
         topics.dedup();
-        let fenced = fenced(&description, &[Cause::Fence]);
+        let fenced = fenced(&description, Cause::Fence);
         Ok(DeletePlan { topics, fenced })
     }
 
@@ -122,7 +122,7 @@ impl Admin {
                 "will not be fenced. If it is already, to",
             ),
         ] {
-            for topic in fenced(&description, &[cause]) {
+            for topic in fenced(&description, cause) {
                 let command = manual_lift_command(&cluster_id, mirror, &topic);
                 self.events
                     .warn(format!("topic {topic} {state} lift the fence: {command}"));
@@ -138,7 +138,7 @@ impl Admin {
         topics: &Topics,
     ) -> Result<Vec<String>, AdminError> {
         let description = self.describe(Some(mirror)).await?;
-        let mut fenced = fenced(&description, &[Cause::Fence, Cause::FencePending]);
+        let mut fenced = Vec::from_iter(topics_to_unfence(&description.notices).map(String::from));
         let known = description.rows.iter().map(|it| &it.topic).chain(&fenced);
         let chosen = topics.choose(known.map(String::as_str), &self.events)?;
         fenced.retain(|it| chosen.contains(it));

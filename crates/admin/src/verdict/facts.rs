@@ -12,7 +12,7 @@ use tarn_mirror_model::state::MirrorState;
 use crate::brokers::Offsets;
 use crate::client_access::ClientAccess;
 use crate::consistent::Consistency;
-use crate::describe::{MirrorMemory, NoticeRow, PartitionRow};
+use crate::describe::{MirrorMemory, NoticeRow, PartitionRow, topics_to_unfence};
 use crate::failback_marks::{Difference, FailbackMarks, StoredOption};
 use crate::failback_state::has_begun_deletion;
 use crate::health::Health;
@@ -237,8 +237,7 @@ impl<'a> Facts<'a> {
 
     /// The failed-over topics whose fence is set or pending.
     pub(super) fn fenced_topics(&self) -> TopicSet<'a> {
-        let mut topics = self.topics_with_notice(Cause::Fence);
-        topics.extend(self.topics_with_notice(Cause::FencePending));
+        let topics = TopicSet::from_iter(topics_to_unfence(self.notices));
         &topics & &self.failed_over_topics()
     }
 
