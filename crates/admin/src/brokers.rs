@@ -1,6 +1,5 @@
 //! One cluster: its leaders and offsets, and the retry of requests across leader changes.
 
-mod end_gap;
 mod ends;
 mod groups;
 mod logs;

@@ -3,7 +3,11 @@
 //! A response without a batch is the end of the log only at or above the high watermark, or with
 //! `read_committed` the last stable offset. Below that offset it means "wait, or fail" (F-2): a
 //! broker also returns nothing, and no error, while it reads remote storage or enforces a quota.
-//! Only a later batch proves that compaction has removed offsets.
+//!
+//! A log can also end with offsets that have no batch. An older Kafka can compact the last batch
+//! away if the active segment is empty, and a restored topic can end with offsets that were never
+//! mirrored. A broker returns the first batch of a fetch whatever its size, so an empty response
+//! proves such a gap once a quota and remote storage are ruled out.
 //!
 //! The caller chooses the connection, follows leader changes, checks CRCs and filters aborted
 //! transactions.
@@ -44,12 +48,16 @@ impl Fetched {
     }
 
     fn is_log_end(&self, offset: i64, isolation: IsolationLevel) -> bool {
-        let end = match isolation {
-            IsolationLevel::ReadUncommitted => self.high_watermark,
-            IsolationLevel::ReadCommitted => self.last_stable_offset,
-        };
+        let end = self.readable_end(isolation);
         // A broker reports -1 for an offset that it does not know.
         end >= 0 && offset >= end
+    }
+
+    fn readable_end(&self, isolation: IsolationLevel) -> i64 {
+        match isolation {
+            IsolationLevel::ReadUncommitted => self.high_watermark,
+            IsolationLevel::ReadCommitted => self.last_stable_offset,
+        }
     }
 }
 
@@ -103,7 +111,7 @@ pub trait Leader {
     /// The error of a request that has failed.
     type Error;
 
-    /// Sends one Fetch.
+    /// Sends one Fetch. A result without a batch must be that of the first partition of a request.
     async fn fetch_one(
         &mut self,
         read: Read,
@@ -113,6 +121,12 @@ pub trait Leader {
     /// The log start offset, after OFFSET_OUT_OF_RANGE. With `None`, that code is an error.
     async fn log_start(&mut self, _key: &PartitionKey) -> Result<Option<i64>, Self::Error> {
         Ok(None)
+    }
+
+    /// Whether the leader is known to have `offset` on its own disk. With `false`, a read never
+    /// returns [`ReadOutcome::EndGap`].
+    async fn is_local(&mut self, _key: &PartitionKey, _offset: i64) -> Result<bool, Self::Error> {
+        Ok(false)
     }
 }
 
@@ -146,6 +160,8 @@ pub enum ReadOutcome {
     DeletedUpTo(i64),
     /// The readable part of the log ends at or below the offset.
     LogEnd(Fetched),
+    /// The readable part of the log ends above the offset, and has no batch from the offset on.
+    EndGap(Fetched),
 }
 
 /// Why a response does not show what a log has at an offset.
@@ -200,6 +216,7 @@ impl LogReader {
         offset: i64,
     ) -> Result<Result<ReadOutcome, ReadError>, L::Error> {
         let mut retries_left = self.retries_max;
+        let mut was_local = false;
         loop {
             let read = Read {
                 key: self.key.clone(),
@@ -217,6 +234,14 @@ impl LogReader {
             if response.throttle_ms > 0 {
                 tokio::time::sleep(Duration::from_millis(response.throttle_ms as u64)).await;
             }
+            let is_local = may_be_gap(&self.key, offset, self.isolation, &response)
+                && leader.is_local(&self.key, offset).await?;
+            // Offsets move to and from remote storage, so a gap needs a fetch between two checks.
+            if is_local && !was_local {
+                was_local = true;
+                continue;
+            }
+            was_local = false;
             // Kafka's response with this error does not have the log start offset.
             let log_start = match response.partitions.get(&self.key) {
                 Some(Err(error)) if error.code == ErrorCode::OFFSET_OUT_OF_RANGE => {
@@ -224,7 +249,11 @@ impl LogReader {
                 }
                 _ => None,
             };
-            let result = decide(&self.key, offset, self.isolation, response, log_start);
+            let listed = Listed {
+                log_start,
+                is_local,
+            };
+            let result = decide(&self.key, offset, self.isolation, response, listed);
             match result {
                 Ok(ReadOutcome::Batches { .. }) => self.size.grow(),
                 Err(ReadError::NoBatch { .. }) => self.size.shrink(),
@@ -238,13 +267,38 @@ impl LogReader {
     }
 }
 
-/// What `response` means for a read at `offset`. `log_start` was listed after the response.
+/// What other requests have shown about the offset of a read.
+#[derive(Clone, Copy)]
+struct Listed {
+    /// The log start offset after the response.
+    log_start: Option<i64>,
+    /// The offset was on the leader's disk before and after the response.
+    is_local: bool,
+}
+
+/// Whether only a gap or remote storage explains that `response` has no records.
+fn may_be_gap(
+    key: &PartitionKey,
+    offset: i64,
+    isolation: IsolationLevel,
+    response: &FetchResult,
+) -> bool {
+    let Some(Ok(fetched)) = response.partitions.get(key) else {
+        return false;
+    };
+    response.code.is_none()
+        && response.throttle_ms == 0
+        && fetched.records.is_empty()
+        && offset < fetched.readable_end(isolation)
+}
+
+/// What `response` means for a read at `offset`.
 fn decide(
     key: &PartitionKey,
     offset: i64,
     isolation: IsolationLevel,
     mut response: FetchResult,
-    log_start: Option<i64>,
+    listed: Listed,
 ) -> Result<ReadOutcome, ReadError> {
     if !response.code.is_none() {
         return Err(ReadError::RequestRejected(response.code));
@@ -252,7 +306,8 @@ fn decide(
     let no_batch = ReadError::NoBatch {
         throttle_ms: response.throttle_ms,
     };
-    let fetched = match (response.partitions.remove(key), log_start) {
+    let is_gap = listed.is_local && may_be_gap(key, offset, isolation, &response);
+    let fetched = match (response.partitions.remove(key), listed.log_start) {
         (Some(Ok(fetched)), _) => fetched,
         (None, _) => return Err(no_batch),
         (Some(Err(error)), None) => return Err(ReadError::PartitionRejected(error)),
@@ -277,6 +332,8 @@ fn decide(
         })
     } else if fetched.is_log_end(offset, isolation) {
         Ok(ReadOutcome::LogEnd(fetched))
+    } else if is_gap {
+        Ok(ReadOutcome::EndGap(fetched))
     } else {
         Err(no_batch)
     }

@@ -115,24 +115,18 @@ pub(super) async fn read(
             offset: offsets.start,
             max_bytes: FETCH_BYTES,
         };
-        let attempt = || async {
-            let result = leaders.read_once(&read, ReadUncommitted).await;
-            let may_be_gap =
-                end_gap == EndGap::Accept && matches!(result, Err(AdminError::Retriable(_)));
-            if may_be_gap && leaders.ends_with_gap(key, &offsets).await? {
-                return Ok(None);
+        let (fetched, next_offset) = match leaders.read_log(&read, ReadUncommitted).await? {
+            ReadOutcome::Batches {
+                fetched,
+                next_offset,
+            } => (fetched, next_offset),
+            // A new leader can have a lower high watermark, which hides the batches above it.
+            ReadOutcome::EndGap(fetched)
+                if end_gap == EndGap::Accept && fetched.high_watermark >= offsets.end =>
+            {
+                return Ok(());
             }
-            result.map(Some)
-        };
-        let Some(outcome) = leaders.retrying(|| Box::pin(attempt())).await? else {
-            return Ok(());
-        };
-        let ReadOutcome::Batches {
-            fetched,
-            next_offset,
-        } = outcome
-        else {
-            return Err(leaders.no_records(&read));
+            _ => return Err(leaders.no_records(&read)),
         };
         for batch in tarn_records::batches(&fetched.records) {
             let batch = batch.map_err(corrupt)?;

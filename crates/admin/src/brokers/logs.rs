@@ -28,34 +28,54 @@ impl Leader for SharedFetches<'_> {
         let keys = std::slice::from_ref(key);
         Ok(self.0.list_offsets(keys, Bound::LogStart).await?.pop())
     }
+
+    async fn is_local(&mut self, key: &Key, offset: i64) -> Result<bool> {
+        self.0.is_local(key, offset).await
+    }
+}
+
+/// Sends each fetch in a request of its own.
+struct SingleFetches<'a>(&'a Brokers);
+
+impl Leader for SingleFetches<'_> {
+    type Error = AdminError;
+
+    async fn fetch_one(&mut self, read: Read, options: FetchOptions) -> Result<FetchResult> {
+        let leader = self.0.cluster.broker(self.0.leader(&read.key)?).await?;
+        Ok(leader.fetch(&[read], options).await?)
+    }
+
+    async fn is_local(&mut self, key: &Key, offset: i64) -> Result<bool> {
+        self.0.is_local(key, offset).await
+    }
 }
 
 impl Brokers {
-    /// Reads from one offset on. A response that lacks a batch is retried up to the retry limit.
-    /// With `read_uncommitted`, a deleted offset is the error OFFSET_OUT_OF_RANGE.
+    /// Reads from one offset on. A response that withholds a batch is retried up to the retry
+    /// limit. With `read_uncommitted`, a deleted offset is the error OFFSET_OUT_OF_RANGE.
     pub async fn read_log(&self, read: &Read, isolation: IsolationLevel) -> Result<ReadOutcome> {
         // The box keeps the futures of the callers small.
         self.retrying(|| Box::pin(self.read_once(read, isolation)))
             .await
     }
 
-    /// As [`Brokers::read_log`], without a retry.
-    pub(crate) async fn read_once(
-        &self,
-        read: &Read,
-        isolation: IsolationLevel,
-    ) -> Result<ReadOutcome> {
+    async fn read_once(&self, read: &Read, isolation: IsolationLevel) -> Result<ReadOutcome> {
         let size = FetchSize::fixed(read.max_bytes);
         let mut reader = LogReader::new(read.key.clone(), isolation, size);
         let offset = read.offset;
         let result = match isolation {
             IsolationLevel::ReadCommitted => reader.read(&mut SharedFetches(self), offset).await?,
             IsolationLevel::ReadUncommitted => {
-                let mut leader = self.cluster.broker(self.leader(&read.key)?).await?;
-                reader.read(&mut leader, offset).await?
+                reader.read(&mut SingleFetches(self), offset).await?
             }
         };
         result.map_err(|error| self.read_error(read, error))
+    }
+
+    async fn is_local(&self, key: &Key, offset: i64) -> Result<bool> {
+        let leader = self.cluster.broker(self.leader(key)?).await?;
+        let starts = leader.local_starts(std::slice::from_ref(key)).await?;
+        Ok(matches!(starts.get(key), Some(Ok(start)) if *start <= offset))
     }
 
     fn read_error(&self, read: &Read, error: ReadError) -> AdminError {

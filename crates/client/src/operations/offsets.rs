@@ -1,20 +1,23 @@
 //! Where logs and their leader epochs begin and end.
 
-use tarn_wire::ErrorCode;
 use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use tarn_wire::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use tarn_wire::messages::{ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest};
+use tarn_wire::{ErrorCode, VersionRange};
 
 use super::{PartitionKey, PerPartition, by_topic, outcome};
-use crate::{Handle, Result};
+use crate::{ClientError, Handle, Result};
 
 const CONSUMER_ID: i32 = -1;
 /// The replica ID for which ListOffsets returns the log end instead of the high watermark.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 const EARLIEST_TIMESTAMP: i64 = -2;
 const LATEST_TIMESTAMP: i64 = -1;
+const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
+/// An Apache Kafka broker without these versions of ListOffsets has no tiered storage.
+const LOCAL_START_VERSIONS: VersionRange = VersionRange::new(8..=i16::MAX);
 
 /// An offset of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +44,26 @@ impl Handle {
     ) -> Result<PerPartition<i64>> {
         let request = self.fence_list_offsets(list_request(keys, bound));
         Ok(listed_offsets(self.call(&request).await?))
+    }
+
+    /// The offset from which the leader has each log on its own disk. It is 0 if the broker is too
+    /// old for tiered storage.
+    ///
+    /// # Errors
+    /// Any [`crate::ClientError`].
+    pub async fn local_starts(&self, keys: &[PartitionKey]) -> Result<PerPartition<i64>> {
+        let mut request = self.fence_list_offsets(list_request(keys, Bound::LogStart));
+        for topic in &mut request.topics {
+            for partition in &mut topic.partitions {
+                partition.timestamp = EARLIEST_LOCAL_TIMESTAMP;
+            }
+        }
+        match self.call_within(&request, LOCAL_START_VERSIONS).await {
+            Err(ClientError::Unsupported { .. }) => {
+                Ok(keys.iter().map(|key| (key.clone(), Ok(0))).collect())
+            }
+            response => response.map(listed_offsets),
+        }
     }
 
     /// Sets the [`Handle::leader_epoch`] of each partition.

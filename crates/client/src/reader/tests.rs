@@ -7,7 +7,7 @@ use tarn_records::BatchBuilder;
 
 use super::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use super::ReadError::{BeyondLogEnd, Malformed, NoBatch, PartitionRejected, RequestRejected};
-use super::ReadOutcome::{Batches, DeletedUpTo, LogEnd};
+use super::ReadOutcome::{Batches, DeletedUpTo, EndGap, LogEnd};
 use super::*;
 use crate::PerPartition;
 
@@ -108,7 +108,59 @@ fn an_empty_response_below_the_end_of_the_log_is_never_the_end() {
         ),
     ];
     for (row, (isolation, result, log_start, expected)) in cases.into_iter().enumerate() {
-        let decided = decide(&key(), OFFSET, isolation, response(result), log_start);
+        let listed = Listed {
+            log_start,
+            is_local: false,
+        };
+        let decided = decide(&key(), OFFSET, isolation, response(result), listed);
+        assert_eq!(decided, expected, "row {row}");
+    }
+}
+
+#[test]
+fn only_an_unthrottled_empty_response_at_a_local_offset_is_a_gap() {
+    let partial = &batch(12)[..70];
+    let with = |fetched| response(Some(Ok(fetched)));
+    let empty =
+        |last_stable_offset, high_watermark| fetched(&[], last_stable_offset, high_watermark);
+    let throttled = FetchResult {
+        throttle_ms: 1,
+        ..with(empty(50, 50))
+    };
+    let cases = [
+        (
+            ReadCommitted,
+            with(empty(50, 50)),
+            Ok(EndGap(empty(50, 50))),
+        ),
+        // An open transaction follows the gap.
+        (
+            ReadCommitted,
+            with(empty(11, 50)),
+            Ok(EndGap(empty(11, 50))),
+        ),
+        (
+            ReadUncommitted,
+            with(empty(-1, 11)),
+            Ok(EndGap(empty(-1, 11))),
+        ),
+        (
+            ReadCommitted,
+            with(empty(10, 50)),
+            Ok(LogEnd(empty(10, 50))),
+        ),
+        (ReadCommitted, with(empty(-1, 50)), WAIT),
+        (ReadCommitted, with(fetched(&[partial], 50, 50)), WAIT),
+        (ReadCommitted, with(fetched(&[&batch(8)], 50, 50)), WAIT),
+        (ReadCommitted, response(None), WAIT),
+        (ReadCommitted, throttled, Err(NoBatch { throttle_ms: 1 })),
+    ];
+    let listed = Listed {
+        log_start: None,
+        is_local: true,
+    };
+    for (row, (isolation, response, expected)) in cases.into_iter().enumerate() {
+        let decided = decide(&key(), OFFSET, isolation, response, listed);
         assert_eq!(decided, expected, "row {row}");
     }
 }
@@ -117,6 +169,8 @@ fn an_empty_response_below_the_end_of_the_log_is_never_the_end() {
 struct Scripted {
     responses: VecDeque<FetchResult>,
     requests: Vec<(i32, i32)>,
+    /// The results of [`Leader::is_local`].
+    local: VecDeque<bool>,
 }
 
 impl Leader for Scripted {
@@ -129,6 +183,41 @@ impl Leader for Scripted {
     ) -> Result<FetchResult, Infallible> {
         self.requests.push((read.max_bytes, options.leader_epoch));
         Ok(self.responses.pop_front().unwrap())
+    }
+
+    async fn is_local(&mut self, _: &PartitionKey, _: i64) -> Result<bool, Infallible> {
+        Ok(self.local.pop_front().unwrap())
+    }
+}
+
+#[tokio::test]
+async fn a_gap_needs_a_local_offset_before_and_after_an_empty_response() {
+    let empty = || fetched(&[], 50, 50);
+    let whole = || fetched(&[&batch(10)], 50, 50);
+    let batches = Batches {
+        fetched: whole(),
+        next_offset: 12,
+    };
+    for (responses, local, expected) in [
+        (
+            vec![empty(), empty()],
+            vec![true, true],
+            Ok(EndGap(empty())),
+        ),
+        (vec![empty(), whole()], vec![true], Ok(batches)),
+        (vec![empty(), empty()], vec![true, false], WAIT),
+        (vec![empty()], vec![false], WAIT),
+    ] {
+        let responses = responses.into_iter().map(|data| response(Some(Ok(data))));
+        let mut leader = Scripted {
+            responses: responses.collect(),
+            requests: Vec::new(),
+            local: local.into(),
+        };
+        let mut reader = LogReader::new(key(), ReadCommitted, FetchSize::fixed(1));
+        let Ok(result) = reader.read(&mut leader, OFFSET).await;
+        assert_eq!(result, expected);
+        assert!(leader.responses.is_empty() && leader.local.is_empty());
     }
 }
 
@@ -146,6 +235,7 @@ async fn a_read_retries_with_smaller_fetches_up_to_its_limit() {
     let mut leader = Scripted {
         responses: [response(None), throttled, response(None), whole, rejected].into(),
         requests: Vec::new(),
+        local: VecDeque::new(),
     };
     let mut reader = LogReader::new(key(), ReadCommitted, FetchSize::up_to(4096));
     reader.leader_epoch = 3;

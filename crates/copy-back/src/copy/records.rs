@@ -36,7 +36,7 @@ pub(crate) async fn fetch(brokers: &Brokers, reads: &[Read]) -> Result<Vec<(usiz
 }
 
 /// As [`fetch`], for one partition. Concurrent calls share their requests. The result has no batch
-/// only at or above the last stable offset, and for a deleted offset.
+/// only if the log has none from `offset` to the last stable offset, and for a deleted offset.
 pub(crate) async fn read(
     brokers: &Brokers,
     key: &Key,
@@ -52,9 +52,9 @@ pub(crate) async fn read(
         .read_log(&read, IsolationLevel::ReadCommitted)
         .await?
     {
-        ReadOutcome::Batches { fetched, .. } | ReadOutcome::LogEnd(fetched) => {
-            parse(brokers, &read, fetched)
-        }
+        ReadOutcome::Batches { fetched, .. }
+        | ReadOutcome::LogEnd(fetched)
+        | ReadOutcome::EndGap(fetched) => parse(brokers, &read, fetched),
         ReadOutcome::DeletedUpTo(log_start) => Ok(Fetched {
             deleted_to: Some(log_start),
             ..Fetched::default()
@@ -139,8 +139,8 @@ async fn produce_at(brokers: &Brokers, leader: NodeId, batches: Vec<(Key, Bytes)
     Ok(())
 }
 
-/// The header of the batch that spans `offset`, unless it was deleted or is not stable.
-/// `bytes` is its expected size.
+/// The header of the batch that spans `offset`, unless it was deleted or compacted, or is not
+/// stable. `bytes` is its expected size.
 pub(crate) async fn batch_at(
     brokers: &Brokers,
     key: &Key,

@@ -122,7 +122,8 @@ impl Reader {
             Err(ReadError::NoBatch { throttle_ms }) if throttle_ms > 0 => {
                 Problem::retriable(throttled(throttle_ms))
             }
-            Ok(ReadOutcome::LogEnd(_)) | Err(ReadError::NoBatch { .. }) => {
+            Ok(ReadOutcome::LogEnd(_) | ReadOutcome::EndGap(_))
+            | Err(ReadError::NoBatch { .. }) => {
                 Problem::retriable(format!("the source returns no batch at offset {offset}"))
             }
             // The next attempt lists the log start offset, and reports what was deleted.

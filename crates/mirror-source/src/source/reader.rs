@@ -152,7 +152,8 @@ impl SourceReader {
             // The repair reports a malformed batch as it does for a replica.
             Err(ReadError::Malformed(_, records)) => return Ok(records),
             // The repair waits for a limited time, and checks meanwhile that it is still needed.
-            Ok(ReadOutcome::LogEnd(_)) | Err(ReadError::NoBatch { .. }) => return Ok(Bytes::new()),
+            Ok(ReadOutcome::LogEnd(_) | ReadOutcome::EndGap(_))
+            | Err(ReadError::NoBatch { .. }) => return Ok(Bytes::new()),
             Ok(ReadOutcome::DeletedUpTo(_)) | Err(ReadError::BeyondLogEnd) => {
                 ErrorCode::OFFSET_OUT_OF_RANGE
             }
