@@ -64,6 +64,8 @@ pub(super) struct Cursor {
     searched: (i64, usize),
     /// The last `begin` or `take` stopped at remote records, and must be repeated after this.
     pub(super) download: Option<Download>,
+    /// From where the source has the log on its disk. It is listed if [`Cursor::may_be_at_gap`].
+    pub(super) source_local_start: Option<i64>,
 }
 
 impl Cursor {
@@ -94,6 +96,7 @@ impl Cursor {
             fetch_bytes_max: FETCH_BYTES_MAX,
             searched: (-1, 0),
             download: None,
+            source_local_start: None,
         }
     }
 
@@ -105,6 +108,11 @@ impl Cursor {
 
     pub(super) fn is_running(&self) -> bool {
         self.status == Status::Running
+    }
+
+    /// Whether the source's cleaner can be the reason that an attempt has made no progress.
+    pub(super) fn may_be_at_gap(&self) -> bool {
+        self.stalled.is_some() && self.comparison.compaction == Compaction::On
     }
 
     /// The next offset that is needed of the source.
@@ -295,10 +303,14 @@ impl Cursor {
             self.fetch_bytes_max = self.fetch_bytes;
         }
         self.comparison.result.source_end_offset = answer.high_watermark;
-        // Only a cleaner leaves a log without a batch below its end. One answer is no proof.
-        let is_gap = bytes.is_empty()
-            && self.stalled.is_some()
-            && self.comparison.compaction == Compaction::On;
+        // A Tarn source reads remote storage for a while after a topic has become compacted.
+        let is_local = self.source_local_start.is_some_and(|start| start <= offset);
+        let is_gap = bytes.is_empty() && self.may_be_at_gap() && is_local;
+        // Kafka reserves room for the remote read of an earlier partition, even if it times out.
+        // This partition is fetched again until it is the first.
+        if is_gap && !answer.is_first {
+            return;
+        }
         let source = InMemory {
             bytes,
             complete_to: if is_gap { answer.high_watermark } else { -1 },
@@ -508,5 +520,37 @@ fn local_file(
         })),
         Err(LogError::Damaged { reason, .. }) => Err(Fault::Damaged(reason)),
         Err(error) => Err(Fault::Unreadable(error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_needs_the_first_partition_of_a_fetch_and_a_local_offset() {
+        for (is_first, local_start, expected) in [
+            (true, Some(10), (50, Status::Running)),
+            (false, Some(10), (10, Status::Running)),
+            (true, Some(11), (10, Status::Suspended)),
+            (true, None, (10, Status::Suspended)),
+        ] {
+            let scope = Arc::new(VerifyMirrorRequest::default());
+            let mut cursor = Cursor::new(("t".into(), 0), scope, Arc::new(Semaphore::new(1)));
+            cursor.comparison.compaction = Compaction::On;
+            cursor.comparison.result.next_offset = 10;
+            cursor.comparison.result.end_offset = 10;
+            cursor.suspend("the first response was empty");
+            cursor.status = Status::Running;
+            cursor.source_local_start = local_start;
+
+            let mut answer = Answer::left_out(10, is_first);
+            answer.code = Some(ErrorCode::NONE);
+            answer.high_watermark = 50;
+            let mut fetched = Fetched::default();
+            fetched.answers.insert(cursor.key(), answer);
+            cursor.take(&fetched, &mut Vec::new());
+            assert_eq!((cursor.offset(), cursor.status), expected);
+        }
     }
 }

@@ -38,7 +38,23 @@ pub(super) struct Answer {
     pub(super) code: Option<ErrorCode>,
     pub(super) high_watermark: i64,
     pub(super) last_stable_offset: i64,
+    /// Only the first partition of a request is sure to have room in the response.
+    pub(super) is_first: bool,
     records: Range<usize>,
+}
+
+impl Answer {
+    /// For a partition that the response has not listed yet.
+    pub(super) fn left_out(offset: i64, is_first: bool) -> Answer {
+        Answer {
+            offset,
+            code: None,
+            high_watermark: -1,
+            last_stable_offset: -1,
+            is_first,
+            records: 0..0,
+        }
+    }
 }
 
 /// One response.
@@ -76,6 +92,7 @@ impl Fetched {
             code: Some(ErrorCode::NONE),
             high_watermark: chunk.start.high_watermark,
             last_stable_offset: chunk.start.last_stable_offset,
+            is_first: true,
             records: 0..self.buffer.len(),
         };
         self.answers.insert(key, answer);
@@ -185,14 +202,8 @@ impl Fetcher {
             ..FetchOptions::new(allowed.clamp(1, self.size.bytes.into()) as i32)
         };
         let request = leader.fence_fetch(fetch_request(&wanted, options));
-        for wanted in wanted {
-            let left_out = Answer {
-                offset: wanted.offset,
-                code: None,
-                high_watermark: -1,
-                last_stable_offset: -1,
-                records: 0..0,
-            };
+        for (index, wanted) in wanted.into_iter().enumerate() {
+            let left_out = Answer::left_out(wanted.offset, index == 0);
             into.answers.insert(wanted.key, left_out);
         }
         let now = Instant::now();

@@ -100,6 +100,7 @@ impl AtLeader<'_> {
         cursors: &mut Vec<Cursor>,
     ) -> Result<(), String> {
         let mut handle = self.ask_bounds(cursors).await?;
+        ask_local_starts(&handle, cursors).await?;
         let mut ranges_due = Instant::now();
         self.buffers.0.clear();
         while cursors.iter().any(Cursor::is_running) {
@@ -173,6 +174,24 @@ impl AtLeader<'_> {
             self.progress.count(before, &cursors[index..=index]);
         }
     }
+}
+
+/// Rules out remote storage for the partitions whose log may end with a gap.
+async fn ask_local_starts(handle: &Handle, cursors: &mut [Cursor]) -> Result<(), String> {
+    let mut keys = Vec::new();
+    for cursor in cursors.iter() {
+        if cursor.may_be_at_gap() {
+            keys.push(cursor.key());
+        }
+    }
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let mut starts = handle.local_starts(&keys).await.map_err(text)?;
+    for cursor in cursors {
+        cursor.source_local_start = starts.remove(&cursor.key()).and_then(Result::ok);
+    }
+    Ok(())
 }
 
 fn unsampled_bytes(cursors: &[Cursor]) -> u64 {
