@@ -234,6 +234,8 @@ impl Follower {
         }
         position.offset = read.next_offset;
         position.time_ms = read.time_ms.unwrap_or(position.time_ms);
+        // An empty response can also mean that the response was full. That skips nothing, because
+        // the next read has the same offset. Only transactions depend on having reached the end.
         position.is_at_end = position.offset >= fetched.high_watermark
             || may_have_gaps && fetched.records.is_empty();
         position.is_loaded |= position.is_at_end;
