@@ -89,7 +89,7 @@ pub(super) struct Facts<'a> {
     pub clients: ClientAccess,
     /// The keys that a failback has left with other values on Kafka, if their number is known.
     pub differing_keys: Option<i64>,
-    /// The topics of unfinished failbacks whose checkpoints were read and are all valid.
+    /// The topics whose failback checkpoints were read and are all valid.
     pub topics_with_known_checkpoints: TopicSet<'a>,
 }
 
@@ -113,13 +113,23 @@ impl<'a> Facts<'a> {
         }
     }
 
+    /// The topics whose failback may have begun without finishing. A released failback has no
+    /// notice, so only its stored state shows that it may exist.
+    pub(super) fn topics_with_possible_checkpoints(&self) -> TopicSet<'a> {
+        let verified = self.topics_with_notice(Cause::FailbackVerified);
+        let mut topics = &self.failed_over_topics() - &verified;
+        topics.retain(|topic| self.memory.failbacks.contains_key(*topic));
+        topics.extend(self.topics_with_notice(Cause::FailbackUnfinished));
+        topics
+    }
+
     /// An earlier release stores only the options of a failback's latest run, although that run
     /// also continues the deletion that the checkpoints describe.
     pub(super) fn add_checkpoints(&mut self, checkpoints: &Offsets) {
-        let unfinished = self.topics_with_notice(Cause::FailbackUnfinished);
-        self.topics_with_known_checkpoints = unfinished.clone();
+        let topics = self.topics_with_possible_checkpoints();
+        self.topics_with_known_checkpoints = topics.clone();
         for ((topic, _), (_, checkpoint)) in checkpoints {
-            if !unfinished.contains(topic.as_str()) {
+            if !topics.contains(topic.as_str()) {
                 continue;
             }
             match has_begun_deletion(checkpoint) {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use tarn_mirror_model::notice::Cause;
 use tarn_wire::Str;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -100,11 +99,11 @@ impl Admin {
 
     /// If the read fails, it stays unknown whether a deletion has begun.
     async fn find_begun_deletions(&self, facts: &mut Facts<'_>) {
-        let unfinished = facts.topics_with_notice(Cause::FailbackUnfinished);
-        if unfinished.is_empty() {
+        let topics = facts.topics_with_possible_checkpoints();
+        if topics.is_empty() {
             return;
         }
-        let topics = Vec::from_iter(unfinished.into_iter().map(Str::from));
+        let topics = Vec::from_iter(topics.into_iter().map(Str::from));
         let tarn = Brokers::new("Tarn", self.cluster.clone(), topics, FACT_WAIT_MAX);
         let group = checkpoint_group(facts.mirror);
         let read = async {

@@ -403,6 +403,22 @@ fn only_the_preview_of_a_failback_is_advised_while_its_checkpoints_are_unknown()
 }
 
 #[test]
+fn a_released_failback_is_not_advised_if_its_checkpoints_show_a_deletion() {
+    let rows = [row("a", MirrorState::Stopped)];
+    for (checkpoint, is_advised) in [(APPENDING, true), (DELETING, false)] {
+        let mut facts = Facts::new("m", &rows, &[]);
+        facts.memory.records_steps = true;
+        facts.memory.salvaged.insert("a".into());
+        facts.memory.failbacks.insert("a".into(), marks(&[], &[]));
+        facts.add_checkpoints(&checkpoints(&[("a", checkpoint)]));
+        let verdict = MirrorVerdict::of(&facts);
+        assert_eq!(verdict.diagnosis, Diagnosis::FailedOver);
+        assert_eq!(verdict.action.is_some(), is_advised, "{verdict}");
+        assert_eq!(verdict.released_command.is_some(), is_advised);
+    }
+}
+
+#[test]
 fn stored_options_do_not_hide_that_a_deletion_is_unknown() {
     use StoredOption::{DeleteLostRecords, ReconcileTables, ResumeMirroring};
     let rows = [row("a", MirrorState::Stopped)];
