@@ -12,7 +12,8 @@ use super::{File, Repository, Violations, function_name, is_test, pattern, witho
 
 /// The limits that have no equally strong replacement yet, by file. Never add one.
 const REMAINING: &[(&str, usize)] = &[
-    ("crates/controller/tests/controller/decisions.rs", 3),
+    // A turn expires in real time, so the number of attempts also depends on the load.
+    ("crates/controller/tests/controller/decisions.rs", 1),
     ("crates/controller/tests/controller/durability.rs", 2),
     ("crates/controller/tests/controller/quorum.rs", 3),
     ("crates/mirror-model/src/config/patterns.rs", 3),
