@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 use std::time::Instant;
 
 use crate::support::quorum::set;
@@ -418,17 +419,39 @@ async fn a_subscriber_sees_everything_first_and_then_every_change_once() {
 async fn waiting_decisions_share_a_sync() {
     let dir = tempfile::tempdir().unwrap();
     let controller = started(dir.path()).await;
-    let begin = Instant::now();
+    let offset_before = controller.image().offset();
+    let (unstarted, all_started) = mpsc::channel::<()>();
     let tasks: Vec<_> = (0..2_000)
         .map(|n| {
             let controller = controller.clone();
-            tokio::spawn(async move { set(&controller, "k", &n.to_string()).await })
+            let unstarted = unstarted.clone();
+            tokio::spawn(async move {
+                drop(unstarted);
+                set(&controller, "k", &n.to_string()).await
+            })
         })
         .collect();
+    drop(unstarted);
+    // The runtime has one thread, so this decision is the first, and the others queue behind it.
+    let blocking = controller.submit("block", move |_, _| {
+        all_started.recv().unwrap_err();
+        Ok::<_, ApiError>((Vec::new(), ()))
+    });
+    blocking.await.unwrap();
     for task in tasks {
         task.await.unwrap().unwrap();
     }
-    assert!(begin.elapsed().as_secs() < 10, "{:?}", begin.elapsed());
+    assert_eq!(controller.image().offset(), offset_before + 2_000);
+    // Each batch has its own sync.
+    let segment = files(dir.path(), ".log").pop().unwrap();
+    let log = fs::read(segment).unwrap();
+    let syncs = tarn_records::batches(&log)
+        .map_while(Result::ok)
+        .filter(|batch| batch.header.base_offset > offset_before)
+        .count();
+    // The queue fills two groups. Some decisions can join the blocking one, and the last one can
+    // arrive late.
+    assert!((1..=4).contains(&syncs), "{syncs} syncs");
 }
 
 #[tokio::test]

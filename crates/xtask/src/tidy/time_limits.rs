@@ -14,7 +14,8 @@ use super::{File, Repository, Violations, function_name, is_test, pattern, witho
 const REMAINING: &[(&str, usize)] = &[
     // A turn expires in real time, so the number of attempts also depends on the load.
     ("crates/controller/tests/controller/decisions.rs", 1),
-    ("crates/controller/tests/controller/durability.rs", 2),
+    // The limit is on the speed of the controller's own thread, which counts no steps.
+    ("crates/controller/tests/controller/durability.rs", 1),
     ("crates/controller/tests/controller/quorum.rs", 3),
     ("crates/mirror-model/src/config/patterns.rs", 3),
     ("crates/mirror/tests/control/failover.rs", 1),
