@@ -1,9 +1,7 @@
 //! Guards: three controllers over real sockets agree on one history, whatever one of them does.
 
-use std::time::{Duration, Instant};
-
 use crate::support::CLUSTER;
-use crate::support::quorum::{Quorum, set};
+use crate::support::quorum::{Quorum, WAIT_MAX, set};
 use tarn_metadata::{ConfigResource, Image, ResourceType};
 use tarn_types::NodeId;
 use tarn_wire::messages::{
@@ -15,6 +13,10 @@ use tarn_wire::{ErrorCode, Uuid};
 /// Longest wait for a decision where a test waits for it in vain.
 const DECISION_TIMEOUT_MS: i64 = 4_000;
 
+/// A fetch timeout that is longer than the tests wait, so that it cannot start the election that a
+/// test waits for. Lost requests are resent after half of the timeout, which is still in time.
+const LONG_FETCH_TIMEOUT_MS: i64 = WAIT_MAX.as_millis() as i64 * 6 / 5;
+
 /// What the decisions of these tests leave in an image.
 fn value(image: &Image, name: &str) -> Option<String> {
     let everywhere = ConfigResource::new(ResourceType::BROKER, "");
@@ -25,9 +27,9 @@ fn value(image: &Image, name: &str) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_death_of_a_leader_loses_nothing_that_was_acknowledged() {
-    let mut quorum = Quorum::start().await;
+    let mut quorum =
+        Quorum::start_with(|settings| settings.fetch_timeout_ms = LONG_FETCH_TIMEOUT_MS).await;
     let mut acknowledged = Vec::new();
-    let mut outages = Vec::new();
     for round in 0..4 {
         let leader = quorum.leader().await;
         for n in 0..20 {
@@ -43,13 +45,12 @@ async fn the_death_of_a_leader_loses_nothing_that_was_acknowledged() {
             assert!(value(&quorum.controller(other).image(), &name).is_some());
             acknowledged.push(name);
         }
-        let killed = Instant::now();
+        // The followers must notice the closed connections, without waiting for the timeout.
         quorum.kill(leader).await;
         let next = quorum.leader().await;
         set(quorum.controller(next), &format!("after{round}"), "v")
             .await
             .unwrap();
-        outages.push(killed.elapsed());
         quorum.revive(leader).await;
         quorum.equal_images().await;
         for id in quorum.ids() {
@@ -58,11 +59,7 @@ async fn the_death_of_a_leader_loses_nothing_that_was_acknowledged() {
                 assert_eq!(value(&image, name).as_deref(), Some("v"), "{name} on {id}");
             }
         }
-    } // The end of its connections says that a leader is gone, and not a timeout.
-    outages.sort();
-    assert!(outages[0] < Duration::from_millis(700), "{outages:?}");
-    assert!(outages[3] < Duration::from_secs(3), "{outages:?}");
-    println!("leaders were replaced after {outages:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -185,19 +182,13 @@ async fn all_three_restart_with_everything() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_stops_hands_over_at_once() {
-    let mut quorum = Quorum::start().await;
+    let mut quorum =
+        Quorum::start_with(|settings| settings.fetch_timeout_ms = LONG_FETCH_TIMEOUT_MS).await;
     let leader = quorum.leader().await;
-    let stopped = Instant::now();
     quorum.controller(leader).shutdown().await.unwrap();
     quorum.kill(leader).await;
     let next = quorum.leader().await;
     set(quorum.controller(next), "k", "v").await.unwrap();
-    // Less than the time in which a silent leader is missed.
-    assert!(
-        stopped.elapsed() < Duration::from_millis(750),
-        "{:?}",
-        stopped.elapsed()
-    );
 }
 
 fn vote(cluster_id: &str, voter_id: i32) -> VoteRequest {

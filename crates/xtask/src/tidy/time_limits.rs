@@ -16,7 +16,6 @@ const REMAINING: &[(&str, usize)] = &[
     ("crates/controller/tests/controller/decisions.rs", 1),
     // The limit is on the speed of the controller's own thread, which counts no steps.
     ("crates/controller/tests/controller/durability.rs", 1),
-    ("crates/controller/tests/controller/quorum.rs", 3),
     ("crates/mirror-model/src/config/patterns.rs", 3),
     ("crates/mirror/tests/control/failover.rs", 1),
     ("crates/mirror/tests/control/several.rs", 1),
