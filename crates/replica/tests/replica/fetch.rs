@@ -1,22 +1,23 @@
 //! Fetch: long poll, limits, isolation, epochs.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tarn_records::{BatchBuilder, batches};
 use tarn_replica::{AppendOrigin, EpochEnd, FetchParams, FetchRead, Isolation, Partition, fetch};
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::ErrorCode;
+use tokio::time::Instant;
 
 use crate::world::{
     NOW, World, abort_marker, batch, bytes_of, fetch_now, fetch_until_woken, mirror, params,
     produce, read, sized, source_batch, topic_records, until_waiting,
 };
 
-/// How long a fetch that waits at `offset` still waits after `append`. The best of some tries:
-/// other work on the machine is not the rule.
-async fn wake_up_ms(partition: &Arc<Partition>, append: impl Fn(i64)) -> u128 {
-    let mut best = u128::MAX;
+/// Checks that `append` wakes a fetch that waits at the given offset. The clock is paused, so it
+/// advances only if the fetch waits for a timer.
+async fn assert_wakes_fetch(partition: &Arc<Partition>, append: impl Fn(i64)) {
+    tokio::time::pause();
     for offset in 0..5 {
         let reads = [read(partition, offset)];
         let waiting = tokio::spawn(async move {
@@ -29,30 +30,28 @@ async fn wake_up_ms(partition: &Arc<Partition>, append: impl Fn(i64)) -> u128 {
         let (answers, answered) = waiting.await.expect("no panic");
         assert!(!answers[0].is_empty());
         assert_eq!(partition.waiting_fetches(), 0);
-        best = best.min((answered - appended).as_millis());
+        let waited = answered - appended;
+        assert!(waited < Duration::from_millis(20), "{waited:?}");
     }
-    best
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_append_wakes_a_waiting_fetch_within_twenty_milliseconds() {
     let mut world = World::new().await;
     let partition = world.topic("t").await;
-    let waited = wake_up_ms(&partition, |_| {
+    let append = |_: i64| {
         produce(&partition, batch(1));
-    });
-    assert!(waited.await < 20);
+    };
+    assert_wakes_fetch(&partition, append).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_mirrored_append_wakes_a_waiting_fetch_within_twenty_milliseconds() {
     let mut world = World::new().await;
     let partition = world.topic("t").await;
     world.join_mirror("t", false, 10).await;
-    let waited = wake_up_ms(&partition, |offset| {
-        mirror(&partition, &source_batch(offset, 0, 1))
-    });
-    assert!(waited.await < 20);
+    let append = |offset: i64| mirror(&partition, &source_batch(offset, 0, 1));
+    assert_wakes_fetch(&partition, append).await;
 }
 
 #[tokio::test]
@@ -60,7 +59,7 @@ async fn an_empty_answer_comes_after_the_wait_and_not_before() {
     let mut world = World::new().await;
     let partition = world.topic("t").await;
     tokio::time::pause();
-    let started = tokio::time::Instant::now();
+    let started = Instant::now();
     let answers = fetch(&params(200, 1), &[read(&partition, 0)]).await;
     assert!(answers[0].is_empty() && answers[0].error.is_none());
     assert!((200..210).contains(&(started.elapsed().as_millis() as u64)));

@@ -19,7 +19,6 @@ const REMAINING: &[(&str, usize)] = &[
     ("crates/mirror-model/src/config/patterns.rs", 3),
     ("crates/mirror/tests/control/failover.rs", 1),
     ("crates/mirror/tests/control/several.rs", 1),
-    ("crates/replica/tests/replica/fetch.rs", 2),
     ("crates/server/tests/server/data.rs", 1),
     ("crates/server/tests/server/start.rs", 1),
     ("tests/cases/cluster/kills.rs", 1),
