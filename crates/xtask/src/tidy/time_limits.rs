@@ -17,9 +17,13 @@ const REMAINING: &[(&str, usize)] = &[
     // The limit is on the speed of the controller's own thread, which counts no steps.
     ("crates/controller/tests/controller/durability.rs", 1),
     ("crates/mirror-model/src/config/patterns.rs", 3),
+    // The limit covers every timer on the path of a failover, and not all are configurable.
     ("crates/mirror/tests/control/failover.rs", 1),
+    // The limit is on the sum of fixed timeouts, and disk I/O rules out a paused clock.
     ("crates/mirror/tests/control/several.rs", 1),
+    // The limit is on the length of a fetch's wait, and sockets rule out a paused clock.
     ("crates/server/tests/server/data.rs", 1),
+    // Each step of a shutdown has a fixed timeout, so a stuck step shows only in the duration.
     ("crates/server/tests/server/start.rs", 1),
     ("tests/cases/cluster/kills.rs", 1),
     ("tests/cases/cluster/network.rs", 2),
