@@ -158,7 +158,8 @@ fn summary(way: &str, mut silences: Vec<Duration>) -> Duration {
 
 #[test(Sensitive)]
 fn a_producer_waits_shortly_for_the_next_leader() {
-    let mut cluster = TarnCluster::start(&[]);
+    // No session expires during the case, so the controller must notice that the leader is gone.
+    let mut cluster = TarnCluster::start(&[("broker.session.timeout.ms", "3600000")]);
     let load = load(&cluster, "waits", 1);
     let (mut killed, mut stopped) = (Vec::new(), Vec::new());
     for round in 0..2 * MEASURED {

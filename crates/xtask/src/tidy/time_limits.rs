@@ -25,6 +25,7 @@ const REMAINING: &[(&str, usize)] = &[
     ("crates/server/tests/server/data.rs", 1),
     // Each step of a shutdown has a fixed timeout, so a stuck step shows only in the duration.
     ("crates/server/tests/server/start.rs", 1),
+    // A fixed timer, such as the 5 s of a controlled shutdown, would end the pause too.
     ("tests/cases/cluster/kills.rs", 1),
     ("tests/cases/cluster/network.rs", 2),
     ("tests/cases/cluster/reassign.rs", 1),
