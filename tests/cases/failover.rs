@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use tarn_tests::cluster::partitions;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::{self, RawClient, Topic, Writer};
 use tarn_tests::segments::{self, Batch};
@@ -288,13 +289,10 @@ fn a_consumer_with_a_source_epoch_goes_on_after_its_restart() {
         )
     };
     assert_eq!(group(25)["records"].as_array().unwrap().len(), 25);
+    // A consumer ignores metadata with a lower epoch than that of its committed offset.
+    let published = partitions(tarn.address(), &topic).unwrap()[0].leader_epoch;
+    assert!(published >= epoch, "{published} is below {epoch}");
     cluster.produce_many(&topic, 1, 5, 50, json!({}));
     tarn.await_caught_up(&cluster, &topic, 1, SOON);
-    let again = group(5);
-    assert_eq!(again["records"].as_array().unwrap().len(), 5);
-    assert!(
-        again["took_ms"].as_u64().unwrap() < 10_000,
-        "{}",
-        again["took_ms"]
-    );
+    assert_eq!(group(5)["records"].as_array().unwrap().len(), 5);
 }

@@ -29,7 +29,6 @@ const REMAINING: &[(&str, usize)] = &[
     ("tests/cases/cluster/kills.rs", 1),
     ("tests/cases/cluster/network.rs", 2),
     ("tests/cases/cluster/reassign.rs", 1),
-    ("tests/cases/failover.rs", 1),
     ("tests/cases/faults/decompression.rs", 1),
     ("tests/cases/faults/limits.rs", 2),
     ("tests/cases/faults/shortage.rs", 1),
