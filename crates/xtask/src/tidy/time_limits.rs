@@ -31,7 +31,6 @@ const REMAINING: &[(&str, usize)] = &[
     ("tests/cases/cluster/reassign.rs", 1),
     ("tests/cases/faults/decompression.rs", 1),
     ("tests/cases/faults/limits.rs", 2),
-    ("tests/cases/faults/shortage.rs", 1),
     ("tests/cases/recovery/groups.rs", 1),
     ("tests/cases/security/sources/faults.rs", 1),
     ("tests/cases/source.rs", 3),
