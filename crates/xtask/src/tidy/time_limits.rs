@@ -32,7 +32,6 @@ const REMAINING: &[(&str, usize)] = &[
     ("tests/cases/faults/decompression.rs", 1),
     ("tests/cases/faults/limits.rs", 2),
     ("tests/cases/recovery/groups.rs", 1),
-    ("tests/cases/security/sources/faults.rs", 1),
     ("tests/cases/source.rs", 3),
 ];
 

@@ -1,7 +1,7 @@
 //! Everything that can be wrong with the way to a secured source: create is refused with the
 //! cause; a running mirror tells the cause, is read from meanwhile, and heals by itself.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::pki::{Identity, Store};
@@ -37,6 +37,7 @@ fn faults(pair: &Pair) -> Vec<(Settings, &'static str)> {
     ]
 }
 
+/// A broker that retries until its timeout reports a missing response instead of `words`.
 fn assert_refused(pair: &Pair, verb: &str, mirror: &str, keys: &Settings, words: &str) {
     let began = Instant::now();
     let said = configure(&pair.tarn, verb, mirror, keys);
@@ -45,7 +46,6 @@ fn assert_refused(pair: &Pair, verb: &str, mirror: &str, keys: &Settings, words:
         said.code != 0 && said.stderr.contains(words),
         "{words}: {said:?}"
     );
-    assert!(began.elapsed() < Duration::from_secs(15));
 }
 
 fn alter(pair: &Pair, keys: &Settings) {
