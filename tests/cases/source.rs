@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
-use tarn_tests::ports::free_port;
+use tarn_tests::ports::{free_port, on_loopback};
 use tarn_tests::segments;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
@@ -303,14 +303,10 @@ fn a_dead_source_is_refused_at_create() {
     let tarn = Tarn::start();
     let dead = free_port();
     let file = tarn.mirror_config("m", &format!("127.0.0.1:{dead}"), &[]);
-    let started = Instant::now();
     let created = tarn.mirrors(&["--create", "--mirror", "m", "--mirror-config", &file]);
-    assert!(
-        started.elapsed() < Duration::from_secs(16),
-        "{:?}",
-        started.elapsed()
-    );
     assert_eq!(created.code, 1);
+    // A broker that retries until its timeout reports a missing response instead.
+    assert!(created.stderr.contains("connection refused"), "{created:?}");
     assert!(
         created
             .stderr
@@ -363,9 +359,14 @@ fn a_source_that_never_answers_is_refused_within_fifteen_seconds() {
 /// The end of the process does not wait for a start-up that hangs.
 #[test]
 fn a_shutdown_does_not_wait_for_a_source_that_never_answers() {
-    let hole = TcpListener::bind("127.0.0.1:0").unwrap();
+    let source = on_loopback(free_port());
     let mut tarn = Tarn::start();
-    let file = tarn.mirror_config("m", &hole.local_addr().unwrap().to_string(), &[]);
+    // These timeouts are longer than `stop` waits for the process.
+    let timeouts = [
+        ("socket.connection.setup.timeout.ms", "3600000"),
+        ("request.timeout.ms", "3600000"),
+    ];
+    let file = tarn.mirror_config("m", &source.to_string(), &timeouts);
     tarn.mirrors_ok(&[
         "--create",
         "--mirror",
@@ -374,6 +375,10 @@ fn a_shutdown_does_not_wait_for_a_source_that_never_answers() {
         &file,
         "--allow-unreachable",
     ]);
+    // The source listens only now, because the create would have waited for its response.
+    tarn.kill();
+    let _hole = TcpListener::bind(source).unwrap();
+    tarn.restart();
     std::thread::scope(|scope| {
         let (bootstrap, dir) = (tarn.bootstrap(), tarn.dir().to_owned());
         let adding = scope.spawn(move || {
@@ -384,9 +389,12 @@ fn a_shutdown_does_not_wait_for_a_source_that_never_answers() {
             )
         });
         std::thread::sleep(Duration::from_secs(1));
-        assert!(tarn.stop() < Duration::from_secs(5));
+        tarn.stop();
         adding.join().unwrap();
     });
+    // The add has a fixed timeout. The broker logs it if the process lives that long.
+    let log = tarn.process().output();
+    assert!(!log.contains("no response within"), "{log}");
 }
 
 /// The advertised address is the trouble, and the text says so.

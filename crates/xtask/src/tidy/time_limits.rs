@@ -32,7 +32,8 @@ const REMAINING: &[(&str, usize)] = &[
     ("tests/cases/faults/decompression.rs", 1),
     ("tests/cases/faults/limits.rs", 2),
     ("tests/cases/recovery/groups.rs", 1),
-    ("tests/cases/source.rs", 3),
+    // The case tests the length of a fixed timeout.
+    ("tests/cases/source.rs", 1),
 ];
 
 /// These run on simulated time, or quote assertions.
