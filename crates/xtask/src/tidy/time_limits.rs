@@ -27,10 +27,13 @@ const REMAINING: &[(&str, usize)] = &[
     ("crates/server/tests/server/start.rs", 1),
     // A fixed timer, such as the 5 s of a controlled shutdown, would end the pause too.
     ("tests/cases/cluster/kills.rs", 1),
+    // The length of a pause in the writes is the claim, and no event marks a pause.
     ("tests/cases/cluster/network.rs", 2),
+    // The throttle that could delay the writers must also let the move finish.
     ("tests/cases/cluster/reassign.rs", 1),
     ("tests/cases/faults/decompression.rs", 1),
     ("tests/cases/faults/limits.rs", 2),
+    // Every timeout for a silent source gives the same result, only later.
     ("tests/cases/recovery/groups.rs", 1),
     // The case tests the length of a fixed timeout.
     ("tests/cases/source.rs", 1),
