@@ -604,15 +604,13 @@ public final class Driver {
         try (KafkaConsumer<byte[], byte[]> consumer = newConsumer(c)) {
             consumer.subscribe(List.of(c.get("topic").asText()));
             ArrayNode records = a.putArray("records");
-            long started = System.currentTimeMillis();
-            long deadline = started + c.path("timeout_ms").asLong(CALL_TIMEOUT_MS);
+            long deadline = System.currentTimeMillis() + c.path("timeout_ms").asLong(CALL_TIMEOUT_MS);
             while (records.size() < c.get("count").asInt() && System.currentTimeMillis() < deadline) {
                 for (ConsumerRecord<byte[], byte[]> r : consumer.poll(Duration.ofMillis(200))) {
                     records.add(canonical(r));
                 }
             }
             consumer.commitSync();
-            a.put("took_ms", System.currentTimeMillis() - started);
         }
     }
 
