@@ -16,6 +16,7 @@ const REMAINING: &[(&str, usize)] = &[
     ("crates/controller/tests/controller/decisions.rs", 1),
     // The limit is on the speed of the controller's own thread, which counts no steps.
     ("crates/controller/tests/controller/durability.rs", 1),
+    // The regex library counts no steps, and the CPU time of a thread is not portable.
     ("crates/mirror-model/src/config/patterns.rs", 3),
     // The limit covers every timer on the path of a failover, and not all are configurable.
     ("crates/mirror/tests/control/failover.rs", 1),
@@ -31,7 +32,9 @@ const REMAINING: &[(&str, usize)] = &[
     ("tests/cases/cluster/network.rs", 2),
     // The throttle that could delay the writers must also let the move finish.
     ("tests/cases/cluster/reassign.rs", 1),
+    // The claim is a bystander's latency. CPU time would miss a wait for a lock.
     ("tests/cases/faults/decompression.rs", 1),
+    // The claim is a bystander's latency here too.
     ("tests/cases/faults/limits.rs", 2),
     // Every timeout for a silent source gives the same result, only later.
     ("tests/cases/recovery/groups.rs", 1),
