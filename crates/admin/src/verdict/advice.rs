@@ -258,6 +258,9 @@ impl Facts<'_> {
                 destructive_effects(&[StoredOption::DeleteLostRecords]).concat()
             ));
         }
+        if !self.topics_with_unknown_deletion().is_empty() {
+            return self.while_failed_over(&self.unknown_deletion(), action.with("--dry-run"));
+        }
         let text = match self.has_lost_nothing() {
             true => "To return to Kafka:",
             false => {
@@ -324,15 +327,20 @@ impl Facts<'_> {
         Advice::run(format!("{STOP} {text}"), action)
     }
 
+    /// Why only the preview of a failback is advised.
+    fn unknown_deletion(&self) -> String {
+        let group = checkpoint_group(self.mirror);
+        format!(
+            "It is unknown whether an earlier failback has begun to delete records on Kafka, \
+             because the checkpoints in the group {group} could not be read. Reading them needs \
+             DESCRIBE on that group and on the topics. The plan of a failback lists any deletion. \
+             To see the plan:"
+        )
+    }
+
     /// For a failback that may delete records. `effects` are those of its stored options.
     fn preview_failback(&self, action: Command, effects: &[String]) -> Advice {
-        let group = checkpoint_group(self.mirror);
-        let text = format!(
-            "It is unknown whether continuing the failback deletes records on Kafka, because its \
-             checkpoints in the group {group} could not be read. Reading them needs DESCRIBE on \
-             that group and on the topics. The plan of the failback lists any deletion. To see the \
-             plan:"
-        );
+        let text = self.unknown_deletion();
         let preview = action.with("--dry-run");
         match effects.is_empty() {
             true => Advice::run(text, preview),

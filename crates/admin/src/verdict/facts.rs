@@ -309,14 +309,14 @@ impl<'a> Facts<'a> {
         topics
     }
 
-    /// The topics of unfinished failbacks in which a deletion can have begun unnoticed.
+    /// The topics in which a failback can have begun a deletion unnoticed.
     pub(super) fn topics_with_unknown_deletion(&self) -> TopicSet<'a> {
         // A failback cannot delete records at a lower format level.
         if !self.memory.records_steps {
             return TopicSet::new();
         }
-        let unfinished = self.topics_with_notice(Cause::FailbackUnfinished);
-        let mut topics = &unfinished - &self.topics_with_known_checkpoints;
+        let possible = self.topics_with_possible_checkpoints();
+        let mut topics = &possible - &self.topics_with_known_checkpoints;
         topics.retain(|topic| !self.marks_of(topic).has(StoredOption::DeleteLostRecords));
         topics
     }

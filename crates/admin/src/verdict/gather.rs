@@ -17,6 +17,8 @@ use crate::retry::POLL;
 
 /// How long a verdict waits for one fact.
 const FACT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The first read of checkpoints can create the offsets topic, and the advice depends on the read.
+const CHECKPOINTS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The same for the cost of a failover, which the lag can replace.
 const COST_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long the source gets to respond at a new address.
@@ -104,14 +106,14 @@ impl Admin {
             return;
         }
         let topics = Vec::from_iter(topics.into_iter().map(Str::from));
-        let tarn = Brokers::new("Tarn", self.cluster.clone(), topics, FACT_WAIT_MAX);
+        let tarn = Brokers::new("Tarn", self.cluster.clone(), topics, CHECKPOINTS_WAIT_MAX);
         let group = checkpoint_group(facts.mirror);
         let read = async {
             // This fails for a topic that the caller may not describe. OffsetFetch would omit it.
             tarn.topics().await?;
             tarn.committed(&group).await
         };
-        if let Ok(Ok(checkpoints)) = timeout(FACT_WAIT_MAX, read).await {
+        if let Ok(Ok(checkpoints)) = timeout(CHECKPOINTS_WAIT_MAX, read).await {
             facts.add_checkpoints(&checkpoints);
         }
     }

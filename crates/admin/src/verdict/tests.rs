@@ -403,18 +403,29 @@ fn only_the_preview_of_a_failback_is_advised_while_its_checkpoints_are_unknown()
 }
 
 #[test]
-fn a_released_failback_is_not_advised_if_its_checkpoints_show_a_deletion() {
+fn a_released_failback_is_advised_only_if_its_checkpoints_show_no_deletion() {
+    const PLAIN: Option<&str> = Some("tarn mirror failback m --all");
+    const PREVIEW: Option<&str> = Some("tarn mirror failback m --all --dry-run");
     let rows = [row("a", MirrorState::Stopped)];
-    for (checkpoint, is_advised) in [(APPENDING, true), (DELETING, false)] {
+    for (stored, expected) in [
+        (Some(APPENDING), PLAIN),
+        (Some(DELETING), None),
+        (Some("{"), PREVIEW),
+        (None, PREVIEW),
+    ] {
         let mut facts = Facts::new("m", &rows, &[]);
         facts.memory.records_steps = true;
         facts.memory.salvaged.insert("a".into());
         facts.memory.failbacks.insert("a".into(), marks(&[], &[]));
-        facts.add_checkpoints(&checkpoints(&[("a", checkpoint)]));
+        if let Some(checkpoint) = stored {
+            facts.add_checkpoints(&checkpoints(&[("a", checkpoint)]));
+        }
         let verdict = MirrorVerdict::of(&facts);
         assert_eq!(verdict.diagnosis, Diagnosis::FailedOver);
-        assert_eq!(verdict.action.is_some(), is_advised, "{verdict}");
-        assert_eq!(verdict.released_command.is_some(), is_advised);
+        let advised = verdict.action.map(|action| action.command);
+        assert_eq!(advised.as_deref(), expected, "{stored:?}");
+        let released = verdict.released_command.as_deref();
+        assert_eq!(released, PLAIN.filter(|_| expected == PLAIN), "{stored:?}");
     }
 }
 
