@@ -19,6 +19,11 @@ fn a_value_written_to_an_equal_table_after_a_killed_reconciliation_stays() {
     kill_reconciliation(AfterKill::WriteToEqualTable);
 }
 
+#[test]
+fn a_value_written_after_a_killed_reconciliation_stays_without_checkpoints() {
+    kill_reconciliation(AfterKill::WriteWithoutCheckpoints);
+}
+
 fn kill_reconciliation(after_kill: AfterKill) {
     let plan = Plan {
         shapes: [Shape::Single; 2],

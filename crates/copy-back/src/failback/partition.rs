@@ -132,6 +132,12 @@ impl Partition {
                 }
             } else if checkpoint::is_reconciling(header.producer_id) {
                 self.state.reconciled_keys += i64::from(header.record_count);
+                // Tables are reconciled after the copy, so this batch shows where the copy ended
+                // if no checkpoint does. One before the copy can belong to an earlier failover.
+                if self.state.copy.is_some() {
+                    let copy_end = KafkaOffset::reported(header.base_offset);
+                    self.state.returned_at.get_or_insert(copy_end);
+                }
             } else if header.is_control() {
                 self.read_marker(batch, kafka).await?;
             } else {

@@ -14,6 +14,8 @@
 //!    only Kafka has. A kill leaves some keys reconciled. No progress is stored, and the next run
 //!    compares the tables again. Kafka's former values last only until it compacts the log.
 //! 3. Read the records back, and compare the tables again.
+//!
+//! Guards M-43.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -155,6 +155,8 @@ pub enum AfterKill {
     NoWrite,
     /// It writes to the table that was being reconciled.
     WriteToDifferingTable,
+    /// The same, and no checkpoint has the end of the copy, as after a run of an earlier release.
+    WriteWithoutCheckpoints,
     /// It writes to another table, which was equal on both clusters.
     WriteToEqualTable,
 }

@@ -6,7 +6,7 @@ use super::claims::Claim;
 use super::faults::{Interruption, KILLED};
 use super::plan::AfterKill;
 use super::world::World;
-use crate::requests::{Admin, MIRROR, Result};
+use crate::requests::{Admin, MIRROR, Offset, Result};
 use crate::state::Side::{A, B};
 
 const DIFFERING: &str = "differing";
@@ -37,6 +37,10 @@ impl World<'_> {
                 return self.expect_values(A, DIFFERING, &self.values(B, DIFFERING)?);
             }
             AfterKill::WriteToDifferingTable => DIFFERING,
+            AfterKill::WriteWithoutCheckpoints => {
+                self.erase_checkpoint()?;
+                DIFFERING
+            }
             AfterKill::WriteToEqualTable => EQUAL,
         };
         self.put(A, table, MIRRORED_KEY)?;
@@ -48,6 +52,16 @@ impl World<'_> {
         let is_kept = values.get(&MIRRORED_KEY) == Some(&written);
         let detail = format_args!("{table} has {values:?}, but an application wrote {written}");
         Claim::Records.require(is_kept, detail)
+    }
+
+    fn erase_checkpoint(&self) -> Result {
+        let empty = Offset {
+            group: format!("tarn-failback-{MIRROR}"),
+            topic: DIFFERING.into(),
+            offset: 0,
+            metadata: String::new(),
+        };
+        self.available(B, "commit an offset", |cluster| cluster.commit(&empty))
     }
 
     /// Fails over two tables. One of them then needs a value and a tombstone to be reconciled.
