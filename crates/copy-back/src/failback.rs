@@ -39,6 +39,7 @@ mod checkpoint;
 mod connections;
 mod copier;
 mod deletion;
+mod displacement;
 mod fence;
 mod follow;
 mod forecast;

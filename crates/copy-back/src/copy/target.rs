@@ -126,6 +126,8 @@ pub(crate) struct Topic {
     /// The differences with which Kafka removes records that Tarn would keep.
     pub(crate) removals: Vec<Difference>,
     pub(crate) kafka_retention_ms: Option<i64>,
+    /// Kafka deletes the oldest segments of a partition that exceeds `retention.bytes`.
+    pub(crate) has_size_limit: bool,
 }
 
 impl Topic {
@@ -193,10 +195,20 @@ pub(crate) async fn compare_with(
             differences: configs::differences(&local, &remote, &comparison.exclusions),
             removals: configs::removals(&local, &remote),
             kafka_retention_ms: remote.get("retention.ms").and_then(|ms| ms.parse().ok()),
+            has_size_limit: has_size_limit(&remote),
         };
         topics.insert(name, topic);
     }
     Ok(topics)
+}
+
+fn has_size_limit(configs: &TopicConfigs) -> bool {
+    let policy = configs.get("cleanup.policy");
+    let deletes = policy.is_none_or(|policy| policy.contains("delete"));
+    let bytes: Option<i64> = configs
+        .get("retention.bytes")
+        .and_then(|bytes| bytes.parse().ok());
+    deletes && bytes.is_some_and(|bytes| bytes >= 0)
 }
 
 /// Finds Kafka's leaders again, and rejects those below the `epochs` that were mirrored. With a

@@ -26,6 +26,7 @@ use tarn_wire::Str;
 use super::FailbackOptions;
 use super::acls::AclDifferences;
 use super::checkpoint::Checkpoint;
+use super::displacement;
 use super::fence::Fence;
 use super::follow::PlannedEnds;
 use super::keeping;
@@ -302,6 +303,9 @@ impl Context<'_> {
         let acls = self.planner(&kafka).acls(&config).await?;
         let (lanes, mut absent) = self.survey(&kafka, &known).await?;
         let surveyed_at = Instant::now();
+        for warning in displacement::warnings(&lanes, &known).await {
+            self.admin.events().warn(warning);
+        }
         self.check_offsets_can_be_kept(&kafka, &known, &lanes)
             .await?;
         self.report.padding = self.plan_padding(&kafka, &lanes, &mut absent).await?;
