@@ -272,6 +272,15 @@ fn an_empty_cluster_restores_from_the_bucket_alone() {
     site.assert_restored(&tarn, "restore.");
     tarn.check_healthy();
     assert!(!tarn.process().output().contains(SECRET_KEY));
+    // A point that has waited too long for a topic is uploaded without it, and completed later.
+    let mut observer = Tarn::start_with(&settings.pairs());
+    wait::until(4 * SOON, "the point in the bucket has every topic", || {
+        let plan = run(&observer.bootstrap(), &format!("{restore} --dry-run"));
+        let printed = format!("{}{}", plan.stdout, plan.stderr);
+        let is_whole = plan.code == 0 && !printed.contains("was not uploaded");
+        is_whole.then_some(()).ok_or(printed)
+    });
+    observer.kill();
     tarn.kill();
 
     let wrong = settings
