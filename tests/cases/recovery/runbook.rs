@@ -1,6 +1,6 @@
 //! The recovery guides as one story. A shell runs each command of `runbook/transcript.txt`, which
 //! must print what the file shows, except for times, sizes and ids. `TARN_TEST_RUNBOOK=write`
-//! records the output instead.
+//! records each output that differs instead, and copies the plans into docs/mistakes.md.
 
 mod applications;
 mod mistakes;
@@ -139,7 +139,8 @@ impl Site {
                 assert_eq!(read(&dr, "payments"), read(&kafka, "payments"));
             }
             "the shop runs" => self.mistakes = Some(Mistakes::start(kafka)),
-            "four mistakes" => self.mistakes.as_mut().expect("the shop").make(&self.dr),
+            "records are deleted" => self.mistakes.as_mut().expect("the shop").begin(&self.dr),
+            "more mistakes" => self.mistakes.as_mut().expect("the shop").add(&self.dr),
             "the shop reads everything" => self.mistakes.take().expect("the shop").finish(&self.dr),
             "applications start" => {
                 self.applications = Some(Applications::start(self.scratch.path()));
@@ -216,47 +217,72 @@ impl Site {
         shell
     }
 
-    /// Runs a command, which must print what is `shown`, and succeed unless that is an error.
-    fn run(&mut self, command: &str, shown: Option<&str>) -> String {
+    /// What a command prints. It must succeed, unless it prints an error.
+    fn output(&self, command: &str) -> Result<String, String> {
+        let output = process::run(self.shell(command), LIMIT).unwrap();
+        let addresses = self.addresses.iter();
+        let printed = addresses.fold(output.stdout, |text, it| text.replace(&it.1, it.0));
+        let code = i32::from(printed.lines().any(|line| line.starts_with("Error: ")));
+        if output.code != code {
+            return Err(format!("exit code {}\n{printed}", output.code));
+        }
+        let lines = printed.trim().lines();
+        Ok(lines.map(|it| format!("{}\n", it.trim_end())).collect())
+    }
+
+    /// Runs a command, which must print what is `shown`.
+    fn replay(&self, command: &str, shown: &str) -> String {
+        let limit = match only_looks(command) {
+            true => LIMIT,
+            false => Duration::ZERO,
+        };
+        wait::until(limit, command, || {
+            let printed = self.output(command)?;
+            match steady(&printed) == steady(shown) {
+                true => Ok(printed),
+                false => Err(printed),
+            }
+        })
+    }
+
+    /// Runs a command, and returns its output for the transcript. What is `shown` stays if it is
+    /// still right.
+    fn record(&self, command: &str, shown: &str) -> String {
+        let is_shown = |printed: &str| steady(printed) == steady(shown);
+        let mut outcome = self.output(command);
+        if only_looks(command) && !outcome.as_deref().is_ok_and(is_shown) {
+            // There is nothing to compare with; whoever records it reads the result.
+            thread::sleep(Duration::from_secs(6));
+            outcome = Ok(wait::until(LIMIT, command, || self.output(command)));
+        }
+        let printed = outcome.unwrap_or_else(|reason| panic!("{command}: {reason}"));
+        match is_shown(&printed) {
+            true => shown.to_owned(),
+            false => printed,
+        }
+    }
+
+    fn run(&mut self, command: &str, shown: &str, writes: bool) -> String {
         if command.starts_with("export ") {
             self.exports += command;
         }
-        let only_looks = ONLY_LOOKS.iter().any(|it| command.contains(it));
-        if only_looks && shown.is_none() {
-            // There is nothing to compare with yet; whoever records it reads the result.
-            thread::sleep(Duration::from_secs(6));
-        }
-        let command = &self
-            .mistakes
-            .as_ref()
-            .map_or(command.to_owned(), |mistakes| mistakes.with_times(command));
-        let steady = |output: &str| match self.mistakes {
-            Some(_) => steady(&mistakes::without_numbers(output)),
-            None => steady(output),
+        let command = match &mut self.mistakes {
+            Some(mistakes) => mistakes.before_command(command),
+            None => command.to_owned(),
         };
-        let printed: String = wait::until(
-            if only_looks { LIMIT } else { Duration::ZERO },
-            command,
-            || {
-                let output = process::run(self.shell(command), LIMIT).unwrap();
-                let addresses = self.addresses.iter();
-                let printed = addresses.fold(output.stdout, |text, it| text.replace(&it.1, it.0));
-                let code = i32::from(printed.lines().any(|line| line.starts_with("Error: ")));
-                match output.code == code && shown.is_none_or(|it| steady(it) == steady(&printed)) {
-                    true => Ok(printed
-                        .trim()
-                        .lines()
-                        .map(|it| format!("{}\n", it.trim_end()))
-                        .collect()),
-                    false => Err(format!("exit code {}\n{printed}", output.code)),
-                }
-            },
-        );
+        let printed = match writes {
+            true => self.record(&command, shown),
+            false => self.replay(&command, shown),
+        };
         if let Some(mistakes) = &mut self.mistakes {
-            mistakes.note(command, &printed);
+            mistakes.after_command(&command, &printed);
         }
         printed
     }
+}
+
+fn only_looks(command: &str) -> bool {
+    ONLY_LOOKS.iter().any(|it| command.contains(it))
 }
 
 fn produce(cluster: &Cluster, topic: &str, partition: i32, numbers: std::ops::Range<u32>) {
@@ -302,6 +328,7 @@ fn steady(output: &str) -> Vec<String> {
         let kinds = [
             r"\d{4}-\d\d-\d\dT[\d:.]+Z",
             r"\b\d{13}\b",
+            r"\b\d+h\d\dm\b",
             r"\d+ +\d+ +NO_DIFFERENCE",
             r"did not respond: .*",
             r"\((producer|cluster) [\w-]+\)",
@@ -333,7 +360,7 @@ fn the_commands_of_the_runbook_print_what_it_shows() {
                 format!("@ {event}\n")
             }
             Step::Command { command, output } => {
-                let printed = site.run(&command, (!writes).then_some(&output));
+                let printed = site.run(&command, &output, writes);
                 format!("$ {command}{printed}")
             }
         };
@@ -342,6 +369,7 @@ fn the_commands_of_the_runbook_print_what_it_shows() {
     }
     if writes {
         fs::write(transcript::path(), recorded).unwrap();
+        transcript::write_plans();
     }
     // Orders 1000 to 1002 were billed on both clusters, and Kafka keeps both bills.
     let kafka = site.kafka.cluster();
@@ -364,6 +392,7 @@ fn the_manual_warns_of_harm_that_no_command_can_detect() {
     for (page, words) in [
         ("salvage.md", "Replay only inputs"),
         ("runbook.md", "Replay only inputs"),
+        ("mistakes.md", "correct the config in its resource"),
         ("failover.md", "Strimzi's User Operator"),
         ("failover.md", "clients that use IAM access control"),
         ("failback.md", "a protocol from before Kafka 0.11 can stop"),

@@ -1,17 +1,20 @@
-//! The four mistakes of docs/mistakes.md, the producer that runs meanwhile, and the application
-//! that must have every record afterwards.
+//! The mistakes of docs/mistakes.md, and the application that must have every record afterwards.
+//!
+//! A producer writes to a topic while its undo runs, but not before. So the previews, which the
+//! page shows, have the same numbers in every run.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
-use std::thread;
+use std::ops::Range;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Message};
 use regex::Regex;
-use serde_json::json;
+use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
-use tarn_tests::tarn::Tarn;
+use tarn_tests::tarn::{Tarn, run_mirror};
 use tarn_tests::wait;
 
 use super::{LIMIT, await_offset};
@@ -20,36 +23,70 @@ use crate::archive::undo::{
 };
 use crate::archive::{delete_records, succeeds, time_text};
 
+/// The topics that the application reads.
 const LOGS: [&str; 3] = ["audit", "clicks", "visits"];
-const TOPICS: [&str; 4] = ["audit", "clicks", "visits", "prices"];
+/// The topics that get the records `live N`.
+const LIVE: [&str; 4] = ["audit", "clicks", "visits", "prices"];
+const BEFORE_THE_MISTAKES: Range<u32> = 0..10;
+const AFTER_THE_MISTAKES: Range<u32> = 10..20;
+/// The topics that both clusters have at the end.
+const REMAINING: [&str; 7] = [
+    "audit", "clicks", "prices", "profiles", "signups", "stock", "visits",
+];
 /// The status suggests a time up to six seconds before a deletion, which needs a point.
-const UNTIL_THE_MISTAKES: Duration = Duration::from_secs(9);
+const LEAD_MS: i64 = 7_000;
+/// Kafka's default. A plan does not compare the records with such a limit, so the copy meets it.
+const MESSAGE_BYTES: i64 = 1_048_588;
+/// What the previews must say, whatever the transcript has recorded.
+const STATEMENTS: [&str; 7] = [
+    "Group shop in audit: can repeat up to 600 records",
+    "retention.ms is 432000000",
+    "cleanup.policy is delete, and was compact",
+    "signups: create it with 1 partition",
+    "about 201 keys",
+    "old-orders: the source has deleted it",
+    "profiles: resume its compaction",
+];
 
-/// The offsets in an output depend on the producer. A cluster id is replaced whole.
-pub(super) fn without_numbers(output: &str) -> String {
-    Regex::new(r" [\w-]{22} |\d+")
-        .unwrap()
-        .replace_all(output, "N")
-        .into_owned()
+/// Keeps writing `live N` to some topics.
+struct Producer {
+    topics: Vec<&'static str>,
+    /// The thread ends when this is dropped.
+    running: Sender<()>,
+    /// Returns the number after the last record.
+    thread: JoinHandle<u32>,
 }
 
-/// Writes `live N` to each topic until the result is dropped. Locking it holds the producer.
-fn start_producer(kafka: Cluster) -> Arc<Mutex<u32>> {
-    let count = Arc::new(Mutex::new(0));
-    let shared = Arc::downgrade(&count);
-    thread::spawn(move || {
-        while let Some(count) = shared.upgrade() {
-            let Ok(mut next) = count.lock() else { return };
-            for topic in TOPICS {
-                write(&kafka, topic, "live", *next..*next + 1);
+impl Producer {
+    fn start(kafka: Cluster, topics: Vec<&'static str>) -> Producer {
+        let (running, stop) = mpsc::channel();
+        let names = topics.clone();
+        let thread = thread::spawn(move || {
+            let mut next = AFTER_THE_MISTAKES.end;
+            loop {
+                for topic in &names {
+                    write(&kafka, topic, "live", next..next + 1);
+                }
+                next += 1;
+                let pause = stop.recv_timeout(Duration::from_millis(300));
+                if pause != Err(RecvTimeoutError::Timeout) {
+                    return next;
+                }
             }
-            *next += 1;
-            drop(next);
-            drop(count);
-            thread::sleep(Duration::from_millis(300));
+        });
+        Producer {
+            topics,
+            running,
+            thread,
         }
-    });
-    count
+    }
+
+    /// Returns each topic with the number of its live records.
+    fn stop(self) -> Vec<(&'static str, u32)> {
+        drop(self.running);
+        let written = self.thread.join().unwrap();
+        Vec::from_iter(self.topics.into_iter().map(|topic| (topic, written)))
+    }
 }
 
 /// Waits for a point that is begun after now, and returns its time.
@@ -63,13 +100,39 @@ fn next_point(dr: &Tarn) -> i64 {
     })
 }
 
+/// Waits until the status reports deletions in exactly these topics. Returns the times that it
+/// advises for `--since`.
+fn await_reported(dr: &Tarn, topics: &[&str]) -> BTreeMap<String, i64> {
+    let expected = BTreeSet::from_iter(topics.iter().copied());
+    wait::until(LIMIT, &format!("the status reports {topics:?}"), || {
+        let output = run_mirror(&dr.bootstrap(), "status vault --json");
+        let status: Value = serde_json::from_str(&output.stdout).unwrap();
+        let verdict = &status["mirrors"][0]["verdict"];
+        let mut reported = BTreeSet::new();
+        let mut times = BTreeMap::new();
+        for deletion in verdict["deletions"].as_array().into_iter().flatten() {
+            let topic = deletion["topic"].as_str().unwrap();
+            reported.insert(topic);
+            if let Some(time_ms) = deletion["sinceMs"].as_i64() {
+                times.insert(topic.to_owned(), time_ms);
+            }
+        }
+        let is_complete = reported == expected;
+        is_complete.then_some(times).ok_or(verdict.to_string())
+    })
+}
+
 pub(super) struct Mistakes {
     kafka: Cluster,
-    producer: Arc<Mutex<u32>>,
+    producer: Option<Producer>,
+    /// The number of live records in each topic whose undo has ended.
+    written: BTreeMap<&'static str, u32>,
     /// What the application has received, by topic.
     received: BTreeMap<&'static str, Vec<String>>,
-    /// The real value of each option that takes a time.
-    times: BTreeMap<&'static str, String>,
+    /// The `--since` that the status advises, by topic.
+    advised_ms: BTreeMap<String, i64>,
+    /// The times between which the wrong values were written.
+    wrong_ms: Range<i64>,
     /// The output of the dry runs.
     plans: String,
 }
@@ -80,13 +143,30 @@ impl Mistakes {
             kafka.create_topic(topic, 1, json!({"segment.ms": "3600000"}));
             write_at(&kafka, topic, "old", 0..1000, now_ms() - 6 * DAY_MS);
         }
-        kafka.create_topic("prices", 1, json!({"cleanup.policy": "compact"}));
+        for topic in ["prices", "stock"] {
+            kafka.create_topic(topic, 1, json!({"cleanup.policy": "compact"}));
+        }
         write(&kafka, "prices", "old", 10_000..10_300);
+        write_at(&kafka, "stock", "old", 0..100, now_ms() - 30 * DAY_MS);
+        for topic in LIVE {
+            write(&kafka, topic, "live", BEFORE_THE_MISTAKES);
+        }
+        for topic in ["signups", "old-orders"] {
+            kafka.create_topic(topic, 1, json!({"retention.ms": "2592000000"}));
+            write(&kafka, topic, "old", 0..100);
+        }
+        let configs = json!({"cleanup.policy": "compact,delete", "max.message.bytes": "2097152"});
+        kafka.create_topic("profiles", 1, configs);
+        write(&kafka, "profiles", "old", 0..100);
+        let large = json!([{"key": "100", "size": MESSAGE_BYTES + 1}]);
+        kafka.produce("profiles", large, json!({}));
         Mistakes {
-            producer: start_producer(kafka.clone()),
             kafka,
+            producer: None,
+            written: BTreeMap::new(),
             received: BTreeMap::new(),
-            times: BTreeMap::new(),
+            advised_ms: BTreeMap::new(),
+            wrong_ms: 0..0,
             plans: String::new(),
         }
     }
@@ -119,7 +199,8 @@ impl Mistakes {
         panic!("the application did not reach offset {end_offset} of {topic}");
     }
 
-    pub(super) fn make(&mut self, dr: &Tarn) {
+    /// Writes the wrong values, which no status reports, and deletes the records of one topic.
+    pub(super) fn begin(&mut self, dr: &Tarn) {
         let kafka = &self.kafka.clone();
         for topic in LOGS {
             kafka.call(
@@ -129,53 +210,92 @@ impl Mistakes {
         }
         for topic in LOGS {
             self.consume(topic, 600);
+        }
+        for topic in LOGS {
             await_offset(&dr.cluster(), "shop", topic, 600);
         }
-        thread::sleep(UNTIL_THE_MISTAKES);
-        delete_records(kafka, "audit", 0, dr.cluster().end_offset("audit", 0));
-        set(kafka, "clicks", "retention.ms", 5 * DAY_MS);
-
-        // Nothing can return a record that is not mirrored when its topic is deleted, and a
-        // rollback also replaces the right values between --to and --keep-after.
-        let _held = self.producer.lock().unwrap();
-        for topic in ["visits", "prices"] {
-            dr.await_caught_up(kafka, topic, 1, LIMIT);
-        }
-        self.times.insert("--to", time_text(next_point(dr)));
+        let intact_ms = next_point(dr);
         write(kafka, "prices", "wrong", 10_200..10_400);
-        kafka.produce(
-            "prices",
-            json!([{"key": "10000", "value": null}]),
-            json!({}),
-        );
-        self.times.insert("--keep-after", time_text(now_ms()));
-        recreate(kafka, "visits");
-    }
+        let tombstone = json!([{"key": "10000", "value": null}]);
+        kafka.produce("prices", tombstone, json!({}));
+        dr.await_caught_up(kafka, "prices", 1, LIMIT);
+        wait::until(LIMIT, "the advised time follows that point", || {
+            let age_ms = now_ms() - intact_ms;
+            (age_ms >= LEAD_MS).then_some(()).ok_or(age_ms.to_string())
+        });
+        self.wrong_ms = intact_ms..next_point(dr);
 
-    /// Replaces the times of the page's example.
-    pub(super) fn with_times(&self, command: &str) -> String {
-        let mut command = command.to_owned();
-        for (option, time) in &self.times {
-            let example = Regex::new(&format!(r"{option} \S+")).unwrap();
-            command = example
-                .replace(&command, format!("{option} {time}"))
-                .into_owned();
+        delete_records(kafka, "audit", 0, kafka.end_offset("audit", 0));
+        self.advised_ms = await_reported(dr, &["audit"]);
+        for topic in ["audit", "prices"] {
+            write(kafka, topic, "live", AFTER_THE_MISTAKES);
         }
-        command
     }
 
-    /// Takes what an operator would from an output.
-    pub(super) fn note(&mut self, command: &str, printed: &str) {
-        if let Some((_, rest)) = printed.split_once("--since ") {
-            let time = rest.split_whitespace().next().expect("a time");
-            self.times.insert("--since", time.to_owned());
+    /// Makes all other mistakes, and the deletion that is intended.
+    pub(super) fn add(&mut self, dr: &Tarn) {
+        let kafka = &self.kafka;
+        set(kafka, "clicks", "retention.ms", 5 * DAY_MS);
+        let lost_policy = json!({"topic": "stock", "delete": ["cleanup.policy"]});
+        kafka.call("alter_topic", lost_policy);
+        set(kafka, "profiles", "max.message.bytes", MESSAGE_BYTES);
+        delete_records(kafka, "profiles", 0, kafka.end_offset("profiles", 0));
+        for topic in ["signups", "old-orders"] {
+            kafka.call("delete_topic", json!({"topic": topic}));
+        }
+        recreate(kafka, "visits");
+        let topics = [
+            "audit",
+            "clicks",
+            "old-orders",
+            "profiles",
+            "signups",
+            "stock",
+            "visits",
+        ];
+        self.advised_ms = await_reported(dr, &topics);
+        for topic in ["clicks", "visits"] {
+            write(kafka, topic, "live", AFTER_THE_MISTAKES);
+        }
+        write(kafka, "stock", "new", 0..10);
+    }
+
+    /// Starts the producer if the command runs an undo of its topics. Returns the command with real
+    /// times in place of the page's names for them.
+    pub(super) fn before_command(&mut self, command: &str) -> String {
+        let words = BTreeSet::from_iter(command.split_whitespace());
+        let mut live = Vec::from(LIVE);
+        live.retain(|topic| words.contains(topic));
+        if words.contains("undo") && words.contains("--yes") && !live.is_empty() {
+            self.producer = Some(Producer::start(self.kafka.clone(), live));
+        }
+        let advised = words.iter().filter_map(|word| self.advised_ms.get(*word));
+        let times = [
+            ("TIME", advised.min().copied()),
+            ("START", Some(self.wrong_ms.start)),
+            ("STOP", Some(self.wrong_ms.end)),
+        ];
+        let mut real = command.to_owned();
+        for (name, time_ms) in times {
+            if words.contains(name) {
+                real = real.replace(name, &time_text(time_ms.expect(command)));
+            }
+        }
+        real
+    }
+
+    /// Stops the producer, and keeps the output of a dry run.
+    pub(super) fn after_command(&mut self, command: &str, printed: &str) {
+        if let Some(producer) = self.producer.take() {
+            self.written.extend(producer.stop());
         }
         if command.contains("--dry-run") {
             self.plans += printed;
         }
     }
 
-    fn check_log(&mut self, topic: &'static str, written: u32) {
+    fn check_log(&mut self, topic: &'static str) {
+        let written = self.written[topic];
         self.consume(topic, self.kafka.end_offset(topic, 0));
         let expected = [numbered("old", 0..1000), numbered("live", 0..written)].concat();
         let received = &self.received[topic];
@@ -205,35 +325,32 @@ impl Mistakes {
     /// Checks both clusters, and removes the topics and their mirror.
     pub(super) fn finish(mut self, dr: &Tarn) {
         let kafka = &self.kafka.clone();
-        let mut producer = Some(std::mem::take(&mut self.producer));
-        let written = wait::until(LIMIT, "the producer stops", || {
-            Arc::try_unwrap(producer.take().unwrap()).map_err(|shared| {
-                producer = Some(shared);
-                "it is writing".to_owned()
-            })
-        });
-        let written = written.into_inner().unwrap();
-        for topic in LOGS {
-            self.check_log(topic, written);
+        for words in STATEMENTS {
+            assert!(self.plans.contains(words), "no plan says: {words}");
         }
-        assert_eq!(
-            table(kafka, "prices"),
-            [
-                numbered("live", 0..written),
-                numbered("old", 10_000..10_300)
-            ]
-            .concat()
-        );
-        assert!(self.plans.contains("about 201 keys"), "{}", self.plans);
+        for topic in LOGS {
+            self.check_log(topic);
+        }
+        let live = numbered("live", 0..self.written["prices"]);
+        let prices = [live, numbered("old", 10_000..10_300)].concat();
+        assert_eq!(table(kafka, "prices"), prices);
+        let stock = [numbered("new", 0..10), numbered("old", 10..100)].concat();
+        assert_eq!(table(kafka, "stock"), stock);
+        // The abandoned undo of the profiles has returned all records but the large one.
+        for topic in ["signups", "profiles"] {
+            assert_eq!(values(kafka, topic, ""), numbered("old", 0..100), "{topic}");
+        }
         await_config(kafka, "visits", "segment.ms", "3600000");
-        for topic in TOPICS {
+        await_config(kafka, "signups", "retention.ms", "2592000000");
+        await_config(kafka, "profiles", "min.compaction.lag.ms", "0");
+        for topic in REMAINING {
             dr.await_caught_up(kafka, topic, 1, LIMIT);
-            assert_eq!(read(&dr.cluster(), topic), read(kafka, topic));
+            assert_eq!(read(&dr.cluster(), topic), read(kafka, topic), "{topic}");
         }
         for line in ["failover vault --all --yes", "delete vault --yes"] {
             succeeds(&dr.bootstrap(), line);
         }
-        for topic in TOPICS {
+        for topic in REMAINING {
             kafka.call("delete_topic", json!({"topic": topic}));
             dr.cluster().call("delete_topic", json!({"topic": topic}));
         }
