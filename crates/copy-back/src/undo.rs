@@ -290,8 +290,7 @@ impl Undo<'_> {
         let announcements = self.announcements();
         let context = &self.context;
         let topics = &mut self.topics;
-        let is_unread = |topic: &TopicUndo| topic.step == Step::Planned && !topic.is_snapshot();
-        let needs_check = topics.iter().any(is_unread);
+        let needs_check = topics.iter().any(TopicUndo::awaits_restore);
         staging::acquire(context, topics, self.restore.take()).await?;
         if needs_check {
             let lacking = target::compare(context, &self.config, topics).await?;

@@ -68,6 +68,17 @@ impl TopicConfigs {
         policies.split(',').any(|listed| listed.trim() == policy)
     }
 
+    /// These configs, once Tarn's values are set.
+    pub(crate) fn with_settable(&self, differences: &[ConfigDifference]) -> TopicConfigs {
+        let mut changed = self.clone();
+        for difference in differences {
+            if let Some(value) = &difference.settable {
+                changed.insert(&difference.name, value, true);
+            }
+        }
+        changed
+    }
+
     pub(crate) fn keeping(&self) -> Keeping {
         Keeping::of(|name| self.get(name))
     }

@@ -59,16 +59,10 @@ impl TopicLimits {
         kafka: &TopicConfigs,
         differences: &[ConfigDifference],
     ) -> TopicLimits {
-        let mut changed = kafka.clone();
-        for difference in differences {
-            if let Some(value) = &difference.settable {
-                changed.insert(&difference.name, value, true);
-            }
-        }
         TopicLimits {
             on_tarn: Limits::of(tarn),
             on_kafka: Limits::of(kafka),
-            with_copied_configs: Limits::of(&changed),
+            with_copied_configs: Limits::of(&kafka.with_settable(differences)),
         }
     }
 }

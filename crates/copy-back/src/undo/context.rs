@@ -102,6 +102,33 @@ pub(super) struct TopicUndo {
 }
 
 impl TopicUndo {
+    /// An undo that an earlier run has begun, with a checkpoint for each partition.
+    pub(super) fn resumed(name: &Str, task: Task, checkpoints: Vec<Checkpoint>) -> TopicUndo {
+        let step = match checkpoints.iter().all(|checkpoint| checkpoint.is_verified) {
+            true => Step::Verified,
+            false => Step::Staged,
+        };
+        TopicUndo {
+            name: name.clone(),
+            task,
+            step,
+            partitions: checkpoints.into_iter().map(|it| it.state).collect(),
+        }
+    }
+
+    /// Whether its records are only in the archive, which cannot be read before their restore.
+    pub(super) fn awaits_restore(&self) -> bool {
+        self.step == Step::Planned && !self.is_snapshot()
+    }
+
+    /// The partition on Tarn that has the lost records of `key`, unless they await their restore.
+    pub(super) fn source_of(&self, key: &Key) -> Key {
+        match self.step {
+            Step::Planned => key.clone(),
+            Step::Staged | Step::Verified => staging_key(key),
+        }
+    }
+
     pub(super) fn keys(&self) -> Vec<Key> {
         keys_of(&self.name, self.partitions.len() as i32)
     }

@@ -10,7 +10,7 @@ use tarn_admin::overlap::overlap;
 use tarn_mirror_model::words::count;
 use tarn_types::now_ms;
 
-use super::context::{Context, Step, TopicUndo, staging_key};
+use super::context::{Context, Step, TopicUndo};
 use super::target;
 use crate::copy::addition::{self, Addition, Depth};
 use crate::copy::batches::{Batch, TopicRules};
@@ -55,7 +55,7 @@ pub(super) async fn check(
             ));
             continue;
         }
-        let addition = if topic.step == Step::Planned && !topic.is_snapshot() {
+        let addition = if topic.awaits_restore() {
             unchecked.push(format!(
                 "the size and the timestamp of each record for {name}, which is in the archive. \
                  The run checks them before it changes {cluster}"
@@ -97,10 +97,7 @@ async fn measure(
 ) -> Result<Addition> {
     let mut jobs = Vec::new();
     for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
-        let source = match topic.step {
-            Step::Planned => key,
-            _ => staging_key(&key),
-        };
+        let source = topic.source_of(&key);
         jobs.push(async move {
             let weigh = |batches: &mut [Batch], from: i64| {
                 Addition::packed(batches, from, packing, decompresses)

@@ -10,7 +10,7 @@ use tarn_admin::overlap::overlap;
 use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
 use super::checkpoint::CopyState;
-use super::context::{Context, Step, TopicUndo, staging_key};
+use super::context::{Context, Step, TopicUndo};
 use super::{losses, target};
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
 use crate::copy::batch_limit::BatchLimit;
@@ -74,10 +74,7 @@ impl Sizes<'_> {
                 }
             };
             for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
-                let source = match topic.step {
-                    Step::Planned => key.clone(),
-                    _ => staging_key(&key),
-                };
+                let source = topic.source_of(&key);
                 let log = archived.get(&source).copied();
                 let can_reject = is_measurable(topic.step, topic.task.is_table, log);
                 let packing = can_reject.then_some(packing);

@@ -12,7 +12,7 @@ use tarn_client::Bound;
 use tarn_wire::{Str, Uuid};
 
 use super::checkpoint::{Checkpoint, Mistake, Receipt};
-use super::context::{Context, Step, TopicUndo, keys_of, parse, staging_name};
+use super::context::{Context, TopicUndo, keys_of, parse, staging_name};
 
 /// The undo of a topic, as far as Tarn has recorded it.
 pub(super) struct Recorded {
@@ -54,20 +54,10 @@ pub(super) fn recorded(
     if is_complete {
         task.staging_id = staging_id;
     }
-    let is_verified = checkpoints.iter().all(|checkpoint| checkpoint.is_verified);
     Ok(Some(Recorded {
         has_staging: staging_id.is_some() && task.staging_id == staging_id,
         is_abandoned: checkpoints.iter().all(|checkpoint| checkpoint.is_abandoned),
-        undo: TopicUndo {
-            name: name.clone(),
-            task,
-            step: if is_verified {
-                Step::Verified
-            } else {
-                Step::Staged
-            },
-            partitions: checkpoints.into_iter().map(|it| it.state).collect(),
-        },
+        undo: TopicUndo::resumed(name, task, checkpoints),
     }))
 }
 

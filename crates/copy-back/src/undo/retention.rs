@@ -19,7 +19,7 @@ use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
 use super::checkpoint::{CopyState, is_undo};
-use super::context::{Context, Step, TopicUndo, staging_key};
+use super::context::{Context, Step, TopicUndo};
 use super::losses::share;
 use super::report::UndoReport;
 use super::target;
@@ -50,13 +50,10 @@ fn future(current: Option<&TopicConfigs>, lacking: Option<&Topic>) -> Option<Kee
     let Some(current) = current else {
         return lacking.map(|topic| topic.configs.keeping());
     };
-    let mut configs = current.clone();
-    for difference in lacking.iter().flat_map(|topic| &topic.differences) {
-        if let Some(value) = &difference.settable {
-            configs.insert(&difference.name, value, true);
-        }
-    }
-    Some(configs.keeping())
+    Some(match lacking {
+        Some(topic) => current.with_settable(&topic.differences).keeping(),
+        None => current.keeping(),
+    })
 }
 
 /// One partition that gets records.
@@ -198,17 +195,13 @@ impl RetentionCheck<'_> {
     async fn returned(&self, log: &Log<'_>, depth: Depth) -> Result<Addition> {
         let mut total = Addition::default();
         let offsets = log.state.lost_below(i64::MAX);
-        let is_planned = log.topic.step == Step::Planned;
         if let Some(whole) = self.archived(&log.key)
-            && is_planned
+            && log.topic.awaits_restore()
         {
             let all = whole.end_offset - whole.start_offset;
             total.record_bytes = share(whole.bytes, offsets.min(all), all);
         } else {
-            let source = match is_planned {
-                true => log.key.clone(),
-                false => staging_key(&log.key),
-            };
+            let source = log.topic.source_of(&log.key);
             let weigh = |batches: &mut [Batch], _: i64| Ok(Addition::stored(batches));
             let tarn = &self.context.tarn;
             for lost in &log.state.lost {

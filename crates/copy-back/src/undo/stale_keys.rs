@@ -13,7 +13,7 @@ use tarn_admin::overlap::overlap;
 use tarn_records::RecordsError;
 
 use super::checkpoint::without;
-use super::context::{Context, Logs, Step, TopicUndo, staging_key};
+use super::context::{Context, Logs, TopicUndo};
 use crate::copy::batches::Batch;
 use crate::copy::key_slices::KEYS_MAX;
 use crate::copy::records;
@@ -172,14 +172,6 @@ fn newer_scans(index: usize, topic: &TopicUndo, logs: &Logs) -> Vec<Scan> {
     scans
 }
 
-/// The partition on Tarn that has the lost records. The archive cannot be read before its restore.
-fn readable_copy(topic: &TopicUndo, key: Key) -> Option<Key> {
-    match topic.step {
-        Step::Planned => topic.is_snapshot().then_some(key),
-        _ => Some(staging_key(&key)),
-    }
-}
-
 /// Returns a comparison for each topic.
 pub(super) async fn compare(
     context: &Context<'_>,
@@ -194,10 +186,11 @@ pub(super) async fn compare(
         let newer = newer_scans(index, topic, &logs);
         for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
             // Without a newer record, the returned keys do not matter.
-            let Some(copy) = readable_copy(topic, key).filter(|_| !newer.is_empty()) else {
+            if newer.is_empty() || topic.awaits_restore() {
                 comparison.returned.unread += state.lost_below(i64::MAX);
                 continue;
-            };
+            }
+            let copy = topic.source_of(&key);
             for offsets in &state.lost {
                 scans.push(Scan::new(index, Side::Returned, &copy, offsets.clone()));
             }

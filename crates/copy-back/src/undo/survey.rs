@@ -346,20 +346,7 @@ impl<'a> Survey<'a> {
                  with --dry-run and without a time"
             )));
         }
-        let is_verified = checkpoints.iter().all(|checkpoint| checkpoint.is_verified);
-        Ok(Some(TopicUndo {
-            name: name.clone(),
-            task,
-            step: if is_verified {
-                Step::Verified
-            } else {
-                Step::Staged
-            },
-            partitions: checkpoints
-                .into_iter()
-                .map(|checkpoint| checkpoint.state)
-                .collect(),
-        }))
+        Ok(Some(TopicUndo::resumed(name, task, checkpoints)))
     }
 
     fn origin(&self, name: &Str) -> Result<Origin> {
