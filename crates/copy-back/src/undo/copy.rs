@@ -11,6 +11,7 @@ use std::ops::Range;
 
 use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_admin::overlap::overlap;
+use tarn_mirror_model::undo::Keeping;
 use tarn_wire::{Str, Uuid};
 
 use super::checkpoint::{CopyState, Mistake, Task, producer_id};
@@ -182,8 +183,9 @@ pub(super) async fn confirm(
     let logs = context.target_logs(&names).await?;
     let mut checks = Vec::new();
     for topic in topics {
-        let configs = checked.get(&topic.name).cloned().unwrap_or_default();
-        checks.push(confirm_topic(context, topic, &logs, configs));
+        let configs = checked.get(&topic.name);
+        let keeping = configs.map(TopicConfigs::keeping).unwrap_or_default();
+        checks.push(confirm_topic(context, topic, &logs, keeping));
     }
     overlap(checks).await.map(drop)
 }
@@ -192,7 +194,7 @@ async fn confirm_topic(
     context: &Context<'_>,
     topic: &TopicUndo,
     logs: &Logs,
-    configs: TopicConfigs,
+    keeping: Keeping,
 ) -> Result<()> {
     for (key, state) in topic.keys().iter().zip(&topic.partitions) {
         let Some(copy) = &state.copy else {
@@ -205,7 +207,7 @@ async fn confirm_topic(
                 key,
                 state,
                 log: log.clone(),
-                configs: &configs,
+                keeping,
             };
             if !deletion.is_regular(context).await? {
                 return Err(Obstacle::DeletedAgain(key.clone()).error(&context.mirror, &topic.name));
