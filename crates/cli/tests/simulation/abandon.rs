@@ -121,6 +121,20 @@ fn a_returned_record_that_is_deleted_before_its_retention_returns_again() {
     follow_remedy("A delete-records 1", "deleted again");
 }
 
+#[test]
+fn records_that_are_deleted_after_an_abandonment_return_again() {
+    let script = format!(
+        "{}
+        run undo m t --abandon --yes
+        A delete-records -1
+        await deletion
+        run undo m t --yes
+        A expect-distinct t {RECORDS}",
+        killed_undo(-1)
+    );
+    judge_script(&script, |printed| assert!(printed.is_empty()));
+}
+
 /// The deletion stands for a retention check, which deletes exactly the expired records.
 #[test]
 fn records_that_expire_during_an_undo_are_no_loss() {

@@ -16,7 +16,6 @@
 //! Guards A-13.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::slice;
 
 use serde::Serialize;
@@ -26,6 +25,7 @@ use tarn_admin::{Admin, AdminError, Archive, Cancellation, Description, Topics};
 use tarn_mirror_model::words::count;
 use tarn_wire::{Str, Uuid};
 
+use super::checkpoint::Returned;
 use super::claim::{self, Vote};
 use super::compaction::{self, Compaction};
 use super::context::{
@@ -103,8 +103,8 @@ struct Leftover {
     recorded: Option<Recorded>,
     /// The records that the undo has appended.
     appended: i64,
-    /// Their original offsets, for each partition of a topic that is not compacted.
-    returned: Vec<Vec<Range<i64>>>,
+    /// Their offsets, for each partition of a topic that is not compacted.
+    returned: Vec<Returned>,
     /// Only the cleanup of the undo is left, so it gets the receipts of a finished undo.
     is_complete: bool,
     rejoins_mirror: bool,

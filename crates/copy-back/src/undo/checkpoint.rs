@@ -252,6 +252,18 @@ impl Checkpoint {
 struct PartlyReplaced {
     target_id: [u8; 16],
     returned: Vec<Range<i64>>,
+    /// The offsets of the successor that contain those records.
+    copy: Range<i64>,
+}
+
+/// What an abandoned undo has returned to a partition.
+pub(super) struct Returned {
+    /// The original offsets.
+    pub(super) offsets: Vec<Range<i64>>,
+    /// The offsets on the target that contain them.
+    pub(super) copy: Range<i64>,
+    /// All offsets that the target has.
+    pub(super) log: Range<i64>,
 }
 
 /// What finished and abandoned undos have done to a partition.
@@ -314,13 +326,28 @@ impl Receipt {
             .collect()
     }
 
-    pub(super) fn add_partly_replaced(&mut self, target_id: [u8; 16], offsets: &[Range<i64>]) {
-        let mut returned = self.replaced_in(Some(target_id)).to_vec();
-        merge(&mut returned, offsets);
-        self.partly_replaced = Some(PartlyReplaced {
+    /// Forgets what abandoned undos have returned to the topic with this ID, unless its `log` still
+    /// has all of that. Returns whether it has forgotten anything.
+    pub(super) fn forget_removed(&mut self, target_id: Option<[u8; 16]>, log: &Range<i64>) -> bool {
+        let is_removed = |part: &mut PartlyReplaced| {
+            let is_kept = log.start <= part.copy.start && part.copy.end <= log.end;
+            Some(part.target_id) == target_id && !is_kept
+        };
+        self.partly_replaced.take_if(is_removed).is_some()
+    }
+
+    pub(super) fn add_partly_replaced(&mut self, target_id: [u8; 16], added: &Returned) {
+        self.forget_removed(Some(target_id), &added.log);
+        let earlier = self.partly_replaced.take();
+        let earlier = earlier.filter(|part| part.target_id == target_id);
+        let mut part = earlier.unwrap_or(PartlyReplaced {
             target_id,
-            returned,
+            returned: Vec::new(),
+            copy: added.copy.clone(),
         });
+        merge(&mut part.returned, &added.offsets);
+        part.copy.end = part.copy.end.max(added.copy.end);
+        self.partly_replaced = Some(part);
     }
 
     pub(super) fn without_beginning(self) -> Receipt {
@@ -367,16 +394,45 @@ mod tests {
         assert!(receipt.outstanding(12..25).is_empty());
     }
 
+    fn returned(offsets: [Range<i64>; 2], copy: Range<i64>, log_start: i64) -> Returned {
+        Returned {
+            offsets: offsets.into(),
+            log: log_start..copy.end,
+            copy,
+        }
+    }
+
+    #[test]
+    fn an_abandoned_undo_counts_only_while_the_target_has_all_its_records() {
+        let target_id = Some([1; 16]);
+        let mut receipt = Receipt::default();
+        receipt.add_partly_replaced([1; 16], &returned([0..5, 8..9], 10..16, 0));
+        for (log, is_kept) in [
+            (10..16, true),
+            (0..99, true),
+            (11..99, false),
+            (0..15, false),
+        ] {
+            let mut receipt = receipt.clone();
+            assert!(!receipt.forget_removed(Some([2; 16]), &log));
+            assert_eq!(receipt.forget_removed(target_id, &log), !is_kept, "{log:?}");
+            assert_eq!(receipt.replaced_in(target_id).is_empty(), !is_kept);
+        }
+        receipt.add_partly_replaced([1; 16], &returned([0..1, 2..3], 16..18, 16));
+        assert!(!receipt.forget_removed(target_id, &(16..18)));
+        assert_eq!(receipt.replaced_in(target_id), [0..1, 2..3]);
+    }
+
     #[test]
     fn an_abandoned_undo_of_a_lost_topic_counts_only_for_the_topic_that_got_its_records() {
         let mut receipt = Receipt::default();
-        receipt.add_partly_replaced([1; 16], &[0..5, 8..9]);
-        receipt.add_partly_replaced([1; 16], &[5..6, 9..10]);
+        receipt.add_partly_replaced([1; 16], &returned([0..5, 8..9], 0..6, 0));
+        receipt.add_partly_replaced([1; 16], &returned([5..6, 9..10], 6..8, 0));
         assert_eq!(receipt.replaced_in(Some([1; 16])), [0..6, 8..10]);
         let missing = receipt.missing_in(Some([1; 16]), vec![0..9, 9..20]);
         assert_eq!(missing, [6..8, 10..20]);
         assert!(receipt.replaced_in(None).is_empty());
-        receipt.add_partly_replaced([2; 16], &[0..1, 2..3]);
+        receipt.add_partly_replaced([2; 16], &returned([0..1, 2..3], 0..2, 0));
         assert_eq!(receipt.replaced_in(Some([2; 16])), [0..1, 2..3]);
         assert!(receipt.replaced_in(Some([1; 16])).is_empty());
     }

@@ -11,7 +11,6 @@
 //! Guards A-13.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use serde_json::json;
 use tarn_admin::archive::request;
@@ -23,7 +22,7 @@ use tarn_mirror_model::notice::Cause;
 use tarn_wire::messages::MirrorArchiveRequest;
 use tarn_wire::{Str, Uuid};
 
-use super::checkpoint::{Checkpoint, Mistake, Receipt};
+use super::checkpoint::{Checkpoint, Mistake, Receipt, Returned};
 use super::context::{Context, STAGING_PREFIX, Step, TopicUndo, parse, staging_name};
 use super::obstacle::Obstacle;
 use super::rollback_text;
@@ -160,12 +159,11 @@ pub(super) async fn store_finished(context: &Context<'_>, topic: &TopicUndo) -> 
     context.store(receipts).await
 }
 
-/// `returned` has the original offsets that have returned, for the first partitions. Only the first
-/// `partitions_on_tarn` can have a receipt.
+/// `returned` is for the first partitions. Only the first `partitions_on_tarn` can have a receipt.
 pub(super) async fn store_abandoned(
     context: &Context<'_>,
     topic: &TopicUndo,
-    returned: &[Vec<Range<i64>>],
+    returned: &[Returned],
     partitions_on_tarn: i32,
 ) -> Result<()> {
     let task = &topic.task;
@@ -173,12 +171,12 @@ pub(super) async fn store_abandoned(
     let keys = topic.keys().into_iter();
     for (index, key) in keys.take(partitions_on_tarn as usize).enumerate() {
         let earlier: Option<Receipt> = parse(&context.stored, &key)?;
-        let receipt = match returned.get(index).filter(|offsets| !offsets.is_empty()) {
-            Some(offsets) => {
+        let receipt = match returned.get(index).filter(|part| !part.offsets.is_empty()) {
+            Some(part) => {
                 let mut receipt = Receipt::current(earlier, task.failover_ms);
                 match task.target_id.filter(|_| topic.is_lost()) {
-                    Some(target_id) => receipt.add_partly_replaced(target_id, offsets),
-                    None => receipt.add_returned(offsets),
+                    Some(target_id) => receipt.add_partly_replaced(target_id, part),
+                    None => receipt.add_returned(&part.offsets),
                 }
                 Some(receipt)
             }

@@ -7,7 +7,7 @@ use tarn_admin::AdminError;
 use tarn_admin::brokers::{Key, Result};
 use tarn_admin::overlap::overlap;
 
-use super::checkpoint::{CopyState, is_undo};
+use super::checkpoint::{CopyState, Returned, is_undo};
 use super::context::{Context, TopicUndo};
 use super::copy::{current_rules, is_truncated};
 use super::log_copy::LogCopy;
@@ -17,9 +17,9 @@ use crate::copy::batches::TopicRules;
 /// What an undo has appended to a topic.
 pub(super) struct Tally {
     pub(super) records: i64,
-    /// For each partition, the original offsets that a later undo must leave out. It is empty for a
-    /// table, because a later undo compares the keys.
-    pub(super) returned: Vec<Vec<Range<i64>>>,
+    /// For each partition, what a later undo must leave out. It is empty for a table, because a
+    /// later undo compares the keys.
+    pub(super) returned: Vec<Returned>,
     /// Whether the target still has all records that the checkpoints show.
     pub(super) is_intact: bool,
 }
@@ -114,9 +114,15 @@ impl Partition<'_> {
                 None => self.state.next,
             };
         }
+        let copy = self.state.copy.clone().unwrap_or_default();
+        let returned = Returned {
+            offsets: self.state.lost_within(first..self.state.next),
+            copy: copy.start.max(self.log.start)..copy.end,
+            log: self.log.clone(),
+        };
         Ok(Tally {
             records: self.state.records,
-            returned: vec![self.state.lost_within(first..self.state.next)],
+            returned: vec![returned],
             is_intact,
         })
     }

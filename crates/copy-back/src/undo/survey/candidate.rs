@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use tarn_admin::brokers::{Result, label};
+use tarn_admin::brokers::{Key, Result, label};
 use tarn_admin::overlap::overlap;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::undo::{self, Facts, Selected};
@@ -10,7 +10,7 @@ use tarn_mirror_model::words::subject;
 use tarn_wire::Uuid;
 
 use super::{Found, Survey};
-use crate::undo::checkpoint::{CopyState, Mistake, Task, producer_id};
+use crate::undo::checkpoint::{CopyState, Mistake, Receipt, Task, producer_id};
 use crate::undo::context::{Logs, TopicUndo, keys_of};
 use crate::undo::losses::{Available, Former};
 
@@ -138,7 +138,8 @@ impl Survey<'_> {
                 ));
             }
             if topic.is_lost() {
-                lost = self.receipt(&key)?.missing_in(topic.task.target_id, lost);
+                let receipt = self.valid_receipt(found, &topic.task, &key, target)?;
+                lost = receipt.missing_in(topic.task.target_id, lost);
             }
             if !lost.is_empty() {
                 topic.task.extent.add_partition(log.first_ms, log.bytes);
@@ -161,6 +162,26 @@ impl Survey<'_> {
             found.topics.push(topic);
         }
         Ok(())
+    }
+
+    /// The receipt of a lost topic. The undo deletes Tarn's copy, so it must not rely on records
+    /// that the `target` has lost since an earlier undo was abandoned.
+    fn valid_receipt(
+        &self,
+        found: &mut Found,
+        task: &Task,
+        key: &Key,
+        target: &Range<i64>,
+    ) -> Result<Receipt> {
+        let mut receipt = self.receipt(key)?;
+        if receipt.forget_removed(task.target_id, target) {
+            found.warnings.push(format!(
+                "{} no longer has all records that an abandoned undo has returned, so all of them \
+                 return again. Those that it still has are then there twice",
+                label(key)
+            ));
+        }
+        Ok(receipt)
     }
 
     fn copy_state(&self, task: &Task, lost: Vec<Range<i64>>, target: &Range<i64>) -> CopyState {
