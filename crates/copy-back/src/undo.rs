@@ -298,7 +298,7 @@ impl Undo<'_> {
         }
         marks::begin(context, topics).await?;
         target::prepare(context, &self.config, topics).await?;
-        retention::check_again(context, topics).await?;
+        retention::check_again(context, topics, &self.report.plan).await?;
         let rules = target::rules(context, topics).await?;
         self.report.groups = self
             .readers

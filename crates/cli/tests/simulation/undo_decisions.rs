@@ -52,6 +52,29 @@ fn returned_records_displace_newer_ones_only_with_consent_and_their_number() {
 }
 
 #[test]
+fn newer_records_behind_an_open_transaction_are_not_displaced() {
+    let script = format!(
+        "{CREATE}
+        A limit-size t 200
+        A write t 0
+        A write t 1
+        A write t 2
+        run add m t
+        settle
+        A delete t
+        A create t
+        A limit-size t 200
+        settle
+        A leave-open t
+        A write t 3
+        print-json undo m t --dry-run"
+    );
+    judge_script(&script, |printed| {
+        assert_rejected(&printed[0], "would displace up to");
+    });
+}
+
+#[test]
 fn a_table_that_has_lost_its_policy_is_reported_and_keeps_its_newer_values() {
     let script = format!(
         "{CREATE} {ARCHIVE}

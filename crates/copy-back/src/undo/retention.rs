@@ -9,8 +9,10 @@ use std::slice;
 use std::time::Duration;
 
 use tarn_admin::brokers::{Key, Result, label};
+use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_admin::overlap::overlap;
 use tarn_admin::{AdminError, RestorePlan, span, utc};
+use tarn_client::Bound;
 use tarn_mirror_model::undo::{
     self, Cause, Decision, Displacement, Facts, Keeping, Loss, Partition, Removal, Selected,
 };
@@ -62,6 +64,8 @@ struct Log<'a> {
     key: Key,
     state: &'a CopyState,
     on_target: Range<i64>,
+    /// The offsets from here on are behind an open transaction, and cannot be read.
+    stable_end: i64,
     retention_bytes: Option<i64>,
 }
 
@@ -79,8 +83,12 @@ impl RetentionCheck<'_> {
         let mut decisions = Decisions::new();
         for (topic, keeping) in checked {
             let extent = topic.task.extent;
+            let as_planned = Keeping {
+                compacts: topic.task.is_table,
+                ..keeping
+            };
             let facts = Facts {
-                former: extent.former.unwrap_or(keeping),
+                former: extent.former.unwrap_or(as_planned),
                 is_former_certain: extent.is_former_certain,
                 target: Some(keeping),
                 // The survey has selected the records.
@@ -119,13 +127,20 @@ impl RetentionCheck<'_> {
             }
         }
         let on_target = self.context.target_logs(&limited).await?;
+        let keys = Vec::from_iter(on_target.keys().cloned());
+        let target = &self.context.target;
+        let last_stable = target.offsets(&keys, Bound::LastStable).await?;
+        let last_stable = BTreeMap::from_iter(keys.into_iter().zip(last_stable));
         let depth = Depth::Sample(READ_BYTES / limited_partitions.max(1));
         let mut jobs = Vec::new();
         for &(topic, keeping) in topics {
             for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
+                let offsets = on_target.get(&key).cloned().unwrap_or_default();
+                let stable_end = last_stable.get(&key).copied().unwrap_or(0);
                 let log = Log {
                     topic,
-                    on_target: on_target.get(&key).cloned().unwrap_or_default(),
+                    stable_end: stable_end.max(offsets.start).min(offsets.end),
+                    on_target: offsets,
                     key,
                     state,
                     retention_bytes: keeping.retention_bytes,
@@ -152,8 +167,11 @@ impl RetentionCheck<'_> {
                 held = self.held(&log, Depth::Whole).await?;
                 returned = self.returned(&log, Depth::Whole).await?;
             }
-            partition.held_bytes = held.bytes();
-            if held.records > 0 {
+            // The records that cannot be read count with the average size of the returned ones.
+            let unread = log.on_target.end - log.stable_end;
+            let unread_bytes = share(returned.bytes(), unread, log.state.lost_below(i64::MAX));
+            partition.held_bytes = held.bytes().saturating_add(unread_bytes);
+            if held.records > 0 || unread > 0 {
                 partition.held_records = log.on_target.end - log.on_target.start;
             }
         }
@@ -181,7 +199,7 @@ impl RetentionCheck<'_> {
             }
             Ok(total)
         };
-        let offsets = log.on_target.clone();
+        let offsets = log.on_target.start..log.stable_end;
         addition::measure(&self.context.target, &log.key, offsets, depth, &weigh).await
     }
 
@@ -219,17 +237,38 @@ impl RetentionCheck<'_> {
 
 /// Repeats the check of the plan before the first append. The staging topics show the real sizes,
 /// the lost topics have their configs, and producers may have written more.
-pub(super) async fn check_again(context: &Context<'_>, topics: &[TopicUndo]) -> Result<()> {
-    if context.options.accept_removal {
-        return Ok(());
-    }
+pub(super) async fn check_again(
+    context: &Context<'_>,
+    topics: &[TopicUndo],
+    plan: &ClusterPlan,
+) -> Result<()> {
     let lacking = TargetTopics::new();
     let check = RetentionCheck {
         context,
         restore: None,
         lacking: &lacking,
     };
-    check.run(topics).await.map(drop)
+    match unplanned_displacement(&check.run(topics).await?, plan) {
+        Some(text) => Err(AdminError::Precondition(text)),
+        None => Ok(()),
+    }
+}
+
+/// `--accept-removal` covers a displacement only if the plan has shown it.
+fn unplanned_displacement(decisions: &Decisions, plan: &ClusterPlan) -> Option<String> {
+    for (name, decision) in decisions {
+        let is_planned = plan.deletes.iter().any(|row| row.topic == name.as_str());
+        if let Some(displacement) = decision.displacement
+            && !is_planned
+        {
+            return Some(format!(
+                "The records of {name} would displace {}. The plan did not show that. Change that \
+                 config, or run the command again to accept it",
+                displacement_words(displacement)
+            ));
+        }
+    }
+    None
 }
 
 fn displacement_words(displacement: Displacement) -> String {
@@ -352,4 +391,31 @@ pub(super) async fn await_check(context: &Context<'_>, topics: &[TopicUndo]) -> 
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consent_covers_only_a_displacement_that_the_plan_has_shown() {
+        let displacement = Displacement {
+            records: 5,
+            retention_bytes: 100,
+            needed_bytes: 150,
+        };
+        let decision = Decision {
+            displacement: Some(displacement),
+            ..Decision::default()
+        };
+        let decisions = Decisions::from([
+            (Str::from("fits"), Decision::default()),
+            (Str::from("full"), decision),
+        ]);
+        let mut plan = ClusterPlan::default();
+        let text = unplanned_displacement(&decisions, &plan).unwrap();
+        assert!(text.contains("full would displace up to 5 newer"), "{text}");
+        plan.delete("full", 4, String::new());
+        assert_eq!(unplanned_displacement(&decisions, &plan), None);
+    }
 }
