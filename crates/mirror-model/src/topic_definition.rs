@@ -11,11 +11,16 @@ use tarn_wire::Str;
 use tarn_wire::messages::ConfigRecord;
 
 use crate::config::comparison::EffectiveConfigs;
+use crate::undo::{KEEPING_CONFIGS, Keeping};
 
 const PARTITIONS: &str = "partitions";
 const REPLICATION_FACTOR: &str = "replicas";
 const SET_PREFIX: &str = "set:";
 const INHERITED_PREFIX: &str = "default:";
+const FORMER_PREFIX: &str = "former:";
+const LOWERED: &str = "lowered";
+/// By this time, the source's retention check has applied a lower limit.
+const FORMER_MEMORY_MS: i64 = 3_600_000;
 /// A value in the metadata has at most 32,767 bytes.
 const STORED_BYTES_MAX: usize = 32_000;
 /// Prefixes of configs that are the state of a reassignment or of a mirror, and define no topic.
@@ -38,6 +43,11 @@ pub struct TopicDefinition {
     /// The values that the topic inherits from the source's brokers, for the
     /// [compared configs](crate::config::comparison::COMPARED_TOPIC_CONFIGS).
     pub inherited: BTreeMap<Str, Str>,
+    /// The [`KEEPING_CONFIGS`] from before a recent change with which the topic keeps less. If the
+    /// topic is deleted soon after such a change, that change can be a mistake too.
+    pub former: BTreeMap<Str, Str>,
+    /// The time of that change, in epoch ms.
+    pub lowered_ms: i64,
 }
 
 impl TopicDefinition {
@@ -53,6 +63,7 @@ impl TopicDefinition {
             replication_factor: i16::try_from(replication_factor).ok()?,
             set: storable(set),
             inherited: storable(inherited),
+            ..TopicDefinition::default()
         };
         definition.is_complete().then_some(definition)
     }
@@ -67,6 +78,37 @@ impl TopicDefinition {
     pub fn get(&self, name: &str) -> Option<&str> {
         let value = self.set.get(name).or_else(|| self.inherited.get(name));
         value.map(Str::as_str)
+    }
+
+    /// As [`TopicDefinition::get`], before a recent change with which the topic keeps less.
+    pub fn former_value(&self, name: &str) -> Option<&str> {
+        let former = self.former.get(name).map(Str::as_str);
+        former.or_else(|| self.get(name))
+    }
+
+    /// Takes the former configs from the `stored` definition, which this one replaces.
+    pub fn follow(&mut self, stored: &TopicDefinition, now_ms: i64) {
+        let is_recent = now_ms - stored.lowered_ms < FORMER_MEMORY_MS;
+        let mut former = BTreeMap::new();
+        for name in KEEPING_CONFIGS {
+            let value = match is_recent {
+                true => stored.former_value(name),
+                false => stored.get(name),
+            };
+            if let Some(value) = value {
+                former.insert(Str::from(name), Str::from(value));
+            }
+        }
+        let keeping = Keeping::of(|name| self.get(name));
+        let before = Keeping::of(|name| former.get(name).map(Str::as_str));
+        if keeping.keeps_less_than(before) {
+            let is_unchanged = keeping == Keeping::of(|name| stored.get(name));
+            self.former = former;
+            self.lowered_ms = match is_unchanged {
+                true => stored.lowered_ms,
+                false => now_ms,
+            };
+        }
     }
 
     /// All known effective values.
@@ -109,6 +151,10 @@ impl TopicDefinition {
             } else if let Some(name) = key.strip_prefix(INHERITED_PREFIX) {
                 let inherited = &mut definition.inherited;
                 inherited.insert(Str::from(name), Str::from(value));
+            } else if let Some(name) = key.strip_prefix(FORMER_PREFIX) {
+                definition.former.insert(Str::from(name), Str::from(value));
+            } else if key == LOWERED {
+                definition.lowered_ms = value.parse().ok()?;
             }
         }
         definition.is_complete().then_some(definition)
@@ -124,6 +170,12 @@ impl TopicDefinition {
         }
         for (name, value) in &self.inherited {
             lines.push(format!("{INHERITED_PREFIX}{name}={value}"));
+        }
+        for (name, value) in &self.former {
+            lines.push(format!("{FORMER_PREFIX}{name}={value}"));
+        }
+        if !self.former.is_empty() {
+            lines.push(format!("{LOWERED}={}", self.lowered_ms));
         }
         lines.join("\n")
     }
@@ -201,6 +253,29 @@ mod tests {
             ..Default::default()
         });
         assert_eq!(TopicDefinition::of(&applied(&image, &[removal]), "t"), None);
+    }
+
+    #[test]
+    fn a_lowered_retention_is_remembered_for_an_hour_or_until_it_is_corrected() {
+        const RETENTION: &str = "retention.ms";
+        let mut stored = definition(&[(RETENTION, "900")]);
+        for (minutes, value, former) in [
+            (100, "900", "900"),
+            (101, "50", "900"),
+            (130, "40", "900"),
+            (189, "40", "900"),
+            (190, "40", "40"),
+            (191, "-1", "-1"),
+            (192, "30", "-1"),
+            (193, "-1", "-1"),
+        ] {
+            let mut next = definition(&[(RETENTION, value)]);
+            next.follow(&stored, minutes * 60_000);
+            assert_eq!(next.former_value(RETENTION), Some(former), "{minutes}");
+            assert_eq!(next.former.is_empty(), value == former, "{minutes}");
+            stored = TopicDefinition::parse(&next.to_text()).unwrap();
+            assert_eq!(stored, next);
+        }
     }
 
     #[test]

@@ -11,7 +11,8 @@ mod tests;
 
 use std::ops::Range;
 
-pub use self::keeping::{Keeping, reaches};
+use self::keeping::is_lowered;
+pub use self::keeping::{KEEPING_CONFIGS, Keeping, reaches};
 
 /// Under a lowered retention, a record that expires within this time counts as deleted again.
 const RETENTION_MARGIN_MS: i64 = 600_000;
@@ -211,11 +212,6 @@ fn append(offsets: &mut Vec<Range<i64>>, range: Range<i64>) {
         Some(last) if last.end == range.start => last.end = range.end,
         _ => offsets.push(range),
     }
-}
-
-/// Whether there is a `limit`, and the `former` one was higher or none.
-fn is_lowered(limit: Option<i64>, former: Option<i64>) -> bool {
-    limit.unwrap_or(i64::MAX) < former.unwrap_or(i64::MAX)
 }
 
 impl Facts {

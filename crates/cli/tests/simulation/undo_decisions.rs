@@ -103,6 +103,31 @@ fn a_table_that_has_lost_its_policy_is_reported_and_keeps_its_newer_values() {
     });
 }
 
+/// The first record is an hour old, and the new retention is 50 minutes.
+#[test]
+fn a_retention_that_was_lowered_before_the_deletion_of_its_topic_does_not_return() {
+    let script = format!(
+        "{CREATE}
+        A write-dated t old
+        A write t 0
+        run add m t
+        settle
+        A limit-age t 3000000
+        settle
+        A delete t
+        settle
+        print undo m t --dry-run
+        A create t
+        A limit-age t -1
+        settle
+        run undo m t --yes
+        A expect-distinct t 2"
+    );
+    judge_script(&script, |printed| {
+        assert_rejected(&printed[0], "retention.ms is 3000000");
+    });
+}
+
 #[test]
 fn a_topic_that_is_older_than_its_retention_gets_back_what_the_retention_covers() {
     let script = format!(

@@ -7,7 +7,7 @@ use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_admin::overlap::overlap;
 use tarn_client::Bound;
 use tarn_mirror_model::topic_definition::TopicDefinition;
-use tarn_mirror_model::undo::{Cause, Keeping, Loss};
+use tarn_mirror_model::undo::{Cause, KEEPING_CONFIGS, Keeping, Loss};
 use tarn_wire::messages::mirror_archive_response::{ArchiveTopic, RestoredPartition};
 
 use super::checkpoint::{Receipt, without};
@@ -21,7 +21,7 @@ const PLANNING_PREFIX: &str = "tarn-undo.plan.";
 const SAMPLE_BYTES: i32 = 64 << 10;
 /// Kafka's default of `retention.ms`. The defaults of the other configs limit nothing.
 const DEFAULT_RETENTION_MS: &str = "604800000";
-const LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
+const RETENTION: &str = "retention.ms";
 
 pub(super) fn restore_options(time_ms: i64, since_ms: Option<i64>) -> RestoreOptions {
     let configs = STAGING_CONFIGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -56,7 +56,7 @@ pub(super) struct Former {
 impl Former {
     /// Without a restore point.
     pub(super) fn last_known(definition: Option<&TopicDefinition>, copy: &TopicConfigs) -> Former {
-        let defined = definition.map(|definition| Keeping::of(|name| definition.get(name)));
+        let defined = definition.map(|it| Keeping::of(|name| it.former_value(name)));
         Former {
             keeping: defined.unwrap_or(copy.keeping()),
             is_certain: false,
@@ -70,13 +70,8 @@ impl Former {
         copy: &TopicConfigs,
     ) -> Former {
         let mut then = TopicConfigs::default();
-        then.insert(&LIMITS[0].into(), &DEFAULT_RETENTION_MS.into(), false);
-        for name in [
-            "cleanup.policy",
-            "message.timestamp.type",
-            LIMITS[0],
-            LIMITS[1],
-        ] {
+        then.insert(&RETENTION.into(), &DEFAULT_RETENTION_MS.into(), false);
+        for name in KEEPING_CONFIGS {
             if let Some(inherited) = copy.get(name).filter(|_| !copy.is_set(name)) {
                 then.insert(&name.into(), &inherited.into(), false);
             }
@@ -85,10 +80,11 @@ impl Former {
             then.insert(&config.name, &config.value, true);
         }
         let mut is_certain = true;
-        for name in LIMITS {
-            // The mirror topic has a limit of its own, so the point says nothing about the source.
-            if let Some(at_source) = definition.and_then(|definition| definition.get(name))
-                && copy.get(name) != Some(at_source)
+        for name in KEEPING_CONFIGS {
+            // The mirror topic has a value of its own, so the point says nothing about the source.
+            if let Some(definition) = definition
+                && let Some(at_source) = definition.former_value(name)
+                && copy.get(name) != definition.get(name)
                 && copy.get(name) == then.get(name)
             {
                 then.insert(&name.into(), &at_source.into(), true);
@@ -222,7 +218,17 @@ mod tests {
 
     use super::*;
 
-    const RETENTION: &str = "retention.ms";
+    #[test]
+    fn a_policy_that_the_mirror_does_not_copy_has_not_changed() {
+        let policy = "cleanup.policy";
+        let mut copy = TopicConfigs::default();
+        copy.insert(&policy.into(), &"delete".into(), false);
+        let mut definition = TopicDefinition::default();
+        let at_source = "compact,delete";
+        definition.set.insert(policy.into(), at_source.into());
+        let former = Former::of_point(&ArchiveTopic::default(), Some(&definition), &copy);
+        assert_eq!(former.keeping.policy(), at_source);
+    }
 
     #[test]
     fn the_former_retention_is_that_of_the_point_unless_the_mirror_has_its_own() {

@@ -55,7 +55,8 @@ impl Refresher {
             }
             // Most refreshes change nothing; then nothing is put before the controller.
             changes.retain(|c| !sync_configs(&image, mirror, c).is_empty());
-            let defined = definitions::changed(&image, mirror, &plan.layouts, &described);
+            let now_ms = self.broker.now_ms();
+            let defined = definitions::changed(&image, mirror, &plan.layouts, &described, now_ms);
             let defined = definitions::confirmed(source, defined).await;
             if changes.is_empty() && defined.is_empty() {
                 continue;

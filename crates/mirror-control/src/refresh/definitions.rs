@@ -76,13 +76,18 @@ pub(super) fn changed(
     mirror: &str,
     layouts: &BTreeMap<Str, Layout>,
     described: &[SourceTopicConfigs],
+    now_ms: i64,
 ) -> Vec<ChangedDefinition> {
     let of_topic = |topic: &SourceTopicConfigs| {
         let layout = *layouts.get(&topic.name)?;
+        let mut definition = layout.with_configs(topic.entries.as_ref().ok()?)?;
+        if let Some(stored) = TopicDefinition::of(image, &topic.name) {
+            definition.follow(&stored, now_ms);
+        }
         let change = ChangedDefinition {
             topic: topic.name.detach(),
             layout,
-            definition: layout.with_configs(topic.entries.as_ref().ok()?)?,
+            definition,
         };
         change.to_record(image, mirror).is_some().then_some(change)
     };
@@ -171,6 +176,7 @@ mod tests {
             "m",
             &layouts,
             &[SourceTopicConfigs { name, entries }],
+            0,
         )
     }
 

@@ -2,12 +2,24 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The configs that [`Keeping::of`] reads.
+pub const KEEPING_CONFIGS: [&str; 4] = [
+    "cleanup.policy",
+    "message.timestamp.type",
+    "retention.bytes",
+    "retention.ms",
+];
 /// Retention goes by segments and by another clock, so it may delete from this share of it on.
 const TOLERANCE: f64 = 0.9;
 
 /// Whether an age or a size is high enough for a retention with this limit to delete.
 pub fn reaches(value: f64, limit: i64) -> bool {
     value >= limit as f64 * TOLERANCE
+}
+
+/// Whether there is a `limit`, and the `former` one was higher or none.
+pub(super) fn is_lowered(limit: Option<i64>, former: Option<i64>) -> bool {
+    limit.unwrap_or(i64::MAX) < former.unwrap_or(i64::MAX)
 }
 
 /// What a log keeps. The default keeps everything.
@@ -53,6 +65,13 @@ impl Keeping {
             (false, true) => "delete",
             (false, false) => "empty",
         }
+    }
+
+    /// Whether a limit is lower than in `former`, or a table has become a log.
+    pub fn keeps_less_than(self, former: Keeping) -> bool {
+        is_lowered(self.retention_ms, former.retention_ms)
+            || is_lowered(self.retention_bytes, former.retention_bytes)
+            || (former.compacts && !self.compacts)
     }
 
     /// Whether retention can have deleted a record of this age from a log that still has

@@ -151,7 +151,8 @@ impl Survey<'_> {
         if topic.is_snapshot() && last_times.iter().all(Option::is_some) {
             topic.task.extent.newest_ms = last_times.into_iter().flatten().max();
         }
-        if !matches!(topic.task.mistake, Mistake::BadValues { .. }) {
+        let is_rollback = matches!(topic.task.mistake, Mistake::BadValues { .. });
+        if !is_rollback && !self.has_own_policy(&topic, former) {
             topic.task.extent.former = Some(former.keeping);
             // No later undo can return what this one leaves out of a lost topic.
             topic.task.extent.is_former_certain = former.is_certain && is_deletion;
@@ -162,6 +163,15 @@ impl Survey<'_> {
             found.topics.push(topic);
         }
         Ok(())
+    }
+
+    /// Whether the target has a table that Tarn has only ever had as a log. Without a definition,
+    /// that shows no change, because the mirror may not copy `cleanup.policy` or not read it.
+    fn has_own_policy(&self, topic: &TopicUndo, former: Former) -> bool {
+        let copy = self.tarn_configs.get(&topic.name);
+        let is_log = !former.keeping.compacts && copy.is_some_and(|it| !it.has_policy("compact"));
+        let is_defined = self.definitions.contains_key(&topic.name);
+        topic.task.is_table && is_log && !topic.is_lost() && !is_defined
     }
 
     /// The receipt of a lost topic. The undo deletes Tarn's copy, so it must not rely on records
