@@ -183,6 +183,53 @@ fn an_expected_deletion_returns_only_by_name_and_a_young_topic_blocks_no_undo() 
 }
 
 #[test]
+fn a_purged_topic_blocks_no_undo_of_the_others() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A create other
+        A write other 0
+        A write t 0
+        run add m t other
+        settle
+        A delete-records 1
+        A delete other
+        settle
+        print-json purge m t --yes
+        print undo m --all --since 5m --dry-run"
+    );
+    judge_script(&script, |printed| {
+        let undo = report(&printed[1]);
+        assert_eq!(undo["topics"][0]["topic"], "other", "{undo}");
+        assert_eq!(undo["unchanged"], json!(["t"]));
+        assert!(undo["warnings"].to_string().contains("purged"), "{undo}");
+    });
+}
+
+#[test]
+fn the_undo_of_a_later_deletion_leaves_out_an_accepted_one() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A write t 0
+        A write t 1
+        A write t 2
+        run add m t
+        settle
+        A delete-records 1
+        settle
+        run accept m t --yes
+        settle
+        print undo m t --since 5m --dry-run
+        A delete-records 3
+        settle
+        print undo m t --since 5m --dry-run"
+    );
+    judge_script(&script, |printed| {
+        assert_eq!(report(&printed[0])["partitions"][0]["startOffset"], 0);
+        assert_eq!(report(&printed[1])["partitions"][0]["startOffset"], 1);
+    });
+}
+
+#[test]
 fn a_deletion_of_records_without_timestamps_is_reported() {
     let script = format!(
         "{CREATE} {ARCHIVE}

@@ -145,6 +145,7 @@ impl<'a> Survey<'a> {
             }
         }
         self.drop_untouched(&mut archived).await?;
+        self.drop_purged(&mut found, &mut archived).await;
         let shortened = self.look_back(&mut found, &mirrored).await?;
         for (name, time_ms) in shortened {
             mirrored.remove(&name);
@@ -160,7 +161,7 @@ impl<'a> Survey<'a> {
             found.warnings.push(format!(
                 "Deleted records of {topics} do not return, because their deletion is accepted, \
                  expected or explained by the retention. They return if the topic is named with \
-                 --since"
+                 --since and a time before that deletion, once no later one is reported"
             ));
         }
         found.topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -179,6 +180,40 @@ impl<'a> Survey<'a> {
         let touched = BTreeSet::from_iter(logs.into_keys().map(|(name, _)| name));
         archived.retain(|name, _| touched.contains(name));
         Ok(())
+    }
+
+    /// Nor must a topic that has been purged since the earliest of the `times`.
+    async fn drop_purged(&self, found: &mut Found, times: &mut BTreeMap<Str, i64>) {
+        let Some(time_ms) = times.values().copied().min() else {
+            return;
+        };
+        if self.selection.selected != Selected::WithOthers {
+            return;
+        }
+        let Context { admin, mirror, .. } = self.context;
+        // The plan of the restore reports what is wrong with the archive.
+        let Ok(archive) = admin.archive(mirror, None, time_ms).await else {
+            return;
+        };
+        let points = &archive.points_ms;
+        let before = points.iter().rfind(|point_ms| **point_ms <= time_ms);
+        let point_ms = before.or(points.first()).copied().unwrap_or(time_ms);
+        let mut purged = Vec::new();
+        for topic in &archive.topics {
+            let name = topic.topic.as_str();
+            let on_tarn = self.on_tarn.get(name);
+            let is_current = on_tarn.is_some_and(|info| info.id.to_string() == topic.topic_id);
+            if is_current && topic.purged_ms >= Some(point_ms) && times.remove(name).is_some() {
+                purged.push(name.to_owned());
+            }
+        }
+        if !purged.is_empty() {
+            found.warnings.push(format!(
+                "Deleted records of {} do not return from the archive, because it was purged after \
+                 that time. To undo a later deletion, name the topic with a later --since",
+                some_of(&purged)
+            ));
+        }
     }
 
     /// The `--since` that covers the deletion which the mirror reports.
@@ -205,6 +240,7 @@ impl<'a> Survey<'a> {
                 times.extend(since_ms.map(|time_ms| (name.clone(), time_ms)));
             }
         }
+        self.drop_purged(found, &mut times).await;
         let Some(time_ms) = times.values().copied().min() else {
             return Ok(times);
         };
