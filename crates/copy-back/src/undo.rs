@@ -136,8 +136,8 @@ pub async fn plan<'a>(
         true => BTreeSet::new(),
         false => marks::remove_abandoned(&mut stored)?,
     };
-    let scope = options.scope;
-    let selection = selection::select(admin, mirror, topics, scope, &description, &stored).await?;
+    let selection =
+        selection::select(admin, mirror, topics, &options, &description, &stored).await?;
     let names = &selection.names;
     let mut report = UndoReport::default();
     let source = if !selection.standing.targets_source() {

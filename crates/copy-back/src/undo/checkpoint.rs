@@ -106,7 +106,7 @@ pub(super) struct Extent {
     pub(super) newest_ms: Option<i64>,
     /// About the size of the largest partition. Only earlier releases read it.
     pub(super) bytes: i64,
-    /// What the topic had kept. `None` if that is unknown, and in a rollback.
+    /// What the topic had kept. `None` in a rollback, and in a checkpoint of an earlier release.
     pub(super) former: Option<Keeping>,
     /// Otherwise `former` has the last known configs, which may be the mistake.
     pub(super) is_former_certain: bool,

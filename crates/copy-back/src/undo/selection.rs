@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_admin::brokers::{Offsets, Result};
+use tarn_admin::brokers::{Offsets, Result, Retry};
 use tarn_admin::{Admin, AdminError, Description, LogEnd, Topics};
 use tarn_mirror_model::undo::Selected;
 use tarn_wire::Str;
 
 use super::checkpoint::Checkpoint;
-use super::context::{STAGING_PREFIX, UndoScope, parse};
+use super::context::{STAGING_PREFIX, UndoOptions, UndoScope, parse};
 use super::losses::restore_options;
 
 /// The state that all topics of a run are in.
@@ -57,14 +57,20 @@ async fn standing_of_deleted(
     mirror: &str,
     description: &Description,
     deleted: BTreeMap<String, i64>,
+    mut retry: Retry,
 ) -> Result<Standing> {
     let time_ms = deleted.values().copied().min().unwrap_or(0);
     let mut options = restore_options(time_ms, Some(time_ms));
     options.force = true;
     let topics = Topics::Names(deleted.keys().cloned().collect());
-    let plan = admin
-        .plan_logs(mirror, &topics, &options, LogEnd::MirrorDeletion)
-        .await?;
+    // The brokers may still be deleting the logs.
+    let plan = loop {
+        let attempt = admin.plan_logs(mirror, &topics, &options, LogEnd::MirrorDeletion);
+        match attempt.await {
+            Ok(plan) => break plan,
+            Err(error) => retry.after(error).await?,
+        }
+    };
     let accepted = admin.acceptances(mirror).await?;
     // A failover of the whole mirror can be later than the last point.
     let is_mirroring = description.rows.iter().any(|row| !row.is_removed());
@@ -88,7 +94,7 @@ pub(super) async fn select(
     admin: &Admin,
     mirror: &str,
     topics: &Topics,
-    scope: UndoScope,
+    options: &UndoOptions,
     description: &Description,
     stored: &Offsets,
 ) -> Result<Selection> {
@@ -134,8 +140,9 @@ pub(super) async fn select(
                 "Topic {name} was deleted on Tarn, and others were not"
             )));
         }
-        (Some(_), _) if matches!(scope, UndoScope::Since(_)) => {
-            standing_of_deleted(admin, mirror, description, deleted).await?
+        (Some(_), _) if matches!(options.scope, UndoScope::Since(_)) => {
+            let retry = Retry::new(options.retry_limit);
+            standing_of_deleted(admin, mirror, description, deleted, retry).await?
         }
         (Some(_), _) => Standing::DeletedOnTarn(deleted),
         (None, Some(name)) if failed_over.len() < chosen.len() => {
@@ -149,6 +156,6 @@ pub(super) async fn select(
     Ok(Selection {
         names: chosen.iter().map(Str::from).collect(),
         standing,
-        selected: selected(topics, scope),
+        selected: selected(topics, options.scope),
     })
 }

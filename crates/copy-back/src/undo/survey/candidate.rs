@@ -6,7 +6,7 @@ use tarn_admin::brokers::{Key, Result, label};
 use tarn_admin::overlap::overlap;
 use tarn_mirror_model::accepted::AcceptedKind;
 use tarn_mirror_model::notice::Cause;
-use tarn_mirror_model::undo::{self, Facts, Selected};
+use tarn_mirror_model::undo::{self, Facts, Keeping, Selected};
 use tarn_mirror_model::words::subject;
 use tarn_wire::Uuid;
 
@@ -61,8 +61,8 @@ impl Survey<'_> {
         overlap(reads).await.map(drop)
     }
 
-    /// The advice for a later deletion names the topic and a time too, and the restore point of that
-    /// time can precede an accepted deletion. Such a command must not return the accepted records.
+    /// The advice for a later deletion names the topic and a time too, and its restore point can
+    /// precede an accepted deletion. Such a command must not return the accepted records.
     fn selected(&self, topic: &TopicUndo) -> Selected {
         let selected = self.selection.selected;
         let UndoScope::Since(since_ms) = self.context.options.scope else {
@@ -170,9 +170,8 @@ impl Survey<'_> {
         if topic.is_snapshot() && last_times.iter().all(Option::is_some) {
             topic.task.extent.newest_ms = last_times.into_iter().flatten().max();
         }
-        let is_rollback = matches!(topic.task.mistake, Mistake::BadValues { .. });
-        if !is_rollback && !self.has_own_policy(&topic, former) {
-            topic.task.extent.former = Some(former.keeping);
+        if !matches!(topic.task.mistake, Mistake::BadValues { .. }) {
+            topic.task.extent.former = Some(self.former_keeping(&topic, former));
             // No later undo can return what this one leaves out of a lost topic.
             topic.task.extent.is_former_certain = former.is_certain && is_deletion;
             // Whatever its policy is now, the old values of a table must not replace newer ones.
@@ -184,13 +183,15 @@ impl Survey<'_> {
         Ok(())
     }
 
-    /// Whether the target has a table that Tarn has only ever had as a log. Without a definition,
-    /// that shows no change, because the mirror may not copy `cleanup.policy` or not read it.
-    fn has_own_policy(&self, topic: &TopicUndo, former: Former) -> bool {
+    /// Without a definition, a table that Tarn has only as a log shows no change of policy. The
+    /// mirror may not copy `cleanup.policy`, or be unable to read it.
+    fn former_keeping(&self, topic: &TopicUndo, former: Former) -> Keeping {
         let copy = self.tarn_configs.get(&topic.name);
-        let is_log = !former.keeping.compacts && copy.is_some_and(|it| !it.has_policy("compact"));
-        let is_defined = self.definitions.contains_key(&topic.name);
-        topic.task.is_table && is_log && !topic.is_lost() && !is_defined
+        let is_log_on_tarn = copy.is_some_and(|configs| !configs.has_policy("compact"));
+        let is_unknown = is_log_on_tarn && !self.definitions.contains_key(&topic.name);
+        let mut keeping = former.keeping;
+        keeping.compacts |= is_unknown && topic.task.is_table && !topic.is_lost();
+        keeping
     }
 
     /// The receipt of a lost topic. The undo deletes Tarn's copy, so it must not rely on records
