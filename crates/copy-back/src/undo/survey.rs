@@ -100,13 +100,21 @@ impl<'a> Survey<'a> {
         config: &MirrorConfig,
     ) -> Result<Survey<'a>> {
         let on_tarn = context.tarn.topics().await?;
-        let definitions = match selection.standing {
+        let accepted = context.admin.acceptances(&context.mirror).await?;
+        let mut definitions = match selection.standing {
             Standing::Mirrored => definitions::read(&context.tarn, &selection.names).await?,
             _ => Definitions::new(),
         };
+        for (name, definition) in &mut definitions {
+            let acceptance = on_tarn.get(name).and_then(|info| accepted.get(info.id));
+            // The operator has accepted what a lowered retention has deleted, so it was intended.
+            if acceptance.is_some_and(|it| it.time_ms >= definition.lowered_ms) {
+                definition.former.clear();
+            }
+        }
         Ok(Survey {
             definitions,
-            accepted: context.admin.acceptances(&context.mirror).await?,
+            accepted,
             expected: Patterns::new(&config.expected_deletions()).map_err(AdminError::failed)?,
             has_archive: config.archive_retention_ms() > 0,
             formers: BTreeMap::new(),
