@@ -80,6 +80,17 @@ async fn commit_token(controller: &Controller) -> Result<ObjectId, TieringError>
     controller.submit("claim the archive", decide).await
 }
 
+/// Resolves when this node has every token that its cluster has committed. It commits the identity
+/// again, because a deposed leader would answer a decision without records from its old image.
+async fn catch_up(controller: &Controller) -> Result<(), TieringError> {
+    let decide = |image: &Image, _: &mut Ctx| {
+        let identity = image.archive_identity().ok_or(TieringError::Superseded)?;
+        let record = Record::from(ArchiveChange::Identity(identity));
+        Ok::<_, TieringError>((vec![record], ()))
+    };
+    controller.submit("confirm the archive", decide).await
+}
+
 /// The last token of this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Token {
@@ -136,13 +147,10 @@ impl Ownership {
         controller: &Controller,
     ) -> Result<Vec<ObjectId>, TieringError> {
         let tokens = folder.tokens().await?;
-        let mut is_foreign = has_foreign(&controller.image(), &tokens);
-        if is_foreign {
-            // This broker may not have fetched another broker's token yet.
-            let nothing = |_: &Image, _: &mut Ctx| Ok::<_, TieringError>((Vec::new(), ()));
-            controller.submit("catch up", nothing).await?;
-            is_foreign = has_foreign(&controller.image(), &tokens);
+        if !self.has_second_writer() && has_foreign(&controller.image(), &tokens) {
+            catch_up(controller).await?;
         }
+        let is_foreign = has_foreign(&controller.image(), &tokens);
         let was_known = self.has_second_writer.swap(is_foreign, Ordering::Relaxed);
         if !is_foreign {
             return Ok(tokens);
