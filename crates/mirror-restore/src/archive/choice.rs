@@ -1,6 +1,5 @@
 //! Chooses the restore point for a time.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tarn_archive::point::{Point, Standing};
@@ -108,12 +107,14 @@ impl Archive {
         skipped_ms: Option<i64>,
     ) -> Result<Vec<Str>, MirrorError> {
         let chosen = &choice.loaded;
-        let mut names = BTreeSet::from_iter(chosen.point.omitted_topics.clone());
-        if let Some(time_ms) = skipped_ms {
-            let foreign = chosen.foreign.clone();
-            let skipped = self.load_point(&chosen.mirror, time_ms, foreign).await?;
-            names.extend(skipped.point.omitted_topics.clone());
-        }
+        let selected_from = match skipped_ms {
+            Some(time_ms) => {
+                let foreign = chosen.foreign.clone();
+                self.load_point(&chosen.mirror, time_ms, foreign).await?
+            }
+            None => chosen.clone(),
+        };
+        let mut names = selected_from.point.omitted_topics.clone();
         names.retain(|name| rights.may(Describe, Resource::topic(name)));
         Ok(names.into_iter().map(Str::from).collect())
     }
