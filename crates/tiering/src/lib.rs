@@ -13,7 +13,9 @@ mod claim;
 mod collector;
 mod draft;
 mod error;
+mod expiry;
 mod garbage;
+mod grace;
 mod health;
 mod observe;
 mod ownership;
@@ -33,14 +35,22 @@ use tokio::runtime::Handle;
 pub use self::audit::is_loss;
 pub use self::claim::Claim;
 pub use self::error::TieringError;
+pub use self::expiry::ExpiryLimit;
+pub use self::grace::Grace;
 pub use self::health::{Failure, Health, Operation};
 pub use self::observe::has_expired_objects;
 pub use self::remote::{Remote, borrowed_manifests, commit, manifest_id};
 pub use self::schedule::{Holder, Periods, is_released};
 use self::service::Service;
 
-/// Starts the background work, which ends with [`Remote::tasks`].
-pub fn start(remote: &Arc<Remote>, controller: &Controller, replicas: &Arc<ReplicaManager>) {
+/// Starts the background work, which ends with [`Remote::tasks`]. A node that `has_mirroring` moves
+/// the [`ExpiryLimit`] itself.
+pub fn start(
+    remote: &Arc<Remote>,
+    controller: &Controller,
+    replicas: &Arc<ReplicaManager>,
+    has_mirroring: bool,
+) {
     let service = Arc::new(Service::new(remote, controller, replicas));
     let runtime = Handle::current();
     let shared = service.clone();
@@ -49,6 +59,11 @@ pub fn start(remote: &Arc<Remote>, controller: &Controller, replicas: &Arc<Repli
     let shared = service.clone();
     let recall = move |task| recall::run(shared.clone(), task);
     remote.tasks.start("archive-recall", None, &runtime, recall);
+    if !has_mirroring {
+        let shared = service.clone();
+        let expire = move |task| expiry::run(shared.clone(), task);
+        remote.tasks.start("archive-expiry", None, &runtime, expire);
+    }
     let collect = move |task| collector::run(service.clone(), task);
     remote
         .tasks

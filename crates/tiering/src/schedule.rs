@@ -5,6 +5,7 @@
 mod tests;
 
 use std::ops::Range;
+use std::time::Duration;
 
 use tarn_archive::{OBJECT_BYTES, Object};
 use tarn_log::{Removal, RemovalKind};
@@ -30,17 +31,18 @@ pub struct Periods {
     /// For how long a listing or a read of the marker counts as evidence.
     pub trust_ms: i64,
     /// For how long a change that would discard archived data at once can still be corrected.
-    pub grace_ms: i64,
+    pub grace: Duration,
 }
 
 impl Periods {
     pub(crate) fn new(upload_ms: i64) -> Periods {
+        let grace_ms = (36 * upload_ms).clamp(10_000, 6 * HOUR_MS);
         Periods {
             upload_ms,
             deletion_delay_ms: (6 * upload_ms).min(HOUR_MS),
             audit_ms: (36 * upload_ms).min(6 * HOUR_MS),
             trust_ms: (6 * upload_ms).clamp(2_000, MINUTE_MS),
-            grace_ms: (36 * upload_ms).clamp(10_000, 6 * HOUR_MS),
+            grace: Duration::from_millis(grace_ms.unsigned_abs()),
         }
     }
 }

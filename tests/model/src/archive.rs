@@ -85,6 +85,7 @@ fn apply(world: &mut World<'_>, step: &Step) -> Result {
         Step::RecoverQuorum => world.recover_quorum()?,
         Step::SaveMetadata => world.save_metadata()?,
         Step::RollBackMetadata => world.roll_back_metadata()?,
+        Step::DisableMirroring => world.disable_mirroring()?,
         Step::BackUpNode => world.back_up_node()?,
         Step::StartBackup => world.start_backup()?,
         Step::StartOriginal => world.start_original()?,

@@ -233,6 +233,14 @@ impl<'a> Cluster<'a> {
         self.layout.topology.brokers -= 1;
     }
 
+    /// Edits the configuration file of node 1.
+    pub(crate) fn replace_config(&mut self, old: &str, new: &str) -> anyhow::Result<()> {
+        let config = self.nodes.get_mut()[0].config_file();
+        let properties = fs::read_to_string(&config)?;
+        fs::write(config, properties.replace(old, new))?;
+        Ok(())
+    }
+
     /// Makes node 1 the only one of three. All must be down.
     pub(crate) fn recover_first_node(&mut self) -> anyhow::Result<()> {
         let config = self.nodes.get_mut()[0].config_file();
@@ -244,11 +252,7 @@ impl<'a> Cluster<'a> {
             .host
             .tarn(&Vec::from_iter(line.split(' ')))?
             .success()?;
-        let properties = fs::read_to_string(&config)?;
-        fs::write(
-            config,
-            properties.replace("replication.factor=3", "replication.factor=1"),
-        )?;
+        self.replace_config("replication.factor=3", "replication.factor=1")?;
         self.layout.topology.brokers = 1;
         self.layout.topology.controllers = 1;
         Ok(())

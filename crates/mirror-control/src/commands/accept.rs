@@ -86,6 +86,7 @@ fn removal(mirror: &str, acceptance: &Acceptance) -> Vec<Record> {
 /// Forgets the topics that are gone, once the archive can no longer list them.
 fn expired(image: &Image, mirror: &str, now_ms: i64) -> Vec<Record> {
     let retention = image.archive_retention(mirror, now_ms);
+    let now_ms = image.expiry_ms(now_ms);
     let horizon_ms = retention.map_or(now_ms, |windows| windows.horizon_ms(0, TimeMs(now_ms)));
     let listed_ms = now_ms.saturating_sub(horizon_ms).saturating_mul(2);
     let oldest_ms = now_ms.saturating_sub(listed_ms.max(MEMORY_MS_MIN));

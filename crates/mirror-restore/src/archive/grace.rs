@@ -1,43 +1,17 @@
-//! Delays every change that would discard archived data at once: a stricter bound on the disk
-//! space, and a clock that jumps ahead. Pure.
+//! Delays a stricter bound on the archives' disk space for the grace period. Pure.
 //!
-//! Guards A-17: until a change has lasted for the grace period, the former value applies. Periods
-//! are measured by the monotonic clock.
+//! Guards A-17.
 
 use std::time::{Duration, Instant};
 
+use tarn_tiering::Grace;
 use tarn_types::defaults::ARCHIVE_FREE_PERCENT;
 
 pub(super) const MAX_BYTES: &str = "archive.local.max.bytes";
 pub(super) const MIN_FREE_PERCENT: &str = "archive.local.min.free.percent";
-
-/// A number that keeps more of the archive if it is higher.
-#[derive(Debug)]
-struct Grace {
-    current: i64,
-    /// The higher values, each with the time at which it was replaced.
-    former: Vec<(Instant, i64)>,
-}
-
-impl Grace {
-    fn new(current: i64) -> Grace {
-        Grace {
-            current,
-            former: Vec::new(),
-        }
-    }
-
-    /// Takes the value that is wanted `now`, and returns the highest one of the last `period`.
-    fn follow(&mut self, wanted: i64, now: Instant, period: Duration) -> i64 {
-        self.former.push((now, self.current));
-        self.current = wanted;
-        self.former.retain(|(replaced_at, value)| {
-            *value > wanted && now.duration_since(*replaced_at) < period
-        });
-        let values = self.former.iter().map(|(_, value)| *value);
-        values.fold(wanted, i64::max)
-    }
-}
+/// A broker that was at its bounds can exceed them by this much when it starts again.
+const STARTUP_BYTES_FACTOR: i64 = 2;
+const STARTUP_PERCENT_MARGIN: f64 = 5.0;
 
 /// The bounds of the archives on a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,13 +54,16 @@ pub(super) struct DelayedBounds {
 }
 
 impl DelayedBounds {
-    /// A running broker stays within its bounds. So if they are exceeded when it starts, they have
-    /// probably changed, and the former ones are unknown.
+    /// A running broker stays close to its bounds. So a bound that is far exceeded when the broker
+    /// starts has probably changed, and its former value is unknown.
     pub(super) fn new(configured: Bounds, usage: Usage) -> DelayedBounds {
-        let former = match configured.exceeded_by(usage) {
-            Some(_) => Bounds::NONE,
-            None => configured,
-        };
+        let mut former = configured;
+        if usage.bytes / STARTUP_BYTES_FACTOR > configured.bytes_max {
+            former.bytes_max = Bounds::NONE.bytes_max;
+        }
+        if usage.free_percent + STARTUP_PERCENT_MARGIN < configured.free_percent_min as f64 {
+            former.free_percent_min = Bounds::NONE.free_percent_min;
+        }
         DelayedBounds {
             bytes_max: Grace::new(former.bytes_max),
             used_percent_max: Grace::new(100 - former.free_percent_min),
@@ -119,30 +96,6 @@ impl DelayedBounds {
         }
         self.pending = delayed.exceeded_by(usage);
         applied
-    }
-}
-
-/// The time of day without its recent jumps ahead.
-#[derive(Debug)]
-pub(super) struct DelayedClock {
-    started_at: Instant,
-    /// The monotonic time minus the time of day.
-    offset_ms: Grace,
-}
-
-impl DelayedClock {
-    /// `known_ms` is the last time of day that was trusted.
-    pub(super) fn new(known_ms: i64, now: Instant) -> DelayedClock {
-        DelayedClock {
-            started_at: now,
-            offset_ms: Grace::new(-known_ms),
-        }
-    }
-
-    /// The time that applies `now`, when the time of day is `now_ms`.
-    pub(super) fn follow(&mut self, now_ms: i64, now: Instant, period: Duration) -> i64 {
-        let elapsed_ms = now.duration_since(self.started_at).as_millis() as i64;
-        elapsed_ms - self.offset_ms.follow(elapsed_ms - now_ms, now, period)
     }
 }
 
@@ -189,11 +142,13 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_that_is_exceeded_at_startup_counts_as_changed() {
+    fn only_a_bound_that_is_far_exceeded_at_startup_counts_as_changed() {
         for (configured, applied) in [
             ((2_000, 40), (2_000, 40)),
-            ((500, 0), (i64::MAX, 0)),
-            ((i64::MAX, 90), (i64::MAX, 10)),
+            // The broker was at its bounds when it stopped.
+            ((900, 51), (900, 51)),
+            ((400, 40), (i64::MAX, 40)),
+            ((2_000, 90), (2_000, 10)),
         ] {
             let start = Instant::now();
             let configured = bounds(configured);
@@ -202,26 +157,6 @@ mod tests {
             assert_eq!(found, bounds(applied));
             let found = delayed.follow(configured, USAGE, start + PERIOD, PERIOD);
             assert_eq!(found, configured);
-        }
-    }
-
-    #[test]
-    fn a_clock_that_jumps_ahead_is_followed_only_after_the_grace_period() {
-        // The second, the time of day, and the time that applies.
-        let table = [
-            (0, 70_000, 10_000),
-            (99, 169_000, 109_000),
-            (100, 170_000, 170_000),
-            (101, 9_171_000, 171_000),
-            (105, 175_000, 175_000),
-            (300, 370_000, 370_000),
-            (301, 1_000, 1_000),
-        ];
-        let start = Instant::now();
-        let mut clock = DelayedClock::new(10_000, start);
-        for (second, now_ms, expected) in table {
-            let now = start + Duration::from_secs(second);
-            assert_eq!(clock.follow(now_ms, now, PERIOD), expected, "{second}");
         }
     }
 }

@@ -1,21 +1,18 @@
-//! Applies the [grace period](super::grace) to this broker's bounds and to the cluster's expiry,
-//! and describes what waits for its end.
+//! Applies the [grace period](super::grace) to this broker's bounds, and describes what waits for
+//! its end.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tarn_log::LogDirState;
-use tarn_metadata::archive::ArchiveChange;
-use tarn_metadata::{Image, WAY_BACK_FORMAT};
+use tarn_metadata::Image;
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::words;
 use tarn_tiering::Periods;
 use tarn_types::defaults;
 
 use super::Archive;
-use super::grace::{Bounds, DelayedBounds, DelayedClock, MAX_BYTES, MIN_FREE_PERCENT, Usage};
+use super::grace::{Bounds, DelayedBounds, MAX_BYTES, MIN_FREE_PERCENT, Usage};
 
-/// The limit of expiry moves in steps of this size, and is one or two steps ahead of the clock.
-const EXPIRY_STEP_MS: i64 = 60_000;
 /// A delayed expiry is reported if the delay exceeds this, and keeps over a tenth of the points.
 const REPORTED_DELAY_MS_MIN: i64 = 600_000;
 const REPORTED_SHARE_DIVISOR: usize = 10;
@@ -28,11 +25,6 @@ fn has_removals(dir: &LogDirState) -> bool {
 }
 
 impl Archive {
-    fn grace_period(&self) -> Duration {
-        let grace_ms = Periods::of(&self.broker.replicas).grace_ms;
-        Duration::from_millis(grace_ms.unsigned_abs())
-    }
-
     pub(super) fn configured_bounds(&self, image: &Image) -> Bounds {
         let replicas = &self.broker.replicas;
         let bytes_max = replicas.broker_number(image, MAX_BYTES, -1);
@@ -58,38 +50,10 @@ impl Archive {
             bytes: self.total_bytes().cast_signed(),
             free_percent: free.fold(100.0, f64::min),
         };
-        let period = self.grace_period();
+        let period = Periods::of(&self.broker.replicas).grace;
         let mut bounds = self.bounds.lock();
         let bounds = bounds.get_or_insert_with(|| DelayedBounds::new(configured, usage));
         bounds.follow(configured, usage, Instant::now(), period)
-    }
-
-    /// Moves the limit of expiry, if this is the active broker with the lowest ID. The limit is in
-    /// the metadata, so it holds on every broker and across restarts.
-    pub(super) async fn move_expiry_limit(&self, clock: &mut Option<DelayedClock>) {
-        let image = self.broker.image();
-        let is_responsible = image.allows_format(WAY_BACK_FORMAT)
-            && !image.stored_retentions().is_empty()
-            && image.active_brokers().next() == Some(self.broker.id());
-        if !is_responsible {
-            *clock = None;
-            return;
-        }
-        let now_ms = self.broker.now_ms();
-        let now = Instant::now();
-        let clock = clock.get_or_insert_with(|| DelayedClock::new(image.expiry_ms(now_ms), now));
-        let limit_ms = clock.follow(now_ms, now, self.grace_period()) + 2 * EXPIRY_STEP_MS;
-        let stored_ms = image.expiry_limit_ms();
-        if stored_ms.is_some_and(|stored_ms| (limit_ms - stored_ms).abs() < EXPIRY_STEP_MS) {
-            return;
-        }
-        let decide = move |image: &Image| {
-            let has_window = !image.stored_retentions().is_empty();
-            Vec::from_iter(has_window.then_some(ArchiveChange::ExpiryLimit(limit_ms)))
-        };
-        if let Err(error) = tarn_tiering::commit(&self.broker.controller, decide).await {
-            tracing::debug!(%error, "cannot move the limit of the archive's expiry; retrying");
-        }
     }
 
     /// How many points of a mirror only the limit of expiry keeps; `None` if they are few.
@@ -110,8 +74,8 @@ impl Archive {
     /// What this broker will discard of a mirror's archive when the grace period ends.
     pub(super) fn pending_discards(&self, image: &Image, mirror: &str) -> Vec<Notice> {
         let subject = Subject::Broker(self.broker.id());
-        let period = self.grace_period().as_secs().div_ceil(60);
-        let period = words::count(period, "minute");
+        let grace = Periods::of(&self.broker.replicas).grace;
+        let period = words::count(grace.as_secs().div_ceil(60), "minute");
         let mut notices = Vec::new();
         let pending = self
             .bounds

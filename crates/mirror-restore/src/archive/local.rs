@@ -11,7 +11,7 @@ use tarn_metadata::Image;
 use tarn_metadata::archive::{ArchiveChange, DURABLE_ARCHIVE_FORMAT, Retention};
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::task::{Task, blocking};
-use tarn_tiering::{Holder, is_released};
+use tarn_tiering::{ExpiryLimit, Holder, is_released};
 use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 
@@ -26,11 +26,14 @@ const DISCARD_EVENT_EVERY_MS: i64 = 3_600_000;
 pub(super) async fn run(archive: Arc<Archive>, task: Task) {
     let mut enabled = archive.enabled.subscribe();
     let mut watch = Watch::default();
-    let mut clock = None;
+    let mut limit = ExpiryLimit::default();
     loop {
         let mut check = pin!(async {
             archive.record_windows().await;
-            archive.move_expiry_limit(&mut clock).await;
+            let broker = &archive.broker;
+            limit
+                .advance(&broker.controller, &broker.replicas, broker.now_ms())
+                .await;
             watch.check(&archive).await;
         });
         // The check comes first, because it reads what may be discarded next. But the disk must

@@ -242,7 +242,7 @@ impl Assembly {
             remote.clone(),
         );
         if let Some(remote) = &remote {
-            tarn_tiering::start(remote, controller, &replicas);
+            tarn_tiering::start(remote, controller, &replicas, mirror.is_some());
         }
         Ok(self.assemble(
             replicas,

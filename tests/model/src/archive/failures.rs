@@ -65,6 +65,14 @@ impl World<'_> {
         self.await_in_sync()
     }
 
+    pub(super) fn disable_mirroring(&mut self) -> Result {
+        self.destination.inject(1, Fault::Down(Outage::Stop))?;
+        self.destination
+            .replace_config("mirror.enable=true", "mirror.enable=false")
+            .map_err(text)?;
+        self.crash_all()
+    }
+
     /// Node 1 must be down.
     fn lose_other_nodes(&mut self) -> Result {
         for node in [2, 3] {

@@ -222,6 +222,8 @@ pub enum Step {
     /// Node 1 gets that copy back and keeps its other logs. Any other nodes are lost, and
     /// `recover-quorum` removes them.
     RollBackMetadata,
+    /// Restarts the only node with `mirror.enable=false`.
+    DisableMirroring,
     /// Copies the directory of the only node, which is stopped for that.
     BackUpNode,
     /// Stops that node, and starts the copy in its place. The bucket must not change.

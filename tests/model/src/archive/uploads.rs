@@ -187,6 +187,8 @@ impl World<'_> {
     pub(super) fn expect_no_garbage(&mut self) -> Result {
         self.repair()?;
         self.end_drill()?;
+        // Expiry follows the skipped time after a grace period, which must be within the timeout.
+        self.set_broker_config("archive.upload.interval.ms=300")?;
         self.eventually(Claim::Garbage, "delete the garbage", || {
             self.host.skip(ALL_WINDOWS);
             self.host.sleep(Duration::from_secs(2));

@@ -50,6 +50,22 @@ fn a_clock_that_jumps_ahead_erases_no_point_even_across_a_restart() {
 }
 
 #[test]
+fn the_objects_of_a_deleted_mirror_expire_on_a_broker_without_mirroring() {
+    let steps = [
+        Write(5),
+        Upload,
+        DeletePercent(100),
+        Upload,
+        FailOver,
+        expect("delete m --yes", 0, ""),
+        WaitMs(2_000),
+        DisableMirroring,
+        ExpectNoGarbage,
+    ];
+    check(Plan::script(BucketArchive, steps), &[]);
+}
+
+#[test]
 fn a_started_backup_changes_nothing_in_the_bucket_of_the_original() {
     let steps = [
         Write(5),
