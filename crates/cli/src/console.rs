@@ -85,7 +85,7 @@ impl Console {
         self
     }
 
-    /// The command line without `--dry-run`, for a shell. No option of `tarn mirror failback` takes
+    /// The command line without `--dry-run`, for a shell. No option of a failback or an undo takes
     /// a secret, only the name of a file.
     pub(crate) fn command_without_dry_run(&self) -> Option<String> {
         let mut line = vec!["tarn".to_owned()];

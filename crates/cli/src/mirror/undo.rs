@@ -65,7 +65,10 @@ pub(super) struct Undo {
 impl Session<'_> {
     async fn abandon(&self, mut undos: Abandonment<'_>, confirm: &Confirm) -> Result<(), CliError> {
         let console = self.console;
-        let plan = undos.report();
+        let mut plan = undos.report();
+        if confirm.dry_run {
+            plan.plan.command = console.command_without_dry_run();
+        }
         let text = render::undo::abandonment(&plan, console.layout);
         let asks = confirm.dry_run || !plan.topics.is_empty();
         if asks && !console.ask("Give up the undo?", confirm, &plan, &text)? {
@@ -113,7 +116,10 @@ impl Session<'_> {
                 .await;
         }
         let mut undo = undo::plan(&self.admin, mirror, &topics, options).await?;
-        let plan = undo.report();
+        let mut plan = undo.report();
+        if arguments.confirm.dry_run {
+            plan.plan.command = console.command_without_dry_run();
+        }
         for warning in &plan.warnings {
             self.admin.events().warn(warning);
         }

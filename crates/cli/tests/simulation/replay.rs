@@ -80,7 +80,12 @@ fn an_undo_states_its_replay_first_and_moves_the_groups_that_it_can() {
             }
             assert!(!text.contains("exact number of stale keys"), "{text}");
         }
+        let start = "To start: tarn mirror undo m t -b ";
+        assert!(preview.text.contains(start), "{}", preview.text);
+        let command = report_of(preview)["plan"]["command"].to_string();
+        assert!(command.contains("tarn mirror undo m t --json"), "{command}");
         let result = report_of(run);
+        assert_eq!(result["plan"]["command"], Value::Null);
         let effects = result["groups"].as_array().unwrap().iter();
         let repeats = Vec::from_iter(effects.map(|effect| effect["readAgainMax"].clone()));
         assert_eq!(repeats, [3, 0, 4, 4]);
