@@ -21,6 +21,7 @@ A consumer commit current t 4
 A consumer commit g t 4
 run add m t
 settle
+B consumer expect behind t 3
 B consumer expect current t 4
 B consumer expect g t 4
 run pause m t
@@ -61,7 +62,7 @@ fn an_undo_states_its_replay_first_and_moves_the_groups_that_it_can() {
             bounds("behind", 3, 0),
             bounds("current", 4, 0),
             bounds("g", 4, 0),
-            bounds("unsynced", 4, 1),
+            bounds("unsynced", 4, 4),
         ];
         for output in [preview, run] {
             let plan = &report_of(output)["plan"];
@@ -72,7 +73,7 @@ fn an_undo_states_its_replay_first_and_moves_the_groups_that_it_can() {
         for text in [preview.text.as_str(), before_the_change] {
             for words in [
                 "Group g in t: can repeat up to 4 records.",
-                "Group unsynced in t: can repeat up to 4 records, and skip up to 1 record.",
+                "Group unsynced in t: can repeat up to 4 records, and skip up to 4 records.",
                 "Stale keys in t: an older record follows a newer one for up to 2 keys.",
                 "To avoid a replay: stop the producers",
             ] {
@@ -89,6 +90,101 @@ fn an_undo_states_its_replay_first_and_moves_the_groups_that_it_can() {
         let effects = result["groups"].as_array().unwrap().iter();
         let repeats = Vec::from_iter(effects.map(|effect| effect["readAgainMax"].clone()));
         assert_eq!(repeats, [3, 0, 4, 4]);
+    });
+}
+
+const ARCHIVED: &str = "run create m --config-file mirror.properties \
+    --set mirror.source.topic.deletion.after.ms=0 --set mirror.archive.retention.ms=600000 \
+    --set mirror.archive.point.interval.ms=1000";
+
+/// The first deletion resets the group `reset` from offset 1 to 3, and it reads one record there.
+/// The group `late` has read two records, and commits that after the last restore point.
+const TWO_DELETIONS: &str = "
+A write t 0
+A write t 1
+A write t 2
+A write t 3
+A write t 4
+A consumer commit reset t 1
+run add m t
+settle
+B consumer expect reset t 1
+settle
+A consumer commit late t 2
+A delete-records 3
+settle
+A consumer commit reset t 4
+A delete-records 5
+settle
+print-json undo m t --yes
+A consumer expect reset t 6
+A consumer expect late t 7
+";
+
+#[test]
+fn a_group_that_a_deletion_has_reset_is_not_moved_past_the_records_that_it_has_missed() {
+    judge_script(&format!("{ARCHIVED}{TWO_DELETIONS}"), |printed| {
+        let groups = [bounds("late", 2, 0), bounds("reset", 5, 0)];
+        assert_eq!(report_of(&printed[0])["plan"]["groups"], json!(groups));
+    });
+}
+
+/// The group `g` has read two records of the first topic `t`, and none of its successor. With the
+/// topic `other`, the undo begins at a restore point that has the first one.
+const SUCCESSOR: &str = "
+A write t 0
+A write t 1
+A consumer commit g t 2
+run add m t
+settle
+B consumer expect g t 2
+A create other
+run add m other
+settle
+A delete t
+A create t
+A write t 2
+settle
+run undo m t --yes
+A consumer expect g t 0
+settle
+A delete-records 3
+A consumer commit g t 3
+settle
+print undo m t other --since 5m --dry-run
+";
+
+#[test]
+fn the_offset_in_an_earlier_topic_of_the_same_name_moves_no_group() {
+    judge_script(&format!("{ARCHIVED}{SUCCESSOR}"), |printed| {
+        let report = report_of(&printed[0]);
+        assert_eq!(report["groups"][0]["skipped"], 0, "{report}");
+        assert_eq!(report["groups"][0]["unread"], 3, "{report}");
+    });
+}
+
+/// The group `young` begins after the restore point from which the undo returns the records.
+const YOUNG_GROUP: &str = "
+A write t 0
+A write t 1
+A write t 2
+run add m t
+settle
+A delete-records 1
+A consumer commit young t 3
+settle
+B consumer expect young t 3
+A delete t
+settle
+print-json undo m t --yes
+A consumer expect young t 0
+";
+
+#[test]
+fn a_group_that_is_younger_than_the_restore_point_gets_a_bound_and_an_offset() {
+    judge_script(&format!("{ARCHIVED}{YOUNG_GROUP}"), |printed| {
+        let plan = &report_of(&printed[0])["plan"];
+        assert_eq!(plan["groups"], json!([bounds("young", 3, 0)]));
     });
 }
 

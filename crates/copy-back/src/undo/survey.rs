@@ -630,27 +630,40 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Adds the offsets that groups had before the mistake.
+    /// Adds the groups that Tarn knows, and what shows which of the lost records they have read.
     pub(super) async fn add_readers(&self, found: &mut Found, readers: &mut Readers) -> Result<()> {
-        let Context {
-            admin,
-            mirror,
-            tarn,
-            ..
-        } = self.context;
-        let is_snapshot = |name: &Str| {
-            found
-                .topics
-                .iter()
-                .any(|topic| topic.name == *name && topic.is_snapshot())
-        };
+        let topics = BTreeMap::from_iter(found.topics.iter().map(|topic| (&topic.name, topic)));
+        let is_snapshot = |name: &Str| topics.get(name).is_some_and(|topic| topic.is_snapshot());
+        let is_lost = |name: &Str| topics.get(name).is_some_and(|topic| topic.is_lost());
+        let tarn = &self.context.tarn;
         for (group, offsets) in readers.groups.read_latest(tarn, &|_| true).await? {
             for (key, (offset, _)) in offsets {
                 if is_snapshot(&key.0) {
                     readers.add_earlier(key, &group.id, offset, group.is_share_group);
+                } else if is_lost(&key.0) {
+                    // The deletion of records that preceded the loss can have raised this offset.
+                    readers.add_reader(key, &group.id, group.is_share_group);
                 }
             }
         }
+        for group in found.restore.iter().flat_map(|plan| &plan.offsets) {
+            for offset in group.offsets.iter().filter(|it| is_lost(&it.topic_name)) {
+                let key = (offset.topic_name.clone(), offset.partition_index);
+                readers.add_reader(key, &group.group_id, group.is_share);
+            }
+        }
+        for log in found.restore.iter().flat_map(|plan| &plan.logs) {
+            let key = (log.topic_name.clone(), log.partition_index);
+            let offsets = log.first_deletion_start_offset..log.first_deletion_end_offset;
+            readers.first_deletions.insert(key, offsets);
+        }
+        self.add_earlier_offsets(found, readers).await;
+        Ok(())
+    }
+
+    /// Adds the offsets that groups had in the restore point before the mistake.
+    async fn add_earlier_offsets(&self, found: &mut Found, readers: &mut Readers) {
+        let Context { admin, mirror, .. } = self.context;
         let mut by_point = BTreeMap::<i64, Vec<String>>::new();
         for topic in &found.topics {
             let point_ms = match topic.task.mistake {
@@ -664,16 +677,12 @@ impl<'a> Survey<'a> {
                     .push(topic.name.to_string());
             }
         }
+        let ids = BTreeSet::from_iter(found.topics.iter().map(|it| it.task.mirror_topic.id));
         for (time_ms, names) in by_point {
-            let groups = match admin
-                .plan_restore(
-                    mirror,
-                    &Topics::Names(names),
-                    &restore_options(time_ms, None),
-                )
-                .await
-            {
-                Ok(plan) => plan.offsets,
+            let topics = Topics::Names(names);
+            let options = restore_options(time_ms, None);
+            let plan = match admin.plan_restore(mirror, &topics, &options).await {
+                Ok(plan) => plan,
                 Err(error) => {
                     found.warnings.push(format!(
                         "The earlier offsets of groups are unknown: {error}"
@@ -681,17 +690,21 @@ impl<'a> Survey<'a> {
                     continue;
                 }
             };
-            for group in groups {
-                for offset in group.offsets {
-                    readers.add_earlier(
-                        (offset.topic_name, offset.partition_index),
-                        &group.group_id,
-                        offset.offset,
-                        group.is_share,
-                    );
+            // The point can have an earlier topic of the same name, with other records.
+            let mut same_topics = BTreeSet::new();
+            for original in &plan.originals {
+                if ids.contains(&original.topic_id.0) {
+                    same_topics.insert(&original.topic_name);
+                }
+            }
+            for group in &plan.offsets {
+                for offset in &group.offsets {
+                    if same_topics.contains(&offset.topic_name) {
+                        let key = (offset.topic_name.clone(), offset.partition_index);
+                        readers.add_earlier(key, &group.group_id, offset.offset, group.is_share);
+                    }
                 }
             }
         }
-        Ok(())
     }
 }

@@ -43,6 +43,8 @@ pub(super) struct Deletion {
     pub offsets: i64,
     /// For each partition, the offset below which records were deleted.
     ends: BTreeMap<i32, i64>,
+    /// For each partition, the offsets that the first deletion has removed.
+    first_ranges: BTreeMap<i32, Range<i64>>,
     kept_by: KeptBy,
 }
 
@@ -221,6 +223,7 @@ impl Suspect {
             last_ms: now_ms,
             offsets: returned.end - returned.start,
             ends: BTreeMap::new(),
+            first_ranges: BTreeMap::new(),
             kept_by,
         })
     }
@@ -339,6 +342,21 @@ impl Archive {
         }
     }
 
+    /// The offsets that the first reported deletion has removed from a partition; empty if this
+    /// broker reports none.
+    pub(super) fn first_deletion(
+        &self,
+        mirror: &Str,
+        topic: &Str,
+        key: TopicIdPartition,
+    ) -> Range<i64> {
+        let all = self.deletions.lock();
+        let deletion = all.get(&(mirror.clone(), topic.clone()));
+        let deletion = deletion.filter(|it| it.topic_id == key.topic_id);
+        let offsets = deletion.and_then(|it| it.first_ranges.get(&key.partition));
+        offsets.cloned().unwrap_or_default()
+    }
+
     fn sample(&self, partition: &Partition, now_ms: i64) -> Sample {
         // The fetcher records the source's offsets before it moves the log start.
         let start_offset = partition.log().log_start_offset();
@@ -425,6 +443,8 @@ impl Archive {
             return;
         };
         this.ends.insert(name.partition, suspect.offsets.end);
+        let offsets = suspect.offsets.clone();
+        this.first_ranges.insert(name.partition, offsets.clone());
         let mut all = self.deletions.lock();
         all.retain(|(mirror, _), it| now_ms - it.last_ms < MEMORY_MS && it.is_open(&image, mirror));
         let event = Event::of_topic(
@@ -438,6 +458,7 @@ impl Archive {
                 known.last_ms = now_ms;
                 known.offsets += this.offsets;
                 known.ends.extend(this.ends);
+                known.first_ranges.entry(name.partition).or_insert(offsets);
             }
             None => {
                 self.history.record(event.warning());

@@ -73,6 +73,10 @@ fields
     LastEpoch int32 0+ tag=13
 # Of probe and plan, with SinceMs: the timestamp of the newest deleted batch, or of an earlier one.
     DeletedTimestampMs int64 0+ tag=31 default=-1
+# Of probe and plan: the log start offset before and after the first deletion that is reported as
+# unusual. Both are 0 if there is none.
+    FirstDeletionStartOffset int64 0+ tag=32
+    FirstDeletionEndOffset int64 0+ tag=33
 # Of plan.
   Groups []RestoredGroup 0+
     GroupId string 0+
