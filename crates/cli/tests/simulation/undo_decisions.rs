@@ -182,6 +182,28 @@ fn an_expected_deletion_returns_only_by_name_and_a_young_topic_blocks_no_undo() 
     });
 }
 
+/// The points are a minute apart, and the first one has only the topic `other`.
+#[test]
+fn records_that_were_deleted_before_the_first_point_of_their_topic_return() {
+    let script = format!(
+        "{CREATE} --set mirror.archive.retention.ms=600000
+        A create other
+        run add m other
+        settle
+        A write t 0
+        A write t 1
+        run add m t
+        settle
+        A delete-records 2
+        settle
+        print-json undo m t --yes"
+    );
+    judge_script(&script, |printed| {
+        let undo = report(&printed[0]);
+        assert_eq!(undo["partitions"][0]["records"], 2, "{undo}");
+    });
+}
+
 #[test]
 fn a_purged_topic_blocks_no_undo_of_the_others() {
     let script = format!(

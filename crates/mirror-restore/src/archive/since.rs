@@ -11,8 +11,8 @@ use tarn_mirror_model::archive::ArchiveAction;
 use tarn_records::BatchHeader;
 use tarn_security::acl::Rights;
 use tarn_types::TopicIdPartition;
-use tarn_wire::Uuid;
 use tarn_wire::messages::MirrorArchiveRequest as Request;
+use tarn_wire::{Str, Uuid};
 
 use super::catalog::{Catalog, LoadedPoint, Since, rejected};
 use super::{Archive, deleted_topics, time_text};
@@ -82,6 +82,25 @@ fn extend(later: &mut Point, earlier: &Point, since: &mut Since) {
         }
         true
     });
+}
+
+/// Whether young topics should begin in a point from `before` they joined the mirror, and so at
+/// offset 0. That helps only if records are missing from their `first` point. It would lose the
+/// configs of that point, which show a later mistake.
+fn begins_before_joining(names: &[Str], before: &Point, first: &Point, later: &Point) -> bool {
+    let mut lacks_records = false;
+    for topic in names.iter().filter_map(|name| later.topic(name)) {
+        if before.omitted_topics.contains(&topic.name) {
+            return false;
+        }
+        if let Some(then) = first.topic(&topic.name).filter(|it| it.id == topic.id) {
+            if then.configs != topic.configs {
+                return false;
+            }
+            lacks_records |= then.partitions.iter().any(|log| log.start_offset > 0);
+        }
+    }
+    lacks_records
 }
 
 impl Archive {
@@ -169,6 +188,28 @@ impl Archive {
         Err(tarn_mirror_control::error::unavailable(text))
     }
 
+    async fn point_at(
+        self: &Arc<Self>,
+        rights: &Rights,
+        request: &Request,
+        time_ms: i64,
+    ) -> Result<Arc<LoadedPoint>, MirrorError> {
+        let at_time = Request {
+            time_ms,
+            ..request.clone()
+        };
+        let catalog = self.catalog(rights, &at_time).await?;
+        let (point, _) = self.choose_point(&catalog, &at_time).await?;
+        Ok(point)
+    }
+
+    /// Only a log that still exists can begin before its first record.
+    fn has_topics(&self, names: &[Str], later: &LoadedPoint) -> bool {
+        let image = self.broker.image();
+        let mut topics = names.iter().filter_map(|name| later.point.topic(name));
+        later.foreign.is_none() && topics.all(|it| image.topic_by_id(&Uuid(it.id)).is_some())
+    }
+
     /// Chooses the earlier point for `later`. The text is a warning.
     pub(super) async fn choose_start(
         self: &Arc<Self>,
@@ -190,17 +231,18 @@ impl Archive {
             .filter_map(|name| later.point.topic(name));
         let known = topics.filter_map(|topic| catalog.topics.get(&Uuid(topic.id)));
         let joined_ms = known.map(|topic| topic.first_ms).min();
-        let first_ms = catalog.complete_times().next().max(joined_ms);
-        let time_ms = request
-            .since_ms
-            .max(first_ms.unwrap_or(0))
-            .min(later.time_ms);
-        let at_start = Request {
-            time_ms,
-            ..request.clone()
-        };
-        let earlier_catalog = self.catalog(rights, &at_start).await?;
-        let (earlier, _) = self.choose_point(&earlier_catalog, &at_start).await?;
+        let first_ms = catalog.complete_times().next();
+        let wanted_ms = request.since_ms.max(first_ms.unwrap_or(0));
+        let time_ms = wanted_ms.max(joined_ms.unwrap_or(0)).min(later.time_ms);
+        let mut earlier = self.point_at(rights, request, time_ms).await?;
+        let names = &request.topics;
+        if wanted_ms < time_ms
+            && self.has_topics(names, later)
+            && let Ok(before) = self.point_at(rights, request, wanted_ms).await
+            && begins_before_joining(names, &before.point, &earlier.point, &later.point)
+        {
+            earlier = before;
+        }
         let warning = (earlier.time_ms > request.since_ms).then(|| {
             format!(
                 "The first point is that of {}. Earlier deletions are not undone",
@@ -259,5 +301,27 @@ mod tests {
         extend(&mut later, &earlier, &mut Since::default());
         let expected = point(&[("new", 3, 0), ("old", 1, 10), ("recreated", 5, 0)]);
         assert_eq!(later, expected);
+    }
+
+    #[test]
+    fn a_young_topic_begins_before_its_first_point_only_if_that_lacks_records() {
+        let names = [Str::from("t")];
+        let later = point(&[("t", 1, 50)]);
+        let mut reconfigured = later.clone();
+        let retention = ("retention.ms".to_owned(), "1".to_owned());
+        reconfigured.topics[0].configs.push(retention);
+        let empty = point(&[]);
+        let mut omitting = point(&[]);
+        omitting.omitted_topics.push("t".into());
+        for (before, start_offset, later, expected) in [
+            (&empty, 10, &later, true),
+            (&empty, 0, &later, false),
+            (&empty, 10, &reconfigured, false),
+            (&omitting, 10, &later, false),
+        ] {
+            let first = point(&[("t", 1, start_offset)]);
+            let found = begins_before_joining(&names, before, &first, later);
+            assert_eq!(found, expected, "{before:?} {start_offset} {later:?}");
+        }
     }
 }
