@@ -252,6 +252,27 @@ fn the_undo_of_a_later_deletion_leaves_out_an_accepted_one() {
 }
 
 #[test]
+fn a_late_batch_does_not_hide_the_deletion_of_younger_records() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A write-dated t old
+        A write-dated t now
+        A write-dated t old
+        A write-dated t now
+        A limit-age t 1800000
+        run add m t
+        settle
+        A delete-records 3
+        settle
+        print history m --kind deletion"
+    );
+    judge_script(&script, |printed| {
+        let events = &printed[0].json;
+        assert!(events.contains("3 offsets were deleted"), "{events}");
+    });
+}
+
+#[test]
 fn a_deletion_of_records_without_timestamps_is_reported() {
     let script = format!(
         "{CREATE} {ARCHIVE}

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tarn_log::{LogConfig, TimestampType};
+use tarn_log::{LogConfig, LogView, TimestampType};
 use tarn_metadata::Image;
 use tarn_mirror_control::commands::retention;
 use tarn_mirror_control::history::{Event, EventKind};
@@ -32,6 +32,8 @@ use super::{Archive, since, time_text};
 /// For how long a deletion is reported, and for how long a lowered retention is remembered.
 pub(super) const MEMORY_MS: i64 = 3_600_000;
 const MANIFEST_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+/// The most deleted batches whose timestamps are read, besides that of the last one.
+const SAMPLED_BATCHES: i64 = 16;
 
 /// The unusual deletions of one topic on this broker.
 #[derive(Clone, Debug)]
@@ -165,7 +167,7 @@ struct Suspect {
 /// What is known of the newest deleted batch, or of an earlier one.
 #[derive(Clone, Copy)]
 struct LastDeleted {
-    /// Negative if its records have none.
+    /// The latest timestamp of this batch and of a sample of the others. Negative without any.
     timestamp_ms: i64,
     /// It is known to have the timestamp of its producer.
     has_create_time: bool,
@@ -312,6 +314,22 @@ async fn underestimated_bytes(partition: &Partition) -> u64 {
     difference.await.unwrap_or(0)
 }
 
+/// The latest timestamp of some evenly spaced batches that begin below the end of `offsets`, or -1.
+/// Retention goes by the latest timestamp of a segment, which its last batch need not have.
+fn sampled_timestamp_ms(view: &LogView, offsets: Range<i64>) -> i64 {
+    let step = (offsets.end - offsets.start) / SAMPLED_BATCHES + 1;
+    let mut offset = offsets.start;
+    let mut latest_ms = -1;
+    while offset < offsets.end
+        && let Ok(Some(header)) = view.batch_from(offset)
+        && header.base_offset < offsets.end
+    {
+        latest_ms = header.max_timestamp.max(latest_ms);
+        offset = header.next_offset().max(offset + step);
+    }
+    latest_ms
+}
+
 fn mirror_partition(mirror: &Str, partition: &Partition) -> MirrorPartition {
     MirrorPartition {
         mirror: mirror.clone(),
@@ -393,13 +411,15 @@ impl Archive {
         let Range { start, end } = deleted;
         let local = blocking(move || {
             let view = log.view_across_gaps(TimeMs(i64::MAX), start).ok()?;
-            since::last_deleted_batch(&view, end)
-        });
-        if let Some(header) = local.await {
-            return Some(LastDeleted {
-                timestamp_ms: header.max_timestamp,
+            let header = since::last_deleted_batch(&view, end)?;
+            let sampled_ms = sampled_timestamp_ms(&view, start..header.base_offset);
+            Some(LastDeleted {
+                timestamp_ms: header.max_timestamp.max(sampled_ms),
                 has_create_time: !header.is_log_append_time(),
-            });
+            })
+        });
+        if let Some(last) = local.await {
+            return Some(last);
         }
         let (image, remote) = (self.broker.image(), self.remote.as_ref()?);
         let record = image.archive(TopicIdPartition::new(
