@@ -247,6 +247,23 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_that_the_target_may_convert_can_need_its_uncompressed_size() {
+        let batches = batch(&[1, 2, 3]);
+        for (compression, expected) in [
+            ("producer", 1..1_000),
+            ("uncompressed", 3_000..3_200),
+            ("snappy", 3_000..3_200),
+        ] {
+            let mut configs = TopicConfigs::default();
+            configs.insert(&"compression.type".into(), &compression.into(), true);
+            let rules = target::rules(&configs, &configs, None);
+            let outgoing = pack(&batches, 0, (0, 0), &rules).unwrap();
+            let found = outgoing[0].stored_bytes;
+            assert!(expected.contains(&found), "{compression} {found}");
+        }
+    }
+
+    #[test]
     fn an_estimate_has_a_wider_margin_than_a_measurement() {
         let sample = Addition {
             records: 10,

@@ -187,6 +187,8 @@ impl Digest {
 pub(crate) struct Outgoing {
     pub(crate) bytes: Bytes,
     pub(crate) intent: Intent,
+    /// What it can need on a disk. It counts as uncompressed if the target may convert it.
+    pub(crate) stored_bytes: i64,
 }
 
 /// The producer ID and the next sequence number.
@@ -215,6 +217,7 @@ pub(crate) fn pack(
             let bytes = with_producer(batch, codec, packer.producer);
             packer.push(
                 bytes,
+                batch.bytes.len(),
                 header.record_count,
                 batch.digest(rules)?,
                 batch.end(),
@@ -293,20 +296,36 @@ impl Packer<'_> {
 
     fn flush(&mut self) -> Result<(), RecordsError> {
         if let Some((builder, digest, end)) = self.merged.take() {
-            self.push(builder.build()?, builder.len() as i32, digest.finish(), end);
+            let bytes = builder.build()?;
+            let stored_bytes = match self.rules.keeps_compression {
+                true => bytes.len(),
+                false => bytes.len().max(builder.size()),
+            };
+            let records = builder.len() as i32;
+            self.push(bytes, stored_bytes, records, digest.finish(), end);
         }
         Ok(())
     }
 
-    fn push(&mut self, bytes: Vec<u8>, records: i32, digest: u32, end: Position) {
+    fn push(
+        &mut self,
+        bytes: Vec<u8>,
+        stored_bytes: usize,
+        records: i32,
+        digest: u32,
+        end: Position,
+    ) {
         let intent = Intent {
             end,
             records,
             digest,
         };
         self.producer.1 = intent.next_sequence(self.producer.1);
-        let bytes = bytes.into();
-        self.packed.push_back(Outgoing { bytes, intent });
+        self.packed.push_back(Outgoing {
+            bytes: bytes.into(),
+            intent,
+            stored_bytes: stored_bytes as i64,
+        });
     }
 }
 

@@ -325,7 +325,11 @@ impl Writer<'_> {
             for batch in packed.map_err(|error| partition.unreadable(error))? {
                 self.producer.1 = batch.intent.next_sequence(self.producer.1);
                 let request = BTreeMap::from([(partition.key.clone(), batch.bytes)]);
-                copier.kafka.retrying(|| copier.produce(&request)).await?;
+                let stored_bytes = batch.stored_bytes;
+                copier
+                    .kafka
+                    .retrying(|| copier.produce(&request, stored_bytes))
+                    .await?;
             }
         }
         Ok(())

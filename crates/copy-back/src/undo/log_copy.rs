@@ -112,7 +112,7 @@ impl LogCopy<'_> {
             false => pack_selected(&batches, select, producer, &self.rules),
         };
         for batch in packed.map_err(|error| unreadable(&staging, error))? {
-            disks.admit(&[&self.key], batch.bytes.len() as i64).await?;
+            disks.admit(&[&self.key], batch.stored_bytes).await?;
             let request = BTreeMap::from([(self.key.clone(), batch.bytes)]);
             records::produce(self.target, &request).await?;
             self.read_back(Some(batch.intent)).await?;

@@ -190,9 +190,7 @@ impl TableCopy<'_> {
         };
         // A full disk must not leave an old value after a newer one.
         if purpose != Purpose::NewerValue {
-            self.disks
-                .admit(&[&self.key], batch.bytes.len() as i64)
-                .await?;
+            self.disks.admit(&[&self.key], batch.stored_bytes).await?;
         }
         let before = self.state.records;
         let request = BTreeMap::from([(self.key.clone(), batch.bytes)]);
