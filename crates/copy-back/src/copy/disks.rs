@@ -187,8 +187,8 @@ impl Disks {
             let is_written = keys.iter().any(|key| disk.sizes.contains_key(*key));
             if is_written && disk.spare_bytes() < bytes {
                 return Err(AdminError::NotReached(format!(
-                    "The copy has stopped before it fills a disk of Kafka: {} on broker {} has {} \
-                     bytes free. Run the command again when that disk has more space",
+                    "The copy has stopped before it fills a disk of its target: {} on broker {} \
+                     has {} bytes free. Run the command again when that disk has more space",
                     disk.path, disk.broker, disk.space.usable_bytes
                 )));
             }

@@ -26,8 +26,6 @@ pub(crate) struct Load {
     /// Whether the plan is rejected if the part that retention keeps does not fit. Otherwise the
     /// addition may be far too high, and the plan only warns.
     pub(crate) can_reject: bool,
-    /// Whether the copy stops before it fills a disk.
-    pub(crate) is_guarded: bool,
     pub(crate) limits: Limits,
     /// It applies only if no log directory has the partition yet.
     pub(crate) replicas: usize,
@@ -81,14 +79,10 @@ fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &st
         }
     }
     let uses = disks.uses(&placed, unplaced);
-    let stops = match loads.iter().all(|load| load.is_guarded) {
-        true => "stops",
-        false => "does not stop",
-    };
     for shortage in require_room(&uses, cluster)? {
         plan.unchecked.push(format!(
             "whether the copy fits. If it is as large as estimated and retention frees nothing in \
-             time, {shortage}. The copy {stops} before the disk is full"
+             time, {shortage}. The copy stops before the disk is full"
         ));
     }
     plan.space = summary(&uses);
@@ -186,7 +180,6 @@ mod tests {
                 ..Addition::default()
             },
             can_reject,
-            is_guarded: false,
             limits: Limits::of(&configs),
             replicas: 2,
         }

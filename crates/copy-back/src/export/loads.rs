@@ -96,7 +96,6 @@ async fn loads(target: &Brokers, list: &Truncations, topic: &Str) -> Result<Vec<
         key: (topic.clone(), index),
         addition,
         can_reject: true,
-        is_guarded: false,
         limits,
         replicas: info.replicas,
     };
@@ -121,7 +120,6 @@ mod tests {
                     ..Addition::default()
                 },
                 can_reject: true,
-                is_guarded: false,
                 limits: Limits::of(&configs::TopicConfigs::default()),
                 replicas: 1,
             };

@@ -2,12 +2,15 @@
 //!
 //! 1. Find the leaders of the topic, which must exist.
 //! 2. Collect records of one truncation into a batch.
-//! 3. Send the batch until it is acknowledged, and continue with step 2.
+//! 3. Stop if the batch could fill a disk of the target.
+//! 4. Send the batch until it is acknowledged, and continue with step 2.
 //!
 //! No progress is stored, and the producer is not idempotent. A kill leaves the first records in
 //! the topic, and the next export produces all records again. A batch whose response is lost is
 //! also sent again. Each record therefore carries its origin in a header, by which a consumer can
 //! drop duplicates.
+//!
+//! Guards M-44.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,6 +23,8 @@ use tarn_mirror_model::words::count;
 use tarn_records::{BatchBuilder, BatchHeader, Header, Record};
 use tarn_types::NodeId;
 use tarn_wire::{ErrorCode, Str};
+
+use crate::copy::disks::DiskGuard;
 
 /// The header with `TOPIC:PARTITION:OFFSET:LEADER-EPOCH` of the truncated record.
 const ORIGIN_HEADER: &str = "tarn.cut.origin";
@@ -36,6 +41,7 @@ pub(super) struct Producer {
     /// As they were at first, so that the records of one partition stay together.
     partitions: i32,
     batch: BatchBuilder,
+    disks: DiskGuard,
     /// Records that were acknowledged.
     pub(super) produced: usize,
     /// If it is set, nothing is sent. It gets the size of the batches for each partition instead.
@@ -47,12 +53,15 @@ impl Producer {
     pub(super) async fn open(cluster: Cluster, topic: Str) -> Result<Producer, AdminError> {
         let rejected = |e| AdminError::Failed(format!("Cannot produce to topic {topic}: {e}"));
         let leaders = leaders(&cluster, &topic).await.map_err(rejected)?;
+        let keys = Vec::from_iter(leaders.keys().map(|index| (topic.clone(), *index)));
+        let disks = DiskGuard::new(cluster.clone(), keys);
         Ok(Producer {
             cluster,
             topic,
             partitions: leaders.len() as i32,
             leaders,
             batch: BatchBuilder::new(),
+            disks,
             produced: 0,
             measured: None,
         })
@@ -101,6 +110,8 @@ impl Producer {
             *sizes.entry(index).or_default() += bytes.len() as i64;
             return Ok(());
         }
+        // The configs of the topic are unknown, so the target may store the batch uncompressed.
+        self.admit(index, bytes.len().max(batch.size())).await?;
         let deadline = Instant::now() + DELIVERY_TIME_MAX;
         while let Err(why) = self.attempt(index, &bytes).await {
             if !why.is_retriable() || Instant::now() >= deadline {
@@ -118,6 +129,19 @@ impl Producer {
         }
         self.produced += batch.len();
         Ok(())
+    }
+
+    /// Fails if so many bytes could fill a disk with the partition.
+    async fn admit(&self, index: i32, bytes: usize) -> Result<(), AdminError> {
+        let key = (self.topic.clone(), index);
+        let outcome = self.disks.admit(&[&key], bytes as i64).await;
+        outcome.map_err(|error| {
+            AdminError::NotReached(format!(
+                "{error}. The export has produced {}. The produced records stay, and a new export \
+                 produces them again",
+                count(self.produced, "record")
+            ))
+        })
     }
 
     async fn attempt(&self, index: i32, batch: &Bytes) -> Result<(), AdminError> {

@@ -90,7 +90,6 @@ impl Sizes<'_> {
                     key,
                     addition,
                     can_reject,
-                    is_guarded: true,
                     limits,
                     replicas,
                 });
