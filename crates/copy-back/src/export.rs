@@ -3,7 +3,7 @@
 mod loads;
 mod produce;
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::io::Write;
 use std::ops::Range;
 
@@ -165,12 +165,11 @@ pub async fn export_plan(
     let cluster = cluster.unwrap_or_else(|| admin.cluster().clone());
     let estimate = Sizes::estimate(&mut plan, admin, list, topic.into(), cluster.clone()).await;
     // No option overrides a rejection, so an estimate must not cause one.
-    if let Some(mut sizes) = estimate
+    if let Some(sizes) = estimate
         && sizes.add_to(&mut plan).await.is_err()
     {
         let measured = Box::pin(measure(admin, list, topic, cluster)).await?;
-        sizes.correct(measured.as_ref());
-        sizes.add_to(&mut plan).await?;
+        sizes.add_measured_to(&mut plan, &measured).await?;
     }
     let unchecked = [
         "the limits of the topic",
@@ -182,15 +181,15 @@ pub async fn export_plan(
     Ok(Some(plan))
 }
 
-/// Builds the batches of an export, and sends none. `None` if some records cannot be read.
+/// Builds the batches of an export, and sends none.
 async fn measure(
     admin: &Admin,
     list: &Truncations,
     topic: &str,
     cluster: Cluster,
-) -> Result<Option<Measured>, AdminError> {
+) -> Result<Measured, AdminError> {
     let mut producer = Producer::open(cluster, topic.into()).await?;
-    producer.measured = Some(Measured::new());
+    producer.measured = Some(BTreeMap::new());
     let mut problems = Vec::new();
     let mut export = Export {
         sink: Sink::Producer(Box::new(producer)),
@@ -199,10 +198,14 @@ async fn measure(
         report: ExportReport::default(),
     };
     export.run(admin, &list.truncations).await?;
-    match &mut export.sink {
-        Sink::Producer(producer) if export.problems.is_empty() => Ok(producer.measured.take()),
-        _ => Ok(None),
-    }
+    let additions = match &mut export.sink {
+        Sink::Producer(producer) => producer.measured.take(),
+        Sink::Lines(_) => None,
+    };
+    Ok(Measured {
+        additions: additions.unwrap_or_default(),
+        is_complete: export.problems.is_empty(),
+    })
 }
 
 /// Exports the listed records. What cannot be read is skipped: see [`Truncations::outcome`]. Only

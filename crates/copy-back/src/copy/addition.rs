@@ -7,7 +7,7 @@ use std::ops::Range;
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_records::{
-    BatchView, DECOMPRESSED_BYTES_MAX_DEFAULT, HEADER_BYTES, RecordIter, RecordsError,
+    BatchView, Compression, DECOMPRESSED_BYTES_MAX_DEFAULT, HEADER_BYTES, RecordIter, RecordsError,
 };
 
 use super::batches::{Batch, TopicRules, pack};
@@ -27,6 +27,8 @@ const ESTIMATE_FACTOR: i64 = 4;
 pub(crate) struct Addition {
     pub(crate) records: i64,
     pub(crate) record_bytes: i64,
+    /// The part of `record_bytes` that is known to be sent with each codec, by the codec's bits.
+    pub(crate) codec_bytes: [i64; 5],
     /// The markers that pad the log.
     pub(crate) marker_bytes: i64,
     /// The markers and aborted records of the source, which are not copied.
@@ -61,7 +63,7 @@ impl Addition {
                 false => outgoing.bytes.len() as i64,
             };
             addition.records += i64::from(outgoing.intent.records);
-            addition.record_bytes += bytes;
+            addition.add_bytes(codec, bytes);
             addition.largest_batch_bytes = addition.largest_batch_bytes.max(bytes);
             for record in RecordIter::new(&view.header, payload.into()).without_headers() {
                 addition.add_timestamp(record?.timestamp);
@@ -82,6 +84,17 @@ impl Addition {
         addition
     }
 
+    /// Counts batches that are sent with `codec`.
+    pub(crate) fn add_bytes(&mut self, codec: Compression, bytes: i64) {
+        self.record_bytes += bytes;
+        self.codec_bytes[usize::from(codec.bits())] += bytes;
+    }
+
+    /// The markers, and the batches that are sent with `codec`.
+    pub(crate) fn bytes_with(&self, codec: Compression) -> i64 {
+        self.codec_bytes[usize::from(codec.bits())].saturating_add(self.marker_bytes)
+    }
+
     pub(crate) fn bytes(&self) -> i64 {
         self.record_bytes.saturating_add(self.marker_bytes)
     }
@@ -99,6 +112,9 @@ impl Addition {
     pub(crate) fn include(&mut self, other: &Addition) {
         self.records = self.records.saturating_add(other.records);
         self.record_bytes = self.record_bytes.saturating_add(other.record_bytes);
+        for (bytes, more) in self.codec_bytes.iter_mut().zip(other.codec_bytes) {
+            *bytes = bytes.saturating_add(more);
+        }
         self.marker_bytes = self.marker_bytes.saturating_add(other.marker_bytes);
         self.skipped_bytes = self.skipped_bytes.saturating_add(other.skipped_bytes);
         self.largest_batch_bytes = self.largest_batch_bytes.max(other.largest_batch_bytes);
@@ -124,6 +140,7 @@ impl Addition {
         Addition {
             records: scale(self.records),
             record_bytes: scale(self.record_bytes),
+            codec_bytes: self.codec_bytes.map(scale),
             skipped_bytes: scale(self.skipped_bytes),
             is_estimate: true,
             ..self
@@ -198,7 +215,7 @@ pub(crate) async fn measure(
 
 #[cfg(test)]
 mod tests {
-    use tarn_records::{BatchBuilder, Compression};
+    use tarn_records::BatchBuilder;
 
     use super::*;
     use crate::copy::configs::TopicConfigs;
@@ -244,6 +261,19 @@ mod tests {
         let aborted = packed(&batches, 0, true);
         assert_eq!(aborted.bytes(), 0);
         assert_eq!(aborted.skipped_bytes, batches[0].bytes.len() as i64);
+    }
+
+    #[test]
+    fn sums_and_estimates_keep_the_size_of_each_codec() {
+        let measured = packed(&batch(&[1, 2, 3]), 0, false);
+        let mut sum = measured;
+        sum.include(&measured);
+        let estimate = measured.scaled(0..3, 0..30);
+        for (addition, factor) in [(measured, 1), (sum, 2), (estimate, 10)] {
+            let expected = measured.bytes() * factor;
+            assert_eq!(addition.bytes_with(Compression::Gzip), expected);
+            assert_eq!(addition.bytes_with(Compression::Zstd), 0);
+        }
     }
 
     #[test]

@@ -137,25 +137,31 @@ impl Disks {
         }
     }
 
+    /// The growth of all replicas of a partition that has yet to be created. Each broker whose
+    /// space is unknown can take one replica, which then only counts for the peak.
+    pub(crate) fn of_new_partition(&self, of_replica: Growth, replicas: usize) -> Growth {
+        let unknown_brokers: usize = self.unknown.values().map(Vec::len).sum();
+        let on_known = replicas.saturating_sub(unknown_brokers);
+        Growth {
+            peak_bytes: of_replica.peak_bytes.saturating_mul(replicas as i64),
+            lasting_bytes: of_replica.lasting_bytes.saturating_mul(on_known as i64),
+        }
+    }
+
     /// The directories that grow. `placed` has the growth of one replica of each partition that
     /// exists. `unplaced` is that of all replicas that have yet to be created, which are assumed to
-    /// be spread in proportion to the free space. They can also go to a broker whose space is
-    /// unknown, so with such a broker they only count for the peak.
+    /// be spread in proportion to the free space.
     pub(crate) fn uses(&self, placed: &BTreeMap<Key, Growth>, unplaced: Growth) -> Vec<DiskUse> {
         // A full cluster has no proportions, so every disk has a weight of at least 1.
         let weight = |disk: &Disk| i128::from(disk.spare_bytes()) + 1;
         let all_weights: i128 = self.known.iter().map(weight).sum();
         let with_indexes = |bytes: i64| bytes.saturating_add(bytes / 20);
-        let unplaced_lasting_bytes = match self.unknown.is_empty() {
-            true => unplaced.lasting_bytes,
-            false => 0,
-        };
         let mut uses = Vec::new();
         for disk in &self.known {
             let share = |bytes: i64| (i128::from(bytes) * weight(disk) / all_weights) as i64;
             let mut growth = Growth {
                 peak_bytes: share(unplaced.peak_bytes),
-                lasting_bytes: share(unplaced_lasting_bytes),
+                lasting_bytes: share(unplaced.lasting_bytes),
             };
             let mut partitions = Vec::new();
             for key in disk.sizes.keys() {
@@ -326,15 +332,26 @@ mod tests {
     }
 
     #[test]
-    fn new_partitions_may_fit_on_a_broker_whose_space_is_unknown() {
-        let unknown = LogDir {
+    fn each_broker_whose_space_is_unknown_may_take_one_new_replica() {
+        let unknown = || LogDir {
             space: None,
             ..dir(0, &[])
         };
-        let disks = disks(vec![dir(1_500, &[]), unknown]);
-        let uses = disks.uses(&BTreeMap::new(), growth(4_000));
-        assert_eq!(outcome(&uses), [(1, 0, true)]);
-        assert_eq!(uses[0].peak_bytes, 4_200);
+        for (unknown_brokers, replicas, expected) in [
+            (0, 1, (1, 2_100, false)),
+            (1, 1, (1, 0, true)),
+            (1, 2, (1, 2_100, false)),
+            (2, 2, (1, 0, true)),
+            (2, 3, (1, 2_100, false)),
+        ] {
+            let mut dirs = vec![dir(1_500, &[])];
+            dirs.resize_with(1 + unknown_brokers, unknown);
+            let disks = disks(dirs);
+            let unplaced = disks.of_new_partition(growth(2_000), replicas);
+            let uses = disks.uses(&BTreeMap::new(), unplaced);
+            assert_eq!(outcome(&uses), [expected], "{unknown_brokers} {replicas}");
+            assert_eq!(uses[0].peak_bytes, 2_100 * replicas as i64);
+        }
     }
 
     #[test]

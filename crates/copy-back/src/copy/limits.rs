@@ -3,6 +3,7 @@
 use std::fmt;
 
 use tarn_admin::span;
+use tarn_records::Compression;
 
 use super::addition::Addition;
 use super::batches::TopicRules;
@@ -17,6 +18,13 @@ const COPY_TIME_MS: i64 = 86_400_000;
 const DEFAULT_BATCH_BYTES: i64 = 1 << 20;
 /// The default `message.timestamp.after.max.ms` from Kafka 4.0 on.
 const DEFAULT_LEAD_MS: i64 = 3_600_000;
+
+const CODECS: [Compression; 4] = [
+    Compression::Gzip,
+    Compression::Snappy,
+    Compression::Lz4,
+    Compression::Zstd,
+];
 
 /// A config and its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,8 +46,8 @@ pub(crate) struct Limits {
     pub(crate) compacts: bool,
     /// The topic stores all records uncompressed.
     pub(crate) decompresses: bool,
-    /// The topic stores all records with its own codec, so they can be smaller than they were sent.
-    pub(crate) compresses: bool,
+    /// The topic converts each batch to this codec, which can make the batch smaller.
+    pub(crate) codec: Option<Compression>,
     /// A part of the log can be in remote storage.
     pub(crate) is_tiered: bool,
 }
@@ -132,7 +140,9 @@ impl Limits {
             local_bytes,
             compacts: configs.has_policy("compact"),
             decompresses: compression == Some("uncompressed"),
-            compresses: matches!(compression, Some("gzip" | "snappy" | "lz4" | "zstd")),
+            codec: CODECS
+                .into_iter()
+                .find(|codec| compression == Some(codec.name())),
             is_tiered,
         }
     }
@@ -190,15 +200,24 @@ impl Limits {
         rejections
     }
 
-    /// How much of an addition stays on the disk after the next retention check, if the replica has
-    /// `size` bytes now.
+    /// The least that an addition needs on the disk. A batch that the topic converts to its codec
+    /// has an unknown size.
+    pub(crate) fn known_bytes(&self, addition: &Addition) -> i64 {
+        match self.codec {
+            Some(codec) => addition.bytes_with(codec),
+            None => addition.bytes(),
+        }
+    }
+
+    /// How much of an addition is known to stay on the disk after the next retention check, if the
+    /// replica has `size` bytes now.
     pub(crate) fn lasting_bytes(&self, addition: &Addition, size: i64) -> i64 {
         let segment_bytes = value_of(self.segment_bytes);
         let room = match self.local_bytes {
             Some(limit) => limit.saturating_add(segment_bytes).saturating_sub(size),
             None => i64::MAX,
         };
-        addition.bytes().min(room).max(0)
+        self.known_bytes(addition).min(room).max(0)
     }
 }
 
@@ -323,6 +342,27 @@ mod tests {
         ] {
             let found = limits(changes).lasting_bytes(&addition, size);
             assert_eq!(found, expected, "{changes}");
+        }
+    }
+
+    #[test]
+    fn a_topic_with_a_codec_stores_at_least_the_batches_with_that_codec() {
+        let mut addition = Addition {
+            marker_bytes: 1,
+            ..Addition::default()
+        };
+        addition.add_bytes(Compression::None, 20);
+        addition.add_bytes(Compression::Gzip, 300);
+        addition.add_bytes(Compression::Zstd, 4_000);
+        for (compression, expected) in [
+            ("producer", 4_321),
+            ("uncompressed", 4_321),
+            ("gzip", 301),
+            ("zstd", 4_001),
+            ("lz4", 1),
+        ] {
+            let found = limits(&format!("compression.type={compression}"));
+            assert_eq!(found.lasting_bytes(&addition, 0), expected, "{compression}");
         }
     }
 

@@ -65,7 +65,7 @@ fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &st
         let size = disks.sizes.get(&load.key).copied();
         let growth = Growth {
             peak_bytes: load.addition.bytes(),
-            lasting_bytes: match load.can_reject && !load.limits.compresses {
+            lasting_bytes: match load.can_reject {
                 true => load.limits.lasting_bytes(&load.addition, size.unwrap_or(0)),
                 false => 0,
             },
@@ -74,9 +74,7 @@ fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &st
             placed.insert(load.key.clone(), growth);
             continue;
         }
-        for _ in 0..load.replicas {
-            unplaced.include(growth);
-        }
+        unplaced.include(disks.of_new_partition(growth, load.replicas));
     }
     let uses = disks.uses(&placed, unplaced);
     for shortage in require_room(&uses, cluster)? {
@@ -164,21 +162,21 @@ pub(crate) fn reject_if_any(summary: &str, findings: &[String], choices: &[Strin
 #[cfg(test)]
 mod tests {
     use tarn_client::operations::{DiskSpace, LogDir};
+    use tarn_records::Compression;
     use tarn_types::NodeId;
 
     use super::*;
     use crate::copy::configs::TopicConfigs;
 
-    /// A load of 1,000 bytes for a topic with this `compression.type`.
+    /// A load of 1,000 bytes of gzip batches for a topic with this `compression.type`.
     fn load(partition: i32, can_reject: bool, compression: &'static str) -> Load {
         let mut configs = TopicConfigs::default();
         configs.insert(&"compression.type".into(), &compression.into(), true);
+        let mut addition = Addition::default();
+        addition.add_bytes(Compression::Gzip, 1_000);
         Load {
             key: ("t".into(), partition),
-            addition: Addition {
-                record_bytes: 1_000,
-                ..Addition::default()
-            },
+            addition,
             can_reject,
             limits: Limits::of(&configs),
             replicas: 2,
@@ -206,7 +204,8 @@ mod tests {
     fn a_plan_is_rejected_only_if_the_expected_records_are_known_not_to_fit() {
         let measured = |partition: i32| load(partition, true, "producer");
         let bound = |partition: i32| load(partition, false, "producer");
-        let compressed = load(0, true, "zstd");
+        let converted = load(0, true, "zstd");
+        let same_codec = load(0, true, "gzip");
         // A plan that passes has its space, and the start of what it has not checked.
         for (load, usable_bytes, expected) in [
             (measured(0), Some(1_550), Some((Some(1_050), ""))),
@@ -218,7 +217,8 @@ mod tests {
             (bound(1), Some(600), Some((Some(2_100), "whether"))),
             // A disk without its reserve has no room for any size.
             (bound(0), Some(499), None),
-            (compressed, Some(600), Some((Some(1_050), "whether"))),
+            (converted, Some(600), Some((Some(1_050), "whether"))),
+            (same_codec, Some(600), None),
             (measured(0), None, Some((None, "the free disk space"))),
         ] {
             let partition = load.key.1;

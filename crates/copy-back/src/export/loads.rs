@@ -19,8 +19,13 @@ const RESPONSE_WAIT: Duration = Duration::from_secs(10);
 /// About the size of the header that each record gains, without the name of its topic.
 const ORIGIN_BYTES: i64 = 32;
 
-/// The size of the produced batches, by the partition of the target.
-pub(super) type Measured = BTreeMap<i32, i64>;
+/// The batches that an export would produce now.
+pub(super) struct Measured {
+    /// By the partition of the target.
+    pub(super) additions: BTreeMap<i32, Addition>,
+    /// Otherwise some records could not be read, and the additions are lower bounds.
+    pub(super) is_complete: bool,
+}
 
 pub(super) struct Sizes {
     tarn: Brokers,
@@ -62,18 +67,24 @@ impl Sizes {
         space::add_to(plan, &self.loads, 1, &self.tarn, &self.target).await
     }
 
-    /// Replaces the estimate. Without a measurement, the estimate only causes a warning.
-    pub(super) fn correct(&mut self, measured: Option<&Measured>) {
-        for load in &mut self.loads {
-            correct_load(load, measured);
-        }
+    /// Replaces the estimate, and then does the same as [`Sizes::add_to`].
+    pub(super) async fn add_measured_to(
+        mut self,
+        plan: &mut ClusterPlan,
+        measured: &Measured,
+    ) -> Result<()> {
+        correct(&mut self.loads, measured, &mut plan.unchecked);
+        self.add_to(plan).await
     }
 }
 
-fn correct_load(load: &mut Load, measured: Option<&Measured>) {
-    match measured {
-        Some(sizes) => load.addition.record_bytes = sizes.get(&load.key.1).copied().unwrap_or(0),
-        None => load.can_reject = false,
+fn correct(loads: &mut [Load], measured: &Measured, unchecked: &mut Vec<String>) {
+    for load in loads {
+        let found = measured.additions.get(&load.key.1);
+        load.addition = found.copied().unwrap_or_default();
+    }
+    if !measured.is_complete {
+        unchecked.push("the space for the saved records that cannot be read now".to_owned());
     }
 }
 
@@ -84,13 +95,15 @@ async fn loads(target: &Brokers, list: &Truncations, topic: &Str) -> Result<Vec<
     let configs = configs::read(target, vec![topic.clone()]).await.ok();
     let configs = configs.and_then(|mut found| found.remove(topic));
     let limits = Limits::of(&configs.unwrap_or_default());
+    // The estimate is an upper bound, so it assumes that the target converts no batch.
+    let codec = limits.codec.unwrap_or_default();
     let mut additions: BTreeMap<i32, Addition> = BTreeMap::new();
     for saved in &list.truncations {
         let header_bytes = saved.records * (ORIGIN_BYTES + saved.topic.len() as i64);
         let index = saved.partition % info.partitions.max(1);
         let addition = additions.entry(index).or_default();
         addition.records += saved.records;
-        addition.record_bytes += saved.bytes + header_bytes;
+        addition.add_bytes(codec, saved.bytes + header_bytes);
     }
     let load = |(index, addition): (i32, Addition)| Load {
         key: (topic.clone(), index),
@@ -106,25 +119,36 @@ async fn loads(target: &Brokers, list: &Truncations, topic: &Str) -> Result<Vec<
 mod tests {
     use super::*;
 
+    fn addition(record_bytes: i64) -> Addition {
+        Addition {
+            record_bytes,
+            ..Addition::default()
+        }
+    }
+
     #[test]
-    fn only_the_measured_size_of_an_export_can_reject_it() {
-        for (measured, expected) in [
-            (Some(Measured::from([(0, 5), (1, 70)])), (70, true)),
-            (Some(Measured::from([(0, 5)])), (0, true)),
-            (None, (1_000, false)),
+    fn the_readable_records_of_an_export_replace_its_estimate() {
+        for (partition, is_complete, expected) in [
+            (1, true, (70, 0)),
+            (0, true, (0, 0)),
+            (1, false, (70, 1)),
+            (0, false, (0, 1)),
         ] {
-            let mut load = Load {
+            let measured = Measured {
+                additions: BTreeMap::from([(partition, addition(70))]),
+                is_complete,
+            };
+            let mut loads = [Load {
                 key: ("t".into(), 1),
-                addition: Addition {
-                    record_bytes: 1_000,
-                    ..Addition::default()
-                },
+                addition: addition(1_000),
                 can_reject: true,
                 limits: Limits::of(&configs::TopicConfigs::default()),
                 replicas: 1,
-            };
-            correct_load(&mut load, measured.as_ref());
-            assert_eq!((load.addition.bytes(), load.can_reject), expected);
+            }];
+            let mut unchecked = Vec::new();
+            correct(&mut loads, &measured, &mut unchecked);
+            assert_eq!((loads[0].addition.bytes(), unchecked.len()), expected);
+            assert!(loads[0].can_reject);
         }
     }
 }

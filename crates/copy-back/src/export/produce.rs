@@ -20,10 +20,11 @@ use tarn_admin::{AdminError, Truncation};
 use tarn_client::{Cluster, MetadataTopics};
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
-use tarn_records::{BatchBuilder, BatchHeader, Header, Record};
+use tarn_records::{BatchBuilder, BatchHeader, BatchView, Header, Record};
 use tarn_types::NodeId;
 use tarn_wire::{ErrorCode, Str};
 
+use crate::copy::addition::Addition;
 use crate::copy::disks::DiskGuard;
 
 /// The header with `TOPIC:PARTITION:OFFSET:LEADER-EPOCH` of the truncated record.
@@ -45,7 +46,7 @@ pub(super) struct Producer {
     /// Records that were acknowledged.
     pub(super) produced: usize,
     /// If it is set, nothing is sent. It gets the size of the batches for each partition instead.
-    pub(super) measured: Option<BTreeMap<i32, i64>>,
+    pub(super) measured: Option<BTreeMap<i32, Addition>>,
 }
 
 impl Producer {
@@ -107,7 +108,11 @@ impl Producer {
         let index = saved.partition % self.partitions;
         let bytes = Bytes::from(batch.build().map_err(AdminError::failed)?);
         if let Some(sizes) = &mut self.measured {
-            *sizes.entry(index).or_default() += bytes.len() as i64;
+            let view = BatchView::first(&bytes).map_err(AdminError::failed)?;
+            let codec = view.header.compression().map_err(AdminError::failed)?;
+            let addition = sizes.entry(index).or_default();
+            addition.records += batch.len() as i64;
+            addition.add_bytes(codec, bytes.len() as i64);
             return Ok(());
         }
         // The configs of the topic are unknown, so the target may store the batch uncompressed.

@@ -297,13 +297,11 @@ impl<'a> Check<'a> {
             let addition = &pending.addition;
             let size = disks.sizes.get(pending.key()).copied().unwrap_or(0);
             let topic = &self.copy.known.topics[&pending.key().0];
-            let may_shrink = pending.limits.compresses && !topic.limits.on_tarn.compresses;
             let growth = Growth {
                 peak_bytes: addition.bytes(),
                 lasting_bytes: match pending.partition.state.replacement {
-                    _ if may_shrink => 0,
                     // Kafka must hold both logs until a replacement has deleted the old one.
-                    Some(_) => addition.bytes(),
+                    Some(_) => pending.limits.known_bytes(addition),
                     None => pending.limits.lasting_bytes(addition, size),
                 },
             };
@@ -311,9 +309,7 @@ impl<'a> Check<'a> {
                 placed.insert(pending.key().clone(), growth);
                 continue;
             }
-            for _ in 0..topic.new_replicas(brokers) {
-                unplaced.include(growth);
-            }
+            unplaced.include(disks.of_new_partition(growth, topic.new_replicas(brokers)));
         }
         disks.uses(&placed, unplaced)
     }
