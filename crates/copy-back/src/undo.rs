@@ -4,9 +4,10 @@
 //! The tool keeps no state. The checkpoints are committed offsets of a staging topic on Tarn. After
 //! a kill, the same command continues the undo. The plan changes no topic. A run has these steps:
 //!
-//! 1. Put the records into a staging topic, by a restore or as a snapshot of the mirror topic, and
-//!    store the checkpoints (`staging.rs`). A kill leaves the target unchanged. The next run
-//!    replaces a staging topic that has no checkpoints.
+//! 1. Put the records into a staging topic, by a restore or as a snapshot of the mirror topic.
+//!    Measure restored logs that may not fit (`loads.rs`), and store the checkpoints
+//!    (`staging.rs`). A kill leaves the target unchanged. The next run replaces a staging topic
+//!    that has no checkpoints.
 //! 2. Check the staged records against the target's limits (`limits.rs`), and tell the brokers of
 //!    the undo (`marks.rs`). Give each lost topic its partitions and configs on the target
 //!    (`target.rs`). A kill leaves some of these changes, and none of the lost records.
@@ -94,6 +95,7 @@ pub use self::report::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
 use self::retention::RetentionCheck;
 use self::survey::Survey;
 use crate::copy::groups::Groups;
+use crate::copy::space::Room;
 use crate::copy::target::validate_creation;
 
 /// An undo that is planned, and has changed nothing until it runs.
@@ -103,6 +105,8 @@ pub struct Undo<'a> {
     topics: Vec<TopicUndo>,
     /// Creates the staging topics that come from the archive.
     restore: Option<RestorePlan>,
+    /// What the plan has found about the disks of the target.
+    room: Room,
     readers: Readers,
     /// The topics whose undo the brokers have reported as unfinished.
     reported: BTreeSet<Str>,
@@ -176,6 +180,7 @@ pub async fn plan<'a>(
         config,
         topics: found.topics,
         restore: found.restore,
+        room: Room::Enough,
         readers,
         reported,
         report,
@@ -227,10 +232,11 @@ impl Undo<'_> {
             context,
             topics: &self.topics,
             restore: self.restore.as_ref(),
+            is_restored: false,
             lacking: &lacking,
         };
         limits::check(context, &self.topics, &lacking, &mut report.plan.unchecked).await?;
-        sizes.add_to(&mut report.plan).await?;
+        self.room = sizes.add_to(&mut report.plan).await?;
         self.announce_abandoned_pauses().await?;
         Ok(self)
     }
@@ -291,7 +297,16 @@ impl Undo<'_> {
         let context = &self.context;
         let topics = &mut self.topics;
         let needs_check = topics.iter().any(TopicUndo::awaits_restore);
-        staging::acquire(context, topics, self.restore.take()).await?;
+        staging::stage(context, topics, self.restore.take()).await?;
+        if needs_check && self.room == Room::Doubtful {
+            let outcome = Box::pin(loads::check_restored(context, &self.config, topics)).await;
+            if let Err(error) = outcome {
+                // If this fails, the next undo deletes the staging topics.
+                let _ = staging::remove(context, topics, Step::Planned).await;
+                return Err(error);
+            }
+        }
+        staging::acquire(context, topics).await?;
         if needs_check {
             let lacking = target::compare(context, &self.config, topics).await?;
             limits::check(context, topics, &lacking, &mut Vec::new()).await?;

@@ -31,6 +31,15 @@ pub(crate) struct Load {
     pub(crate) replicas: usize,
 }
 
+/// Whether a copy that is not rejected may still run out of space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Room {
+    /// No disk is known to be too small for it.
+    Enough,
+    /// Its upper bound does not fit, and the plan warns of that.
+    Doubtful,
+}
+
 /// Sets the space and the time of a plan whose copy writes to `lanes` partitions at a time.
 pub(crate) async fn add_to(
     plan: &mut ClusterPlan,
@@ -38,13 +47,13 @@ pub(crate) async fn add_to(
     lanes: usize,
     tarn: &Brokers,
     target: &Brokers,
-) -> Result<()> {
+) -> Result<Room> {
     if loads.is_empty() {
-        return Ok(());
+        return Ok(Room::Enough);
     }
     let keys = Vec::from_iter(loads.iter().map(|load| load.key.clone()));
     let disks = Disks::read(&target.cluster, &keys).await;
-    add_space(plan, loads, &disks, target.name)?;
+    let room = add_space(plan, loads, &disks, target.name)?;
     let bytes: i64 = loads.iter().map(|load| load.addition.bytes()).sum();
     let largest = loads.iter().map(|load| load.addition.bytes()).max();
     let workload = Workload {
@@ -55,10 +64,10 @@ pub(crate) async fn add_to(
         padding_seconds: 0,
     };
     plan.time = Some(workload.time(tarn, target).await);
-    Ok(())
+    Ok(room)
 }
 
-fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &str) -> Result<()> {
+fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &str) -> Result<Room> {
     let mut placed = BTreeMap::new();
     let mut unplaced = Growth::default();
     for load in loads {
@@ -77,7 +86,9 @@ fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &st
         unplaced.include(disks.of_new_partition(growth, load.replicas));
     }
     let uses = disks.uses(&placed, unplaced);
+    let mut room = Room::Enough;
     for shortage in require_room(&uses, cluster)? {
+        room = Room::Doubtful;
         plan.unchecked.push(format!(
             "whether the copy fits. If it is as large as estimated and retention frees nothing in \
              time, {shortage}. The copy stops before the disk is full"
@@ -89,7 +100,7 @@ fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &st
         let what = "how much compressed records grow with compression.type=uncompressed";
         plan.unchecked.push(what.to_owned());
     }
-    Ok(())
+    Ok(room)
 }
 
 /// Fails if a disk has no room for what lasts. Otherwise it describes the first disks that have no
@@ -184,7 +195,7 @@ mod tests {
     }
 
     /// The plan for one partition. The only disk has `t-0`, and a reserve of 500 bytes.
-    fn plan(load: Load, usable_bytes: Option<i64>) -> Result<ClusterPlan> {
+    fn plan(load: Load, usable_bytes: Option<i64>) -> Result<(ClusterPlan, Room)> {
         let dir = LogDir {
             path: "/data".into(),
             space: usable_bytes.map(|usable_bytes| DiskSpace {
@@ -196,8 +207,8 @@ mod tests {
         let mut disks = Disks::default();
         disks.add(NodeId(1), vec![dir]);
         let mut plan = ClusterPlan::new("k");
-        add_space(&mut plan, &[load], &disks, "the source")?;
-        Ok(plan)
+        let room = add_space(&mut plan, &[load], &disks, "the source")?;
+        Ok((plan, room))
     }
 
     #[test]
@@ -223,7 +234,8 @@ mod tests {
         ] {
             let partition = load.key.1;
             match (plan(load, usable_bytes), expected) {
-                (Ok(plan), Some((space, words))) => {
+                (Ok((plan, room)), Some((space, words))) => {
+                    assert_eq!(room == Room::Doubtful, words == "whether");
                     assert_eq!(plan.space.map(|space| space.bytes), space);
                     let unchecked = plan.unchecked.concat();
                     assert!(unchecked.starts_with(words), "{unchecked}");

@@ -64,7 +64,8 @@ impl Sizes {
 
     /// Fails without changing the plan if these sizes would fill a disk.
     pub(super) async fn add_to(&self, plan: &mut ClusterPlan) -> Result<()> {
-        space::add_to(plan, &self.loads, 1, &self.tarn, &self.target).await
+        space::add_to(plan, &self.loads, 1, &self.tarn, &self.target).await?;
+        Ok(())
     }
 
     /// Replaces the estimate, and then does the same as [`Sizes::add_to`].

@@ -1,5 +1,6 @@
 //! Estimates what an undo has yet to append to each partition, for the space and the time of its
-//! plan. Changes nothing.
+//! plan. If the estimate for a log in the archive does not fit, the run measures that log once it
+//! is restored. Changes nothing.
 
 use std::collections::BTreeMap;
 
@@ -7,34 +8,56 @@ use tarn_admin::RestorePlan;
 use tarn_admin::brokers::{Key, Result};
 use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_admin::overlap::overlap;
+use tarn_mirror_model::config::MirrorConfig;
 use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
 use super::checkpoint::CopyState;
-use super::context::{Context, Step, TopicUndo};
+use super::context::{Context, Step, TopicUndo, staging_key};
 use super::{losses, target};
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
 use crate::copy::batch_limit::BatchLimit;
 use crate::copy::batches::{Batch, TopicRules};
 use crate::copy::lanes::LANES;
 use crate::copy::limits::Limits;
-use crate::copy::space::{self, Load};
+use crate::copy::space::{self, Load, Room};
 use crate::copy::target::{TargetTopics, rules};
 
 pub(super) struct Sizes<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) topics: &'a [TopicUndo],
     pub(super) restore: Option<&'a RestorePlan>,
+    /// Whether the staging topics of the planned topics exist already.
+    pub(super) is_restored: bool,
     /// The comparison of the lost topics.
     pub(super) lacking: &'a TargetTopics,
 }
 
+/// Fails if the undo would fill a disk of the target, now that its staging topics exist.
+pub(super) async fn check_restored(
+    context: &Context<'_>,
+    config: &MirrorConfig,
+    topics: &[TopicUndo],
+) -> Result<()> {
+    let lacking = target::compare(context, config, topics).await?;
+    let sizes = Sizes {
+        context,
+        topics,
+        restore: None,
+        is_restored: true,
+        lacking: &lacking,
+    };
+    let mut unused_plan = ClusterPlan::new(context.target.name);
+    sizes.add_to(&mut unused_plan).await?;
+    Ok(())
+}
+
 impl Sizes<'_> {
     /// Fails if the undo would fill a disk of the target.
-    pub(super) async fn add_to(&self, plan: &mut ClusterPlan) -> Result<()> {
+    pub(super) async fn add_to(&self, plan: &mut ClusterPlan) -> Result<Room> {
         let Context { tarn, target, .. } = self.context;
         let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
         if partitions == 0 {
-            return Ok(());
+            return Ok(Room::Enough);
         }
         let batch_limit = BatchLimit::choose(target, None).await;
         plan.notes.extend(batch_limit.undo_notes());
@@ -74,7 +97,10 @@ impl Sizes<'_> {
                 }
             };
             for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
-                let source = topic.source_of(&key);
+                let source = match self.is_restored {
+                    true => staging_key(&key),
+                    false => topic.source_of(&key),
+                };
                 let log = archived.get(&source).copied();
                 let can_reject = is_measurable(topic.step, topic.task.is_table, log);
                 let packing = can_reject.then_some(packing);
@@ -142,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_new_undo_of_a_log_in_the_mirror_topic_is_measured() {
+    fn only_a_new_undo_of_a_log_that_can_be_read_is_measured() {
         let log = RestoredPartition::default();
         for (step, is_table, archived, expected) in [
             (Step::Planned, false, None, true),

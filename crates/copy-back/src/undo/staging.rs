@@ -1,7 +1,7 @@
 //! The topics on Tarn: the staging topics that an undo copies from, and the mirror topics that it
 //! replaces once the source has their records.
 //!
-//! [`acquire`] changes nothing on the target:
+//! [`stage`] takes steps 1 and 2, and [`acquire`] steps 3 and 4. They change nothing on the target:
 //!
 //! 1. Delete a staging topic that an earlier run has left without checkpoints (`claim.rs`).
 //! 2. Create the staging topics, seal them, check their records and leave out the expired ones. A
@@ -124,8 +124,8 @@ async fn keep(tarn: &Brokers, topic: &TopicUndo) -> Result<()> {
     Ok(())
 }
 
-/// Gives each topic a staging topic with checkpoints, which no other undo can replace.
-pub(super) async fn acquire(
+/// Gives each planned topic a staging topic, which has no checkpoints yet.
+pub(super) async fn stage(
     context: &Context<'_>,
     topics: &mut [TopicUndo],
     restore: Option<RestorePlan>,
@@ -137,6 +137,11 @@ pub(super) async fn acquire(
         let _ = remove(context, topics, Step::Planned).await;
         return Err(error);
     }
+    Ok(())
+}
+
+/// Gives each staging topic its checkpoints, after which no other undo can replace it.
+pub(super) async fn acquire(context: &Context<'_>, topics: &mut [TopicUndo]) -> Result<()> {
     for topic in topics
         .iter_mut()
         .filter(|topic| topic.step == Step::Planned)
