@@ -169,19 +169,19 @@ impl World<'_> {
             ["write-held", topic, records] => {
                 return self.write_held(side, topic, number(records)?);
             }
-            ["limit-size", topic, bytes] => return self.configure(side, topic, SIZE_LIMIT, bytes),
-            ["limit-age", topic, ms] => return self.configure(side, topic, AGE_LIMIT, ms),
+            ["limit-size", topic, bytes] => return self.set_config(side, topic, SIZE_LIMIT, bytes),
+            ["limit-age", topic, ms] => return self.set_config(side, topic, AGE_LIMIT, ms),
             ["limit-batch", topic, bytes] => {
-                return self.configure(side, topic, BATCH_LIMIT, bytes);
+                return self.set_config(side, topic, BATCH_LIMIT, bytes);
             }
             ["limit-timestamp-age", topic, ms] => {
-                return self.configure(side, topic, TIMESTAMP_LIMIT, ms);
+                return self.set_config(side, topic, TIMESTAMP_LIMIT, ms);
             }
             ["expect-distinct", topic, count] => {
                 return self.expect_distinct(side, topic, number(count)?);
             }
             ["expect-compaction", state] => return self.expect_compaction(side, state),
-            ["set-policy", topic, policy] => return self.configure(side, topic, POLICY, policy),
+            ["set-policy", topic, policy] => return self.set_config(side, topic, POLICY, policy),
             ["set-min-isr", count] => {
                 return self.available(side, "change a config", |cluster| {
                     cluster.set_topic_config(MIN_ISR, count)
@@ -242,7 +242,7 @@ impl World<'_> {
         Claim::Outcome.require(is_expected, format_args!("{found:?}"))
     }
 
-    fn configure(&self, side: Side, topic: &str, key: &'static str, value: &str) -> Result {
+    fn set_config(&self, side: Side, topic: &str, key: &'static str, value: &str) -> Result {
         self.available(side, "change a config", |cluster| {
             cluster.configure_topic(topic, key, value)
         })
