@@ -39,6 +39,8 @@ stories! {
         NewTopics reaches NewTopics;
     a_source_that_is_tarn_gets_its_topics_back_through_a_reverse_mirror:
         TarnSource reaches ReverseMirror;
+    a_killed_undo_is_continued:
+        KilledUndo reaches UnfinishedUndo;
 }
 
 fn follow(story: Story, diagnoses: &[Diagnosis]) {
@@ -48,7 +50,10 @@ fn follow(story: Story, diagnoses: &[Diagnosis]) {
         Story::HalfDeadSource | Story::DeadSource => [Combined, Single],
         _ => [Single; 2],
     };
-    if matches!(story, Story::Tables | Story::NewTopics | Story::TarnSource) {
+    if matches!(
+        story,
+        Story::Tables | Story::NewTopics | Story::TarnSource | Story::KilledUndo
+    ) {
         plan.steps = vec![Step::Run(Command::Create), Step::Follow(story)];
     }
     if story == Story::TarnSource {

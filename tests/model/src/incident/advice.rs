@@ -10,6 +10,7 @@ use super::claims::Claim;
 use super::commands::rows;
 use super::plan::{Command, Direction, Nodes, Partial, Story};
 use super::records::{ACKS_ALL, append};
+use super::script::{BATCH_LIMIT, SETTLE_TIME};
 use super::world::{PROBE_TOPIC, Phase, World};
 use crate::cluster::text;
 use crate::requests::{Admin, MIRROR, Result, TOPIC};
@@ -40,6 +41,7 @@ impl World<'_> {
             Story::FalseAlarm => self.false_alarm(),
             Story::NewTopics => self.new_topics(),
             Story::TarnSource => self.tarn_source(),
+            Story::KilledUndo => self.killed_undo(),
         }
     }
 
@@ -479,6 +481,23 @@ impl World<'_> {
         self.create_topic(A, ORDERS, 1)?;
         let add = format!("add {MIRROR} {ORDERS}");
         self.await_report(&add, |_| true)?;
+        self.expect_mirrored(ORDERS)
+    }
+
+    fn killed_undo(&mut self) -> Result {
+        self.mirror_orders()?;
+        // The undo then needs several Produce requests.
+        self.set_config(A, ORDERS, BATCH_LIMIT, "200")?;
+        for key in 1..20 {
+            self.put(A, ORDERS, key)?;
+        }
+        let orders = self.values(A, ORDERS)?;
+        self.expect_values(B, ORDERS, &orders)?;
+        self.host.sleep(SETTLE_TIME);
+        self[A].cluster.delete_topic(ORDERS)?;
+        self.kill_at_produce(2, &self.previewed("deletion")?)?;
+        self.expect_exit(&self.previewed("unfinishedUndo")?, 0)?;
+        self.expect_values(A, ORDERS, &orders)?;
         self.expect_mirrored(ORDERS)
     }
 

@@ -233,6 +233,8 @@ pub enum Story {
     NewTopics,
     /// The source is a Tarn cluster that can mirror. The mirror must be empty.
     TarnSource,
+    /// The undo of a deleted topic is killed. The mirror must be empty.
+    KilledUndo,
 }
 
 /// The events of a [`Step::Audit`].

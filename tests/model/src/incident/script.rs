@@ -24,10 +24,10 @@ pub const SCRIPT_FILE: &str = "script.txt";
 /// The file that receives a list of [`Printed`].
 pub const PRINTED_FILE: &str = "printed.json";
 /// Refreshes, syncs and request timeouts all take less simulated time than this.
-const SETTLE_TIME: Duration = Duration::from_secs(15);
+pub(super) const SETTLE_TIME: Duration = Duration::from_secs(15);
 const SIZE_LIMIT: &str = "retention.bytes";
 const AGE_LIMIT: &str = "retention.ms";
-const BATCH_LIMIT: &str = "max.message.bytes";
+pub(super) const BATCH_LIMIT: &str = "max.message.bytes";
 const TIMESTAMP_LIMIT: &str = "message.timestamp.before.max.ms";
 const PRODUCE: i16 = 0;
 const POLICY: &str = "cleanup.policy";
@@ -242,7 +242,13 @@ impl World<'_> {
         Claim::Outcome.require(is_expected, format_args!("{found:?}"))
     }
 
-    fn set_config(&self, side: Side, topic: &str, key: &'static str, value: &str) -> Result {
+    pub(super) fn set_config(
+        &self,
+        side: Side,
+        topic: &str,
+        key: &'static str,
+        value: &str,
+    ) -> Result {
         self.available(side, "change a config", |cluster| {
             cluster.configure_topic(topic, key, value)
         })
@@ -314,7 +320,7 @@ impl World<'_> {
     }
 
     /// Kills the command when it sends the Produce request with this index, to either cluster.
-    fn kill_at_produce(&self, index: usize, command: &str) -> Result {
+    pub(super) fn kill_at_produce(&self, index: usize, command: &str) -> Result {
         self.host.count_only(PRODUCE);
         self.host.interrupt(Some((Interruption::Kill, index)));
         let outcome = self.expect_code(command, KILLED.into());
