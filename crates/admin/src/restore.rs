@@ -50,8 +50,7 @@ pub struct RestoreOptions {
     pub configs: Vec<(String, String)>,
     /// The archive of another cluster in the bucket.
     pub from: Option<String>,
-    /// Whether groups whose offsets are rejected are skipped, and records or topics that are
-    /// unavailable.
+    /// Whether groups whose offsets are rejected are skipped, and records that are unavailable.
     pub force: bool,
 }
 
@@ -176,19 +175,6 @@ impl RestorePlan {
             offsets: response.groups.into_iter().map(as_drill_group).collect(),
             force: options.force,
         })
-    }
-
-    /// Fails if the restore leaves out a selected topic, unless the operator accepts that.
-    pub fn outcome(&self) -> Result<(), AdminError> {
-        if self.omitted_topics.is_empty() || self.force {
-            return Ok(());
-        }
-        Err(AdminError::Incomplete(vec![format!(
-            "The restore is incomplete, because its point lacks {}. Restore each missing topic by \
-             name, to a time at which tarn mirror restore --list has a point of it. --force \
-             accepts a restore without them",
-            self.omitted_topics.join(", ")
-        )]))
     }
 
     /// The ID that the copy of `topic` gets.
@@ -582,42 +568,18 @@ mod tests {
     }
 
     #[test]
-    fn only_a_selected_topic_that_is_missing_makes_a_restore_incomplete() {
+    fn only_a_selected_topic_that_is_missing_is_reported_as_omitted() {
         let omitted = ["recovered", "slow"].map(Str::from);
         let planned = ["fast", "recovered"].map(Str::from);
-        let table: [(Topics, bool, &[&str], bool); 5] = [
-            (Topics::All, false, &["slow"], false),
-            (Topics::All, true, &["slow"], true),
-            (
-                Topics::Patterns(vec![".*s.*".into()]),
-                false,
-                &["slow"],
-                false,
-            ),
-            (Topics::Patterns(vec!["f.*".into()]), false, &[], true),
-            (Topics::Names(vec!["fast".into()]), false, &[], true),
+        let table: [(Topics, &[&str]); 4] = [
+            (Topics::All, &["slow"]),
+            (Topics::Patterns(vec![".*s.*".into()]), &["slow"]),
+            (Topics::Patterns(vec!["f.*".into()]), &[]),
+            (Topics::Names(vec!["fast".into()]), &[]),
         ];
-        for (selected, force, expected, succeeds) in table {
-            let request = MirrorArchiveRequest {
-                topics: planned.to_vec(),
-                ..Default::default()
-            };
-            let response = MirrorArchiveResponse {
-                point_times: vec![1],
-                omitted_topics: omitted.to_vec(),
-                ..Default::default()
-            };
-            let options = RestoreOptions {
-                time_ms: 1,
-                since_ms: None,
-                prefix: String::new(),
-                configs: Vec::new(),
-                from: None,
-                force,
-            };
-            let plan = RestorePlan::new(request, response, &selected, &options).unwrap();
-            assert_eq!(plan.omitted_topics, expected, "{selected:?}");
-            assert_eq!(plan.outcome().is_ok(), succeeds, "{selected:?}");
+        for (selected, expected) in table {
+            let found = left_out(&selected, &omitted, &planned);
+            assert_eq!(found, expected, "{selected:?}");
         }
     }
 

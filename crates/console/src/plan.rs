@@ -229,7 +229,6 @@ impl Plan {
             Work::Restore(plan) => {
                 admin.restore(plan, cancellation).await?;
                 *report = reports::restore(plan);
-                plan.outcome()?;
             }
             Work::DeleteDrill(topics) => {
                 let drill = admin.drill(mirror, prefix);

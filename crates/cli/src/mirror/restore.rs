@@ -65,8 +65,7 @@ pub(super) struct Restore {
     /// Read this archive of another cluster in the bucket.
     #[arg(long, value_name = "ARCHIVE", value_parser = NonEmpty::new())]
     from: Option<String>,
-    /// Skip groups whose offsets cannot be set, topics that the point lacks and, with --since,
-    /// records that are unavailable.
+    /// Skip groups whose offsets cannot be set and, with --since, records that are unavailable.
     #[arg(long)]
     force: bool,
     /// Print what would be done and change nothing.
@@ -142,7 +141,7 @@ impl Session<'_> {
                 &plan,
                 &(console.topics("Restore", &place, &plan.topics) + &details),
             );
-            return Ok(plan.outcome()?);
+            return Ok(());
         }
         console.record(&plan);
         let cancellation = &Interrupts::listen()?.cancellation;
@@ -153,7 +152,7 @@ impl Session<'_> {
             (),
             &(console.topics("Restored", &place, &plan.topics) + &details),
         );
-        Ok(plan.outcome()?)
+        Ok(())
     }
 
     pub(super) async fn replace_bucket(&self, it: &ReplaceBucket) -> Result<(), CliError> {
