@@ -34,7 +34,7 @@ use super::context::{
 use super::copy;
 use super::remains::{self, Copies, Fate, Recorded};
 use super::table_copy::Repair;
-use super::tally::tally;
+use super::tally::{rewound, tally};
 use super::{marks, staging, target};
 use crate::copy::configs::TopicConfigs;
 
@@ -468,8 +468,13 @@ impl<'a> Abandonment<'a> {
             staging::delete(&context.tarn, &staging_name(name), id).await?;
             return Ok(None);
         }
-        if let Some(recorded) = recorded {
-            context.save_abandoned(&recorded.undo).await?;
+        if let Some(Recorded { undo, .. }) = recorded {
+            let checked = match self.target_of(undo) {
+                Some(side) => Some(rewound(&side.context, undo).await?),
+                None => None,
+            };
+            let continued = checked.as_ref().unwrap_or(undo);
+            context.save_abandoned(continued).await?;
         }
         Ok(Some(id))
     }

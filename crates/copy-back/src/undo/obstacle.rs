@@ -66,8 +66,8 @@ impl Obstacle {
             ),
             Obstacle::DeletedProgress => format!(
                 "Tarn no longer knows what it has appended, so a new undo can append records a \
-                 second time. Give it up: {abandon}. That keeps {staging} on Tarn. A new undo is \
-                 possible once you have deleted that topic on Tarn"
+                 second time. Give it up: {abandon}. That keeps {staging} on Tarn. A new undo with \
+                 --force is possible once you have deleted that topic on Tarn"
             ),
             Obstacle::KeptStaging => format!(
                 "The topic {staging} on Tarn may be the last copy of its records. To see what \
@@ -98,7 +98,7 @@ impl Obstacle {
             Obstacle::LostRecords(_) => format!(
                 "Its log was truncated, for example after an unclean leader election. When its \
                  replicas are in sync, give the undo up: {abandon}. A new undo then appends what \
-                 is missing"
+                 is missing. It needs --force if Tarn has kept {staging}"
             ),
         }
     }

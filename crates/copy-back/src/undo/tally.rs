@@ -8,7 +8,7 @@ use tarn_admin::brokers::{Key, Result};
 use tarn_admin::overlap::overlap;
 
 use super::checkpoint::{CopyState, Returned, is_undo};
-use super::context::{Context, TopicUndo};
+use super::context::{Context, Step, TopicUndo};
 use super::copy::{current_rules, is_truncated};
 use super::log_copy::LogCopy;
 use super::reader::{Deleted, Reader, Uncommitted};
@@ -71,6 +71,31 @@ pub(super) async fn tally(
         total.is_intact &= part.is_intact;
     }
     Ok(total)
+}
+
+/// The undo without its progress in the partitions that the target has truncated. A run that
+/// continues from it reads those partitions again, and appends what they lack.
+pub(super) async fn rewound(context: &Context<'_>, topic: &TopicUndo) -> Result<TopicUndo> {
+    let logs = context.target_logs(&[&topic.name]).await?;
+    let mut step = topic.step;
+    let mut partitions = topic.partitions.clone();
+    for (key, state) in topic.keys().iter().zip(&mut partitions) {
+        let Some(log) = logs.get(key) else {
+            break;
+        };
+        let is_truncated = is_truncated(&context.target, &topic.task, key, state, log).await?;
+        if is_truncated || state.target_next > log.end {
+            let target_next = state.planned_end.min(log.end);
+            state.rewind(target_next);
+            step = Step::Staged;
+        }
+    }
+    Ok(TopicUndo {
+        name: topic.name.clone(),
+        task: topic.task.clone(),
+        step,
+        partitions,
+    })
 }
 
 impl Partition<'_> {
