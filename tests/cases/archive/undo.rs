@@ -19,10 +19,11 @@ use serde_json::{Value, json};
 use tarn_tests::driver::Cluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::ports::free_port;
 use tarn_tests::process::{self, Process, Scratch};
 use tarn_tests::settings::Settings;
 use tarn_tests::tarn::{self, Tarn, mirror_command};
-use tarn_tests::{librdkafka, wait};
+use tarn_tests::{http, librdkafka, wait};
 
 use super::{
     ARCHIVE, await_output, await_start, await_uploaded, delete_records, directory_bucket, fails,
@@ -194,6 +195,22 @@ fn kill_undos(at: &str, undo: &str, count: usize, has_progress: impl Fn() -> boo
     rivals.iter_mut().for_each(Process::kill);
 }
 
+/// Waits until the gauge of the alert `TarnMirrorProblems` has this many unfinished undos.
+fn await_undo_gauge(metrics_port: u16, expected: f64) {
+    wait::until(SOON, "the gauge counts the unfinished undos", || {
+        let scrape = http::get(metrics_port, "/metrics")?.body;
+        let mut lines = scrape.lines();
+        let is_gauge = |line: &&str| {
+            line.starts_with("tarn_mirror_problems{") && line.contains(r#"kind="undo""#)
+        };
+        let value = lines
+            .find(is_gauge)
+            .and_then(|line| line.rsplit(' ').next());
+        let found: f64 = value.unwrap_or("0").parse().unwrap();
+        (found == expected).then_some(()).ok_or(found.to_string())
+    });
+}
+
 #[test]
 fn an_interrupted_undo_needs_no_archive_and_writes_nothing_twice() {
     let source = &Kafka::shared().cluster();
@@ -209,8 +226,10 @@ fn an_interrupted_undo_needs_no_archive_and_writes_nothing_twice() {
         json!({"group": group, "topic": topic, "offset": 2_000}),
     );
     let before = read(source, topic);
+    let metrics_port = free_port();
+    let metrics_url = format!("http://127.0.0.1:{metrics_port}");
     let mut tarn = mirror(
-        Settings::default(),
+        Settings::default().set("metrics.listener", metrics_url),
         "--set mirror.groups.sync.interval.ms=1000",
         &[topic],
     );
@@ -236,10 +255,12 @@ fn an_interrupted_undo_needs_no_archive_and_writes_nothing_twice() {
     kill_undos(at, &undo, 1, || source.end_offset(topic, 0) > 0);
     tarn.kill();
     tarn.restart();
+    await_undo_gauge(metrics_port, 1.0);
     for goal in [2_000, 8_000] {
         kill_undos(at, &undo, 2, || source.end_offset(topic, 0) >= goal);
     }
     succeeds(at, &undo);
+    await_undo_gauge(metrics_port, 0.0);
     assert_eq!(succeeds(at, &undo)["topics"], json!([]));
     assert_eq!(read(source, topic), before);
     assert_eq!(read(&tarn.cluster(), topic), before);

@@ -407,6 +407,10 @@ impl<'a> Cluster<'a> {
         self.client().leave_group(group).map_err(text)
     }
 
+    pub(crate) fn delete_group(&self, group: &str) -> Result {
+        self.client().delete_group(group).map_err(text)
+    }
+
     pub(crate) fn commit(&self, offset: &Offset) -> Result {
         self.client().commit(offset, None).map_err(text)
     }

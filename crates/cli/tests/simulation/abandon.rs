@@ -1,6 +1,8 @@
 //! An undo that has stopped is reported until it is finished or abandoned, and the remedy of each
 //! error returns every record once.
 
+mod remedies;
+
 use serde_json::{Value, json};
 use tarn_model::incident::Printed;
 
@@ -95,7 +97,7 @@ fn follow_remedy(event: &str, reason: &str) {
         "{}
         {event}
         await unfinishedUndo
-        print-json undo m t --yes
+        print-json undo m t --yes --timeout 5s
         {}",
         killed_undo(-1),
         abandon_and_undo()
@@ -119,6 +121,12 @@ fn a_topic_that_is_deleted_during_its_undo_returns_whole() {
 #[test]
 fn a_returned_record_that_is_deleted_before_its_retention_returns_again() {
     follow_remedy("A delete-records 1", "deleted again");
+}
+
+/// The target still knows the undo's producer, and rejects the sequence numbers that it has used.
+#[test]
+fn records_that_are_deleted_before_their_checkpoint_return_again() {
+    follow_remedy("A delete-records -1", "deleted before it had recorded them");
 }
 
 #[test]

@@ -87,11 +87,23 @@ fn judge_script(script: &str, judge: impl Fn(&[Printed])) {
 
 /// As [`judge_script`], with these shapes of the source and the standby.
 fn judge_script_on(shapes: [Shape; 2], script: &str, judge: impl Fn(&[Printed])) {
+    judge_script_with(shapes, &[], script, judge);
+}
+
+/// As [`judge_script_on`], with these configs on every node.
+fn judge_script_with(
+    shapes: [Shape; 2],
+    node_configs: &[&str],
+    script: &str,
+    judge: impl Fn(&[Printed]),
+) {
+    // An archive must not depend on the free space of the machine that runs the test.
+    let mut configs = vec!["archive.local.min.free.percent=0".to_owned()];
+    configs.extend(node_configs.iter().copied().map(String::from));
     let plan = Plan {
         shapes,
         partitions: 1,
-        // An archive must not depend on the free space of the machine that runs the test.
-        configs: vec!["archive.local.min.free.percent=0".into()],
+        configs,
         steps: vec![Step::Script],
         ..Plan::script([])
     };

@@ -314,3 +314,34 @@ fn a_topic_that_both_clusters_have_deleted_returns_to_the_source_from_the_archiv
         assert_eq!(undo["verified"], true);
     });
 }
+
+/// An earlier undo has recreated the table. The script's records have the IDs 1 to 4.
+#[test]
+fn a_rollback_across_a_recreation_needs_force_and_returns_the_whole_table() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A set-policy t compact
+        A write t 0
+        A write t 1
+        run add m t
+        settle
+        mark
+        settle
+        A delete t
+        await deletion
+        run undo m t --yes
+        A write t 0
+        A write t 2
+        settle
+        print-json undo m t --to $MARK --yes
+        A expect-values 0=3 1=2 2=4
+        print-json undo m t --to $MARK --force --yes
+        A expect-values 0=1 1=2
+        A expect-compaction resumed"
+    );
+    judge_script(&script, |printed| {
+        assert_rejected(&printed[0], "was recreated, truncated or failed back");
+        let warnings = report(&printed[1])["warnings"].to_string();
+        assert!(warnings.contains("replace correct values"), "{warnings}");
+    });
+}

@@ -294,6 +294,13 @@ impl Client<'_> {
         check_or(code, ResponseError::UnknownMemberId)
     }
 
+    pub(super) fn delete_group(&self, group: &str) -> Result<()> {
+        let names = vec![GroupId(group.to_owned().into())];
+        let request = m::DeleteGroupsRequest::default().with_groups_names(names);
+        let response = self.coordinator(group, 0)?.call(2, &request)?;
+        check(response.results[0].error_code)
+    }
+
     pub(super) fn commit_as_member(&self, offset: i64) -> Result<()> {
         let mut coordinator = self.coordinator(GROUP, 0)?;
         let member_epoch = self.join(&mut coordinator)?;
@@ -304,8 +311,9 @@ impl Client<'_> {
 
     pub(super) fn commit(&self, offset: &Offset, member_epoch: Option<i32>) -> Result<()> {
         use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-        let partition =
-            OffsetCommitRequestPartition::default().with_committed_offset(offset.offset);
+        let partition = OffsetCommitRequestPartition::default()
+            .with_committed_offset(offset.offset)
+            .with_committed_metadata(Some(offset.metadata.clone().into()));
         let topic = OffsetCommitRequestTopic::default()
             .with_name(name(&offset.topic))
             .with_partitions(vec![partition]);

@@ -15,7 +15,7 @@ use super::world::World;
 use crate::cluster::text;
 use crate::host::Output;
 use crate::requests::{
-    Admin, Fault, MIRROR, Outage, Produced, Producer, Record, Result, Transaction,
+    Admin, Damage, Fault, MIRROR, Outage, Produced, Producer, Record, Result, Transaction,
 };
 use crate::state::Side;
 
@@ -30,6 +30,7 @@ const AGE_LIMIT: &str = "retention.ms";
 pub(super) const BATCH_LIMIT: &str = "max.message.bytes";
 const TIMESTAMP_LIMIT: &str = "message.timestamp.before.max.ms";
 const PRODUCE: i16 = 0;
+const DELETE_TOPICS: i16 = 20;
 const POLICY: &str = "cleanup.policy";
 const MIN_ISR: &str = "min.insync.replicas";
 
@@ -67,6 +68,8 @@ struct Progress {
     /// The commands that run in every scene.
     queries: Vec<String>,
     scene: String,
+    /// The time of the last `mark`, which replaces `$MARK` in later lines.
+    mark: String,
     printed: Vec<Printed>,
 }
 
@@ -88,7 +91,8 @@ impl World<'_> {
         let script = fs::read_to_string(self.dir.join(SCRIPT_FILE)).map_err(text)?;
         let mut progress = Progress::default();
         for line in script.lines() {
-            self.note(line);
+            let line = line.replace("$MARK", &progress.mark);
+            self.note(&line);
             let words = Vec::from_iter(line.split_whitespace());
             self.run_line(&words, &mut progress)
                 .map_err(|error| format!("{line}: {error}"))?;
@@ -127,6 +131,10 @@ impl World<'_> {
             ["kill-at-produce", index, ref command @ ..] => {
                 self.kill_at_produce(number(index)?, &command.join(" "))?;
             }
+            ["kill-at-deletion", ref command @ ..] => {
+                self.kill_at(DELETE_TOPICS, 0, &command.join(" "))?;
+            }
+            ["mark"] => progress.mark = format!("{:.3}", jiff::Timestamp::now()),
             ["settle"] => self.host.sleep(SETTLE_TIME),
             ["file", name, ref content @ ..] => {
                 let lines = content.join(" ").replace("\\n", "\n");
@@ -134,6 +142,8 @@ impl World<'_> {
             }
             ["kill", node] => self.inject_into(node, Fault::Down(Outage::Kill))?,
             ["start", node] => self.inject_into(node, Fault::Up)?,
+            ["back-up", node] => self.inject_into(node, Fault::Backup)?,
+            ["restore", node] => self.inject_into(node, Fault::Damage(Damage::Stale))?,
             ["block", first, second] => {
                 self.host.set_link(first, second, Link::Blocked);
                 self.host.set_link(second, first, Link::Blocked);
@@ -205,7 +215,7 @@ impl World<'_> {
                 let nodes = nodes.iter().map(|node| number(node));
                 Admin::Reassign(nodes.collect::<Result<_>>()?)
             }
-            _ => return Err("the request is unknown".into()),
+            _ => return self.send_for_undo(side, words),
         };
         self.available(side, "serve a request", |cluster| cluster.admin(&request))
     }
@@ -321,7 +331,11 @@ impl World<'_> {
 
     /// Kills the command when it sends the Produce request with this index, to either cluster.
     pub(super) fn kill_at_produce(&self, index: usize, command: &str) -> Result {
-        self.host.count_only(PRODUCE);
+        self.kill_at(PRODUCE, index, command)
+    }
+
+    fn kill_at(&self, api_key: i16, index: usize, command: &str) -> Result {
+        self.host.count_only(api_key);
         self.host.interrupt(Some((Interruption::Kill, index)));
         let outcome = self.expect_code(command, KILLED.into());
         self.host.interrupt(None);

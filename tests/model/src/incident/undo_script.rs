@@ -1,16 +1,91 @@
 //! The lines of a script that stop an undo, and that check what it has left on a cluster.
+//!
+//! These requests follow the name of a cluster. They concern the first partition of the topic `t`.
+//!
+//! | Words | Effect |
+//! |---|---|
+//! | `delete-progress` | Deletes the group that has the checkpoints and the receipts |
+//! | `remember-checkpoint` | Reads the checkpoint |
+//! | `commit-checkpoint` | Commits that checkpoint again, as a delayed request of its undo would |
+//! | `write-as-undo` | Appends a new record with the undo's producer ID and next sequence number |
+//! | `limit-segment-age MS` | Sets `segment.ms` |
+//! | `expect-ending COUNT` | Fails unless the log ends with the script's first records, in order |
+//! | `expect-values KEY=ID...` | Waits until the table has exactly these records. IDs begin at 1 |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use serde_json::Value;
 
 use super::claims::Claim;
+use super::records::append;
+use super::script::number;
 use super::world::World;
-use crate::requests::Result;
+use crate::cluster::text;
+use crate::requests::{Offset, Producer, Result, TOPIC};
 use crate::state::Side;
 
 /// The number of digits in the lag with which an undo pauses compaction.
 const PAUSED_LAG_DIGITS: usize = 19;
+const PROGRESS_GROUP: &str = "tarn-undo-m";
+const STAGING_TOPIC: &str = "tarn-undo.t";
+const CHECKPOINT_FILE: &str = "checkpoint.json";
 
 impl World<'_> {
+    pub(super) fn send_for_undo(&mut self, side: Side, words: &[&str]) -> Result {
+        let file = self.dir.join(CHECKPOINT_FILE);
+        match *words {
+            ["delete-progress"] => self[side].cluster.delete_group(PROGRESS_GROUP),
+            ["remember-checkpoint"] => fs::write(file, self.checkpoint(side)?).map_err(text),
+            ["commit-checkpoint"] => self[side].cluster.commit(&Offset {
+                group: PROGRESS_GROUP.into(),
+                topic: STAGING_TOPIC.into(),
+                offset: 0,
+                metadata: fs::read_to_string(file).map_err(text)?,
+            }),
+            ["write-as-undo"] => self.write_as_undo(side),
+            ["limit-segment-age", ms] => self.set_config(side, TOPIC, "segment.ms", ms),
+            ["expect-ending", count] => self.expect_ending(side, number(count)?),
+            ["expect-values", ref pairs @ ..] => {
+                let mut expected: BTreeMap<u32, u32> = BTreeMap::new();
+                for pair in pairs {
+                    let (key, id) = pair.split_once('=').ok_or("a key has no ID")?;
+                    expected.insert(number(key)?, number(id)?);
+                }
+                self.expect_values(side, TOPIC, &expected)
+            }
+            _ => Err("the request is unknown".into()),
+        }
+    }
+
+    fn checkpoint(&self, side: Side) -> Result<String> {
+        let stored = self.available(side, "serve the checkpoint", |cluster| {
+            cluster.stable_offset(PROGRESS_GROUP, STAGING_TOPIC)
+        })?;
+        Ok(stored.metadata)
+    }
+
+    /// Only the undo may have written to the topic, so that its offsets equal its sequence numbers.
+    fn write_as_undo(&mut self, side: Side) -> Result {
+        let checkpoint: Value = serde_json::from_str(&self.checkpoint(Side::B)?).map_err(text)?;
+        let id = checkpoint["state"]["producerId"].as_i64();
+        let offsets = self[side].cluster.offsets(TOPIC)?;
+        let producer = Producer {
+            id: id.ok_or("the checkpoint has no producer ID")?,
+            epoch: 0,
+            sequence: offsets[0].end as i32,
+        };
+        let batch = self.next_batch(0, Some(producer));
+        append(&self[side].cluster, &batch).map(drop)
+    }
+
+    fn expect_ending(&self, side: Side, count: u32) -> Result {
+        let logs = self.available(side, "serve the topic", |it| it.consume_retained(TOPIC))?;
+        let ids = Vec::from_iter(logs[0].records.iter().map(|(_, record)| record.id));
+        let expected = Vec::from_iter(1..=count);
+        Claim::Records.require(ids.ends_with(&expected), format_args!("it has {ids:?}"))
+    }
+
     /// Fails unless the first partition has this many records, and none of them twice.
     pub(super) fn expect_distinct(&self, side: Side, topic: &str, count: usize) -> Result {
         let logs = self.available(side, "serve the topic", |it| it.consume_retained(topic))?;
