@@ -45,6 +45,7 @@ mod context;
 mod copy;
 mod definition;
 mod expiry;
+mod format;
 mod groups;
 mod keys;
 mod limits;
@@ -77,7 +78,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tarn_admin::archive::request;
 use tarn_admin::brokers::Result;
 use tarn_admin::cluster_plan::ResourceKind;
-use tarn_admin::{Admin, AdminError, Cancellation, RestorePlan, Topics};
+use tarn_admin::{Admin, AdminError, Cancellation, RestorePlan, Topics, format_level};
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_wire::Str;
@@ -154,7 +155,8 @@ pub async fn plan<'a>(
             .unwrap_or_else(|| row.source_bootstrap.clone());
         Some(target::connect(&report.target, &options, &row).await?)
     };
-    let context = Context::new(admin, mirror, &options, names, &stored, source);
+    let level = format_level(admin).await?;
+    let context = Context::new(admin, mirror, &options, names, &stored, level, source);
     marks::check_continuable(&context, names).await?;
     let config = MirrorConfig::new(admin.mirror_config(mirror).await?);
     let mut survey = Survey::new(&context, &description, &selection, &config).await?;

@@ -1,5 +1,6 @@
 //! The report of a mirror after outages, months, a deletion and an upgrade.
 
+use std::path::Path;
 use std::process::Command;
 
 use tarn_model::incident::Shape::{Combined, Single};
@@ -11,6 +12,15 @@ const LEVEL_4_DATA: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../../tests/releases/2c6efc13/destination.tar.gz"
 );
+
+/// Gives `dir` the directory `data` of a node at format level 4.
+pub(crate) fn unpack_level_4_data(dir: &Path) {
+    let unpacked = Command::new("tar")
+        .args(["-xzf", LEVEL_4_DATA])
+        .current_dir(dir)
+        .status();
+    assert!(unpacked.unwrap().success());
+}
 
 fn check(audit: Audit, shapes: [Shape; 2]) {
     run_selected(0..1, |seed, dir| {
@@ -52,11 +62,7 @@ fn nothing_is_recorded_until_the_upgrade_is_finalized() {
         ..Plan::script([])
     };
     steps_of(|dir| {
-        let unpacked = Command::new("tar")
-            .args(["-xzf", LEVEL_4_DATA])
-            .current_dir(dir)
-            .status();
-        assert!(unpacked.unwrap().success());
+        unpack_level_4_data(dir);
         child::incident(&plan, dir)
     });
 }

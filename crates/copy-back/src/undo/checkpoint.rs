@@ -1,5 +1,6 @@
 //! What an undo stores on Tarn, as the metadata of committed offsets. A [`Checkpoint`] belongs to a
 //! staging partition and is deleted with it. A [`Receipt`] stays with the original partition.
+//! Below format level 6, `format.rs` stores only some of their fields.
 
 use std::ops::Range;
 
@@ -77,9 +78,6 @@ pub(super) struct Task {
     pub(super) last_point_ms: Option<i64>,
     /// The source has lost the topic, and its records come from the archive, from this point on.
     pub(super) restored_since_ms: Option<i64>,
-    /// The mirror topic of such a topic was deleted too.
-    #[serde(default)]
-    pub(super) is_retired: bool,
     /// About how many keys were written after the time of a rollback.
     pub(super) changed_keys: Option<i64>,
     /// `None` until the staging topic is created.
@@ -106,7 +104,7 @@ pub(super) struct Extent {
     pub(super) newest_ms: Option<i64>,
     /// About the size of the largest partition. Only earlier releases read it.
     pub(super) bytes: i64,
-    /// What the topic had kept. `None` in a rollback, and in a checkpoint of an earlier release.
+    /// What the topic had kept. `None` in a rollback, and in a checkpoint below level 6.
     pub(super) former: Option<Keeping>,
     /// Otherwise `former` has the last known configs, which may be the mistake.
     pub(super) is_former_certain: bool,
@@ -145,8 +143,8 @@ pub(super) struct CopyState {
     pub(super) contiguous: i64,
     /// The records that the target has appended a second time.
     pub(super) duplicates: i64,
-    /// A rollback without it returns the whole table to its restore point, as one does that an
-    /// earlier release has begun.
+    /// A rollback without it returns the whole table to its restore point. If a checkpoint lacks
+    /// it, `rollback.rs` plans it again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cut: Option<Cut>,
     /// The keys that a rollback cannot decide, once they are counted.
@@ -272,8 +270,11 @@ pub(super) struct Returned {
 pub(super) struct Receipt {
     /// The deleted offsets that have been returned, in ascending order.
     returned: Vec<Range<i64>>,
-    /// The time whose values the last rollback has returned.
+    /// The point of the last rollback.
     pub(super) rolled_back_to_ms: Option<i64>,
+    /// The time whose values that rollback has returned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) rollback_time_ms: Option<i64>,
     /// When an undo was planned that returned the topic's predecessor.
     pub(super) replaced_ms: Option<i64>,
     /// The failover after which it was stored.

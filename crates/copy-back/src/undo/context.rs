@@ -9,11 +9,13 @@ use serde_json::json;
 use tarn_admin::brokers::{Brokers, Key, Offsets, Result, label};
 use tarn_admin::{Admin, AdminError};
 use tarn_client::{Bound, Cluster, Retention};
+use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_model::archive::{UNDO_GROUP_PREFIX, UNDO_TOPIC_PREFIX};
 use tarn_security::ClientSecurity;
 use tarn_wire::Str;
 
 use super::checkpoint::{Checkpoint, CopyState, Mistake, Task};
+use super::format;
 
 /// The prefix of the topics on Tarn that an undo copies from.
 pub(super) const STAGING_PREFIX: &str = UNDO_TOPIC_PREFIX;
@@ -163,6 +165,8 @@ pub(super) struct Context<'a> {
     pub(super) group: Str,
     /// Those on which the plan is based.
     pub(super) stored: Offsets,
+    /// Tarn's format level in the plan. It applies to the whole run.
+    level: i16,
 }
 
 fn group_of(mirror: &str) -> Str {
@@ -192,6 +196,7 @@ impl<'a> Context<'a> {
         options: &UndoOptions,
         names: &[Str],
         stored: &Offsets,
+        level: i16,
         source: Option<Cluster>,
     ) -> Context<'a> {
         let target = match source {
@@ -211,7 +216,13 @@ impl<'a> Context<'a> {
             target,
             group: group_of(mirror),
             stored: stored.clone(),
+            level,
         }
+    }
+
+    /// Otherwise checkpoints and receipts have only the fields of format level 5.
+    pub(super) fn stores_all_fields(&self) -> bool {
+        self.level >= WAY_BACK_FORMAT
     }
 
     /// The partitions that the target has of these topics.
@@ -235,7 +246,7 @@ impl<'a> Context<'a> {
         self.save_checkpoints(topic, false).await
     }
 
-    /// After that, only a forced undo continues from the staging topic.
+    /// From format level 6, only a forced undo then continues from the staging topic.
     pub(super) async fn save_abandoned(&self, topic: &TopicUndo) -> Result<()> {
         self.save_checkpoints(topic, true).await
     }
@@ -253,10 +264,11 @@ impl<'a> Context<'a> {
         self.store(checkpoints).await
     }
 
+    /// Every checkpoint and every receipt is stored here.
     pub(super) async fn store(&self, values: BTreeMap<Key, serde_json::Value>) -> Result<()> {
         let mut offsets = Offsets::new();
         for (key, value) in values {
-            offsets.insert(key, (0, value.to_string().into()));
+            offsets.insert(key, (0, format::encode(value, self.level).into()));
         }
         self.tarn
             .commit(&self.group, &offsets, Retention::Unlimited)

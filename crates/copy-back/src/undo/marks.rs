@@ -13,10 +13,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
+use tarn_admin::Description;
 use tarn_admin::archive::request;
 use tarn_admin::brokers::{Offsets, Result};
-use tarn_admin::{Description, format_level};
-use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::notice::Cause;
 use tarn_wire::messages::MirrorArchiveRequest;
@@ -120,7 +119,7 @@ pub(super) async fn end_abandoned(
 
 pub(super) async fn store_beginnings(context: &Context<'_>, topics: &[TopicUndo]) -> Result<()> {
     let staged = Vec::from_iter(topics.iter().filter(|topic| topic.step == Step::Staged));
-    if staged.is_empty() || format_level(context.admin).await? < WAY_BACK_FORMAT {
+    if staged.is_empty() || !context.stores_all_fields() {
         return Ok(());
     }
     let on_tarn = context.tarn.topics().await?;
@@ -151,7 +150,8 @@ pub(super) async fn store_finished(context: &Context<'_>, topic: &TopicUndo) -> 
             Mistake::Deletion { .. } => receipt.add_returned(&state.lost),
             Mistake::LostTopic => receipt.replaced_ms = Some(topic.task.planned_ms),
             Mistake::BadValues { point_ms, .. } => {
-                receipt.rolled_back_to_ms = Some(rollback_text::time_ms(topic, point_ms));
+                receipt.rolled_back_to_ms = Some(point_ms);
+                receipt.rollback_time_ms = Some(rollback_text::time_ms(topic, point_ms));
             }
         }
         receipts.insert(key, json!(receipt));

@@ -2,8 +2,8 @@
 //!
 //! No remedy deletes or replaces anything on Kafka, and every command in one is a dry run.
 
-use tarn_admin::AdminError;
 use tarn_admin::brokers::{Key, label};
+use tarn_admin::{AdminError, point_time};
 use tarn_mirror_model::archive::UNDO_TOPIC_PREFIX;
 use tarn_mirror_model::remedy::Command;
 
@@ -27,6 +27,9 @@ pub(super) enum Obstacle {
     DeletedAgain(Key),
     /// The log has been truncated.
     LostRecords(Key),
+    /// The checkpoints of a rollback have only this restore point, and the command has no `--to`
+    /// that leads to it.
+    UnknownTime(i64),
 }
 
 impl Obstacle {
@@ -53,6 +56,11 @@ impl Obstacle {
                 label(key)
             ),
             Obstacle::LostRecords(key) => format!("{} has lost returned records", label(key)),
+            Obstacle::UnknownTime(point_ms) => format!(
+                "Tarn has stored only its restore point of {}, and this command has no --to that \
+                 leads to that point",
+                point_time(*point_ms)
+            ),
         }
     }
 
@@ -100,6 +108,11 @@ impl Obstacle {
                  replicas are in sync, give the undo up: {abandon}. A new undo then appends what \
                  is missing. It needs --force if Tarn has kept {staging}"
             ),
+            Obstacle::UnknownTime(_) => format!(
+                "Name the topic, and repeat the first command's --to as an absolute time, with \
+                 --dry-run. If the archive no longer has that point, give the undo up: {abandon}. \
+                 The keys that it has changed keep their values"
+            ),
         }
     }
 
@@ -131,6 +144,7 @@ mod tests {
             (OtherRecords(key(), 7), [ABANDON, "as another producer"]),
             (DeletedAgain(key()), [ABANDON, "--accept-removal"]),
             (LostRecords(key()), [ABANDON, "what is missing"]),
+            (UnknownTime(0), [ABANDON, "--to as an absolute time"]),
         ] {
             let remedy = obstacle.remedy("m", "t");
             assert!(words.iter().all(|part| remedy.contains(part)), "{remedy}");

@@ -13,14 +13,15 @@ use tarn_admin::{AdminError, RestoreOptions, RestorePlan, Topics, point_time, ut
 use tarn_client::Bound;
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_records::Record;
-use tarn_types::now_ms;
 use tarn_wire::Str;
 use tarn_wire::messages::MirrorArchiveRequest;
 use tarn_wire::messages::mirror_archive_response::{ArchiveTopic, PointBounds};
 
 use super::checkpoint::{CopyState, Mistake, Receipt, Task};
-use super::context::{Context, STAGING_PREFIX, TopicUndo, UndoScope, parse};
+use super::context::{Context, STAGING_PREFIX, Step, TopicUndo, UndoScope, parse};
 use super::keys::Keys;
+use super::losses::restore_options;
+use super::obstacle::Obstacle;
 use super::reader::{Deleted, Reader};
 use super::rollback_rule::{Cut, Uncertain};
 use super::rollback_scan;
@@ -75,14 +76,49 @@ pub(super) async fn plan_restore(
     Ok((plan, mistake))
 }
 
-/// Completes the rollbacks among `topics` that `restore` was planned for, and removes those that
-/// have been done.
+/// Plans the cuts of a continued rollback again if its checkpoints lack them, as they do below
+/// format level 6. Without them it would replace values that were correct at its time.
+async fn complete_continued(
+    context: &Context<'_>,
+    topic: &mut TopicUndo,
+) -> Result<Option<String>> {
+    let Mistake::BadValues {
+        point_ms,
+        keep_after_ms,
+    } = topic.task.mistake
+    else {
+        return Ok(None);
+    };
+    if topic.step != Step::Staged || topic.partitions.iter().all(|state| state.cut.is_some()) {
+        return Ok(None);
+    }
+    let unknown = Obstacle::UnknownTime(point_ms).error(&context.mirror, &topic.name);
+    let UndoScope::Rollback { to_ms, .. } = context.options.scope else {
+        return Err(unknown);
+    };
+    let names = vec![topic.name.to_string()];
+    let plan = match plan_restore(context, names, restore_options(to_ms, None)).await {
+        Ok((plan, _)) => plan,
+        Err(error) => return Err(AdminError::Differs(format!("{error}\n{unknown}"))),
+    };
+    let Some(original) = plan.originals.first().filter(|_| plan.point_ms == point_ms) else {
+        return Err(unknown);
+    };
+    let rollback = Rollback::read(context, &plan, to_ms, keep_after_ms).await?;
+    rollback.limit(topic, original).await
+}
+
+/// Completes the continued rollbacks among `topics` and those that `restore` was planned for, and
+/// removes those that have been done.
 pub(super) async fn complete(
     context: &Context<'_>,
     topics: &mut Vec<TopicUndo>,
     restore: Option<&RestorePlan>,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
+    for topic in topics.iter_mut() {
+        warnings.extend(Box::pin(complete_continued(context, topic)).await?);
+    }
     let UndoScope::Rollback {
         to_ms,
         keep_after_ms,
@@ -93,14 +129,7 @@ pub(super) async fn complete(
     let Some(plan) = restore else {
         return Ok(());
     };
-    let mut rollback = Rollback {
-        context,
-        plan,
-        to_ms,
-        keep_after_ms: keep_after_ms.map(|time_ms| time_ms.max(to_ms)),
-        points: BTreeMap::new(),
-    };
-    rollback.read_points().await?;
+    let rollback = Rollback::read(context, plan, to_ms, keep_after_ms).await?;
     let mut done = BTreeSet::new();
     for original in &plan.originals {
         let name = &original.topic_name;
@@ -121,11 +150,7 @@ pub(super) async fn complete(
             done.insert(name);
             continue;
         }
-        let warning = match rollback.has_same_offsets(topic, original) {
-            true => rollback.cut_topic(topic).await?,
-            false => Some(rollback.whole_table(name)?),
-        };
-        warnings.extend(warning);
+        warnings.extend(rollback.limit(topic, original).await?);
     }
     topics.retain(|topic| !done.contains(&topic.name));
     Ok(())
@@ -149,7 +174,36 @@ struct Rollback<'a> {
     points: BTreeMap<Key, Vec<PointBounds>>,
 }
 
-impl Rollback<'_> {
+impl<'a> Rollback<'a> {
+    async fn read(
+        context: &'a Context<'a>,
+        plan: &'a RestorePlan,
+        to_ms: i64,
+        keep_after_ms: Option<i64>,
+    ) -> Result<Rollback<'a>> {
+        let mut rollback = Rollback {
+            context,
+            plan,
+            to_ms,
+            keep_after_ms: keep_after_ms.map(|time_ms| time_ms.max(to_ms)),
+            points: BTreeMap::new(),
+        };
+        rollback.read_points().await?;
+        Ok(rollback)
+    }
+
+    /// Decides which keys the rollback of a topic may change. The text is a warning.
+    async fn limit(
+        &self,
+        topic: &mut TopicUndo,
+        original: &ArchiveTopic,
+    ) -> Result<Option<String>> {
+        match self.has_same_offsets(topic, original) {
+            true => self.cut_topic(topic).await,
+            false => self.whole_table(&topic.name).map(Some),
+        }
+    }
+
     async fn read_points(&mut self) -> Result<()> {
         let context = self.context;
         let plan = self.plan;
@@ -202,15 +256,16 @@ impl Rollback<'_> {
         points.find(|point| point.time_ms == self.plan.point_ms)
     }
 
-    /// The time of an earlier rollback that this one would repeat. The receipt of an earlier
-    /// release has the time of the restore point.
+    /// The time of an earlier rollback that this one would repeat. A receipt below format level 6
+    /// has only the time of the restore point.
     fn done_to_ms(&self, topic: &TopicUndo) -> Result<Option<i64>> {
         let stored = parse(&self.context.stored, &(topic.name.clone(), 0))?;
         let receipt = Receipt::current(stored, topic.task.failover_ms);
         let is_repeated = |time_ms: &i64| {
             [self.to_ms, self.plan.point_ms].contains(time_ms) && !self.context.options.force
         };
-        Ok(receipt.rolled_back_to_ms.filter(is_repeated))
+        let time_ms = receipt.rollback_time_ms.or(receipt.rolled_back_to_ms);
+        Ok(time_ms.filter(is_repeated))
     }
 
     /// Whether the target continues the logs of the planned point.
@@ -249,8 +304,10 @@ impl Rollback<'_> {
         let planned = self.planned_point(key);
         let planned = planned.ok_or_else(|| self.context.tarn.omitted(key))?;
         let mut points = Vec::new();
+        // A continued rollback must judge the timestamps as its first run did.
+        let now_ms = task.planned_ms;
         for point in &self.points[key] {
-            if describes_target(point, task) {
+            if describes_target(point, task) && point.time_ms <= now_ms.max(planned.time_ms) {
                 points.push(PointOffsets {
                     time_ms: point.time_ms,
                     complete_until_ms: Some(point.complete_until_ms).filter(|ms| *ms >= 0),
@@ -259,11 +316,11 @@ impl Rollback<'_> {
                 });
             }
         }
-        let window = TimeWindow::new(self.to_ms, &points, planned_end, now_ms());
+        let window = TimeWindow::new(self.to_ms, &points, planned_end, now_ms);
         let around_to = rollback_scan::locate(target, key, window, stable_end).await?;
         let mut around_keep_after = None;
         if let Some(time_ms) = self.keep_after_ms {
-            let window = TimeWindow::new(time_ms, &points, planned_end, now_ms());
+            let window = TimeWindow::new(time_ms, &points, planned_end, now_ms);
             around_keep_after = Some(rollback_scan::locate(target, key, window, stable_end).await?);
         }
         Ok(Cut {

@@ -12,7 +12,7 @@ use tarn_mirror_model::archive::undo_since_ms;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::notice::{Cause, Notice};
-use tarn_mirror_model::undo::Selected;
+use tarn_mirror_model::undo::{Keeping, Selected};
 use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::{ArchiveTopic, RestoredPartition};
 
@@ -23,7 +23,7 @@ use super::groups::Readers;
 use super::losses::{Available, Former, restore_options};
 use super::obstacle::Obstacle;
 use super::selection::{Selection, Standing};
-use super::{rollback, target};
+use super::{remains, rollback, target};
 use crate::copy::configs::{self, TopicConfigs};
 use crate::copy::definitions::{self, Definitions};
 
@@ -390,7 +390,18 @@ impl<'a> Survey<'a> {
                  with --dry-run and without a time"
             )));
         }
-        Ok(Some(TopicUndo::resumed(name, task, checkpoints)))
+        let mut topic = TopicUndo::resumed(name, task, checkpoints);
+        // A checkpoint below format level 6 does not say what the topic had kept.
+        if topic.task.extent.former.is_none()
+            && topic.is_snapshot()
+            && let Some(copy) = self.tarn_configs.get(name)
+        {
+            topic.task.extent.former = Some(Keeping {
+                compacts: topic.task.is_table,
+                ..Former::last_known(self.definitions.get(name), copy).keeping
+            });
+        }
+        Ok(Some(topic))
     }
 
     fn origin(&self, name: &Str) -> Result<Origin> {
@@ -618,7 +629,6 @@ impl<'a> Survey<'a> {
             extent: Extent::default(),
             last_point_ms: last_point_ms.filter(|_| !self.is_retired()),
             restored_since_ms: None,
-            is_retired: self.is_retired(),
             changed_keys: None,
             staging_id: None,
         };
@@ -633,12 +643,21 @@ impl<'a> Survey<'a> {
     /// Adds the groups that Tarn knows, and what shows which of the lost records they have read.
     pub(super) async fn add_readers(&self, found: &mut Found, readers: &mut Readers) -> Result<()> {
         let topics = BTreeMap::from_iter(found.topics.iter().map(|topic| (&topic.name, topic)));
-        let is_snapshot = |name: &Str| topics.get(name).is_some_and(|topic| topic.is_snapshot());
+        let mut snapshots = BTreeSet::new();
+        for topic in found.topics.iter().filter(|topic| topic.is_snapshot()) {
+            // Below format level 6, a lost topic from the archive continues like a snapshot.
+            let is_doubtful = topic.is_lost() && topic.step == Step::Staged;
+            if !is_doubtful
+                || remains::has_original(self.context, topic, &self.on_tarn, None).await?
+            {
+                snapshots.insert(&topic.name);
+            }
+        }
         let is_lost = |name: &Str| topics.get(name).is_some_and(|topic| topic.is_lost());
         let tarn = &self.context.tarn;
         for (group, offsets) in readers.groups.read_latest(tarn, &|_| true).await? {
             for (key, (offset, _)) in offsets {
-                if is_snapshot(&key.0) {
+                if snapshots.contains(&key.0) {
                     readers.add_earlier(key, &group.id, offset, group.is_share_group);
                 } else if is_lost(&key.0) {
                     // The deletion of records that preceded the loss can have raised this offset.

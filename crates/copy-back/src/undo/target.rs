@@ -21,6 +21,7 @@ use tarn_wire::{ApiKey, Str, Uuid};
 
 use super::context::{Context, Step, TopicUndo, UndoOptions};
 use super::obstacle::Obstacle;
+use super::remains::has_mirror_topic;
 use super::staging;
 use crate::copy::batch_limit::BatchLimit;
 use crate::copy::batches::TopicRules;
@@ -75,8 +76,9 @@ async fn original_configs(
 ) -> Result<BTreeMap<Str, TopicConfigs>> {
     let mut originals = BTreeMap::<Str, TopicConfigs>::new();
     let mut on_tarn = Vec::new();
+    let existing = context.tarn.topics().await?;
     for topic in topics.iter().filter(|topic| topic.step != Step::Verified) {
-        if topic.is_lost_at_source() && !topic.task.is_retired {
+        if topic.is_lost_at_source() && has_mirror_topic(topic, &existing) {
             on_tarn.push(topic.name.clone());
         } else if topic.is_lost() {
             let configs = originals.entry(topic.name.clone()).or_default();
@@ -85,8 +87,6 @@ async fn original_configs(
             }
         }
     }
-    let existing = context.tarn.topics().await?;
-    on_tarn.retain(|name| existing.contains_key(name));
     originals.extend(configs::read(&context.tarn, on_tarn).await?);
     Ok(originals)
 }

@@ -159,6 +159,8 @@ pub enum Step {
     SearchAllByTime,
     /// Creates another tiered topic, and deletes it once the bucket has an object of it.
     DeleteUploadingTopic,
+    /// Later steps count and interrupt only the requests with this API key.
+    CountOnly(i16),
     /// Lets time pass.
     WaitMs(u64),
     /// Advances the time of day. Timers are not affected.
