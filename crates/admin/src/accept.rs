@@ -5,20 +5,25 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tarn_mirror_model::accepted::{Acceptances, AcceptedKind, Fate};
-use tarn_mirror_model::archive::ArchiveAction;
+use tarn_mirror_model::archive::{ArchiveAction, UNDO_TOPIC_PREFIX};
 use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_wire::messages::MirrorArchiveRequest;
 use tarn_wire::messages::mirror_archive_request::AcceptedDeletion;
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
 use crate::archive::request;
+use crate::brokers::Brokers;
 use crate::client::Admin;
 use crate::describe::{Description, PartitionRow};
 use crate::effects::{Effect, EffectKind};
 use crate::error::AdminError;
 use crate::health::Health;
 use crate::retry::POLL;
+
+const STAGING_WAIT_MAX: Duration = Duration::from_secs(5);
+const TOPIC_NAME_LENGTH_MAX: usize = 249;
 
 /// What has happened to a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -296,6 +301,30 @@ impl Admin {
                 )));
             }
             tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Warns of the staging topics that undos of these topics have left. Neither an acceptance nor
+    /// a purge deletes them. A caller that may not describe them gets no warning.
+    pub async fn warn_of_staging_topics(&self, topics: &BTreeSet<String>) {
+        let mut names = Vec::new();
+        for topic in topics {
+            let name = format!("{UNDO_TOPIC_PREFIX}{topic}");
+            if name.len() <= TOPIC_NAME_LENGTH_MAX {
+                names.push(Str::from(name));
+            }
+        }
+        if names.is_empty() {
+            return;
+        }
+        let tarn = Brokers::new("Tarn", self.cluster.clone(), names, STAGING_WAIT_MAX);
+        for name in tarn.topics().await.unwrap_or_default().into_keys() {
+            let delete = Command::new(Subcommand::DeleteTopic).on_topics([name.as_str()]);
+            self.events().warn(format!(
+                "The staging topic {name} still has the data of an undo. To erase it, finish or \
+                 abandon that undo if you have not, and then run on Tarn: {}",
+                delete.full_line()
+            ));
         }
     }
 

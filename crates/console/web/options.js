@@ -146,7 +146,7 @@ export class Options {
       disclosure('More options',
         this.timeField('Or roll compacted topics back to (UTC)', 'timeMs'),
         this.timeField('In a rollback, keep values written after (UTC, optional)', 'keepAfterMs'),
-        this.checkbox('Force', 'force', 'Repeat a finished rollback, use the last known value of a key, and leave out transactions that are still open.'),
+        this.checkbox('Force', 'force', 'Repeat a finished rollback, use the last known value of a key, leave out transactions that are still open, and return accepted data of named topics since a time.'),
         this.optionBoxes('acceptRemoval')),
     ];
   }

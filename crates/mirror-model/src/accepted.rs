@@ -1,5 +1,5 @@
 //! The deletions that were accepted as intended, and how the metadata and MirrorArchive store them.
-//! No notice and no undo offers an accepted deletion again.
+//! No notice offers an accepted deletion again, and only a forced undo returns its data.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

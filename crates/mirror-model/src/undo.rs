@@ -28,8 +28,8 @@ pub enum Selected {
     WithOthers,
     /// By its name. Every loss returns that was not accepted.
     ByName,
-    /// By its name and with `--since`. Every loss returns.
-    ByNameAndTime,
+    /// By its name, with `--since` and `--force`. Every loss returns, even an accepted one.
+    ByForce,
 }
 
 /// What has removed records.
@@ -72,6 +72,15 @@ pub struct Partition {
     pub held_records: i64,
     /// Their size.
     pub held_bytes: i64,
+}
+
+impl Partition {
+    /// The number of lost offsets whose loss is accepted.
+    pub fn accepted_offsets(&self) -> i64 {
+        let ranges = self.losses.iter().flat_map(|loss| &loss.offsets);
+        let accepted = ranges.map(|range| range.end.min(self.accepted_below) - range.start);
+        accepted.filter(|count| *count > 0).sum()
+    }
 }
 
 /// Everything that decides the undo of one topic.
@@ -228,7 +237,7 @@ impl Facts {
         let from = match self.selected {
             Selected::WithOthers if !self.is_unusual(loss) => return Vec::new(),
             Selected::WithOthers | Selected::ByName => accepted_below,
-            Selected::ByNameAndTime => 0,
+            Selected::ByForce => 0,
         };
         let ranges = loss.offsets.iter();
         let wanted = ranges.map(|range| range.start.max(from)..range.end);

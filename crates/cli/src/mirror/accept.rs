@@ -80,6 +80,7 @@ impl Session<'_> {
         self.begin_change(mirror, arguments.confirm.dry_run);
         let names = BTreeSet::from_iter(arguments.topics.iter().cloned());
         let plan = self.step(self.admin.plan_accept(mirror, &names)).await?;
+        self.admin.warn_of_staging_topics(&names).await;
         let unchanged = console.layout.lines("Nothing to accept: ", &plan.unchanged);
         if plan.topics.is_empty() {
             match arguments.confirm.dry_run {

@@ -188,6 +188,7 @@ impl Session<'_> {
                 Vec::from_iter(remaining.iter().map(String::as_str)).join(", ")
             ));
         }
+        self.admin.warn_of_staging_topics(&topics).await;
         let fields = json!({"topics": topics, "remainingCopies": remaining});
         let place = match it.before {
             Some(time_ms) => format!("of mirror {mirror} before {}", point_time(time_ms)),
@@ -205,8 +206,8 @@ impl Session<'_> {
         let limit = self.timeout.unwrap_or(PURGE_WAIT);
         let purged_ms = self.admin.purge(mirror, &topics, it.before, limit).await?;
         let text = console.topics("Purged", &place, &topics)
-            + "Drills, restored topics and saved truncations keep their copies, and so does a \
-               segment until the log start offset has passed all of it.\n";
+            + "Drills, restored topics, staging topics of undos and saved truncations keep their \
+               copies, and so does a segment until the log start offset has passed all of it.\n";
         console.report(json!({"purgedMs": purged_ms}), &text);
         Ok(())
     }

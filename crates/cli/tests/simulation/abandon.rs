@@ -209,6 +209,37 @@ fn a_pause_outlasts_a_failover_and_its_mirror_is_deleted_only_after_the_abandonm
 }
 
 #[test]
+fn a_kept_staging_topic_is_named_and_returns_no_accepted_record_without_consent() {
+    let script = format!(
+        "{}
+        run undo m t --abandon --yes
+        run config m --set mirror.archive.retention.ms=600000 --yes
+        settle
+        print accept m t --yes
+        print purge m t --dry-run
+        A limit-timestamp-age t 86400000
+        print undo m t --force --dry-run
+        print undo m t --since 5m --force --dry-run",
+        stopped_undo_of_table()
+    );
+    judge_script(&script, |printed| {
+        let [_, accept, purge, unnamed, forced] = printed else {
+            panic!("{printed:?}");
+        };
+        let delete = "tarn topic delete tarn-undo.t";
+        for text in [&accept.text, &purge.text] {
+            assert!(text.contains(delete), "{text}");
+        }
+        assert_fails(unnamed, 1, &["has accepted data", delete]);
+        let warnings = report(forced)["warnings"].to_string();
+        assert!(
+            warnings.contains("Accepted data of t returns"),
+            "{warnings}"
+        );
+    });
+}
+
+#[test]
 fn an_abandoned_undo_keeps_the_last_copy_and_continues_only_by_force() {
     let script = format!(
         "{}

@@ -243,3 +243,29 @@ print accept m old --dry-run
         Ok(())
     });
 }
+
+#[test]
+fn topics_that_are_deleted_one_after_another_are_a_mass_deletion() {
+    let script = "
+A create b
+A create c
+run add m t old b c
+run config m --set mirror.source.topic.deletion.accept.after.ms=1 --yes
+settle
+A delete old
+settle
+settle
+settle
+await healthy
+A delete b
+await deletion
+settle
+print status m
+print history m --kind archive
+";
+    judge_script(&[CREATE, ARCHIVE, script].concat(), |printed| {
+        assert_eq!(reported(&printed[0], "topic"), ["b"]);
+        assert_eq!(printed[1].text.matches("was accepted by").count(), 1);
+        assert_prints(&printed[1], &["part of a mass deletion"]);
+    });
+}

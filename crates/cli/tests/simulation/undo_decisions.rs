@@ -228,7 +228,7 @@ fn a_purged_topic_blocks_no_undo_of_the_others() {
 }
 
 #[test]
-fn the_undo_of_a_later_deletion_leaves_out_an_accepted_one() {
+fn accepted_records_return_only_to_a_named_topic_by_force() {
     let script = format!(
         "{CREATE} {ARCHIVE}
         A write t 0
@@ -241,13 +241,54 @@ fn the_undo_of_a_later_deletion_leaves_out_an_accepted_one() {
         run accept m t --yes
         settle
         print undo m t --since 5m --dry-run
-        A delete-records 3
+        A delete-records 2
         settle
-        print undo m t --since 5m --dry-run"
+        print-json undo m t --since 5m --yes
+        settle
+        print-json undo m t --since 5m --yes
+        print undo m --all --since 5m --force --dry-run
+        print undo m t --since 5m --force --dry-run"
     );
     judge_script(&script, |printed| {
-        assert_eq!(report(&printed[0])["partitions"][0]["startOffset"], 0);
-        assert_eq!(report(&printed[1])["partitions"][0]["startOffset"], 1);
+        let [before, first, repeated, unnamed, forced] = printed else {
+            panic!("{printed:?}");
+        };
+        for undo in [before, repeated, unnamed].map(report) {
+            assert_eq!(undo["topics"], json!([]), "{undo}");
+            let warnings = undo["warnings"].to_string();
+            assert!(warnings.contains("data of t is left out"), "{undo}");
+        }
+        assert_eq!(report(first)["partitions"][0]["startOffset"], 1);
+        assert_eq!(report(forced)["partitions"][0]["startOffset"], 0);
+        let warnings = report(forced)["warnings"].to_string();
+        assert!(
+            warnings.contains("Accepted data of t returns"),
+            "{warnings}"
+        );
+    });
+}
+
+#[test]
+fn an_accepted_topic_returns_only_by_force() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A create other
+        A write t 0
+        run add m t other
+        settle
+        A delete t
+        await deletion
+        run accept m t --yes
+        settle
+        print undo m t --since 5m --dry-run
+        print undo m t --since 5m --force --dry-run"
+    );
+    judge_script(&script, |printed| {
+        let (plain, forced) = (report(&printed[0]), report(&printed[1]));
+        assert_eq!(plain["topics"], json!([]), "{plain}");
+        assert!(plain["warnings"].to_string().contains("is left out"));
+        assert_eq!(forced["topics"][0]["topic"], "t", "{forced}");
+        assert!(forced["warnings"].to_string().contains("of t returns"));
     });
 }
 

@@ -92,7 +92,7 @@ impl RetentionCheck<'_> {
                 is_former_certain: extent.is_former_certain,
                 target: Some(keeping),
                 // The survey has selected the records.
-                selected: Selected::ByNameAndTime,
+                selected: Selected::ByName,
                 expects_deletions: false,
                 now_ms: tarn_types::now_ms(),
                 partitions: partitions.by_ref().take(topic.partitions.len()).collect(),

@@ -39,13 +39,12 @@ fn mixed(text: String) -> AdminError {
     AdminError::Precondition(format!("{text}. Undo them separately"))
 }
 
-fn selected(topics: &Topics, scope: UndoScope) -> Selected {
-    match (topics, scope) {
+fn selected(topics: &Topics, options: &UndoOptions) -> Selected {
+    match (topics, options.scope) {
         // A rollback compares whole tables.
-        (_, UndoScope::Rollback { .. }) | (Topics::Names(_), UndoScope::Since(_)) => {
-            Selected::ByNameAndTime
-        }
-        (Topics::Names(_), UndoScope::Reported) => Selected::ByName,
+        (_, UndoScope::Rollback { .. }) => Selected::ByForce,
+        (Topics::Names(_), UndoScope::Since(_)) if options.force => Selected::ByForce,
+        (Topics::Names(_), _) => Selected::ByName,
         (Topics::All | Topics::Patterns(_), _) => Selected::WithOthers,
     }
 }
@@ -156,6 +155,6 @@ pub(super) async fn select(
     Ok(Selection {
         names: chosen.iter().map(Str::from).collect(),
         standing,
-        selected: selected(topics, options.scope),
+        selected: selected(topics, options),
     })
 }

@@ -1,5 +1,6 @@
 //! Finds out what each topic has lost, and what earlier undos have returned. Changes nothing.
 
+mod accepted;
 mod candidate;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +68,8 @@ pub(super) struct Found {
     pub(super) warnings: Vec<String>,
     /// The topics with deleted records that do not return.
     left_out: Vec<String>,
+    /// The topics that have lost data whose deletion is accepted.
+    accepted: Vec<String>,
 }
 
 pub(super) struct Survey<'a> {
@@ -139,6 +142,7 @@ impl<'a> Survey<'a> {
         let mut mirrored = BTreeMap::new();
         for name in &self.selection.names {
             if let Some(topic) = self.unfinished(name)? {
+                self.check_continued(&mut found, &topic)?;
                 found.topics.push(topic);
                 continue;
             }
@@ -167,11 +171,11 @@ impl<'a> Survey<'a> {
         if !found.left_out.is_empty() {
             let topics = some_of(&found.left_out);
             found.warnings.push(format!(
-                "Deleted records of {topics} do not return, because their deletion is accepted, \
-                 expected or explained by the retention. They return if the topic is named with \
-                 --since and a time before that deletion, once no later one is reported"
+                "Deleted records of {topics} do not return, because their deletion is expected \
+                 or explained by the retention. They return if the topic is named with --since"
             ));
         }
+        found.warn_of_accepted(self.selection.selected);
         found.topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(found)
     }

@@ -17,6 +17,7 @@ use tarn_mirror_model::remedy::Command;
 use tarn_wire::messages::ConfigRecord;
 use tarn_wire::{Str, Uuid};
 
+use super::accept::policy;
 use super::definition::{config_record, hidden_keys, remove_definition};
 use super::members;
 use crate::error::MirrorError;
@@ -122,7 +123,8 @@ pub fn delete_mirror(
     }
 }
 
-/// Marks the undo of each topic that has a staging topic.
+/// Marks the undo of each topic that has a staging topic. The policy must not accept the loss of
+/// such a topic, even if the undo is abandoned before the policy has seen it.
 pub fn begin(
     image: &Image,
     mirror: &str,
@@ -141,6 +143,7 @@ pub fn begin(
         let has_begun = mark(image, mirror, topic).is_some_and(|text| !text.starts_with(KEPT));
         if !has_begun && staging_id(image, topic).is_some() {
             records.push(config_record(mirror, &key(topic), Some(&value)));
+            records.extend(policy::hold(image, mirror, topic));
         }
     }
     Ok(records)
@@ -168,6 +171,8 @@ pub fn end(image: &Image, mirror: &str, topics: &[Str], kept_id: Uuid) -> Vec<Re
             records.extend(resume_copy(image, topic));
         }
     }
+    // An undo replaces the copy of a lost topic, and the policy may be off.
+    records.extend(policy::forget_deleted(image, mirror));
     records
 }
 
@@ -293,10 +298,26 @@ mod tests {
     }
 
     #[test]
+    fn an_undo_holds_its_topic_from_its_beginning_until_the_copy_is_gone() {
+        let mut cluster = Cluster::staged(WAY_BACK_FORMAT, DesiredState::Mirroring);
+        let waiting = policy::mark(&cluster.0, "m", TOPIC_ID, Some(policy::Mark::Waiting(1)));
+        cluster.apply(waiting.as_slice());
+        cluster.begin();
+        cluster.delete(STAGING_ID);
+        cluster.end(Uuid::ZERO);
+        let marks = policy::marks(&cluster.0, "m");
+        assert_eq!(marks[&TOPIC_ID], policy::Mark::Held);
+        cluster.delete(TOPIC_ID);
+        cluster.end(Uuid::ZERO);
+        assert!(policy::marks(&cluster.0, "m").is_empty());
+    }
+
+    #[test]
     fn a_copied_pause_shows_an_undo_at_any_level_and_ends_with_it() {
         let mut cluster = Cluster::staged(WAY_BACK_FORMAT - 1, DesiredState::Stopped);
         cluster.begin();
         assert_eq!(mark(&cluster.0, "m", "t"), None);
+        assert!(policy::marks(&cluster.0, "m").is_empty());
         cluster.pause(60_000);
         cluster.delete(STAGING_ID);
         let expected = [Cause::UndoUnfinished, Cause::PausedCompaction];

@@ -1,6 +1,6 @@
 //! Tables of [`decide`].
 
-use super::Selected::{ByName, ByNameAndTime, WithOthers};
+use super::Selected::{ByForce, ByName, WithOthers};
 use super::*;
 
 const DAY_MS: i64 = 86_400_000;
@@ -37,7 +37,7 @@ fn facts(former: &str, target: &str, losses: Vec<Loss>) -> Facts {
         former: keeping(former),
         is_former_certain: true,
         target: Some(keeping(target)),
-        selected: ByNameAndTime,
+        selected: ByForce,
         expects_deletions: false,
         now_ms: NOW_MS,
         partitions: vec![partition],
@@ -73,14 +73,14 @@ fn only_a_deletion_that_the_former_configs_do_not_explain_is_unusual() {
 }
 
 #[test]
-fn expected_and_accepted_deletions_return_only_if_the_topic_is_named() {
+fn an_expected_deletion_returns_only_by_name_and_an_accepted_one_only_by_force() {
     for (selected, expects_deletions, accepted_below, start) in [
         (WithOthers, false, 0, 0),
         (WithOthers, true, 0, 100),
         (ByName, true, 0, 0),
         (WithOthers, false, 60, 60),
         (ByName, false, 100, 100),
-        (ByNameAndTime, true, 100, 0),
+        (ByForce, true, 100, 0),
     ] {
         let deleted = loss(EMPTIED, 0..100, Some((0, 0)));
         let with_topic = loss(Cause::LostTopic, 100..150, Some((0, 0)));
@@ -89,6 +89,7 @@ fn expected_and_accepted_deletions_return_only_if_the_topic_is_named() {
         facts.expects_deletions = expects_deletions;
         facts.partitions[0].accepted_below = accepted_below;
         assert_eq!(returned_offsets(&facts), [(start, 150)], "{facts:?}");
+        assert_eq!(facts.partitions[0].accepted_offsets(), accepted_below);
     }
 }
 

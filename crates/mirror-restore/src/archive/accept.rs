@@ -82,7 +82,8 @@ fn follow_policy(
         });
     }
     let expiry_ms = image.expiry_ms(survey.now_ms);
-    let outcome = policy::decide(&topics, delay_ms, survey.now_ms, expiry_ms);
+    let recent = policy::recent(image, mirror, expiry_ms);
+    let outcome = policy::decide(&topics, recent, delay_ms, survey.now_ms, expiry_ms);
     let mut deletions = Vec::new();
     for (member, topic) in members.iter().zip(&topics) {
         if let Some(loss) = loss_of(topic.fate)
@@ -96,6 +97,7 @@ fn follow_policy(
         }
     }
     let (mut records, accepted) = accept::accept(image, mirror, &deletions, survey.now_ms)?;
+    records.extend(policy::retire(image, mirror, &outcome.accepted, expiry_ms));
     let mut changes = Changes {
         accepted,
         ..Changes::default()

@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use tarn_admin::brokers::{Key, Result, label};
 use tarn_admin::overlap::overlap;
-use tarn_mirror_model::accepted::AcceptedKind;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::undo::{self, Facts, Keeping, Selected};
 use tarn_mirror_model::words::subject;
@@ -12,7 +11,7 @@ use tarn_wire::Uuid;
 
 use super::{Found, Survey};
 use crate::undo::checkpoint::{CopyState, Mistake, Receipt, Task, producer_id};
-use crate::undo::context::{Logs, TopicUndo, UndoScope, keys_of};
+use crate::undo::context::{Logs, TopicUndo, keys_of};
 use crate::undo::losses::{Available, Former};
 
 /// A topic whose records have yet to be selected.
@@ -61,24 +60,6 @@ impl Survey<'_> {
         overlap(reads).await.map(drop)
     }
 
-    /// The advice for a later deletion names the topic and a time too, and its restore point can
-    /// precede an accepted deletion. Such a command must not return the accepted records.
-    fn selected(&self, topic: &TopicUndo) -> Selected {
-        let selected = self.selection.selected;
-        let UndoScope::Since(since_ms) = self.context.options.scope else {
-            return selected;
-        };
-        let is_reported = self.notice(&topic.name, Cause::Deletion).is_some();
-        let acceptance = self.accepted.get(Uuid(topic.task.mirror_topic.id));
-        let is_for_later_deletion = acceptance.is_some_and(|it| {
-            it.kind != AcceptedKind::Topic && (is_reported || it.time_ms <= since_ms)
-        });
-        match selected {
-            Selected::ByNameAndTime if is_for_later_deletion => Selected::ByName,
-            _ => selected,
-        }
-    }
-
     fn facts(&self, candidate: &Candidate, targets: &[Range<i64>]) -> Result<Facts> {
         let Candidate { topic, former, .. } = candidate;
         let name = &topic.name;
@@ -113,7 +94,7 @@ impl Survey<'_> {
             is_former_certain: former.is_certain,
             // `retention.rs` adds it, once the configs of the lost topics are known.
             target: None,
-            selected: self.selected(topic),
+            selected: self.selection.selected,
             expects_deletions: self.expected.matches(name),
             now_ms: tarn_types::now_ms(),
             partitions,
@@ -138,12 +119,18 @@ impl Survey<'_> {
         } = candidate;
         let losses = facts.partitions.iter().flat_map(|it| &it.losses);
         let lost_offsets = offset_count(losses.flat_map(|loss| &loss.offsets));
-        if offset_count(decision.returned.iter().flatten()) < lost_offsets {
+        let partitions = facts.partitions.iter();
+        let accepted_offsets: i64 = partitions.map(undo::Partition::accepted_offsets).sum();
+        let returned_offsets = offset_count(decision.returned.iter().flatten());
+        if returned_offsets < lost_offsets - accepted_offsets {
             found.left_out.push(topic.name.to_string());
         }
         let is_deletion = matches!(topic.task.mistake, Mistake::Deletion { .. });
         let is_accepted = self.accepted.has_topic(Uuid(topic.task.mirror_topic.id));
-        let is_wanted = facts.selected == Selected::ByNameAndTime;
+        if is_accepted || accepted_offsets > 0 {
+            found.add_accepted(&topic);
+        }
+        let is_wanted = facts.selected == Selected::ByForce;
         // A lost topic returns even if it was empty.
         let has_work = decision.returns_records() || (!is_deletion && (is_wanted || !is_accepted));
         let mut last_times = Vec::new();

@@ -184,23 +184,27 @@ fn observed(lost: u8, all: u8) -> Vec<Observed> {
 #[test]
 fn the_policy_never_accepts_a_mass_deletion() {
     let cases = [
-        (1, 1, true),
-        (1, 2, false),
-        (2, 2, true),
-        (2, 9, true),
-        (2, 10, false),
-        (20, 200, false),
-        (21, 200, true),
+        (1, 1, 0, true),
+        (1, 2, 0, false),
+        (2, 2, 0, true),
+        (2, 9, 0, true),
+        (2, 10, 0, false),
+        (20, 200, 0, false),
+        (21, 200, 0, true),
+        (1, 8, 1, true),
+        (1, 9, 1, false),
+        (1, 200, 19, false),
+        (1, 200, 20, true),
     ];
-    for (lost, all, is_mass) in cases {
-        let outcome = decide(&observed(lost, all), DELAY_MS, NOW_MS, NOW_MS);
+    for (lost, all, recent, is_mass) in cases {
+        let outcome = decide(&observed(lost, all), recent, DELAY_MS, NOW_MS, NOW_MS);
         let ids = (0..lost).map(|index| Uuid([index; 16]));
         let mut expected = Outcome::default();
         match is_mass {
             true => expected.marks.extend(ids.map(|id| (id, Some(Mark::Held)))),
             false => expected.accepted.extend(ids),
         }
-        assert_eq!(outcome, expected, "{lost} of {all}");
+        assert_eq!(outcome, expected, "{lost} of {all} after {recent}");
     }
 }
 
@@ -237,18 +241,18 @@ fn the_policy_accepts_only_a_confirmed_and_archived_loss_after_its_delay() {
             accepted: Vec::from_iter(is_accepted.then_some(topic_id)),
         };
         assert_eq!(
-            decide(&topics, DELAY_MS, NOW_MS, NOW_MS),
+            decide(&topics, 0, DELAY_MS, NOW_MS, NOW_MS),
             expected,
             "case {index}"
         );
-        assert_eq!(decide(&topics, 0, NOW_MS, NOW_MS), Outcome::default());
+        assert_eq!(decide(&topics, 0, 0, NOW_MS, NOW_MS), Outcome::default());
     }
 }
 
 #[test]
 fn a_clock_that_jumps_ahead_ends_no_delay() {
     let jumped_ms = NOW_MS + 1_000 * DELAY_MS;
-    let outcome = decide(&observed(1, 3), DELAY_MS, jumped_ms, NOW_MS - 1);
+    let outcome = decide(&observed(1, 3), 0, DELAY_MS, jumped_ms, NOW_MS - 1);
     assert_eq!(outcome, Outcome::default());
 }
 
@@ -263,4 +267,19 @@ fn marks_are_stored_and_end_with_the_acceptance() {
     }
     let image = accepted(&image, Loss::DeletedTopic);
     assert!(policy::marks(&image, "m").is_empty());
+}
+
+#[test]
+fn a_topic_that_the_policy_has_accepted_counts_for_a_day_after_its_loss() {
+    const DAY_MS: i64 = 86_400_000;
+    let image = mirroring(1);
+    let waiting = policy::mark(&image, "m", TOPIC_ID, Some(Mark::Waiting(NOW_MS)));
+    let image = apply(&image, waiting.as_slice());
+    let records = policy::retire(&image, "m", &[TOPIC_ID], NOW_MS + DELAY_MS);
+    let image = apply(&image, &records);
+    for (age_ms, recent) in [(DELAY_MS, 1), (DAY_MS - 1, 1), (DAY_MS, 0), (7 * DAY_MS, 0)] {
+        assert_eq!(policy::recent(&image, "m", NOW_MS + age_ms), recent);
+        let forgotten = policy::retire(&image, "m", &[], NOW_MS + age_ms);
+        assert_eq!(forgotten.len(), 1 - recent);
+    }
 }

@@ -221,10 +221,8 @@ impl Event {
                 }
             },
         };
-        let mut next = Self::draw(random, change, topic);
+        let next = Self::draw(random, change, topic);
         if topic == self.topic {
-            // Such a topic needs a `--since` of the operator's own, which returns accepted records.
-            next.is_intended |= self.is_intended && !reveals_deletions(topic);
             self.is_answered_at_once |= next.is_intended != self.is_intended;
         }
         next
