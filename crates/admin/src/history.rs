@@ -156,7 +156,7 @@ impl Admin {
     }
 
     /// As [`Admin::history`], without checking that the mirror and the topics exist.
-    pub(crate) async fn read_history(
+    pub async fn read_history(
         &self,
         mirror: &str,
         query: &HistoryQuery,

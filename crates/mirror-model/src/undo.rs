@@ -6,6 +6,7 @@
 //! Guards A-8.
 
 mod keeping;
+mod recorded;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use std::ops::Range;
 
 use self::keeping::is_lowered;
 pub use self::keeping::{KEEPING_CONFIGS, Keeping, reaches};
+pub use self::recorded::{FORMER_POLICY, Recorded, RecordedDeletion, finished_text};
 
 /// Under a lowered retention, a record that expires within this time counts as deleted again.
 const RETENTION_MARGIN_MS: i64 = 600_000;

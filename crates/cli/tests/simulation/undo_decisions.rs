@@ -103,6 +103,90 @@ fn a_table_that_has_lost_its_policy_is_reported_and_keeps_its_newer_values() {
     });
 }
 
+const RESTART: &str = "kill B1\nstart B1\nsettle\nsettle";
+
+#[test]
+fn a_deletion_before_the_loss_of_its_topic_returns_after_a_restart() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A write t 0
+        A write t 1
+        A write t 2
+        run add m t
+        settle
+        A delete-records 2
+        settle
+        mark
+        A delete t
+        settle
+        {RESTART}
+        print undo m t --since $MARK --dry-run
+        print-json undo m t --yes
+        A expect-distinct t 3
+        print undo m t --since 9m --dry-run"
+    );
+    judge_script(&script, |printed| {
+        let late = report(&printed[0])["warnings"].to_string();
+        assert!(late.contains("To include them, use --since"), "{late}");
+        assert_eq!(report(&printed[1])["partitions"][0]["records"], 3);
+        let again = report(&printed[2])["warnings"].to_string();
+        assert!(!again.contains("former topic"), "{again}");
+    });
+}
+
+#[test]
+fn an_undo_names_the_records_of_a_replaced_topic_that_only_a_restore_has() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A write t 0
+        A write t 1
+        run add m t
+        settle
+        A delete-records 1
+        settle
+        mark
+        A delete t
+        settle
+        run undo m t --since $MARK --yes
+        A expect-distinct t 1
+        {RESTART}
+        print undo m t --since 9m --dry-run"
+    );
+    judge_script(&script, |printed| {
+        let warnings = report(&printed[0])["warnings"].to_string();
+        assert!(warnings.contains("mirror restore m t --to"), "{warnings}");
+    });
+}
+
+#[test]
+fn a_table_stays_a_table_with_a_time_after_the_loss_of_its_policy() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A set-policy t compact
+        A write t 0
+        A write t 1
+        A write t 2
+        run add m t
+        settle
+        A set-policy t delete
+        settle
+        mark
+        settle
+        A delete-records 3
+        A write t 0
+        settle
+        {RESTART}
+        print undo m t --since $MARK --dry-run
+        A set-policy t compact
+        settle
+        print-json undo m t --since $MARK --yes"
+    );
+    judge_script(&script, |printed| {
+        assert_rejected(&printed[0], "cleanup.policy=compact, and use --since");
+        assert_eq!(report(&printed[1])["partitions"][0]["records"], 2);
+    });
+}
+
 /// The first record is an hour old, and the new retention is 50 minutes.
 #[test]
 fn a_retention_that_was_lowered_before_the_deletion_of_its_topic_does_not_return() {

@@ -2,6 +2,8 @@
 
 mod accepted;
 mod candidate;
+mod past;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +20,7 @@ use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::{ArchiveTopic, RestoredPartition};
 
 use self::candidate::Candidate;
+use self::past::Past;
 use super::checkpoint::{Checkpoint, Extent, MirrorTopic, Mistake, Receipt, Task};
 use super::context::{Context, Logs, Step, TopicUndo, UndoScope, keys_of, parse, staging_name};
 use super::groups::Readers;
@@ -89,6 +92,7 @@ pub(super) struct Survey<'a> {
     /// `mirror.archive.expected.deletions`.
     expected: Patterns,
     has_archive: bool,
+    past: Past,
     /// The configs that the lost topics had in an earlier point.
     formers: BTreeMap<Str, Former>,
     /// What their mirror topics have.
@@ -115,11 +119,17 @@ impl<'a> Survey<'a> {
                 definition.former.clear();
             }
         }
+        let has_archive = config.archive_retention_ms() > 0;
+        let past = match context.options.scope {
+            UndoScope::Reported | UndoScope::Since(_) if has_archive => Past::read(context).await,
+            _ => Past::default(),
+        };
         Ok(Survey {
             definitions,
             accepted,
             expected: Patterns::new(&config.expected_deletions()).map_err(AdminError::failed)?,
-            has_archive: config.archive_retention_ms() > 0,
+            has_archive,
+            past,
             formers: BTreeMap::new(),
             lost_logs: Logs::new(),
             on_target: context.target.topics().await?,
@@ -168,6 +178,9 @@ impl<'a> Survey<'a> {
             let names = Vec::from_iter(archived.keys().map(Str::to_string));
             self.add_archived(&mut found, names, time_ms).await?;
         }
+        Box::pin(self.settle_policies(&mut found)).await?;
+        self.warn_of_earlier_deletions(&mut found);
+        Box::pin(self.warn_of_former_topics(&mut found)).await;
         if !found.left_out.is_empty() {
             let topics = some_of(&found.left_out);
             found.warnings.push(format!(
@@ -228,10 +241,20 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// The `--since` that covers the deletion which the mirror reports.
+    /// The `--since` that covers the open deletions which a notice or the history reports.
     fn reported_since_ms(&self, name: &Str) -> Option<i64> {
-        let noticed_ms = self.notice(name, Cause::Deletion)?.since_ms?;
-        Some(undo_since_ms(noticed_ms))
+        let notice = self.notice(name, Cause::Deletion);
+        let noticed_ms = notice.and_then(|it| it.since_ms).map(undo_since_ms);
+        let recorded_ms = self.recorded_since_ms(name);
+        noticed_ms.into_iter().chain(recorded_ms).min()
+    }
+
+    /// The time from which the undo of a lost topic returns deleted records.
+    fn look_back_ms(&self, name: &Str) -> Option<i64> {
+        match self.context.options.scope {
+            UndoScope::Since(time_ms) => Some(time_ms),
+            _ => self.reported_since_ms(name),
+        }
     }
 
     /// Finds what had happened to the lost topics before their deletion. Returns those that need
@@ -244,11 +267,8 @@ impl<'a> Survey<'a> {
         let context = self.context;
         let mut times: BTreeMap<Str, i64> = BTreeMap::new();
         for (name, mistake) in mirrored {
-            let since_ms = match context.options.scope {
-                UndoScope::Since(time_ms) => Some(time_ms),
-                _ => self.reported_since_ms(name),
-            };
             if *mistake == Mistake::LostTopic && self.has_archive {
+                let since_ms = self.look_back_ms(name);
                 times.extend(since_ms.map(|time_ms| (name.clone(), time_ms)));
             }
         }

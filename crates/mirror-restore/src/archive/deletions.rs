@@ -62,7 +62,7 @@ impl KeptBy {
     fn words(self) -> &'static str {
         match self {
             KeptBy::Retention => "retention",
-            KeptBy::FormerPolicy => "former cleanup.policy",
+            KeptBy::FormerPolicy => undo::FORMER_POLICY,
             KeptBy::FormerTimestampType => "former message.timestamp.type",
         }
     }
@@ -349,11 +349,9 @@ impl Archive {
             !(of == mirror && is_covered && request.topics.contains(topic))
         });
         if self.groups.store.is_name_coordinator(mirror) {
+            let by = format!("{} from {}", caller.principal, caller.address);
             for topic in &request.topics {
-                let text = format!(
-                    "undo finished by {} from {}",
-                    caller.principal, caller.address
-                );
+                let text = undo::finished_text(&by, request.since_ms);
                 self.history
                     .record(Event::of_topic(mirror, topic, EventKind::Archive, text));
             }
@@ -527,6 +525,17 @@ mod tests {
         };
         let deletion = suspect.unusual(Uuid::ZERO, last, 0, NOW_MS)?;
         Some(deletion.text("m", "t"))
+    }
+
+    #[test]
+    fn an_undo_reads_the_time_and_the_policy_from_the_event() {
+        let table = log(DAY_MS, false, TimestampType::CreateTime);
+        let day = log(DAY_MS, true, TimestampType::CreateTime);
+        let mut recorded = undo::Recorded::default();
+        recorded.add("deletion", NOW_MS, &notice(&table, &day, 0).unwrap());
+        let deletion = recorded.deletions[0];
+        assert!(deletion.was_table);
+        assert_eq!(deletion.since_ms, undo_since_ms(NOW_MS - 10_000));
     }
 
     #[test]

@@ -60,10 +60,19 @@ impl Survey<'_> {
         overlap(reads).await.map(drop)
     }
 
+    /// Whether a broker has found a deletion unusual that this undo covers.
+    fn is_reported(&self, topic: &TopicUndo) -> bool {
+        let name = &topic.name;
+        let mut open = self.open_deletions(name).into_iter();
+        let since_ms = topic.task.restored_since_ms;
+        let is_recorded = since_ms.is_some_and(|ms| open.any(|it| it.time_ms > ms));
+        is_recorded || self.notice(name, Cause::Deletion).is_some()
+    }
+
     fn facts(&self, candidate: &Candidate, targets: &[Range<i64>]) -> Result<Facts> {
         let Candidate { topic, former, .. } = candidate;
         let name = &topic.name;
-        let is_reported = self.notice(name, Cause::Deletion).is_some();
+        let is_reported = self.is_reported(topic);
         let mut partitions = Vec::new();
         for (index, (log, target)) in candidate.logs.iter().zip(targets).enumerate() {
             let key = (name.clone(), index as i32);
