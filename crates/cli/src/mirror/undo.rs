@@ -51,8 +51,8 @@ pub(super) struct Undo {
     #[arg(long)]
     accept_removal: bool,
     /// Repeat a finished --to or an abandoned undo, and leave out open transactions and records
-    /// that are unavailable. With --to, a key then gets its last known value. With --since, the
-    /// named topics also get back data whose deletion was accepted.
+    /// that are unavailable. With --to, a key then gets its last known value. With --to, or with
+    /// --since and named topics, data whose deletion was accepted returns too.
     #[arg(long)]
     force: bool,
     /// Give up an unfinished undo. What it has appended stays, and compaction resumes. With

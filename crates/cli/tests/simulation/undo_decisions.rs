@@ -470,3 +470,77 @@ fn a_rollback_across_a_recreation_needs_force_and_returns_the_whole_table() {
         assert!(warnings.contains("replace correct values"), "{warnings}");
     });
 }
+
+#[test]
+fn a_second_rollback_to_an_earlier_time_replaces_the_values_of_the_first() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A set-policy t compact
+        A write t 0
+        A write t 1
+        A write t 2
+        run add m t
+        settle
+        mark FIRST
+        settle
+        A write t 0
+        A write t 1
+        settle
+        mark SECOND
+        settle
+        A write t 1
+        A write t 2
+        settle
+        mark STOP
+        settle
+        A write t 2
+        settle
+        mark LATE
+        settle
+        print undo m t --to $LATE --dry-run
+        run undo m t --to $SECOND --keep-after $STOP --yes
+        A expect-values 0=4 1=5 2=8
+        print-json undo m t --to $FIRST --keep-after $STOP --yes
+        A expect-values 0=1 1=2 2=8"
+    );
+    judge_script(&script, |printed| {
+        let warnings = report(&printed[0])["warnings"].to_string();
+        assert!(warnings.contains("use an earlier --to"), "{warnings}");
+        let second = report(&printed[1]);
+        assert_eq!(second["partitions"][0]["records"], 2, "{second}");
+        assert_eq!(second["partitions"][0]["uncertainKeys"], 0, "{second}");
+    });
+}
+
+#[test]
+fn a_rollback_returns_an_accepted_value_only_by_force() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A set-policy t compact,delete
+        A write t 0
+        A write t 1
+        A write t 2
+        run add m t
+        settle
+        mark
+        settle
+        A delete-records 1
+        settle
+        run accept m t --yes
+        A write t 0
+        A write t 1
+        settle
+        print-json undo m t --to $MARK --yes
+        A expect-values 0=4 1=2 2=3
+        print undo m t --to $MARK --force --dry-run
+        run undo m t --to $MARK --force --yes
+        A expect-values 0=1 1=2 2=3"
+    );
+    judge_script(&script, |printed| {
+        let spared = report(&printed[0]);
+        assert_eq!(spared["partitions"][0]["uncertainKeys"], 1, "{spared}");
+        let warnings = report(&printed[1])["warnings"].to_string();
+        let expected = "gives up to 1 key a value whose deletion is accepted";
+        assert!(warnings.contains(expected), "{warnings}");
+    });
+}

@@ -47,7 +47,7 @@ fn add_records(plan: &mut ClusterPlan, topic: &TopicUndo) {
     if matches!(topic.task.mistake, Mistake::BadValues { .. }) {
         records = topic.task.changed_keys.unwrap_or(records);
         let keys = count(records, "key");
-        let detail = format!("give about {keys} their earlier value or a tombstone");
+        let detail = format!("give up to {keys} their earlier value or a tombstone");
         plan.replace(name, records, detail);
         let what = format!("the exact number of keys that differ in {name}");
         plan.unchecked.push(what);

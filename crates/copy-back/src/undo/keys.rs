@@ -4,11 +4,12 @@
 //! it is appended. The newer record is then appended again. The log alone shows that this is due.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use tarn_records::Record;
 
 use super::checkpoint::{Mistake, is_undo};
-use super::rollback_rule::{RollbackRule, Uncertain, Writes};
+use super::rollback_rule::{RollbackRule, Uncertain, Write, Writes};
 use crate::copy::key_slices::{KeySlices, Latest};
 
 #[derive(Clone, Copy, Default)]
@@ -64,7 +65,7 @@ pub(super) struct Keys {
     /// A rollback without it returns the whole table to its restore point.
     rule: Option<RollbackRule>,
     /// The keys of the ended passes that the rule replaces if they differ.
-    pub(super) replaced: i64,
+    replaced: i64,
     /// Those about which the rule is uncertain.
     pub(super) uncertain: Uncertain,
 }
@@ -106,21 +107,29 @@ impl Keys {
 
     /// Takes the next record of the target.
     pub(super) fn add_current(&mut self, record: &Record, producer_id: i64) {
+        let keep_after_ms = match self.mistake {
+            Mistake::BadValues { keep_after_ms, .. } => keep_after_ms,
+            Mistake::Deletion { .. } | Mistake::LostTopic => None,
+        };
+        let is_dated_late = keep_after_ms.is_some_and(|time_ms| record.timestamp > time_ms);
         self.entries.update(record, |entry, latest| {
+            let is_first = entry.current.offset < 0;
             entry.current = latest;
             if record.offset < self.planned_end {
                 if let Some(rule) = &self.rule {
-                    let is_old = rule.add_write(&mut entry.writes, producer_id, record.offset);
+                    let write = Write {
+                        producer_id,
+                        record: latest,
+                        is_dated_late,
+                    };
+                    let is_old = rule.add_write(&mut entry.writes, write);
                     if is_old && latest.offset > entry.old.offset {
                         entry.old = latest;
                         entry.is_old_on_target = true;
                     }
-                } else if let Mistake::BadValues {
-                    keep_after_ms: Some(time_ms),
-                    ..
-                } = self.mistake
-                {
-                    entry.is_kept = record.timestamp > time_ms;
+                } else if keep_after_ms.is_some() && (is_first || !is_undo(producer_id)) {
+                    // An undo's record stands for an application's write only if that is gone.
+                    entry.is_kept = is_dated_late;
                 }
             } else if !is_undo(producer_id) {
                 entry.newer = latest;
@@ -158,6 +167,19 @@ impl Keys {
             },
             Purpose::OldValue | Purpose::ValueAfterPoint | Purpose::NewerValue => record,
         })
+    }
+
+    /// Ends the only pass of a plan, which has not read the restore point with the offsets of
+    /// `point`. Returns the most keys that the rollback replaces, and the uncertain ones.
+    pub(super) fn into_bounds(mut self, point: Range<i64>) -> (i64, Uncertain) {
+        self.end_pass();
+        let changed = self.replaced + self.uncertain.unknown_value;
+        if let Some(rule) = &self.rule {
+            let (vanished, unread) = rule.unread(point, changed);
+            self.replaced += vanished;
+            self.uncertain.unread = unread;
+        }
+        (self.replaced, self.uncertain)
     }
 
     /// Returns the number of keys that do not have the value that they should.
@@ -271,12 +293,40 @@ mod tests {
             (rollback(None), ["a=1 b=1", "a=9 b=9", "a=2 c=2"], "b=1"),
             (rollback(None), ["", "a=9", "a=2 !a"], "a=2"),
             (rollback(Some(1)), ["a=1 b=1", "a=9 b=9 a=2 c=2", ""], "b=1"),
+            (rollback(Some(1)), ["a=1 b=1", "a=9 b=9 !a b=2", ""], "a=1"),
+            (rollback(Some(0)), ["a=1 b=1", "!a=9 !b=2", ""], "a=1"),
         ] {
             for keys_max in [2, 100] {
                 let planned_end = logs[1].split_whitespace().count() as i64;
                 let mut keys = Keys::new(mistake, planned_end, keys_max);
                 assert_eq!(appended(&mut keys, logs), expected, "{logs:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_rollback_returns_an_accepted_record_only_if_it_is_forced() {
+        let mistake = Mistake::BadValues {
+            point_ms: 0,
+            keep_after_ms: None,
+        };
+        // The deletion of the first three offsets is accepted.
+        for (is_forced, expected) in [(false, "b d=1"), (true, "a=1 b d=1")] {
+            let cut = Cut {
+                point_stable: 4,
+                point_end: 4,
+                around_to: 4..4,
+                accepted_below: 3,
+                is_forced,
+                ..Cut::default()
+            };
+            let mut rule = RollbackRule::new(cut, 3);
+            rule.add_offsets(3..7);
+            let mut keys = Keys::new(mistake, 7, 100);
+            keys.limit_to(rule);
+            let logs = ["a=1 b c=1 d=1", "a=1 b c=1 d=1 a=9 b=9 d=9", ""];
+            assert_eq!(appended(&mut keys, logs), expected);
+            assert_eq!((keys.uncertain.accepted, keys.uncertain.keys()), (1, 1));
         }
     }
 

@@ -213,7 +213,7 @@ impl UndoReport {
                     new_start_offset: copy.map_or(state.planned_end, |copy| copy.start),
                     new_end_offset: copy.map(|copy| copy.end),
                     records: state.records,
-                    uncertain_keys: uncertain.unknown_time + uncertain.unknown_value,
+                    uncertain_keys: uncertain.keys(),
                     uncertain_offsets: Vec::from_iter(uncertain.offsets),
                 });
                 if state.duplicates > 0 {

@@ -5,17 +5,19 @@
 //! point complete them up to the time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use tarn_admin::archive::request;
 use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_admin::overlap::overlap;
 use tarn_admin::{AdminError, RestoreOptions, RestorePlan, Topics, point_time, utc_ms};
 use tarn_client::Bound;
+use tarn_mirror_model::accepted::Acceptances;
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_records::Record;
-use tarn_wire::Str;
 use tarn_wire::messages::MirrorArchiveRequest;
 use tarn_wire::messages::mirror_archive_response::{ArchiveTopic, PointBounds};
+use tarn_wire::{Str, Uuid};
 
 use super::checkpoint::{CopyState, Mistake, Receipt, Task};
 use super::context::{Context, STAGING_PREFIX, Step, TopicUndo, UndoScope, parse};
@@ -24,8 +26,8 @@ use super::losses::restore_options;
 use super::obstacle::Obstacle;
 use super::reader::{Deleted, Reader};
 use super::rollback_rule::{Cut, Uncertain};
-use super::rollback_scan;
 use super::time_window::{PointOffsets, TimeWindow};
+use super::{rollback_scan, rollback_text};
 use crate::copy::key_slices::KEYS_MAX;
 
 const PREVIEW_DELETION: &str =
@@ -172,6 +174,7 @@ struct Rollback<'a> {
     keep_after_ms: Option<i64>,
     /// The restore points around these times. Each partition of the plan has the plan's point.
     points: BTreeMap<Key, Vec<PointBounds>>,
+    accepted: Acceptances,
 }
 
 impl<'a> Rollback<'a> {
@@ -187,6 +190,7 @@ impl<'a> Rollback<'a> {
             to_ms,
             keep_after_ms: keep_after_ms.map(|time_ms| time_ms.max(to_ms)),
             points: BTreeMap::new(),
+            accepted: context.admin.acceptances(&context.mirror).await?,
         };
         rollback.read_points().await?;
         Ok(rollback)
@@ -198,10 +202,19 @@ impl<'a> Rollback<'a> {
         topic: &mut TopicUndo,
         original: &ArchiveTopic,
     ) -> Result<Option<String>> {
-        match self.has_same_offsets(topic, original) {
-            true => self.cut_topic(topic).await,
-            false => self.whole_table(&topic.name).map(Some),
+        if self.has_same_offsets(topic, original) {
+            return self.cut_topic(topic).await;
         }
+        let warning = self.whole_table(original)?;
+        // Each key of the point can get a value, and each key of the target a tombstone.
+        let target = &self.context.target;
+        let starts = target.offsets(&topic.keys(), Bound::LogStart).await?;
+        let mut changed_keys = 0;
+        for (state, start) in topic.partitions.iter().zip(starts) {
+            changed_keys += state.lost_below(i64::MAX) + (state.planned_end - start).max(0);
+        }
+        topic.task.changed_keys = Some(changed_keys);
+        Ok(Some(warning))
     }
 
     async fn read_points(&mut self) -> Result<()> {
@@ -281,15 +294,22 @@ impl<'a> Rollback<'a> {
     }
 
     /// Without common offsets, only the whole table can return to the point. The text is a warning.
-    fn whole_table(&self, name: &Str) -> Result<String> {
+    fn whole_table(&self, original: &ArchiveTopic) -> Result<String> {
+        let name = &original.topic_name;
         let problem = format!(
             "Topic {name} was recreated, truncated or failed back after the restore point of {}, \
              so the keys that were written after {} are unknown",
             point_time(self.plan.point_ms),
             utc_ms(self.to_ms)
         );
-        let effect = "gives all keys their value of that point, which can replace correct values. \
-                      --keep-after then compares only timestamps";
+        let accepted = match self.accepted.get(original.topic_id) {
+            Some(_) => " and return records whose deletion is accepted",
+            None => "",
+        };
+        let effect = format!(
+            "gives all keys their value of that point, which can replace correct values{accepted}. \
+             --keep-after then compares only timestamps"
+        );
         match self.context.options.force {
             true => Ok(format!("{problem}. This rollback {effect}")),
             false => Err(AdminError::Precondition(format!(
@@ -329,6 +349,9 @@ impl<'a> Rollback<'a> {
             point_end: planned.end_offset,
             around_to,
             around_keep_after,
+            accepted_below: self
+                .accepted
+                .start_offset(Uuid(task.mirror_topic.id), key.1),
             is_forced: self.context.options.force,
         })
     }
@@ -354,17 +377,14 @@ impl<'a> Rollback<'a> {
         }
         if offsets > KEYS_MAX as i64 {
             topic.task.changed_keys = Some(offsets);
-            return Ok(Some(format!(
-                "{} has too many records after the restore point to count the keys that the \
-                 rollback must spare. The result reports them",
-                topic.name
-            )));
+            return Ok(Some(rollback_text::uncounted(topic)));
         }
         let mistake = topic.task.mistake;
         let mut jobs = Vec::new();
         for (index, cut) in cuts.into_iter().enumerate() {
             let end = stable_ends[index];
-            jobs.push(count_keys(target, &keys[index], mistake, cut, end));
+            let point = topic.partitions[index].span();
+            jobs.push(count_keys(target, &keys[index], mistake, cut, point, end));
         }
         let counts = overlap(jobs).await?;
         let mut changed_keys = 0;
@@ -379,12 +399,14 @@ impl<'a> Rollback<'a> {
     }
 }
 
-/// How many keys below `end` the rollback replaces if they differ, and the uncertain ones.
+/// The most keys below `end` that the rollback replaces, and the uncertain ones. The restore point
+/// has the offsets of `point`.
 async fn count_keys(
     target: &Brokers,
     key: &Key,
     mistake: Mistake,
     cut: Cut,
+    point: Range<i64>,
     end: i64,
 ) -> Result<(i64, Uncertain)> {
     let offsets = cut.point_stable..end;
@@ -394,6 +416,5 @@ async fn count_keys(
     Reader::new(target, key, offsets, Deleted::Skip)
         .for_each(add)
         .await?;
-    keys.end_pass();
-    Ok((keys.replaced, keys.uncertain))
+    Ok(keys.into_bounds(point))
 }

@@ -123,7 +123,7 @@ fn a_newer_value_survives_a_kill_before_its_repair_and_the_cleaner() {
     let report = succeeds(at, &undo).to_string();
     assert_eq!(table(source, "table"), ["old 0", "new 1", "old 2", "new 3"]);
     assert_eq!(configs_now(), configs_before);
-    assert!(report.contains("about 3 keys"), "{report}");
+    assert!(report.contains("up to 3 keys"), "{report}");
     await_notice(false);
 }
 

@@ -43,7 +43,7 @@ const STATEMENTS: [&str; 7] = [
     "retention.ms is 432000000",
     "cleanup.policy is delete, and was compact",
     "signups: create it with 1 partition",
-    "about 201 keys",
+    "up to 201 keys",
     "old-orders: the source has deleted it",
     "profiles: resume its compaction",
 ];

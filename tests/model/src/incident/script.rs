@@ -3,6 +3,7 @@
 //! A script names every command, so its states do not depend on what a release advises.
 //! `tests/releases/diagnoses.txt` describes the lines.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
@@ -68,8 +69,8 @@ struct Progress {
     /// The commands that run in every scene.
     queries: Vec<String>,
     scene: String,
-    /// The time of the last `mark`, which replaces `$MARK` in later lines.
-    mark: String,
+    /// The time of each `mark NAME`, which replaces `$NAME` in later lines. `mark` sets `$MARK`.
+    marks: BTreeMap<String, String>,
     printed: Vec<Printed>,
 }
 
@@ -91,7 +92,10 @@ impl World<'_> {
         let script = fs::read_to_string(self.dir.join(SCRIPT_FILE)).map_err(text)?;
         let mut progress = Progress::default();
         for line in script.lines() {
-            let line = line.replace("$MARK", &progress.mark);
+            let mut line = line.to_owned();
+            for (name, time) in &progress.marks {
+                line = line.replace(&format!("${name}"), time);
+            }
             self.note(&line);
             let words = Vec::from_iter(line.split_whitespace());
             self.run_line(&words, &mut progress)
@@ -134,7 +138,11 @@ impl World<'_> {
             ["kill-at-deletion", ref command @ ..] => {
                 self.kill_at(DELETE_TOPICS, 0, &command.join(" "))?;
             }
-            ["mark"] => progress.mark = format!("{:.3}", jiff::Timestamp::now()),
+            ["mark"] | ["mark", _] => {
+                let name = words.get(1).copied().unwrap_or("MARK");
+                let time = format!("{:.3}", jiff::Timestamp::now());
+                progress.marks.insert(name.to_owned(), time);
+            }
             ["settle"] => self.host.sleep(SETTLE_TIME),
             ["file", name, ref content @ ..] => {
                 let lines = content.join(" ").replace("\\n", "\n");
