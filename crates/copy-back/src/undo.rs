@@ -93,7 +93,7 @@ use self::groups::{Readers, Review};
 use self::loads::Sizes;
 use self::obstacle::Obstacle;
 pub use self::report::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
-use self::retention::RetentionCheck;
+use self::retention::{Effects, RetentionCheck};
 use self::survey::Survey;
 use crate::copy::groups::Groups;
 use crate::copy::space::Room;
@@ -108,6 +108,8 @@ pub struct Undo<'a> {
     restore: Option<RestorePlan>,
     /// What the plan has found about the disks of the target.
     room: Room,
+    /// What it has found about the records of the recreated topics.
+    effects: Effects,
     readers: Readers,
     /// The topics whose undo the brokers have reported as unfinished.
     reported: BTreeSet<Str>,
@@ -183,6 +185,7 @@ pub async fn plan<'a>(
         topics: found.topics,
         restore: found.restore,
         room: Room::Enough,
+        effects: Effects::default(),
         readers,
         reported,
         report,
@@ -199,11 +202,17 @@ impl Undo<'_> {
         let context = &self.context;
         let report = &mut self.report;
         let rules = target::rules(context, &self.topics).await?;
-        let lacking = target::compare(context, &self.config, &self.topics).await?;
+        let mut lacking = target::compare(context, &self.config, &self.topics).await?;
         validate_creation(&context.target, &lacking).await?;
+        let restore = self.restore.as_ref();
+        let none = Effects::default();
+        let effects = retention::withhold(context, restore, &self.topics, &mut lacking, &none);
+        self.effects = Box::pin(effects).await?;
+        self.effects.announce(&mut report.plan);
+        self.effects.warn(&mut report.warnings);
         let check = RetentionCheck {
             context,
-            restore: self.restore.as_ref(),
+            restore,
             lacking: &lacking,
         };
         let decisions = check.run(&self.topics).await?;
@@ -314,7 +323,8 @@ impl Undo<'_> {
             limits::check(context, topics, &lacking, &mut Vec::new()).await?;
         }
         marks::begin(context, topics).await?;
-        target::prepare(context, &self.config, topics).await?;
+        let report = &mut self.report;
+        target::prepare(context, &self.config, topics, &self.effects, report).await?;
         retention::check_again(context, topics, &self.report.plan).await?;
         let rules = target::rules(context, topics).await?;
         self.report.groups = self

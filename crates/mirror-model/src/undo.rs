@@ -6,6 +6,7 @@
 //! Guards A-8.
 
 mod keeping;
+mod reconfiguration;
 mod recorded;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ use std::ops::Range;
 
 use self::keeping::is_lowered;
 pub use self::keeping::{KEEPING_CONFIGS, Keeping, reaches};
+pub use self::reconfiguration::{HeldLog, RETENTION_LIMITS, Reconfiguration, Reconfigured};
 pub use self::recorded::{FORMER_POLICY, Recorded, RecordedDeletion, finished_text};
 
 /// Under a lowered retention, a record that expires within this time counts as deleted again.
@@ -57,9 +59,9 @@ pub struct Loss {
     pub offsets: Vec<Range<i64>>,
     /// The timestamp of the first batch, if it is known and has one.
     pub first_ms: Option<i64>,
-    /// The same for the last batch.
+    /// The largest timestamp. With event times, it can be that of any batch.
     pub last_ms: Option<i64>,
-    /// Their size.
+    /// Their size, as the target will store them if there is one.
     pub bytes: i64,
 }
 
@@ -74,6 +76,8 @@ pub struct Partition {
     pub held_records: i64,
     /// Their size.
     pub held_bytes: i64,
+    /// Whether the target's `compression.type` can make the returned records larger than they were.
+    pub grows: bool,
 }
 
 impl Partition {
@@ -167,7 +171,7 @@ impl Decision {
 #[derive(Default)]
 struct Returned {
     oldest_ms: Option<i64>,
-    /// The latest timestamp of a first or a last batch.
+    /// The largest timestamp.
     newest_ms: Option<i64>,
     has_unknown_end: bool,
     /// By partition.
@@ -276,10 +280,12 @@ impl Facts {
             }
         }
         let retention_bytes = target.retention_bytes?;
-        let bytes = returned.largest_bytes();
-        let is_too_low =
-            is_lowered(target.retention_bytes, former.retention_bytes) && bytes > retention_bytes;
-        is_too_low.then_some(Removal::Size {
+        // A log is usually beyond an unchanged limit, and Kafka has kept it at that size.
+        let is_lower = is_lowered(target.retention_bytes, former.retention_bytes);
+        let sizes = self.partitions.iter().zip(&returned.bytes);
+        let changed = sizes.filter(|(partition, _)| is_lower || partition.grows);
+        let bytes = changed.map(|(_, bytes)| *bytes).max()?;
+        (bytes > retention_bytes).then_some(Removal::Size {
             retention_bytes,
             bytes,
         })

@@ -74,6 +74,110 @@ fn newer_records_behind_an_open_transaction_are_not_displaced() {
     });
 }
 
+/// The first new record is an hour old, and the second one exceeds the size limit.
+#[test]
+fn a_recreated_topic_gets_no_limit_that_would_remove_its_records() {
+    let script = format!(
+        "{CREATE}
+        A limit-size t 1000
+        A limit-age t 1800000
+        A write t 0
+        run add m t
+        settle
+        A delete t
+        A create t
+        settle
+        print undo m t --dry-run
+        A write-dated t old
+        print undo m t --dry-run
+        A write-padded t 1000
+        print-json undo m t --yes
+        settle
+        A expect-distinct t 3"
+    );
+    judge_script(&script, |printed| {
+        let limits = ["retention.ms=1800000", "retention.bytes=1000"];
+        for (withheld, printed) in printed.iter().enumerate() {
+            let undo = report(printed);
+            assert_eq!(undo["plan"]["deletes"], json!([]), "{undo}");
+            for (index, limit) in limits.into_iter().enumerate() {
+                let is_set = undo["plan"]["reconfigures"].to_string().contains(limit);
+                let is_named = undo["warnings"].to_string().contains(limit);
+                let expected = (index >= withheld, index < withheld);
+                assert_eq!((is_set, is_named), expected, "{limit}: {undo}");
+            }
+        }
+    });
+}
+
+#[test]
+fn the_plan_counts_the_records_of_a_recreated_topic_that_becomes_a_table_again() {
+    let script = format!(
+        "{CREATE}
+        A set-policy t compact
+        A write t 0
+        run add m t
+        settle
+        A delete t
+        A create t
+        settle
+        print undo m t --dry-run
+        A write t 1
+        A write t 1
+        print undo m t --dry-run"
+    );
+    judge_script(&script, |printed| {
+        assert_eq!(report(&printed[0])["plan"]["deletes"], json!([]));
+        assert_eq!(report(&printed[1])["plan"]["deletes"][0]["records"], 2);
+    });
+}
+
+#[test]
+fn returned_records_count_as_the_target_will_store_them() {
+    let script = format!(
+        "{CREATE}
+        A set-codec t gzip
+        A limit-size t 3000
+        A write-padded t 2000
+        run add m t
+        settle
+        A delete t
+        A create t
+        A set-codec t gzip
+        A limit-size t 3000
+        settle
+        A write-padded t 2000
+        print undo m t --dry-run
+        A set-codec t uncompressed
+        settle
+        A write-padded t 1000
+        print undo m t --dry-run"
+    );
+    judge_script(&script, |printed| {
+        assert_eq!(report(&printed[0])["plan"]["deletes"], json!([]));
+        assert_rejected(&printed[1], "would displace up to 2 newer records");
+    });
+}
+
+#[test]
+fn a_young_record_between_late_ones_shows_that_the_retention_has_kept_a_deleted_topic() {
+    let script = format!(
+        "{CREATE}
+        A write-dated t old
+        A write-dated t now
+        A write-dated t old
+        A limit-age t 1800000
+        run add m t
+        settle
+        A delete t
+        settle
+        print undo m t --dry-run"
+    );
+    judge_script(&script, |printed| {
+        assert_eq!(report(&printed[0])["plan"]["appends"][0]["records"], 3);
+    });
+}
+
 #[test]
 fn a_table_that_has_lost_its_policy_is_reported_and_keeps_its_newer_values() {
     let script = format!(

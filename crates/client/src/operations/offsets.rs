@@ -46,6 +46,34 @@ impl Handle {
         Ok(listed_offsets(self.call(&request).await?))
     }
 
+    /// The offset and the timestamp of the first record whose timestamp is at least `time_ms`, if
+    /// the partition has one.
+    ///
+    /// # Errors
+    /// Any [`crate::ClientError`].
+    pub async fn search_by_time(
+        &self,
+        keys: &[PartitionKey],
+        time_ms: i64,
+    ) -> Result<PerPartition<Option<(i64, i64)>>> {
+        let mut request = self.fence_list_offsets(list_request(keys, Bound::LogStart));
+        for topic in &mut request.topics {
+            for partition in &mut topic.partitions {
+                partition.timestamp = time_ms;
+            }
+        }
+        let mut records = PerPartition::new();
+        for topic in self.call(&request).await?.topics {
+            let name = topic.name.detach();
+            for found in topic.partitions {
+                let record = (found.offset >= 0).then_some((found.offset, found.timestamp));
+                let key = (name.clone(), found.partition_index);
+                records.insert(key, outcome(found.error_code, None, record));
+            }
+        }
+        Ok(records)
+    }
+
     /// The offset from which the leader has each log on its own disk. It is 0 if the broker is too
     /// old for tiered storage.
     ///

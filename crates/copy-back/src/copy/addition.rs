@@ -39,6 +39,8 @@ pub(crate) struct Addition {
     pub(crate) timestamps_ms: Option<(i64, i64)>,
     /// Only a part of the log was read. The counts are scaled, and the extremes may be missing.
     pub(crate) is_estimate: bool,
+    /// Some batches count as uncompressed, because the target converts them.
+    pub(crate) grows: bool,
 }
 
 impl Addition {
@@ -84,6 +86,26 @@ impl Addition {
         addition
     }
 
+    /// The most that batches need in a topic that stores all of them with `codec`. A batch with
+    /// another codec counts as uncompressed.
+    pub(crate) fn converted(
+        batches: &[Batch],
+        codec: Option<Compression>,
+    ) -> std::result::Result<Addition, RecordsError> {
+        let mut addition = Addition::stored(batches);
+        for batch in batches.iter().filter(|batch| batch.is_visible) {
+            let own = batch.header.compression()?;
+            if codec.is_some_and(|codec| codec != own) {
+                let view = BatchView::first(&batch.bytes)?;
+                let payload = own.decompress(view.payload(), DECOMPRESSED_BYTES_MAX_DEFAULT)?;
+                let growth = (HEADER_BYTES + payload.len()).saturating_sub(batch.bytes.len());
+                addition.record_bytes += growth as i64;
+                addition.grows |= growth > 0;
+            }
+        }
+        Ok(addition)
+    }
+
     /// Counts batches that are sent with `codec`.
     pub(crate) fn add_bytes(&mut self, codec: Compression, bytes: i64) {
         self.record_bytes += bytes;
@@ -119,13 +141,14 @@ impl Addition {
         self.skipped_bytes = self.skipped_bytes.saturating_add(other.skipped_bytes);
         self.largest_batch_bytes = self.largest_batch_bytes.max(other.largest_batch_bytes);
         self.is_estimate |= other.is_estimate;
+        self.grows |= other.grows;
         if let Some((oldest_ms, newest_ms)) = other.timestamps_ms {
             self.add_timestamp(oldest_ms);
             self.add_timestamp(newest_ms);
         }
     }
 
-    fn add_timestamp(&mut self, time_ms: i64) {
+    pub(crate) fn add_timestamp(&mut self, time_ms: i64) {
         if time_ms >= 0 {
             let (oldest_ms, newest_ms) = self.timestamps_ms.unwrap_or((time_ms, time_ms));
             self.timestamps_ms = Some((oldest_ms.min(time_ms), newest_ms.max(time_ms)));
@@ -290,6 +313,21 @@ mod tests {
             let outgoing = pack(&batches, 0, (0, 0), &rules).unwrap();
             let found = outgoing[0].stored_bytes;
             assert!(expected.contains(&found), "{compression} {found}");
+        }
+    }
+
+    #[test]
+    fn only_a_batch_with_another_codec_than_the_topic_counts_as_uncompressed() {
+        let batches = batch(&[1, 2, 3]);
+        for (codec, grows, expected) in [
+            (None, false, 1..1_000),
+            (Some(Compression::Gzip), false, 1..1_000),
+            (Some(Compression::None), true, 3_000..3_200),
+            (Some(Compression::Snappy), true, 3_000..3_200),
+        ] {
+            let found = Addition::converted(&batches, codec).unwrap();
+            assert_eq!(found.grows, grows, "{codec:?}");
+            assert!(expected.contains(&found.bytes()), "{codec:?} {found:?}");
         }
     }
 

@@ -147,6 +147,12 @@ impl Limits {
         }
     }
 
+    /// The codec in which the topic stores all batches. `None` if it keeps that of the producer.
+    pub(crate) fn stored_codec(&self) -> Option<Compression> {
+        let uncompressed = self.decompresses.then_some(Compression::None);
+        self.codec.or(uncompressed)
+    }
+
     /// A batch must also fit into one segment.
     fn batch_bytes_max(&self) -> i64 {
         value_of(self.message_bytes).min(value_of(self.segment_bytes))

@@ -176,6 +176,34 @@ pub(crate) async fn batch_at(
     Ok(first.filter(|it| it.base_offset <= offset))
 }
 
+/// The largest timestamp below the offset `end`, where one is `known_ms`. Any time that is not in
+/// the past ends the search. A log with ascending timestamps needs one request.
+pub(crate) async fn largest_timestamp(
+    brokers: &Brokers,
+    key: &Key,
+    end: i64,
+    known_ms: i64,
+) -> Result<i64> {
+    let (mut largest_ms, mut bound_ms) = (known_ms, tarn_types::now_ms());
+    let mut time_ms = known_ms.saturating_add(1);
+    while largest_ms < bound_ms {
+        let search = || search_by_time(brokers, key, time_ms);
+        match brokers.retrying(search).await? {
+            Some((offset, found_ms)) if offset < end => largest_ms = found_ms.max(time_ms),
+            _ => bound_ms = time_ms - 1,
+        }
+        time_ms = largest_ms.midpoint(bound_ms).saturating_add(1);
+    }
+    Ok(largest_ms)
+}
+
+async fn search_by_time(brokers: &Brokers, key: &Key, time_ms: i64) -> Result<Option<(i64, i64)>> {
+    let broker = brokers.cluster.broker(brokers.leader(key)?).await?;
+    let keys = std::slice::from_ref(key);
+    let mut found = broker.search_by_time(keys, time_ms).await?;
+    brokers.take(&mut found, key, "list the offsets of")
+}
+
 fn explain(error: AdminError) -> AdminError {
     let AdminError::Rejected { code, .. } = error else {
         return error;

@@ -100,7 +100,7 @@ pub(super) struct MirrorTopic {
 pub(super) struct Extent {
     /// The timestamp of the oldest batch.
     pub(super) oldest_ms: Option<i64>,
-    /// That of the newest batch, if every partition begins with expired records.
+    /// The largest timestamp, if every partition begins with expired records.
     pub(super) newest_ms: Option<i64>,
     /// About the size of the largest partition. Only earlier releases read it.
     pub(super) bytes: i64,

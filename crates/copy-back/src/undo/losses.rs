@@ -105,7 +105,7 @@ pub(super) struct Available {
     pub(super) deleted_below: i64,
     /// The timestamp of the first batch.
     pub(super) first_ms: Option<i64>,
-    /// That of the last deleted batch, or of the last batch of a lost topic.
+    /// The largest one of the deleted batches, or of a lost topic.
     pub(super) last_ms: Option<i64>,
     pub(super) bytes: i64,
     /// The offsets that were deleted before the mirror could copy them, or are unavailable.
@@ -155,8 +155,8 @@ impl Available {
         })
     }
 
-    /// Reads the timestamp of the batch before `end`, if the mirror topic still has it. It matters
-    /// only if the first batch is old enough for `former` to delete it.
+    /// Reads the largest timestamp below `end`, if the mirror topic still has those records. It
+    /// matters only if the first batch is old enough for `former` to delete it.
     pub(super) async fn read_last(
         &mut self,
         tarn: &Brokers,
@@ -168,8 +168,9 @@ impl Available {
         let end = end.min(self.offsets.end);
         if age_ms.is_some() && former.explains(age_ms, 0) && end > self.offsets.start {
             let batch = records::batch_at(tarn, &key, end - 1, 1).await?;
-            let found = batch.and_then(|header| known(header.max_timestamp));
-            self.last_ms = found.or(self.last_ms);
+            if let Some(time_ms) = batch.and_then(|header| known(header.max_timestamp)) {
+                self.last_ms = Some(records::largest_timestamp(tarn, &key, end, time_ms).await?);
+            }
         }
         Ok(())
     }

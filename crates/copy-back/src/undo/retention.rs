@@ -3,6 +3,8 @@
 //!
 //! Guards A-8.
 
+mod reconfiguration;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::slice;
@@ -17,9 +19,11 @@ use tarn_mirror_model::undo::{
     self, Cause, Decision, Displacement, Facts, Keeping, Loss, Partition, Removal, Selected,
 };
 use tarn_mirror_model::words::count;
+use tarn_records::Compression;
 use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
+pub(super) use self::reconfiguration::{Effects, withhold};
 use super::checkpoint::{CopyState, is_undo};
 use super::context::{Context, Step, TopicUndo};
 use super::losses::share;
@@ -28,6 +32,7 @@ use super::target;
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
 use crate::copy::batches::Batch;
 use crate::copy::configs::TopicConfigs;
+use crate::copy::limits::Limits;
 use crate::copy::target::{TargetTopics, Topic};
 
 /// Kafka's default of `log.retention.check.interval.ms`.
@@ -48,17 +53,17 @@ pub(super) struct RetentionCheck<'a> {
 }
 
 /// The configs that a topic will have on the target.
-fn future(current: Option<&TopicConfigs>, lacking: Option<&Topic>) -> Option<Keeping> {
+fn future(current: Option<&TopicConfigs>, lacking: Option<&Topic>) -> Option<TopicConfigs> {
     let Some(current) = current else {
-        return lacking.map(|topic| topic.configs.keeping());
+        return lacking.map(|topic| topic.configs.clone());
     };
     Some(match lacking {
-        Some(topic) => current.with_settable(&topic.differences).keeping(),
-        None => current.keeping(),
+        Some(topic) => current.with_settable(&topic.differences),
+        None => current.clone(),
     })
 }
 
-/// One partition that gets records.
+/// One partition of a topic that gets records.
 struct Log<'a> {
     topic: &'a TopicUndo,
     key: Key,
@@ -67,6 +72,17 @@ struct Log<'a> {
     /// The offsets from here on are behind an open transaction, and cannot be read.
     stable_end: i64,
     retention_bytes: Option<i64>,
+    /// The target converts all batches to it.
+    codec: Option<Compression>,
+}
+
+/// What a partition has on the target, and what it gets.
+#[derive(Default)]
+struct Weights {
+    held_records: i64,
+    held_bytes: i64,
+    held_oldest_ms: Option<i64>,
+    returned: Addition,
 }
 
 impl RetentionCheck<'_> {
@@ -76,12 +92,13 @@ impl RetentionCheck<'_> {
         let current = target::read_configs(context).await?;
         let mut checked = Vec::new();
         for topic in topics.iter().filter(|topic| topic.step != Step::Verified) {
-            let keeping = future(current.get(&topic.name), self.lacking.get(&topic.name));
-            checked.extend(keeping.map(|keeping| (topic, keeping)));
+            let configs = future(current.get(&topic.name), self.lacking.get(&topic.name));
+            checked.extend(configs.map(|configs| (topic, configs)));
         }
         let mut partitions = self.partitions(&checked).await?.into_iter();
         let mut decisions = Decisions::new();
-        for (topic, keeping) in checked {
+        for (topic, configs) in checked {
+            let keeping = configs.keeping();
             let extent = topic.task.extent;
             let as_planned = Keeping {
                 compacts: topic.task.is_table,
@@ -106,9 +123,13 @@ impl RetentionCheck<'_> {
                     true => format!("Change that config on {cluster}"),
                     false => format!("Create the topic on {cluster} with another value"),
                 };
+                let growth = match facts.partitions.iter().any(|it| it.grows) {
+                    true => ". The records count as uncompressed, since compression.type differs",
+                    false => "",
+                };
                 return Err(AdminError::Precondition(format!(
-                    "{problem}. {remedy}. --accept-removal skips this check, and records can then \
-                     be lost"
+                    "{problem}. {remedy}{growth}. --accept-removal skips this check, and records \
+                     can then be lost"
                 )));
             }
             decisions.insert(topic.name.clone(), decision);
@@ -116,34 +137,46 @@ impl RetentionCheck<'_> {
         Ok(decisions)
     }
 
-    /// The partitions of all topics, in their order.
-    async fn partitions(&self, topics: &[(&TopicUndo, Keeping)]) -> Result<Vec<Partition>> {
+    /// The offsets of each partition that the target has of these topics, and its last stable one.
+    async fn target_offsets(&self, names: &[&Str]) -> Result<BTreeMap<Key, (Range<i64>, i64)>> {
+        let on_target = self.context.target_logs(names).await?;
+        let keys = Vec::from_iter(on_target.keys().cloned());
+        let target = &self.context.target;
+        let last_stable = target.offsets(&keys, Bound::LastStable).await?;
+        let mut found = BTreeMap::new();
+        for ((key, offsets), stable_end) in on_target.into_iter().zip(last_stable) {
+            let stable_end = stable_end.max(offsets.start).min(offsets.end);
+            found.insert(key, (offsets, stable_end));
+        }
+        Ok(found)
+    }
+
+    /// The partitions of all topics, in their order. Each topic comes with its future configs.
+    async fn partitions(&self, topics: &[(&TopicUndo, TopicConfigs)]) -> Result<Vec<Partition>> {
         let mut limited = Vec::new();
         let mut limited_partitions = 0;
-        for (topic, keeping) in topics {
-            if keeping.retention_bytes.is_some() {
+        for (topic, configs) in topics {
+            if configs.keeping().retention_bytes.is_some() {
                 limited.push(&topic.name);
                 limited_partitions += topic.partitions.len() as i64;
             }
         }
-        let on_target = self.context.target_logs(&limited).await?;
-        let keys = Vec::from_iter(on_target.keys().cloned());
-        let target = &self.context.target;
-        let last_stable = target.offsets(&keys, Bound::LastStable).await?;
-        let last_stable = BTreeMap::from_iter(keys.into_iter().zip(last_stable));
+        let on_target = self.target_offsets(&limited).await?;
         let depth = Depth::Sample(READ_BYTES / limited_partitions.max(1));
         let mut jobs = Vec::new();
-        for &(topic, keeping) in topics {
+        for (topic, configs) in topics {
+            let retention_bytes = configs.keeping().retention_bytes;
+            let codec = Limits::of(configs).stored_codec();
             for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
-                let offsets = on_target.get(&key).cloned().unwrap_or_default();
-                let stable_end = last_stable.get(&key).copied().unwrap_or(0);
+                let (offsets, stable_end) = on_target.get(&key).cloned().unwrap_or_default();
                 let log = Log {
                     topic,
-                    stable_end: stable_end.max(offsets.start).min(offsets.end),
-                    on_target: offsets,
                     key,
                     state,
-                    retention_bytes: keeping.retention_bytes,
+                    on_target: offsets,
+                    stable_end,
+                    retention_bytes,
+                    codec,
                 };
                 jobs.push(self.partition(log, depth));
             }
@@ -152,38 +185,62 @@ impl RetentionCheck<'_> {
     }
 
     async fn partition(&self, log: Log<'_>, depth: Depth) -> Result<Partition> {
-        let mut partition = Partition::default();
         if log.state.lost_from(log.state.next).is_none() {
-            return Ok(partition);
+            return Ok(Partition::default());
         }
-        let mut returned = Addition::default();
-        if let Some(limit) = log.retention_bytes {
-            let mut held = self.held(&log, depth).await?;
-            returned = self.returned(&log, depth).await?;
-            // Samples can miss large records, so they prove no fit near the limit.
-            let fits = held.bytes().saturating_add(returned.bytes()) <= limit;
-            let surely_fits = held.bytes_max().saturating_add(returned.bytes_max()) <= limit;
-            if fits && !surely_fits && (held.is_estimate || returned.is_estimate) {
-                held = self.held(&log, Depth::Whole).await?;
-                returned = self.returned(&log, Depth::Whole).await?;
-            }
-            // The records that cannot be read count with the average size of the returned ones.
-            let unread = log.on_target.end - log.stable_end;
-            let unread_bytes = share(returned.bytes(), unread, log.state.lost_below(i64::MAX));
-            partition.held_bytes = held.bytes().saturating_add(unread_bytes);
-            if held.records > 0 || unread > 0 {
-                partition.held_records = log.on_target.end - log.on_target.start;
-            }
-        }
+        let weights = match log.retention_bytes {
+            Some(_) => self.weigh(&log, depth).await?,
+            None => Weights::default(),
+        };
         let extent = log.topic.task.extent;
-        partition.losses.push(Loss {
+        let loss = Loss {
             cause: Cause::UnusualDeletion,
             offsets: log.state.lost.clone(),
             first_ms: extent.oldest_ms,
             last_ms: extent.newest_ms,
-            bytes: returned.bytes(),
-        });
-        Ok(partition)
+            bytes: weights.returned.bytes(),
+        };
+        Ok(Partition {
+            losses: vec![loss],
+            accepted_below: 0,
+            held_records: weights.held_records,
+            held_bytes: weights.held_bytes,
+            grows: weights.returned.grows,
+        })
+    }
+
+    /// The returned records are measured only under a size limit.
+    async fn weigh(&self, log: &Log<'_>, depth: Depth) -> Result<Weights> {
+        let mut held = self.held(log, depth).await?;
+        let mut returned = Addition::default();
+        if let Some(limit) = log.retention_bytes {
+            returned = self.returned(log, depth).await?;
+            // Samples can miss large records, so they prove no fit near the limit.
+            let fits = held.bytes().saturating_add(returned.bytes()) <= limit;
+            let surely_fits = held.bytes_max().saturating_add(returned.bytes_max()) <= limit;
+            if fits && !surely_fits && (held.is_estimate || returned.is_estimate) {
+                held = self.held(log, Depth::Whole).await?;
+                returned = self.returned(log, Depth::Whole).await?;
+            }
+        }
+        // The records that cannot be read count with the average size of the returned ones, or else
+        // of the other held ones. Without either, they can have any size.
+        let unread = log.on_target.end - log.stable_end;
+        let unread_bytes = match log.state.lost_below(i64::MAX) {
+            0 if unread > 0 && held.records == 0 => i64::MAX,
+            0 => share(held.bytes(), unread, held.records),
+            offsets => share(returned.bytes(), unread, offsets),
+        };
+        let held_records = match held.records > 0 || unread > 0 {
+            true => log.on_target.end - log.on_target.start,
+            false => 0,
+        };
+        Ok(Weights {
+            held_records,
+            held_bytes: held.bytes().saturating_add(unread_bytes),
+            held_oldest_ms: held.timestamps_ms.map(|(oldest_ms, _)| oldest_ms),
+            returned,
+        })
     }
 
     /// What the target has, without the records that earlier runs of this undo have returned.
@@ -195,6 +252,8 @@ impl RetentionCheck<'_> {
                 let header = &batch.header;
                 if header.base_offset < planned_end || !is_undo(header.producer_id) {
                     total.include(&Addition::stored(slice::from_ref(batch)));
+                    // Without a timestamp, the time of its file counts, which can be any.
+                    total.add_timestamp(header.max_timestamp.max(0));
                 }
             }
             Ok(total)
@@ -220,7 +279,7 @@ impl RetentionCheck<'_> {
             total.record_bytes = share(whole.bytes, offsets.min(all), all);
         } else {
             let source = log.topic.source_of(&log.key);
-            let weigh = |batches: &mut [Batch], _: i64| Ok(Addition::stored(batches));
+            let weigh = |batches: &mut [Batch], _: i64| Addition::converted(batches, log.codec);
             let tarn = &self.context.tarn;
             for lost in &log.state.lost {
                 let part = addition::measure(tarn, &source, lost.clone(), depth, &weigh).await?;

@@ -5,8 +5,9 @@
 //! 1. Store the ID of each topic that the target has got since the plan.
 //! 2. Create each lost topic with its configs, or add the partitions that a recreated topic lacks.
 //!    After a kill, the next run accepts the topic that has the name by then.
-//! 3. Set the lost topic's configs on a recreated topic, unless they are set there. A kill leaves
-//!    some topics changed. Steps 1 to 3 are repeated until the target shows no difference.
+//! 3. Set the lost topic's configs on a recreated topic, unless they are set there or are withheld
+//!    because of its records. A kill leaves some topics changed. Steps 1 to 3 are repeated until
+//!    the target shows no difference.
 //! 4. Give a topic that was deleted on Tarn its local configs. After a kill, the next run sets
 //!    them.
 
@@ -22,6 +23,8 @@ use tarn_wire::{ApiKey, Str, Uuid};
 use super::context::{Context, Step, TopicUndo, UndoOptions};
 use super::obstacle::Obstacle;
 use super::remains::has_mirror_topic;
+use super::report::UndoReport;
+use super::retention::{self, Effects};
 use super::staging;
 use crate::copy::batch_limit::BatchLimit;
 use crate::copy::batches::TopicRules;
@@ -163,16 +166,20 @@ pub(super) async fn identify(context: &Context<'_>, topics: &mut [TopicUndo]) ->
     Ok(())
 }
 
-/// Gives the lost topics their partitions and configs.
+/// Gives the lost topics their partitions and configs. `report` gets what differs from `planned`.
 pub(super) async fn prepare(
     context: &Context<'_>,
     config: &MirrorConfig,
     topics: &mut [TopicUndo],
+    planned: &Effects,
+    report: &mut UndoReport,
 ) -> Result<()> {
     let mut retry = Retry::new(context.target.retry_limit);
     loop {
         let mut pending = compare(context, config, topics).await?;
         identify(context, topics).await?;
+        let effects = retention::withhold(context, None, topics, &mut pending, planned);
+        Box::pin(effects).await?.check(planned, report)?;
         pending.retain(|_, topic| topic.lacks_partitions() || topic.has_settable_configs());
         let Some(name) = pending.keys().next() else {
             return set_local_configs(context, topics).await;

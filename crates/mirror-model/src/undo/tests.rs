@@ -188,3 +188,84 @@ fn newer_records_are_displaced_only_if_both_exceed_the_size_limit() {
         assert_eq!(decision.removal, None);
     }
 }
+
+#[test]
+fn records_that_the_target_enlarges_must_fit_an_unchanged_size_limit() {
+    for (configs, grows, is_rejected) in [
+        ("retention.bytes=3999", false, false),
+        ("retention.bytes=3999", true, true),
+        ("retention.bytes=4000", true, false),
+        ("", true, false),
+    ] {
+        let mut facts = facts(configs, configs, vec![loss(EMPTIED, 0..100, None)]);
+        facts.partitions[0].grows = grows;
+        let found = decide(&facts).removal.is_some();
+        assert_eq!(found, is_rejected, "{configs} {grows}");
+    }
+}
+
+/// The second partition has `records`, whose oldest has this age. With the returned ones, they need
+/// 4,000 bytes. The first one is empty, and gets more than any limit allows.
+fn reconfigured(configs: [&str; 3], records: i64, age_days: Option<i64>) -> Reconfigured {
+    let [present, wanted, without_limits] = configs.map(keeping);
+    let change = Reconfiguration {
+        present,
+        wanted,
+        without_limits,
+        compacts_earlier: configs[1].contains("min.compaction.lag.ms"),
+    };
+    let empty = HeldLog {
+        bytes: 9_000,
+        ..HeldLog::default()
+    };
+    let held = HeldLog {
+        records,
+        bytes: 4_000,
+        oldest_ms: age_days.map(|days| NOW_MS - days * DAY_MS),
+    };
+    change.decide(&[empty, held], NOW_MS)
+}
+
+#[test]
+fn a_recreated_topic_gets_a_lower_limit_only_if_its_records_stay_within_it() {
+    let both = "retention.ms=86400000 retention.bytes=3999";
+    for (present, wanted, records, age_days, expected) in [
+        (WEEK, DAY, 5, Some(0), ""),
+        (WEEK, DAY, 5, Some(1), "retention.ms"),
+        (WEEK, DAY, 5, None, "retention.ms"),
+        (WEEK, DAY, 0, None, ""),
+        (DAY, WEEK, 5, Some(9), ""),
+        ("", "retention.bytes=4000", 5, None, ""),
+        ("", "retention.bytes=3999", 5, None, "retention.bytes"),
+        ("", "retention.bytes=3999", 0, None, ""),
+        ("retention.bytes=1", "retention.bytes=3999", 5, None, ""),
+        (WEEK, both, 5, Some(0), "retention.bytes"),
+        (WEEK, both, 5, Some(3), "retention.ms retention.bytes"),
+    ] {
+        let found = reconfigured([present, wanted, present], records, age_days);
+        let case = format!("{present} to {wanted}: {records} {age_days:?}");
+        assert_eq!(found.withheld.join(" "), expected, "{case}");
+        assert_eq!(found.deleted_records + found.compacted_records, 0, "{case}");
+    }
+}
+
+#[test]
+fn a_policy_that_can_remove_the_records_of_a_recreated_topic_has_a_bound() {
+    let table = "cleanup.policy=compact";
+    let earlier = "cleanup.policy=compact min.compaction.lag.ms=0";
+    let ignored_limit = "cleanup.policy=compact retention.ms=1";
+    for (configs, records, expected) in [
+        ([WEEK, table, table], 5, (0, 0, 5)),
+        ([WEEK, table, table], 0, (0, 0, 0)),
+        ([WEEK, ignored_limit, table], 5, (0, 0, 5)),
+        ([table, table, table], 5, (0, 0, 0)),
+        ([table, earlier, earlier], 5, (0, 0, 5)),
+        ([table, WEEK, WEEK], 5, (0, 0, 0)),
+        ([table, DAY, WEEK], 5, (1, 0, 0)),
+        ([table, DAY, DAY], 5, (0, 5, 0)),
+    ] {
+        let it = reconfigured(configs, records, Some(3));
+        let found = (it.withheld.len(), it.deleted_records, it.compacted_records);
+        assert_eq!(found, expected, "{configs:?} {records}");
+    }
+}

@@ -126,6 +126,13 @@ impl Operator {
         if outcome.code != 0 {
             return Err(outcome);
         }
+        let warnings = outcome.report["warnings"].to_string();
+        if warnings.contains(&format!("recreated without {SIZE_LIMIT}=")) {
+            let name = topic.name();
+            assert!(scene.plan.has(Feature::NewerWrites), "{warnings}");
+            note!("! The operator sets {SIZE_LIMIT}={RAISED_SIZE_LIMIT} for {name}");
+            scene.choose_config(topic, SIZE_LIMIT, RAISED_SIZE_LIMIT);
+        }
         let mut bounds = Bounds::default();
         for report in [&preview.report, &outcome.report] {
             bounds.raise_to(Bounds::of(&report["plan"]));

@@ -33,6 +33,7 @@ const TIMESTAMP_LIMIT: &str = "message.timestamp.before.max.ms";
 const PRODUCE: i16 = 0;
 const DELETE_TOPICS: i16 = 20;
 const POLICY: &str = "cleanup.policy";
+const CODEC: &str = "compression.type";
 const MIN_ISR: &str = "min.insync.replicas";
 
 /// The output of one command.
@@ -172,6 +173,9 @@ impl World<'_> {
                 return write.map(drop);
             }
             ["write-dated", topic, date] => return self.write_dated(side, topic, date),
+            ["write-padded", topic, bytes] => {
+                return self.write_padded(side, topic, number(bytes)?);
+            }
             ["write-to-partition", partition] => {
                 let batch = self.next_batch(number(partition)?, ACKS_ALL);
                 let write = self.available(side, "accept a write", |it| append(it, &batch));
@@ -200,6 +204,7 @@ impl World<'_> {
             }
             ["expect-compaction", state] => return self.expect_compaction(side, state),
             ["set-policy", topic, policy] => return self.set_config(side, topic, POLICY, policy),
+            ["set-codec", topic, codec] => return self.set_config(side, topic, CODEC, codec),
             ["set-min-isr", count] => {
                 return self.available(side, "change a config", |cluster| {
                     cluster.set_topic_config(MIN_ISR, count)
@@ -238,10 +243,19 @@ impl World<'_> {
             "future" => now_ms + 1_800_000,
             _ => return Err("the date is unknown".into()),
         };
+        self.write_at(side, topic, timestamp_ms, 16)
+    }
+
+    /// Writes a record whose value has this size, and compresses well.
+    fn write_padded(&mut self, side: Side, topic: &str, bytes: usize) -> Result {
+        self.write_at(side, topic, jiff::Timestamp::now().as_millisecond(), bytes)
+    }
+
+    fn write_at(&mut self, side: Side, topic: &str, timestamp_ms: i64, bytes: usize) -> Result {
         let mut batch = self.next_batch(0, ACKS_ALL);
         batch.topic = topic.into();
         self.available(side, "accept a write", |cluster| {
-            match cluster.produce_at(&batch, timestamp_ms, 16)? {
+            match cluster.produce_at(&batch, timestamp_ms, bytes)? {
                 Produced::At(_) => Ok(()),
                 rejected => Err(format!("{rejected:?}")),
             }

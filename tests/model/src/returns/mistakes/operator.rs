@@ -4,7 +4,7 @@
 //! advises, each after its dry run. The operator writes a command only where the manual says that
 //! the status has none: for wrong values, and for deletions that the timestamps can explain.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -57,6 +57,8 @@ pub(super) struct Operator<'a> {
     /// The sum of what the plans have announced.
     pub(super) bounds: Bounds,
     kill: Option<Kill>,
+    /// The limits that the present undo has left unset, according to its warnings.
+    withheld: BTreeSet<&'static str>,
 }
 
 impl<'a> Operator<'a> {
@@ -67,6 +69,7 @@ impl<'a> Operator<'a> {
             shell: Shell::new(world),
             bounds: Bounds::default(),
             kill: plan.kill,
+            withheld: BTreeSet::new(),
         }
     }
 
@@ -227,7 +230,12 @@ impl<'a> Operator<'a> {
             let message = text_of(&error["message"]);
             failure = format!("`{line}` exits with {}: {message}", outcome.code);
             match outcome.code {
-                0 => return Ok(End::Succeeded),
+                0 => {
+                    for config in std::mem::take(&mut self.withheld) {
+                        scene.choose_limit(topic, config)?;
+                    }
+                    return Ok(End::Succeeded);
+                }
                 code if code == i32::from(KILLED) => return Ok(End::Killed),
                 _ if message.contains("add --force and --dry-run") => {
                     line = with_option(&line, "--force");
@@ -263,6 +271,12 @@ impl<'a> Operator<'a> {
         self.world.note(&format!(
             "  it has sent {requests} requests, and its dry run {planning}"
         ));
+        let warnings = format!("{} {}", preview.json["warnings"], outcome.json["warnings"]);
+        for config in ["retention.bytes", "retention.ms"] {
+            if warnings.contains(&format!("recreated without {config}=")) {
+                self.withheld.insert(config);
+            }
+        }
         let mut bounds = Bounds::default();
         bounds.raise_to_undo(&preview.json);
         bounds.raise_to_undo(&outcome.json);

@@ -298,6 +298,14 @@ impl<'a> Scene<'a> {
         self.configure(topic, RETENTION_BYTES, RAISED_RETENTION_BYTES)
     }
 
+    /// Sets a limit that an undo has left unset. A size limit has room for all records.
+    pub(super) fn choose_limit(&mut self, topic: Topic, config: &'static str) -> Result {
+        if config == RETENTION_BYTES {
+            return self.raise_size_limit(topic);
+        }
+        self.configure(topic, config, &self.right_configs(topic)[config])
+    }
+
     pub(super) fn is_lost(&self, topic: Topic) -> bool {
         self.lost.contains(&topic)
     }
