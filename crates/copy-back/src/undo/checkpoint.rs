@@ -178,7 +178,8 @@ impl CopyState {
     }
 
     /// The offset after the next `number` lost ones, from `offset` on.
-    pub(super) fn offset_after(&self, mut offset: i64, mut number: i64) -> i64 {
+    pub(super) fn offset_after(&self, mut offset: i64, number: i32) -> i64 {
+        let mut number = i64::from(number);
         while number > 0
             && let Some(range) = self.lost_from(offset)
         {

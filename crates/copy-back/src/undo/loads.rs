@@ -13,7 +13,8 @@ use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
 use super::checkpoint::CopyState;
 use super::context::{Context, Step, TopicUndo, staging_key};
-use super::{losses, target};
+use super::losses::Density;
+use super::target;
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
 use crate::copy::batch_limit::BatchLimit;
 use crate::copy::batches::{Batch, TopicRules};
@@ -138,7 +139,11 @@ impl Sizes<'_> {
         if let Some(log) = archived {
             total.records = state.lost_below(i64::MAX);
             let all = log.end_offset - log.start_offset;
-            total.record_bytes = losses::share(log.bytes, total.records.min(all), all);
+            let density = Density {
+                bytes: log.bytes,
+                offsets: all,
+            };
+            total.record_bytes = density.bytes_of(total.records.min(all));
             return Ok(total);
         }
         let tarn = &self.context.tarn;

@@ -196,7 +196,7 @@ impl LogCopy<'_> {
     pub(super) async fn offset_after(&self, from: i64, records: i32) -> Result<i64> {
         Ok(match self.has_staging {
             true => self.digest_from(from, records).await?.end.offset,
-            false => self.state.offset_after(from, records.into()),
+            false => self.state.offset_after(from, records),
         })
     }
 
@@ -234,9 +234,7 @@ impl LogCopy<'_> {
     async fn original_end(&self, batch: &Batch, sent: Option<Intent>) -> Result<Option<i64>> {
         let records = batch.header.record_count;
         if !self.has_staging {
-            return Ok(Some(
-                self.state.offset_after(self.state.next, records.into()),
-            ));
+            return Ok(Some(self.state.offset_after(self.state.next, records)));
         }
         let digest = batch
             .digest(&self.rules)

@@ -35,10 +35,18 @@ pub(super) fn restore_options(time_ms: i64, since_ms: Option<i64>) -> RestoreOpt
     }
 }
 
-/// The part of `bytes` that `some` out of `all` offsets take.
-pub(super) fn share(bytes: i64, some: i64, all: i64) -> i64 {
-    let exact = i128::from(bytes) * i128::from(some) / i128::from(all.max(1));
-    i64::try_from(exact).unwrap_or(i64::MAX)
+/// The size of a number of offsets, from which that of another number is estimated.
+#[derive(Clone, Copy)]
+pub(super) struct Density {
+    pub(super) bytes: i64,
+    pub(super) offsets: i64,
+}
+
+impl Density {
+    pub(super) fn bytes_of(self, offsets: i64) -> i64 {
+        let exact = i128::from(self.bytes) * i128::from(offsets) / i128::from(self.offsets.max(1));
+        i64::try_from(exact).unwrap_or(i64::MAX)
+    }
 }
 
 fn known(timestamp_ms: i64) -> Option<i64> {
@@ -144,12 +152,16 @@ impl Available {
         let sampled_bytes: usize = sample.iter().map(|batch| batch.bytes.len()).sum();
         let sampled_end = sample.last().map_or(end, |last| last.header.next_offset());
         let first = sample.first();
+        let sampled = Density {
+            bytes: sampled_bytes as i64,
+            offsets: sampled_end - start,
+        };
         Ok(Available {
             offsets,
             deleted_below: start,
             first_ms: first.and_then(|first| known(first.header.max_timestamp)),
             last_ms: None,
-            bytes: share(sampled_bytes as i64, end - start, sampled_end - start),
+            bytes: sampled.bytes_of(end - start),
             gaps: Vec::new(),
             has_doubtful_gaps: false,
         })
@@ -177,8 +189,11 @@ impl Available {
 
     /// The size of a log with as many offsets as `other`.
     pub(super) fn bytes_of(&self, other: &Range<i64>) -> i64 {
-        let all = self.offsets.end - self.offsets.start;
-        share(self.bytes, other.end - other.start, all)
+        let density = Density {
+            bytes: self.bytes,
+            offsets: self.offsets.end - self.offsets.start,
+        };
+        density.bytes_of(other.end - other.start)
     }
 
     fn loss(&self, cause: Cause, candidates: Vec<Range<i64>>) -> Loss {

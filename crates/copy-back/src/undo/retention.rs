@@ -26,7 +26,7 @@ use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 pub(super) use self::reconfiguration::{Effects, withhold};
 use super::checkpoint::{CopyState, is_undo};
 use super::context::{Context, Step, TopicUndo};
-use super::losses::share;
+use super::losses::Density;
 use super::report::UndoReport;
 use super::target;
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
@@ -119,7 +119,9 @@ impl RetentionCheck<'_> {
                 && !context.options.accept_removal
             {
                 let cluster = context.target.name;
+                let has_become_table = keeping.compacts && !facts.former.compacts;
                 let remedy = match current.contains_key(&topic.name) {
+                    true if has_become_table => "Tarn cannot know which policy is right".to_owned(),
                     true => format!("Change that config on {cluster}"),
                     false => format!("Create the topic on {cluster} with another value"),
                 };
@@ -226,10 +228,19 @@ impl RetentionCheck<'_> {
         // The records that cannot be read count with the average size of the returned ones, or else
         // of the other held ones. Without either, they can have any size.
         let unread = log.on_target.end - log.stable_end;
-        let unread_bytes = match log.state.lost_below(i64::MAX) {
-            0 if unread > 0 && held.records == 0 => i64::MAX,
-            0 => share(held.bytes(), unread, held.records),
-            offsets => share(returned.bytes(), unread, offsets),
+        let density = match log.state.lost_below(i64::MAX) {
+            0 => Density {
+                bytes: held.bytes(),
+                offsets: held.records,
+            },
+            offsets => Density {
+                bytes: returned.bytes(),
+                offsets,
+            },
+        };
+        let unread_bytes = match unread > 0 && density.offsets == 0 {
+            true => i64::MAX,
+            false => density.bytes_of(unread),
         };
         let held_records = match held.records > 0 || unread > 0 {
             true => log.on_target.end - log.on_target.start,
@@ -276,7 +287,11 @@ impl RetentionCheck<'_> {
             && log.topic.awaits_restore()
         {
             let all = whole.end_offset - whole.start_offset;
-            total.record_bytes = share(whole.bytes, offsets.min(all), all);
+            let density = Density {
+                bytes: whole.bytes,
+                offsets: all,
+            };
+            total.record_bytes = density.bytes_of(offsets.min(all));
         } else {
             let source = log.topic.source_of(&log.key);
             let weigh = |batches: &mut [Batch], _: i64| Addition::converted(batches, log.codec);
@@ -288,7 +303,11 @@ impl RetentionCheck<'_> {
         }
         // A rollback appends only the keys that have changed.
         if let Some(keys) = log.topic.task.changed_keys {
-            total.record_bytes = share(total.record_bytes, keys.min(offsets), offsets);
+            let density = Density {
+                bytes: total.record_bytes,
+                offsets,
+            };
+            total.record_bytes = density.bytes_of(keys.min(offsets));
         }
         Ok(total)
     }

@@ -319,7 +319,8 @@ impl<'a> Rollback<'a> {
     }
 
     /// Finds the times in one partition. The target is readable up to `stable_end`.
-    async fn cut(&self, key: &Key, task: &Task, planned_end: i64, stable_end: i64) -> Result<Cut> {
+    async fn cut(&self, key: &Key, task: &Task, state: &CopyState, stable_end: i64) -> Result<Cut> {
+        let planned_end = state.planned_end;
         let target = &self.context.target;
         let planned = self.planned_point(key);
         let planned = planned.ok_or_else(|| self.context.tarn.omitted(key))?;
@@ -367,7 +368,7 @@ impl<'a> Rollback<'a> {
         for (index, state) in topic.partitions.iter().enumerate() {
             let stable_end = last_stable[index].min(state.planned_end);
             stable_ends.push(stable_end);
-            jobs.push(self.cut(&keys[index], &topic.task, state.planned_end, stable_end));
+            jobs.push(self.cut(&keys[index], &topic.task, state, stable_end));
         }
         let cuts = overlap(jobs).await?;
         let mut offsets = 0;

@@ -94,6 +94,13 @@ pub(super) struct Write {
     pub(super) is_dated_late: bool,
 }
 
+/// The place of a batch in the target's log.
+#[derive(Clone, Copy)]
+pub(super) struct Produced {
+    pub(super) producer_id: i64,
+    pub(super) offset: i64,
+}
+
 /// What a rollback does with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
@@ -200,11 +207,15 @@ impl RollbackRule {
         self.next_offset = self.next_offset.max(offsets.end);
     }
 
-    pub(super) fn add_transactional_batch(&mut self, producer_id: i64, offset: i64) {
-        self.open.entry(producer_id).or_insert(offset);
+    pub(super) fn add_transactional_batch(&mut self, batch: Produced) {
+        self.open.entry(batch.producer_id).or_insert(batch.offset);
     }
 
-    pub(super) fn add_marker(&mut self, producer_id: i64, offset: i64) {
+    pub(super) fn add_marker(&mut self, marker: Produced) {
+        let Produced {
+            producer_id,
+            offset,
+        } = marker;
         if let Some(first) = self.open.remove(&producer_id)
             && self.cut.sides(first) != self.cut.sides(offset)
         {
@@ -213,7 +224,9 @@ impl RollbackRule {
     }
 
     /// An offset that is on the same sides as the one at which a record took effect.
-    fn effective_offset(&self, producer_id: i64, offset: i64) -> i64 {
+    fn effective_offset(&self, write: Write) -> i64 {
+        let producer_id = write.producer_id;
+        let offset = write.record.offset;
         let open = self.open.get(&producer_id);
         if open.is_some_and(|first| *first <= offset) {
             return i64::MAX;
@@ -230,7 +243,7 @@ impl RollbackRule {
     /// from the restore point.
     pub(super) fn add_write(&self, writes: &mut Writes, write: Write) -> bool {
         let Latest { offset, value } = write.record;
-        let effective = self.effective_offset(write.producer_id, offset);
+        let effective = self.effective_offset(write);
         let mut sides = self.cut.sides(effective);
         writes.may_repeat_kept = false;
         if is_undo(write.producer_id) {
@@ -368,10 +381,14 @@ mod tests {
         let symbols = Vec::from_iter((1_i64..).zip(log.chars().filter(is_offset)));
         let mut rule = RollbackRule::new(cut, log_start);
         for &(offset, symbol) in &symbols {
+            let batch = Produced {
+                producer_id: PRODUCER,
+                offset,
+            };
             match symbol {
                 '_' => continue,
-                't' => rule.add_transactional_batch(PRODUCER, offset),
-                'c' => rule.add_marker(PRODUCER, offset),
+                't' => rule.add_transactional_batch(batch),
+                'c' => rule.add_marker(batch),
                 _ => {}
             }
             rule.add_offsets(offset..offset + 1);

@@ -9,7 +9,7 @@ use tarn_records::Record;
 
 use super::checkpoint::is_undo;
 use super::reader::{Deleted, Reader, visit_records};
-use super::rollback_rule::{Cut, RollbackRule};
+use super::rollback_rule::{Cut, Produced, RollbackRule};
 use super::time_window::TimeWindow;
 
 /// The offsets whose side of the window's time is unknown. It reads no further than `end`.
@@ -56,10 +56,14 @@ pub(super) async fn read_rule(
     while let Some(batches) = reader.next().await? {
         for batch in &batches {
             let header = &batch.header;
+            let produced = Produced {
+                producer_id: header.producer_id,
+                offset: header.base_offset,
+            };
             if header.is_control() {
-                rule.add_marker(header.producer_id, header.base_offset);
+                rule.add_marker(produced);
             } else if header.is_transactional() {
-                rule.add_transactional_batch(header.producer_id, header.base_offset);
+                rule.add_transactional_batch(produced);
             }
             let is_whole = header.record_count > header.last_offset_delta;
             // Markers and aborted records were never the value of a key.
