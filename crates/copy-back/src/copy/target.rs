@@ -32,7 +32,7 @@ use super::configs::{self, ConfigDifference, TopicConfigs};
 use super::creation::{self, CREATE_IT_YOURSELF};
 use super::defaults::{BrokerDefaults, replication_factor};
 use super::definitions::Definitions;
-use super::limits::TopicLimits;
+use super::limits::{Limits, TopicLimits};
 
 /// How long the mirror's source may take to show that it still exists.
 const SOURCE_PROBE_LIMIT: Duration = Duration::from_secs(3);
@@ -134,6 +134,13 @@ pub(crate) struct Topic {
 impl Topic {
     pub(crate) fn lacks_partitions(&self) -> bool {
         self.kafka_partitions < self.partitions
+    }
+
+    /// Leaves the other configs as Kafka has them, also in the limits that Kafka will have.
+    pub(crate) fn retain_differences(&mut self, is_set: impl FnMut(&ConfigDifference) -> bool) {
+        self.differences.retain(is_set);
+        let future = self.configs.with_settable(&self.differences);
+        self.limits.with_copied_configs = Limits::of(&future);
     }
 
     /// For its creation on a cluster of this many brokers. -1 selects the controller's default.

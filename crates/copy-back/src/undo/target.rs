@@ -140,9 +140,7 @@ pub(super) async fn compare(
                 .get(name)
                 .is_some_and(|configs| !configs.is_set(key))
         };
-        topic
-            .differences
-            .retain(|difference| difference.settable.is_some() && is_unset(&difference.name));
+        topic.retain_differences(|it| it.settable.is_some() && is_unset(&it.name));
     }
     Ok(compared)
 }

@@ -18,7 +18,6 @@ use tarn_wire::Str;
 use super::{Log, RetentionCheck};
 use crate::copy::addition::{Depth, READ_BYTES};
 use crate::copy::configs::TopicConfigs;
-use crate::copy::limits::Limits;
 use crate::copy::target::{TargetTopics, Topic};
 use crate::undo::checkpoint::CopyState;
 use crate::undo::context::{Context, TopicUndo};
@@ -123,7 +122,7 @@ async fn decide(
     let without_records = CopyState::default();
     let mut results = BTreeMap::new();
     for (topic, lost, change) in changed {
-        let limits = Limits::of(&lost.configs.with_settable(&lost.differences));
+        let limits = lost.limits.with_copied_configs;
         let all = (topic.name.clone(), 0)..(topic.name.clone(), i32::MAX);
         let mut logs = Vec::new();
         let mut jobs = Vec::new();
@@ -174,9 +173,7 @@ impl Effects {
     fn remove_from(&self, lacking: &mut TargetTopics) {
         for (name, config) in self.withheld.keys() {
             if let Some(topic) = lacking.get_mut(name) {
-                topic.differences.retain(|it| it.name != *config);
-                let future = topic.configs.with_settable(&topic.differences);
-                topic.limits.with_copied_configs = Limits::of(&future);
+                topic.retain_differences(|it| it.name != *config);
             }
         }
     }
