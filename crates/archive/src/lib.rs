@@ -5,6 +5,7 @@
 //! then deletes what that has released.
 
 mod backfill;
+mod behind;
 mod bucket;
 mod buffers;
 mod cache;
@@ -31,6 +32,7 @@ mod undelete;
 mod upload;
 
 pub use backfill::Backfill;
+pub use behind::KnownLog;
 pub use bucket::{Bucket, BucketStats};
 pub use buffers::UploadBuffers;
 pub use connect::{BucketSettings, Credentials, InvalidSetting};

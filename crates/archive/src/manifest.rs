@@ -110,6 +110,11 @@ impl Object {
         }
     }
 
+    /// Whether it only stands for [lost offsets](Manifest::of_lost).
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.id.sequence == 0 && self.bytes == 1
+    }
+
     /// The same object, standing only for its offsets below `offset`, if it has any.
     pub(crate) fn below(&self, offset: i64) -> Option<Object> {
         let mut front = self.clone();

@@ -25,13 +25,14 @@ pub fn is_loss(error: &ArchiveError) -> bool {
 }
 
 /// Audits the `committed` manifest, and deletes what was garbage at `time_ms` already. `borrowed`
-/// are the manifests that other topics read.
+/// are the manifests that other topics read, and `purged_ms` is the time of the last purge.
 pub(crate) async fn run(
     folder: &PartitionFolder,
     committed: ObjectId,
     manifest: &Manifest,
     borrowed: &[ObjectId],
     time_ms: i64,
+    purged_ms: i64,
 ) -> Result<Audit, ArchiveError> {
     let sizes = folder.object_sizes().await?;
     let collect = async {
@@ -51,6 +52,9 @@ pub(crate) async fn run(
             needed.insert(id);
         }
         let objects = Vec::from_iter(sizes.keys().copied());
+        let spared = garbage::spared(manifest.given_up_ms(), purged_ms);
+        let listed = objects.iter().chain(&manifests).copied();
+        needed.extend(listed.filter(|id| spared.contains(&id.sequence)));
         let objects = garbage::select(&objects, anchor, &needed);
         let manifests = garbage::select(&manifests, anchor, &needed);
         folder.release(&manifests, &objects).await?;

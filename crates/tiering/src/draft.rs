@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tarn_archive::{ArchiveError, Manifest, ObjectId, PartitionFolder, Upload, Uploaded};
+use tarn_archive::{ArchiveError, KnownLog, Manifest, ObjectId, PartitionFolder, Upload, Uploaded};
 use tarn_log::{Generation, LogError};
 use tarn_metadata::Image;
 use tarn_metadata::archive::{
@@ -187,7 +187,13 @@ impl Job {
         if let Some((newest_id, newest)) = newest_manifest(folder, 0..i64::MAX).await? {
             let remote = self.remote_offsets(&newest);
             let is_better = self.policy.may_adopt(&self.base, newest_id.sequence);
-            if is_better && newest.end_from(remote.start) >= remote.end {
+            let is_complete = newest.end_from(remote.start) >= remote.end;
+            let is_older = newest_id.sequence < id.sequence;
+            let is_given_up = committed.is_err() && self.policy.is_replacing(&self.base);
+            if is_given_up && (is_older || !is_complete) {
+                return Ok(Base::Committed(self.continue_from(newest, is_older)));
+            }
+            if is_better && is_complete {
                 return Ok(Base::Adopted(newest, remote));
             }
         }
@@ -209,6 +215,25 @@ impl Job {
             return Ok(Base::Committed(manifest));
         }
         Err(TieringError::ManifestLost(error))
+    }
+
+    /// The successor of the lost manifest in a bucket that is behind. Unless `manifest` is older
+    /// than the lost one, a second writer may have written it.
+    fn continue_from(&self, mut manifest: Manifest, is_older: bool) -> Manifest {
+        warn!(partition = ?self.partition, "continuing from a manifest that is behind the log");
+        let log = self.partition.log();
+        let known = KnownLog {
+            remote: log.log_start_offset()..log.local_start_offset(),
+            epochs: &self.base.tier.epochs,
+            is_comparable: is_older && !log.may_be_compacted(),
+            purged_ms: self.policy.purge.through_ms(),
+        };
+        manifest.continue_with(&known, now_ms());
+        // The disk no longer has the states in between, and a compacted one could pass for them.
+        if log.may_be_compacted() {
+            manifest.captured_ms = manifest.captured_ms.max(self.base.contents.captured_ms);
+        }
+        manifest
     }
 
     fn adopt(

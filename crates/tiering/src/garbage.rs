@@ -5,6 +5,7 @@
 //! the newest one a deletion delay ago.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use tarn_archive::ObjectId;
 
@@ -19,6 +20,12 @@ pub(crate) fn anchor(
     }
     let old = manifests.iter().filter(|id| id.sequence <= time_ms);
     old.copied().max()
+}
+
+/// The sequence numbers of the objects that may be the last copy of offsets that were given up as
+/// lost. They are kept for as long as those offsets, unless a purge may have erased their records.
+pub(crate) fn spared(given_up_ms: Option<i64>, purged_ms: i64) -> Range<i64> {
+    purged_ms + 1..given_up_ms.unwrap_or(0)
 }
 
 /// Those of the `listed` names that are not `needed` and not newer than `anchor`.
@@ -59,6 +66,20 @@ mod tests {
                 expected,
                 "{time_ms}"
             );
+        }
+    }
+
+    #[test]
+    fn objects_from_before_a_loss_are_spared_unless_they_precede_a_purge() {
+        for (given_up_ms, purged_ms, expected) in [
+            (None, 0, vec![]),
+            (Some(25), 0, vec![10, 20]),
+            (Some(25), 10, vec![20]),
+            (Some(25), 40, vec![]),
+        ] {
+            let mut found = vec![10, 20, 30];
+            found.retain(|sequence| spared(given_up_ms, purged_ms).contains(sequence));
+            assert_eq!(found, expected, "{given_up_ms:?}, {purged_ms}");
         }
     }
 

@@ -93,6 +93,7 @@ fn apply(world: &mut World<'_>, step: &Step) -> Result {
         Step::BreakBucket(fault) => world.bucket.lock().set_fault(Some(fault)),
         Step::RepairBucket => world.repair_bucket(),
         Step::EmptyBucket => world.empty_bucket(),
+        Step::RollBackBucket => world.roll_back_bucket(),
         Step::LoseObjects => world.lose_objects(),
         Step::ReplaceBucket => world.complete("replace-bucket --yes")?,
         Step::Replicate(arrivals) => world.replicate(arrivals),

@@ -18,6 +18,7 @@ fn a_start_position_skips_only_what_the_source_had_whatever_the_timestamps() {
         A write-dated old old
         A write-dated absent absent
         A write-dated future future
+        run config m --set mirror.start.position=latest --yes
         run add m t old absent future
         settle
         print history m --kind skip

@@ -231,7 +231,11 @@ pub fn alter_mirror(
             check_format(image, def.name)?;
         }
         check_immutable(&before, def.name, value.as_deref())?;
-        if def.name == START_POSITION {
+        // A tool that sets all of its configs again must not move the position.
+        let is_repeated = stored.get(LATEST_SET_AT).is_some()
+            && value.as_deref().and_then(StartPosition::parse) == Some(StartPosition::Latest)
+            && StartPosition::parse(&current()) == Some(StartPosition::Latest);
+        if def.name == START_POSITION && !is_repeated {
             changes.insert(LATEST_SET_AT, latest_set_at(value.as_deref(), now_ms)?);
         }
         changes.insert(def.name, value);

@@ -86,8 +86,8 @@ impl Archive {
             && self.local_bytes(mirror) > 0
         {
             let text = format!(
-                "{config}={value} will discard restore points {period} after it was set. If the \
-                 value is a mistake, correct it before then"
+                "{config}={value} will discard restore points {period} after it was set, and can \
+                 do so as soon as this broker restarts. If the value is a mistake, correct it first"
             );
             notices.push(Notice::new(Cause::Archive, subject.clone(), text));
         }

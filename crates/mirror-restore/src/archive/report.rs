@@ -212,7 +212,8 @@ impl Archive {
             .sum();
         Some(format!(
             "the bucket has lost {} whose records are no longer on disk, for example of partition \
-             {} of topic ID {}",
+             {} of topic ID {}. If archive.url was wrong, correct it and run tarn mirror \
+             replace-bucket",
             words::count(count, "object"),
             example.partition,
             example.topic_id

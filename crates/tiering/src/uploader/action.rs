@@ -65,7 +65,8 @@ pub(super) async fn audit(
         AuditReason::Garbage(sequence) => delayed_ms.max(sequence),
         AuditReason::Interval => delayed_ms,
     };
-    let audit = audit::run(&folder, id, &manifest, borrowed, time_ms).await?;
+    let last_purge_ms = job.policy.purge.through_ms();
+    let audit = audit::run(&folder, id, &manifest, borrowed, time_ms, last_purge_ms).await?;
     if let AuditReason::Purge(purged_ms) = reason
         && matches!(audit.is_clean, Ok(true))
     {

@@ -238,6 +238,8 @@ pub enum Step {
     RepairBucket,
     /// Deletes every object.
     EmptyBucket,
+    /// Replaces the objects with those that [`Step::Replicate`] has copied.
+    RollBackBucket,
     /// Deletes the data objects. The marks must still be restorable.
     LoseObjects,
     /// Runs `replace-bucket`.

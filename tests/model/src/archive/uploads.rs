@@ -35,6 +35,18 @@ impl World<'_> {
         }
     }
 
+    pub(super) fn roll_back_bucket(&mut self) {
+        for stage in [Stage::OnDisk, Stage::Uploaded] {
+            self.advance_marks(stage, Stage::Lost);
+        }
+        let mut store = self.bucket.lock();
+        store.objects.retain(|path, _| path.starts_with(COPY));
+        for (path, object) in store.objects.clone() {
+            let original = path.replacen(COPY, PRIMARY, 1);
+            store.objects.insert(original, object);
+        }
+    }
+
     pub(super) fn lose_objects(&self) {
         self.bucket.lock().objects.retain(|path, _| !is_data(path));
     }

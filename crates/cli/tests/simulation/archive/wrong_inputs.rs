@@ -101,3 +101,24 @@ fn a_backup_takes_over_the_archive_of_a_lost_original_with_its_points() {
     ];
     check(Plan::script(BucketArchive, steps), &[]);
 }
+
+#[test]
+fn a_bucket_that_is_restored_from_an_older_copy_keeps_its_records_and_points() {
+    let steps = [
+        Write(5),
+        Mark,
+        Upload,
+        Replicate(Arrivals::All),
+        Write(5),
+        Upload,
+        Upload,
+        WaitMs(1_000),
+        RollBackBucket,
+        ReplaceBucket,
+        ExpectLog("the bucket has lost objects".into()),
+        // Several times the deletion delay.
+        WaitMs(8_000),
+        Restore(BucketAlone, 0),
+    ];
+    check(Plan::script(TieredArchive, steps), &[]);
+}
