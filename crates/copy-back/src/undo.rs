@@ -97,7 +97,7 @@ use self::retention::{Effects, RetentionCheck};
 use self::survey::Survey;
 use crate::copy::groups::Groups;
 use crate::copy::space::Room;
-use crate::copy::target::validate_creation;
+use crate::copy::target::{Creations, validate_creation, weaker_topics};
 
 /// An undo that is planned, and has changed nothing until it runs.
 pub struct Undo<'a> {
@@ -110,6 +110,7 @@ pub struct Undo<'a> {
     room: Room,
     /// What it has found about the records of the recreated topics.
     effects: Effects,
+    creations: Creations,
     readers: Readers,
     /// The topics whose undo the brokers have reported as unfinished.
     reported: BTreeSet<Str>,
@@ -186,6 +187,7 @@ pub async fn plan<'a>(
         restore: found.restore,
         room: Room::Enough,
         effects: Effects::default(),
+        creations: Creations::default(),
         readers,
         reported,
         report,
@@ -204,6 +206,8 @@ impl Undo<'_> {
         let rules = target::rules(context, &self.topics).await?;
         let mut lacking = target::compare(context, &self.config, &self.topics).await?;
         validate_creation(&context.target, &lacking).await?;
+        report.warnings.extend(weaker_topics(&lacking));
+        self.creations = Creations::of(&lacking);
         let restore = self.restore.as_ref();
         let none = Effects::default();
         let effects = retention::withhold(context, restore, &self.topics, &mut lacking, &none);
@@ -324,7 +328,8 @@ impl Undo<'_> {
         }
         marks::begin(context, topics).await?;
         let report = &mut self.report;
-        target::prepare(context, &self.config, topics, &self.effects, report).await?;
+        let (effects, creations) = (&self.effects, &self.creations);
+        target::prepare(context, &self.config, topics, effects, creations, report).await?;
         retention::check_again(context, topics, &self.report.plan).await?;
         let rules = target::rules(context, topics).await?;
         self.report.groups = self

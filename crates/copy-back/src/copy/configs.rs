@@ -63,6 +63,15 @@ impl TopicConfigs {
         self.set_on_topic.contains(name)
     }
 
+    pub(super) fn sets_tiering(&self) -> bool {
+        self.set_on_topic.iter().any(|name| is_tiering_config(name))
+    }
+
+    pub(super) fn remove_tiering(&mut self) {
+        self.values.retain(|name, _| !is_tiering_config(name));
+        self.set_on_topic.retain(|name| !is_tiering_config(name));
+    }
+
     pub(crate) fn has_policy(&self, policy: &str) -> bool {
         let policies = self.get("cleanup.policy").unwrap_or_default();
         policies.split(',').any(|listed| listed.trim() == policy)

@@ -1,14 +1,14 @@
 //! Decides how a missing topic is created, from the source's own definition of it, and states that
 //! for a plan. Pure.
 //!
-//! The definition gives way only where the topic could not take the records otherwise, or where a
-//! config was changed on Tarn. The plan names each such value.
+//! The definition gives way only where the topic could not take the records otherwise, where the
+//! target lacks the brokers or the tiered storage, or where a config was changed on Tarn. The plan
+//! names each such value.
 
 use tarn_client::text_cut;
 use tarn_mirror_model::config::comparison::{Effect, compare_topic};
 use tarn_mirror_model::config::exclusions::{Exclusions, MIN_ISR, is_tiering_config};
 use tarn_mirror_model::topic_definition::TopicDefinition;
-use tarn_mirror_model::words::count;
 use tarn_wire::Str;
 
 use super::configs::{self, TopicConfigs, is_same_value};
@@ -34,6 +34,15 @@ pub(crate) fn unknown_definition(topics: &str) -> String {
          Tarn's copy and the target's defaults instead, so the replication factor, \
          min.insync.replicas, tiering and the configs that the mirror excludes can differ from the \
          original"
+    )
+}
+
+/// The warning for topics for which [`is_weaker`] holds.
+pub(super) fn weaker_topics(topics: &str) -> String {
+    format!(
+        "the target has too few running brokers or does not accept tiered storage, so these topics \
+         are created less durable than their originals, or untiered: {topics}. A topic that you \
+         create first, with the same number of partitions, keeps the values that you give it"
     )
 }
 
@@ -94,22 +103,39 @@ pub(super) fn configs_for(
     created
 }
 
-/// Why a cluster with this many `brokers` cannot hold the topic, which would get `created`.
-pub(super) fn obstacle(
-    definition: &TopicDefinition,
-    created: &TopicConfigs,
-    brokers: usize,
-) -> Option<String> {
-    let replicas = definition.replication_factor;
-    if brokers < replicas as usize {
-        return Some(format!(
-            "it had a replication factor of {replicas}, and the cluster has only {} running",
-            count(brokers, "broker")
-        ));
+/// Adapts `created` to a target with this many running `brokers`, and returns the replication
+/// factor.
+pub(super) fn fit(definition: &TopicDefinition, created: &mut TopicConfigs, brokers: usize) -> i16 {
+    let brokers = i16::try_from(brokers.max(1)).unwrap_or(i16::MAX);
+    let replicas = definition.replication_factor.min(brokers);
+    let number = |value: Option<&str>| value.and_then(|it| it.parse::<i16>().ok());
+    let capped = match number(created.get(MIN_ISR)) {
+        Some(min_isr) => (min_isr > replicas).then_some(replicas),
+        // The target's default is unknown, and could exceed the replicas.
+        None => (replicas < definition.replication_factor)
+            .then(|| number(definition.get(MIN_ISR)).unwrap_or(1).min(replicas)),
+    };
+    if let Some(min_isr) = capped {
+        created.insert(&Str::from(MIN_ISR), &Str::from(min_isr.to_string()), true);
     }
+    if loses_tiering(definition, created) {
+        created.remove_tiering();
+    }
+    replicas
+}
+
+fn loses_tiering(definition: &TopicDefinition, created: &TopicConfigs) -> bool {
     let is_true = |value: Option<&str>| value.is_some_and(|it| is_same_value(it, "true"));
-    let lacks_tiering = is_true(definition.get(TIERING)) && !is_true(created.get(TIERING));
-    lacks_tiering.then(|| format!("it had {TIERING}=true, and the cluster has no tiered storage"))
+    is_true(definition.get(TIERING)) && !is_true(created.get(TIERING))
+}
+
+/// Whether the new topic has fewer `replicas` than the original, or lacks its tiering.
+pub(super) fn is_weaker(
+    definition: &TopicDefinition,
+    replicas: i16,
+    created: &TopicConfigs,
+) -> bool {
+    replicas < definition.replication_factor || loses_tiering(definition, created)
 }
 
 fn pair(name: &str, value: &str) -> String {
@@ -145,7 +171,7 @@ pub(super) fn values(
     match definition {
         Some(definition) => {
             sentences.push("The values come from the source's own definition".to_owned());
-            sentences.extend(deviations(definition, created));
+            sentences.extend(deviations(definition, replication_factor, created));
         }
         None => sentences.push("The values come from the topic on Tarn".to_owned()),
     }
@@ -153,8 +179,15 @@ pub(super) fn values(
 }
 
 /// One sentence for each value of the definition that the new topic does not get.
-fn deviations(definition: &TopicDefinition, created: &TopicConfigs) -> Vec<String> {
+fn deviations(definition: &TopicDefinition, replicas: i16, created: &TopicConfigs) -> Vec<String> {
     let mut sentences = Vec::new();
+    let factor = definition.replication_factor;
+    if replicas < factor {
+        sentences.push(format!(
+            "The original had a replication factor of {factor}, which exceeds the target's running \
+             brokers"
+        ));
+    }
     for (name, value) in definition.set.iter().chain(&definition.inherited) {
         let reason = match created.get(name) {
             Some(new) if is_same_value(new, value) => continue,
@@ -162,9 +195,16 @@ fn deviations(definition: &TopicDefinition, created: &TopicConfigs) -> Vec<Strin
             _ if AGE_LIMITS.contains(&name.as_str()) => {
                 "which could reject the copied records, so set it once the copy is complete"
             }
+            None if is_tiering_config(name) => {
+                "which the target does not accept, so it is left out"
+            }
             None => "which the target does not know, so it is left out",
-            Some(_) if !created.is_set(name) => "but the target has another default",
-            Some(_) if *name == *MIN_ISR => "which exceeds its replication factor",
+            Some(_) if *name == *MIN_ISR && value.parse::<i16>().is_ok_and(|it| it > replicas) => {
+                "which exceeds the replication factor"
+            }
+            Some(_) if !created.is_set(name) || *name == *MIN_ISR => {
+                "but the target has another default"
+            }
             Some(_) => "but the topic on Tarn has another value",
         };
         sentences.push(format!("The original had {}, {reason}", pair(name, value)));
@@ -326,13 +366,49 @@ mod tests {
     }
 
     #[test]
-    fn a_target_needs_the_brokers_and_the_tiered_storage_of_the_original() {
-        let tiered = "!remote.storage.enable=true";
-        assert_eq!(obstacle(&original(tiered), &topic(tiered), 2), None);
-        let too_small = obstacle(&original(""), &topic(""), 1).unwrap();
-        assert!(too_small.contains("only 1 broker"), "{too_small}");
-        let too_old = obstacle(&original(tiered), &TopicConfigs::default(), 2).unwrap();
-        assert!(too_old.contains("no tiered storage"), "{too_old}");
+    fn a_topic_gets_no_more_replicas_than_the_target_has_brokers() {
+        let (one, two) = ("min.insync.replicas=1", "min.insync.replicas=2");
+        for (at_source, defaults, brokers, replicas, expected) in [
+            ("!min.insync.replicas=2", "", 3, 2, two),
+            ("!min.insync.replicas=2", "", 1, 1, one),
+            (two, two, 1, 1, one),
+            ("", two, 1, 1, one),
+            ("", "min.insync.replicas=3", 2, 2, two),
+            ("", "", 1, 1, ""),
+        ] {
+            let definition = original(at_source);
+            let mut created = create(at_source, "", defaults);
+            assert_eq!(fit(&definition, &mut created, brokers), replicas);
+            assert_eq!(overrides(&created), expected, "{at_source}; {defaults}");
+            assert_eq!(is_weaker(&definition, replicas, &created), brokers == 1);
+        }
+    }
+
+    #[test]
+    fn a_plan_names_what_a_smaller_target_without_tiering_leaves_out() {
+        let at_source = "!min.insync.replicas=2 !local.retention.ms=7 !remote.storage.enable=true";
+        let definition = original(at_source);
+        let mut created = create(at_source, "", "");
+        assert_eq!(fit(&definition, &mut created, 2), 2);
+        assert!(created.sets_tiering() && !is_weaker(&definition, 2, &created));
+
+        // The target knows only the dependent config.
+        let mut created = TopicConfigs::default();
+        created.insert(&Str::from("local.retention.ms"), &Str::from("7"), true);
+        assert_eq!(fit(&definition, &mut created, 1), 1);
+        assert!(is_weaker(&definition, 2, &created));
+        let expected = [
+            "a replication factor of 1 and min.insync.replicas=1",
+            "The values come from the source's own definition",
+            "The original had a replication factor of 2, which exceeds the target's running \
+             brokers",
+            "The original had local.retention.ms=7, which the target does not accept, so it is \
+             left out",
+            "The original had min.insync.replicas=2, which exceeds the replication factor",
+            "The original had remote.storage.enable=true, which the target does not accept, so it \
+             is left out",
+        ];
+        assert_eq!(values(1, &created, Some(&definition)), expected.join(". "));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tarn_admin::brokers::{Brokers, Key, Result, TopicInfo};
 use tarn_admin::overlap::overlap;
-use tarn_admin::{AdminError, MirrorRow, cluster_client};
+use tarn_admin::{AdminError, MirrorRow, cluster_client, some_of};
 use tarn_client::operations::{
     CreateOptions, create_partitions, create_topics, has_code, new_topic,
 };
@@ -111,6 +111,8 @@ pub(crate) struct Topic {
     replicas: usize,
     /// The brokers' `default.replication.factor`, if a topic is missing and they have shown it.
     default_replicas: Option<i16>,
+    /// Its replication factor, if it is created from a definition.
+    fitted_replicas: Option<i16>,
     /// Its effective configs on Kafka, or those that it is created with.
     pub(crate) configs: TopicConfigs,
     /// The source's own definition of the topic that was mirrored, if Tarn has it.
@@ -145,8 +147,8 @@ impl Topic {
 
     /// For its creation on a cluster of this many brokers. -1 selects the controller's default.
     pub(crate) fn replication_factor(&self, brokers: usize) -> i16 {
-        match &self.definition {
-            Some(definition) => definition.replication_factor,
+        match self.fitted_replicas {
+            Some(replicas) => replicas,
             None => replication_factor(self.replicas, self.default_replicas, brokers),
         }
     }
@@ -161,6 +163,11 @@ impl Topic {
     pub(crate) fn created_values(&self, brokers: usize) -> String {
         let replicas = self.replication_factor(brokers);
         creation::values(replicas, &self.configs, self.definition.as_ref())
+    }
+
+    fn is_created_weaker(&self) -> bool {
+        let created = self.definition.as_ref().zip(self.fitted_replicas);
+        created.is_some_and(|(it, replicas)| creation::is_weaker(it, replicas, &self.configs))
     }
 
     /// Whether it is created from Tarn's topic.
@@ -197,6 +204,39 @@ impl Topic {
 
 pub(crate) type TargetTopics = BTreeMap<Str, Topic>;
 
+/// The warning for the topics that are created with fewer replicas, or without their tiering.
+pub(crate) fn weaker_topics(topics: &TargetTopics) -> Option<String> {
+    let weaker = topics.iter().filter(|(_, topic)| topic.is_created_weaker());
+    let names = Vec::from_iter(weaker.map(|(name, _)| name.to_string()));
+    (!names.is_empty()).then(|| creation::weaker_topics(&some_of(&names)))
+}
+
+/// The replicas and configs that a plan has stated for the topics that it creates from definitions.
+#[derive(Default)]
+pub(crate) struct Creations(BTreeMap<Str, (i16, TopicConfigs)>);
+
+impl Creations {
+    pub(crate) fn of(topics: &TargetTopics) -> Creations {
+        let mut planned = BTreeMap::new();
+        for (name, topic) in topics {
+            if let Some(replicas) = topic.fitted_replicas {
+                planned.insert(name.clone(), (replicas, topic.configs.clone()));
+            }
+        }
+        Creations(planned)
+    }
+
+    /// Replaces the values of a later comparison, for which a broker may have stopped or started.
+    pub(crate) fn impose(&self, topics: &mut TargetTopics) {
+        for (name, (replicas, configs)) in &self.0 {
+            if let Some(topic) = topics.get_mut(name).filter(|it| it.kafka_partitions == 0) {
+                topic.fitted_replicas = Some(*replicas);
+                topic.configs.clone_from(configs);
+            }
+        }
+    }
+}
+
 /// What a comparison needs besides the two clusters.
 pub(crate) struct Comparison {
     /// Whether Kafka is the cluster that was mirrored.
@@ -232,13 +272,15 @@ pub(crate) async fn compare_with(
         true => BrokerDefaults::default(),
         false => BrokerDefaults::read(kafka, &remote).await,
     };
+    let brokers = kafka.cluster.view().brokers.len();
     let mut topics = TargetTopics::new();
+    let mut tiered = BTreeMap::new();
     for (name, info) in here {
         let omitted = || AdminError::Retriable(format!("The configs of {name} were not reported"));
         let on_kafka = there.topics.get(&name);
         let local = local.remove(&name).ok_or_else(omitted)?;
         let definition = comparison.definitions.get(&name);
-        let remote = match on_kafka {
+        let mut remote = match on_kafka {
             Some(_) => remote.remove(&name).ok_or_else(omitted)?,
             None => {
                 let reported = there.defaults.remove(&name);
@@ -251,6 +293,8 @@ pub(crate) async fn compare_with(
                 }
             }
         };
+        let to_create = definition.filter(|_| on_kafka.is_none());
+        let fitted_replicas = to_create.map(|it| creation::fit(it, &mut remote, brokers));
         let is_same = on_kafka.is_some_and(|it| it.id == info.id || it.id.is_zero());
         let was_mirrored = comparison.is_same_cluster && !comparison.new_topics.contains(&name);
         let is_new = !(is_same && was_mirrored);
@@ -259,6 +303,7 @@ pub(crate) async fn compare_with(
             partitions: info.partitions,
             replicas: info.replicas,
             default_replicas: defaults.replication_factor,
+            fitted_replicas,
             definition: definition.cloned(),
             kafka_partitions: on_kafka.map_or(0, |it| it.partitions),
             kafka_replicas: on_kafka.map(|it| it.replicas),
@@ -271,9 +316,34 @@ pub(crate) async fn compare_with(
             kafka_retention_ms: remote.get("retention.ms").and_then(|ms| ms.parse().ok()),
             configs: remote,
         };
+        if fitted_replicas.is_some() && topic.configs.sets_tiering() {
+            tiered.insert(name.clone(), local);
+        }
         topics.insert(name, topic);
     }
+    let mut probes = Vec::new();
+    for name in tiered.keys() {
+        probes.push(name_if_invalid(kafka, name, &topics[name]));
+    }
+    let rejected = overlap(probes).await?;
+    // If the tiering was not the reason, `validate_creation` fails without it as well.
+    for name in rejected.into_iter().flatten() {
+        if let Some(topic) = topics.get_mut(&name) {
+            topic.configs.remove_tiering();
+            topic.limits = TopicLimits::of(&tiered[&name], &topic.configs, &topic.differences);
+        }
+    }
     Ok(topics)
+}
+
+/// Only the controller knows whether tiered storage is enabled, and what its policy allows.
+async fn name_if_invalid(kafka: &Brokers, name: &Str, topic: &Topic) -> Result<Option<Str>> {
+    match kafka.retrying(|| create(kafka, name, topic, true)).await {
+        Err(AdminError::Rejected { code, .. }) if INVALID_TOPIC.contains(&code) => {
+            Ok(Some(name.clone()))
+        }
+        outcome => outcome.map(|()| None),
+    }
 }
 
 /// Finds Kafka's leaders again, and rejects those below the `epochs` that were mirrored. With a
@@ -382,21 +452,15 @@ pub(crate) async fn validate_creation(kafka: &Brokers, topics: &TargetTopics) ->
 }
 
 async fn validate(kafka: &Brokers, name: &Str, topic: &Topic) -> Result<()> {
-    let attempt = || create(kafka, name, topic, true);
-    let Some(definition) = &topic.definition else {
-        return kafka.retrying(attempt).await;
+    let problem = match kafka.retrying(|| create(kafka, name, topic, true)).await {
+        Err(AdminError::Rejected { code, message, .. })
+            if topic.definition.is_some() && INVALID_TOPIC.contains(&code) =>
+        {
+            message
+        }
+        outcome => return outcome,
     };
     let brokers = kafka.cluster.view().brokers.len();
-    let problem = match creation::obstacle(definition, &topic.configs, brokers) {
-        Some(obstacle) => format!("Cannot create topic {name} on {}: {obstacle}", kafka.name),
-        // Only the controller knows whether tiered storage is enabled, and what its policy allows.
-        None => match kafka.retrying(attempt).await {
-            Err(AdminError::Rejected { code, message, .. }) if INVALID_TOPIC.contains(&code) => {
-                message
-            }
-            outcome => return outcome,
-        },
-    };
     Err(AdminError::Precondition(format!(
         "{}. The topic would be created with {}. {CREATE_IT_YOURSELF}",
         problem.trim_end_matches('.'),

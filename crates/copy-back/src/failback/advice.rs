@@ -278,6 +278,7 @@ impl FailbackReport {
         let warnings = [
             (duplicates > 0).then(|| format!("Kafka has {duplicates} of the copied records twice")),
             ahead.filter(|_| is_reconciled),
+            self.weaker_topics.clone(),
             self.unresolved_warning(),
             self.higher_offsets_warning(),
             self.skipped_records_warning(),

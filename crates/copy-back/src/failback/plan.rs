@@ -336,6 +336,7 @@ impl Context<'_> {
         };
         self.plan_replacements(&copy).await?;
         self.check_kafka_accepts(&copy).await?;
+        self.report.weaker_topics = target::weaker_topics(&copy.known.topics);
         self.report.limits = limits::plan(self, &copy).await?;
         if copy.has_records_to_copy().await {
             let clusters = (&self.tarn, &copy.kafka);

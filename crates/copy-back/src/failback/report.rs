@@ -45,6 +45,9 @@ pub struct FailbackReport {
     pub active_on_kafka: Vec<String>,
     /// The groups that the plan expects to skip records that only Kafka has.
     pub skipping_groups: Vec<String>,
+    /// The warning for the topics that are created with fewer replicas, or without their tiering.
+    #[serde(skip)]
+    pub weaker_topics: Option<String>,
     /// The topics whose old log was still to be deleted when the run was planned.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaced_topics: Vec<ReplacedTopic>,

@@ -31,7 +31,7 @@ use crate::copy::batches::TopicRules;
 use crate::copy::configs::{self, TopicConfigs};
 use crate::copy::creation;
 use crate::copy::definitions::{self, Definitions};
-use crate::copy::target::{self, Comparison, TargetTopics};
+use crate::copy::target::{self, Comparison, Creations, TargetTopics};
 
 /// The version of Metadata that came with Kafka 2.8.
 const METADATA_WITH_TOPIC_IDS: i16 = 10;
@@ -170,6 +170,7 @@ pub(super) async fn prepare(
     config: &MirrorConfig,
     topics: &mut [TopicUndo],
     planned: &Effects,
+    creations: &Creations,
     report: &mut UndoReport,
 ) -> Result<()> {
     let mut retry = Retry::new(context.target.retry_limit);
@@ -182,6 +183,7 @@ pub(super) async fn prepare(
         let Some(name) = pending.keys().next() else {
             return set_local_configs(context, topics).await;
         };
+        creations.impose(&mut pending);
         target::create_missing(&context.target, &pending).await?;
         target::set_configs(&context.target, &pending, false).await?;
         let text = format!("The source does not show the changes to topic {name}");
