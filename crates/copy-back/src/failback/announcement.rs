@@ -77,6 +77,9 @@ impl Context<'_> {
         plan.unchecked.extend(uncounted_records(&partitions));
         plan.notes = [offset_notes(&partitions), report.plan_notes(&plan)].concat();
         plan.notes.extend(self.unknown_definitions(copy));
+        let weaker = report.weaker_topics.iter();
+        plan.notes
+            .extend(weaker.map(|it| format!("Warning: {it}.")));
         if !partitions.is_empty() {
             plan.notes.insert(0, LATER_RECORDS.to_owned());
             plan.give_up = Some(way_out(&report));
