@@ -376,7 +376,10 @@ impl Undo<'_> {
             if topic.is_lost_at_source() {
                 staging::await_mirrored(context, topic).await?;
             }
-            marks::store_finished(context, topic).await?;
+            let announced = announcements
+                .iter()
+                .find(|it| it.topics.contains(&topic.name));
+            marks::store_finished(context, topic, announced.map(|it| it.since_ms)).await?;
         }
         staging::remove(context, &self.topics, Step::Verified).await?;
         let unchanged = self.report.unchanged.iter().map(Str::from);

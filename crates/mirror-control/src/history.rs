@@ -140,6 +140,12 @@ impl Event {
         self
     }
 
+    /// It has happened at this time, in epoch ms, and not when it is recorded.
+    pub fn dated(mut self, time_ms: i64) -> Event {
+        self.time_ms = Some(time_ms);
+        self
+    }
+
     /// Attaches an encoded loss table.
     pub fn with_table(self, table: Bytes) -> Event {
         Event { table, ..self }

@@ -7,7 +7,6 @@
 
 mod keeping;
 mod reconfiguration;
-mod recorded;
 #[cfg(test)]
 mod tests;
 
@@ -16,7 +15,6 @@ use std::ops::Range;
 use self::keeping::is_lowered;
 pub use self::keeping::{KEEPING_CONFIGS, Keeping, reaches};
 pub use self::reconfiguration::{HeldLog, RETENTION_LIMITS, Reconfiguration, Reconfigured};
-pub use self::recorded::{FORMER_POLICY, Recorded, RecordedDeletion, finished_text};
 
 /// Under a lowered retention, a record that expires within this time counts as deleted again.
 const RETENTION_MARGIN_MS: i64 = 600_000;

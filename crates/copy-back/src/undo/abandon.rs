@@ -434,7 +434,7 @@ impl<'a> Abandonment<'a> {
             let on_tarn = context.tarn.topics().await?;
             let partitions = on_tarn.get(name).map_or(0, |info| info.partitions);
             if leftover.is_complete && partitions as usize >= undo.partitions.len() {
-                marks::store_finished(context, undo).await?;
+                marks::store_finished(context, undo, None).await?;
             } else {
                 marks::store_abandoned(context, undo, &leftover.returned, partitions).await?;
             }

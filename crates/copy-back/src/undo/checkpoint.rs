@@ -13,6 +13,8 @@ use super::rollback_rule::{Cut, Uncertain};
 const PRODUCER_MARK: i64 = 0x7461_7275;
 /// Older ranges are merged, so that a receipt fits the default of `offset.metadata.max.bytes`.
 const RANGES_MAX: usize = 32;
+/// The deletions that only older undos have covered count as open again.
+const COVERED_MAX: usize = 4;
 
 pub(super) fn producer_id(identity: &[u8]) -> i64 {
     (PRODUCER_MARK << 32) | i64::from(tarn_records::crc32c(identity))
@@ -278,6 +280,10 @@ pub(super) struct Receipt {
     pub(super) rollback_time_ms: Option<i64>,
     /// When an undo was planned that returned the topic's predecessor.
     pub(super) replaced_ms: Option<i64>,
+    /// The times whose deletions the last finished undos have covered, each from its first point to
+    /// its plan. Unlike the offsets, they also apply to the topic's predecessors.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) covered_ms: Vec<Range<i64>>,
     /// The failover after which it was stored.
     failover_ms: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -306,6 +312,14 @@ impl Receipt {
 
     pub(super) fn add_returned(&mut self, offsets: &[Range<i64>]) {
         merge(&mut self.returned, offsets);
+    }
+
+    pub(super) fn add_covered(&mut self, times_ms: Range<i64>) {
+        self.covered_ms.retain(|it| *it != times_ms);
+        self.covered_ms.push(times_ms);
+        if self.covered_ms.len() > COVERED_MAX {
+            self.covered_ms.remove(0);
+        }
     }
 
     /// The offsets of a lost topic that the topic with this ID has got from abandoned undos.
@@ -350,6 +364,18 @@ impl Receipt {
         merge(&mut part.returned, &added.offsets);
         part.copy.end = part.copy.end.max(added.copy.end);
         self.partly_replaced = Some(part);
+    }
+
+    /// The receipt of the topic that an undo, which has covered these times, has put in its place.
+    pub(super) fn of_successor(self, times_ms: Range<i64>) -> Receipt {
+        let mut receipt = Receipt {
+            replaced_ms: Some(times_ms.end),
+            covered_ms: self.covered_ms,
+            failover_ms: self.failover_ms,
+            ..Receipt::default()
+        };
+        receipt.add_covered(times_ms);
+        receipt
     }
 
     pub(super) fn without_beginning(self) -> Receipt {

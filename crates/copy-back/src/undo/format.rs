@@ -106,6 +106,7 @@ mod tests {
         });
         let mut receipt: Receipt = serde_json::from_value(frozen.clone()).unwrap();
         receipt.rollback_time_ms = Some(4);
+        receipt.add_covered(1..2);
         let begun = with_newer_fields(frozen_checkpoint(json!({"kind": "lostTopic"})));
         receipt.begun = Some(Box::new(begun));
         let returned = Returned {

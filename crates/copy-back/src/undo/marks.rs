@@ -141,14 +141,31 @@ pub(super) async fn store_beginnings(context: &Context<'_>, topics: &[TopicUndo]
     context.store(receipts).await
 }
 
-pub(super) async fn store_finished(context: &Context<'_>, topic: &TopicUndo) -> Result<()> {
+/// `restored_ms` is the first point of the restore that this run has planned for the topic.
+pub(super) async fn store_finished(
+    context: &Context<'_>,
+    topic: &TopicUndo,
+    restored_ms: Option<i64>,
+) -> Result<()> {
+    let task = &topic.task;
+    let covered_ms = |since_ms: Option<i64>| {
+        let times = since_ms.into_iter().chain(restored_ms);
+        times.fold(task.planned_ms, i64::min)..task.planned_ms
+    };
     let mut receipts = BTreeMap::new();
     for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
-        let earlier = parse(&context.stored, &key)?.filter(|_| !topic.is_lost());
-        let mut receipt = Receipt::current(earlier, topic.task.failover_ms).without_beginning();
-        match topic.task.mistake {
-            Mistake::Deletion { .. } => receipt.add_returned(&state.lost),
-            Mistake::LostTopic => receipt.replaced_ms = Some(topic.task.planned_ms),
+        let earlier: Option<Receipt> = parse(&context.stored, &key)?;
+        let mut receipt = Receipt::current(earlier, task.failover_ms).without_beginning();
+        match task.mistake {
+            Mistake::Deletion { since_ms } => {
+                receipt.add_returned(&state.lost);
+                if since_ms.is_some() {
+                    receipt.add_covered(covered_ms(since_ms));
+                }
+            }
+            Mistake::LostTopic => {
+                receipt = receipt.of_successor(covered_ms(task.restored_since_ms))
+            }
             Mistake::BadValues { point_ms, .. } => {
                 receipt.rolled_back_to_ms = Some(point_ms);
                 receipt.rollback_time_ms = Some(rollback_text::time_ms(topic, point_ms));

@@ -147,6 +147,7 @@ impl<'a> Survey<'a> {
     }
 
     pub(super) async fn run(&mut self) -> Result<Found> {
+        Box::pin(self.find_changed_configs()).await;
         let mut found = Found::default();
         let mut archived = BTreeMap::new();
         let mut mirrored = BTreeMap::new();

@@ -14,7 +14,7 @@ use tarn_mirror_control::commands::retention;
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::accepted::Acceptance;
-use tarn_mirror_model::archive::undo_since_ms;
+use tarn_mirror_model::archive::{DELETION_MEMORY_MS, undo_since_ms};
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
@@ -29,8 +29,7 @@ use self::earlier::{EarlierLimits, EarlierPoints};
 use self::limits::{BySize, Fetched, Highest, Sample};
 use super::{Archive, since, time_text};
 
-/// For how long a deletion is reported, and for how long a lowered retention is remembered.
-pub(super) const MEMORY_MS: i64 = 3_600_000;
+pub(super) const MEMORY_MS: i64 = DELETION_MEMORY_MS;
 const MANIFEST_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 /// The most deleted batches whose timestamps are read, besides that of the last one.
 const SAMPLED_BATCHES: i64 = 16;
@@ -62,7 +61,7 @@ impl KeptBy {
     fn words(self) -> &'static str {
         match self {
             KeptBy::Retention => "retention",
-            KeptBy::FormerPolicy => undo::FORMER_POLICY,
+            KeptBy::FormerPolicy => "former cleanup.policy",
             KeptBy::FormerTimestampType => "former message.timestamp.type",
         }
     }
@@ -349,9 +348,11 @@ impl Archive {
             !(of == mirror && is_covered && request.topics.contains(topic))
         });
         if self.groups.store.is_name_coordinator(mirror) {
-            let by = format!("{} from {}", caller.principal, caller.address);
             for topic in &request.topics {
-                let text = undo::finished_text(&by, request.since_ms);
+                let text = format!(
+                    "undo finished by {} from {}",
+                    caller.principal, caller.address
+                );
                 self.history
                     .record(Event::of_topic(mirror, topic, EventKind::Archive, text));
             }
@@ -479,7 +480,9 @@ impl Archive {
                 known.first_ranges.entry(name.partition).or_insert(offsets);
             }
             None => {
-                self.history.record(event.warning());
+                // An undo begins before this time, and the judgement can have waited.
+                self.history
+                    .record(event.dated(suspect.noticed_ms).warning());
                 all.insert((name.mirror, name.topic), this);
             }
         }
@@ -525,17 +528,6 @@ mod tests {
         };
         let deletion = suspect.unusual(Uuid::ZERO, last, 0, NOW_MS)?;
         Some(deletion.text("m", "t"))
-    }
-
-    #[test]
-    fn an_undo_reads_the_time_and_the_policy_from_the_event() {
-        let table = log(DAY_MS, false, TimestampType::CreateTime);
-        let day = log(DAY_MS, true, TimestampType::CreateTime);
-        let mut recorded = undo::Recorded::default();
-        recorded.add("deletion", NOW_MS, &notice(&table, &day, 0).unwrap());
-        let deletion = recorded.deletions[0];
-        assert!(deletion.was_table);
-        assert_eq!(deletion.since_ms, undo_since_ms(NOW_MS - 10_000));
     }
 
     #[test]

@@ -52,10 +52,31 @@ impl World<'_> {
                     let (key, id) = pair.split_once('=').ok_or("a key has no ID")?;
                     expected.insert(number(key)?, number(id)?);
                 }
-                self.expect_values(side, TOPIC, &expected)
+                self.expect_retained_values(side, &expected)
             }
             _ => Err("the request is unknown".into()),
         }
+    }
+
+    fn expect_retained_values(&self, side: Side, expected: &BTreeMap<u32, u32>) -> Result {
+        self.eventually(Claim::Advice, side, "have the expected values", |_| {
+            let logs = self.available(side, "serve a table", |it| it.consume_retained(TOPIC))?;
+            let mut found = BTreeMap::new();
+            for (offset, record) in &logs[0].records {
+                // The first batch can begin below the log start.
+                if *offset < logs[0].start {
+                    continue;
+                }
+                match record.tombstone {
+                    true => found.remove(&record.key),
+                    false => found.insert(record.key, record.id),
+                };
+            }
+            let is_equal = found == *expected;
+            is_equal
+                .then_some(())
+                .ok_or(format!("{found:?}, not {expected:?}"))
+        })
     }
 
     fn checkpoint(&self, side: Side) -> Result<String> {
