@@ -251,7 +251,7 @@ impl Site {
         let is_shown = |printed: &str| steady(printed) == steady(shown);
         let mut outcome = self.output(command);
         if only_looks(command) && !outcome.as_deref().is_ok_and(is_shown) {
-            // There is nothing to compare with; whoever records it reads the result.
+            // A new step has no earlier output to compare with.
             thread::sleep(Duration::from_secs(6));
             outcome = Ok(wait::until(LIMIT, command, || self.output(command)));
         }

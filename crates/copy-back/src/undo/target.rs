@@ -180,7 +180,7 @@ pub(super) async fn prepare(
         let effects = retention::withhold(context, None, topics, &mut pending, planned);
         Box::pin(effects).await?.check(planned, report)?;
         pending.retain(|_, topic| topic.lacks_partitions() || topic.has_settable_configs());
-        let Some(name) = pending.keys().next() else {
+        let Some(name) = pending.keys().next().cloned() else {
             return set_local_configs(context, topics).await;
         };
         creations.impose(&mut pending);
