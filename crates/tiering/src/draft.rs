@@ -191,7 +191,8 @@ impl Job {
             let is_older = newest_id.sequence < id.sequence;
             let is_given_up = committed.is_err() && self.policy.is_replacing(&self.base);
             if is_given_up && (is_older || !is_complete) {
-                return Ok(Base::Committed(self.continue_from(newest, is_older)));
+                let is_own = self.policy.is_predecessor(&self.base, newest_id.sequence);
+                return Ok(Base::Committed(self.continue_from(newest, is_own)));
             }
             if is_better && is_complete {
                 return Ok(Base::Adopted(newest, remote));
@@ -217,15 +218,15 @@ impl Job {
         Err(TieringError::ManifestLost(error))
     }
 
-    /// The successor of the lost manifest in a bucket that is behind. Unless `manifest` is older
-    /// than the lost one, a second writer may have written it.
-    fn continue_from(&self, mut manifest: Manifest, is_older: bool) -> Manifest {
+    /// The successor of the lost manifest in a bucket that is behind. Unless `is_own`, a second
+    /// writer may have written `manifest`.
+    fn continue_from(&self, mut manifest: Manifest, is_own: bool) -> Manifest {
         warn!(partition = ?self.partition, "continuing from a manifest that is behind the log");
         let log = self.partition.log();
         let known = KnownLog {
             remote: log.log_start_offset()..log.local_start_offset(),
             epochs: &self.base.tier.epochs,
-            is_comparable: is_older && !log.may_be_compacted(),
+            is_comparable: is_own && !log.may_be_compacted(),
             purged_ms: self.policy.purge.through_ms(),
         };
         manifest.continue_with(&known, now_ms());

@@ -17,7 +17,7 @@ pub enum TieringError {
     #[error(transparent)]
     Metadata(#[from] ControllerError),
     /// The bucket has no usable manifest of a partition.
-    #[error("{0}. Put the objects back, or accept their loss with tarn mirror replace-bucket")]
+    #[error("{0}. Put the objects back, or give them up for good with tarn mirror replace-bucket")]
     ManifestLost(ArchiveError),
     /// The bucket has a token that this cluster has not committed.
     #[error(

@@ -116,6 +116,13 @@ impl Policy {
         sequence > archive.contents.sequence || self.is_replacing(archive)
     }
 
+    /// Whether the manifest with this `sequence` counts as a predecessor of the committed one in a
+    /// replaced bucket. A replacement that takes the archive over from another writer also counts
+    /// as a recovery, and that writer can have other records with the same leader epochs.
+    pub(crate) fn is_predecessor(&self, archive: &PartitionArchive, sequence: i64) -> bool {
+        sequence < archive.contents.sequence && self.recovered_ms < self.replaced_ms
+    }
+
     /// Whether the manifest has objects that expired at least `slack_ms` ago.
     fn has_expired(&self, archive: &PartitionArchive, slack_ms: i64) -> bool {
         let horizon_ms = self.horizon_ms.unwrap_or(i64::MAX);

@@ -158,7 +158,8 @@ impl Session<'_> {
     pub(super) async fn replace_bucket(&self, it: &ReplaceBucket) -> Result<(), CliError> {
         self.console.record(json!({"dryRun": it.confirm.dry_run}));
         let plan = "Give up the restore points and the remote records that the bucket lacks now, \
-                    and upload again what is on disk.\n";
+                    and upload again what is on disk. This is final, so put all objects back \
+                    first.\n";
         if !self.console.approve(&it.confirm, json!({}), plan)? {
             return Ok(());
         }

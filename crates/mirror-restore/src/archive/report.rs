@@ -213,7 +213,8 @@ impl Archive {
         Some(format!(
             "the bucket has lost {} whose records are no longer on disk, for example of partition \
              {} of topic ID {}. If archive.url was wrong, correct it and run tarn mirror \
-             replace-bucket",
+             replace-bucket. Put all objects back first, because that command gives up the \
+             missing ones for good",
             words::count(count, "object"),
             example.partition,
             example.topic_id

@@ -210,6 +210,25 @@ fn only_a_manifest_from_before_a_recovery_can_have_been_forgotten() {
 
 #[test]
 #[rustfmt::skip]
+fn an_older_manifest_is_no_predecessor_after_a_takeover() {
+    fn replace(case: &mut Case) {
+        case.archive.contents.sequence = NOW - 1;
+        case.policy.replaced_ms = NOW;
+    }
+    let decide = |situation: &Situation<'_>| {
+        situation.policy.is_predecessor(situation.archive, NOW - 2)
+    };
+    check(decide, &[
+        (replace, true),
+        (|c| { replace(c); c.archive.contents.sequence = NOW - 3 }, false),
+        (|c| { replace(c); c.policy.recovered_ms = NOW - HOUR_MS }, true),
+        (|c| { replace(c); c.policy.recovered_ms = NOW }, false),
+        (|c| { replace(c); c.policy.recovered_ms = NOW + 1 }, false),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
 fn the_leader_and_the_other_brokers_take_turns() {
     let decide = |situation: &Situation<'_>| {
         let is_free = may_claim(situation.archive, &situation.policy, situation.periods, NOW);
