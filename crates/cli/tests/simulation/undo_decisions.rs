@@ -207,6 +207,47 @@ fn a_table_that_has_lost_its_policy_is_reported_and_keeps_its_newer_values() {
     });
 }
 
+/// The topic was created as a table, and corrected before it got three records of one key.
+fn deleted_log_that_was_a_table(ending: &str) -> String {
+    format!(
+        "{CREATE}
+        A set-policy t compact
+        run add m t
+        settle
+        A set-policy t delete
+        settle
+        A write t 0
+        A write t 0
+        A write t 0
+        settle
+        A delete t
+        await deletion
+        {ending}"
+    )
+}
+
+#[test]
+fn a_deleted_log_that_was_a_table_returns_whole_with_consent() {
+    let ending = "print undo m t --dry-run
+        run undo m t --accept-removal --yes
+        A expect-distinct t 3";
+    judge_script(&deleted_log_that_was_a_table(ending), |printed| {
+        assert_rejected(&printed[0], "--accept-removal returns all its records");
+    });
+}
+
+#[test]
+fn a_plan_says_that_a_former_log_returns_as_a_table() {
+    let ending = "A create t
+        A set-policy t compact
+        settle
+        print undo m t --dry-run";
+    judge_script(&deleted_log_that_was_a_table(ending), |printed| {
+        let warnings = report(&printed[0])["warnings"].to_string();
+        assert!(warnings.contains("no record without a key"), "{warnings}");
+    });
+}
+
 const RESTART: &str = "kill B1\nstart B1\nsettle\nsettle";
 
 #[test]

@@ -125,6 +125,12 @@ impl RetentionCheck<'_> {
                     true => format!("Change that config on {cluster}"),
                     false => format!("Create the topic on {cluster} with another value"),
                 };
+                if topic.is_lost() && facts.former.compacts && !keeping.compacts {
+                    return Err(AdminError::Precondition(format!(
+                        "{problem}. {remedy} if it is a table. Only the last value of each key \
+                         then returns. If it is a log, --accept-removal returns all its records"
+                    )));
+                }
                 let growth = match facts.partitions.iter().any(|it| it.grows) {
                     true => ". The records count as uncompressed, since compression.type differs",
                     false => "",

@@ -171,7 +171,7 @@ impl Survey<'_> {
             // No later undo can return what this one leaves out of a lost topic.
             topic.task.extent.is_former_certain = former.is_certain && is_deletion;
             // Whatever its policy is now, the old values of a table must not replace newer ones.
-            topic.task.is_table |= former.keeping.compacts;
+            topic.task.is_table |= former.keeping.compacts && !self.may_return_as_log(&topic);
         }
         if has_work {
             found.topics.push(topic);

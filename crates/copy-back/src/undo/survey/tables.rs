@@ -44,10 +44,20 @@ fn sample(points_ms: &[i64]) -> BTreeSet<i64> {
 
 /// Why the undo of a topic needs consent, if its point shows a log with the policy `then`. Tarn
 /// cannot know which policy is the mistake, so it never advises removing `compact`.
-fn doubt(name: &str, then: Keeping, compacts_now: bool, table: Option<Table>) -> Option<String> {
+fn doubt(
+    name: &str,
+    then: Keeping,
+    compacts_now: bool,
+    table: Option<Table>,
+    is_lost: bool,
+) -> Option<String> {
     const AS_TABLE: &str =
         "--accept-removal returns only the last value of each key that has no newer record";
     const AS_LOG: &str = "tarn mirror restore has all its records, if the mirror has an archive";
+    let otherwise = match is_lost {
+        true => "--accept-removal returns all its records as a log".to_owned(),
+        false => format!("{AS_TABLE}, and {AS_LOG}"),
+    };
     match (compacts_now, table) {
         (true, Some(_)) | (false, None) => None,
         (true, None) => Some(format!(
@@ -59,7 +69,7 @@ fn doubt(name: &str, then: Keeping, compacts_now: bool, table: Option<Table>) ->
         (false, Some(table)) => Some(format!(
             "Topic {name} was a table at {time}, and is not compacted now, so its old values could \
              replace newer ones. If that change was a mistake, give it cleanup.policy={}, and use \
-             --since {time}. Otherwise {AS_TABLE}, and {AS_LOG}",
+             --since {time}. Otherwise {otherwise}",
             table.keeping.policy(),
             time = point_time(table.time_ms)
         )),
@@ -186,10 +196,49 @@ impl Survey<'_> {
 
     /// The mirror can have its own policy, which a lost topic does not get.
     fn is_table_only_on_tarn(&self, name: &Str) -> bool {
-        let on_target = self.target_configs.get(name);
         let definition = self.definitions.get(name);
-        !on_target.is_some_and(|configs| configs.has_policy("compact"))
+        !self.compacts_on_target(name)
             && definition.is_some_and(|it| !Keeping::of(|name| it.get(name)).compacts)
+    }
+
+    fn compacts_on_target(&self, name: &Str) -> bool {
+        let on_target = self.target_configs.get(name);
+        on_target.is_some_and(|configs| configs.has_policy("compact"))
+    }
+
+    /// Whether the topic was not compacted at its loss or, if it is not lost, is not compacted now.
+    fn has_ended_as_log(&self, topic: &TopicUndo) -> bool {
+        let name = &topic.name;
+        if !topic.is_lost() {
+            return !self.compacts_on_target(name);
+        }
+        let definition = self.definitions.get(name);
+        let defined = definition.map(|it| Keeping::of(|config| it.get(config)));
+        let copied = self.tarn_configs.get(name).map(|configs| configs.keeping());
+        defined.or(copied).is_some_and(|keeping| !keeping.compacts)
+    }
+
+    /// The undo of a lost topic replaces Tarn's copy, so the operator can have all of its records,
+    /// even if it was a table earlier.
+    pub(super) fn may_return_as_log(&self, topic: &TopicUndo) -> bool {
+        self.context.options.accept_removal
+            && topic.is_lost()
+            && self.has_ended_as_log(topic)
+            && !self.compacts_on_target(&topic.name)
+    }
+
+    fn warn_of_omitted_records(&self, found: &mut Found) {
+        for topic in &found.topics {
+            let is_rollback = matches!(topic.task.mistake, Mistake::BadValues { .. });
+            let is_new_table = topic.step == Step::Planned && topic.task.is_table && !is_rollback;
+            if is_new_table && self.has_ended_as_log(topic) {
+                found.warnings.push(format!(
+                    "Only the last value of each key of {} returns, and no record without a key, \
+                     although its last cleanup.policy has no compact",
+                    topic.name
+                ));
+            }
+        }
     }
 
     /// Plans each former table as a table. Fails if the policy is in doubt, without consent.
@@ -199,18 +248,20 @@ impl Survey<'_> {
         let tables = self.tables(&logs, &mut found.warnings).await;
         let names = BTreeSet::from_iter(logs.into_keys());
         for topic in &mut found.topics {
+            let is_lost = topic.is_lost();
+            let stays_log = !topic.task.is_table && self.may_return_as_log(topic);
             let (name, task) = (&topic.name, &mut topic.task);
             let Some(then) = task.extent.former.filter(|_| names.contains(name)) else {
                 continue;
             };
             let table = tables.get(name).copied();
             let compacts_now = task.is_table && !self.is_table_only_on_tarn(name);
-            if let Some(text) = doubt(name, then, compacts_now, table)
+            if let Some(text) = doubt(name, then, compacts_now, table, is_lost)
                 && !self.context.options.accept_removal
             {
                 return Err(AdminError::Precondition(text));
             }
-            if let Some(table) = table {
+            if let Some(table) = table.filter(|_| !stays_log) {
                 task.is_table = true;
                 task.extent.former = Some(table.keeping);
                 found.warnings.push(format!(
@@ -220,6 +271,7 @@ impl Survey<'_> {
                 ));
             }
         }
+        self.warn_of_omitted_records(found);
         Ok(())
     }
 }
@@ -249,7 +301,7 @@ mod tests {
             (true, None, Some("cannot know which is right")),
             (false, Some(table), Some(earlier)),
         ] {
-            let text = doubt("t", log, compacts_now, table);
+            let text = doubt("t", log, compacts_now, table, false);
             assert_eq!(text.is_some(), expected.is_some(), "{text:?}");
             if let Some((text, words)) = text.zip(expected) {
                 assert!(text.contains(words), "{text}");
