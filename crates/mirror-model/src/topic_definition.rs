@@ -54,13 +54,13 @@ impl TopicDefinition {
     /// `None` if a response was incomplete.
     pub fn new(
         partitions: usize,
-        replication_factor: usize,
+        replication_factor: i16,
         set: &[(Str, Str)],
         inherited: &[(Str, Str)],
     ) -> Option<TopicDefinition> {
         let definition = TopicDefinition {
             partitions: i32::try_from(partitions).ok()?,
-            replication_factor: i16::try_from(replication_factor).ok()?,
+            replication_factor,
             set: storable(set),
             inherited: storable(inherited),
             ..TopicDefinition::default()

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use tarn_archive::{ArchiveError, Manifest, ObjectId, PartitionFolder};
+use tarn_types::TimeMs;
 
 use crate::garbage;
 
@@ -32,7 +33,7 @@ pub(crate) async fn run(
     manifest: &Manifest,
     borrowed: &[ObjectId],
     time_ms: i64,
-    purged_ms: i64,
+    TimeMs(purged_ms): TimeMs,
 ) -> Result<Audit, ArchiveError> {
     let sizes = folder.object_sizes().await?;
     let collect = async {

@@ -179,7 +179,7 @@ impl Step {
                 let folder = service.folder(base).await?;
                 let nothing = Manifest::default();
                 let last = committed_id(base);
-                audit::run(&folder, last, &nothing, &[], i64::MAX, 0)
+                audit::run(&folder, last, &nothing, &[], i64::MAX, TimeMs(0))
                     .await?
                     .is_clean?;
                 Some(ArchiveChange::Removal(base.key))
@@ -246,8 +246,8 @@ impl Step {
             false => now_ms() - periods.deletion_delay_ms,
         };
         let id = committed_id(&current);
-        let purged_ms = self.policy.purge.through_ms();
-        let audit = audit::run(&folder, id, &manifest, &self.borrowed, time_ms, purged_ms).await?;
+        let purged = TimeMs(self.policy.purge.through_ms());
+        let audit = audit::run(&folder, id, &manifest, &self.borrowed, time_ms, purged).await?;
         let is_clean = audit.is_clean?;
         self.finish_audit(service, &current, audit.lost, is_purging && is_clean)
             .await?;

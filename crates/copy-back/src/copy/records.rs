@@ -13,7 +13,7 @@ use tarn_admin::overlap::overlap;
 use tarn_client::{IsolationLevel, PerPartition, Read, ReadOutcome};
 use tarn_mirror_model::task::join_all;
 use tarn_records::BatchHeader;
-use tarn_types::NodeId;
+use tarn_types::{NodeId, TimeMs};
 use tarn_wire::ErrorCode;
 
 use super::batches::{self, Batch};
@@ -182,7 +182,7 @@ pub(crate) async fn largest_timestamp(
     brokers: &Brokers,
     key: &Key,
     end: i64,
-    known_ms: i64,
+    TimeMs(known_ms): TimeMs,
 ) -> Result<i64> {
     let (mut largest_ms, mut bound_ms) = (known_ms, tarn_types::now_ms());
     let mut time_ms = known_ms.saturating_add(1);

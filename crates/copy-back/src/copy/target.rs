@@ -321,6 +321,16 @@ pub(crate) async fn compare_with(
         }
         topics.insert(name, topic);
     }
+    remove_rejected_tiering(kafka, &mut topics, &tiered).await?;
+    Ok(topics)
+}
+
+/// `tiered` has Tarn's configs of the topics that are to be created with tiering.
+async fn remove_rejected_tiering(
+    kafka: &Brokers,
+    topics: &mut TargetTopics,
+    tiered: &BTreeMap<Str, TopicConfigs>,
+) -> Result<()> {
     let mut probes = Vec::new();
     for name in tiered.keys() {
         probes.push(name_if_invalid(kafka, name, &topics[name]));
@@ -333,7 +343,7 @@ pub(crate) async fn compare_with(
             topic.limits = TopicLimits::of(&tiered[&name], &topic.configs, &topic.differences);
         }
     }
-    Ok(topics)
+    Ok(())
 }
 
 /// Only the controller knows whether tiered storage is enabled, and what its policy allows.

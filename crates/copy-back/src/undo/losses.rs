@@ -8,6 +8,7 @@ use tarn_admin::overlap::overlap;
 use tarn_client::Bound;
 use tarn_mirror_model::topic_definition::TopicDefinition;
 use tarn_mirror_model::undo::{Cause, KEEPING_CONFIGS, Keeping, Loss};
+use tarn_types::TimeMs;
 use tarn_wire::messages::mirror_archive_response::{ArchiveTopic, RestoredPartition};
 
 use super::checkpoint::{Receipt, without};
@@ -181,7 +182,8 @@ impl Available {
         if age_ms.is_some() && former.explains(age_ms, 0) && end > self.offsets.start {
             let batch = records::batch_at(tarn, &key, end - 1, 1).await?;
             if let Some(time_ms) = batch.and_then(|header| known(header.max_timestamp)) {
-                self.last_ms = Some(records::largest_timestamp(tarn, &key, end, time_ms).await?);
+                let search = records::largest_timestamp(tarn, &key, end, TimeMs(time_ms));
+                self.last_ms = Some(search.await?);
             }
         }
         Ok(())

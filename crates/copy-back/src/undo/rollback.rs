@@ -15,6 +15,7 @@ use tarn_client::Bound;
 use tarn_mirror_model::accepted::Acceptances;
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_records::Record;
+use tarn_types::TimeMs;
 use tarn_wire::messages::MirrorArchiveRequest;
 use tarn_wire::messages::mirror_archive_response::{ArchiveTopic, PointBounds};
 use tarn_wire::{Str, Uuid};
@@ -337,11 +338,11 @@ impl<'a> Rollback<'a> {
                 });
             }
         }
-        let window = TimeWindow::new(self.to_ms, &points, planned_end, now_ms);
+        let window = TimeWindow::new(self.to_ms, &points, planned_end, TimeMs(now_ms));
         let around_to = rollback_scan::locate(target, key, window, stable_end).await?;
         let mut around_keep_after = None;
         if let Some(time_ms) = self.keep_after_ms {
-            let window = TimeWindow::new(time_ms, &points, planned_end, now_ms);
+            let window = TimeWindow::new(time_ms, &points, planned_end, TimeMs(now_ms));
             around_keep_after = Some(rollback_scan::locate(target, key, window, stable_end).await?);
         }
         Ok(Cut {

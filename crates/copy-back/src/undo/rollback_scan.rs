@@ -6,6 +6,7 @@ use std::slice;
 use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_client::Bound;
 use tarn_records::Record;
+use tarn_types::TimeMs;
 
 use super::checkpoint::is_undo;
 use super::reader::{Deleted, Reader, visit_records};
@@ -28,11 +29,11 @@ pub(super) async fn locate(
         for batch in &batches {
             let header = &batch.header;
             if header.is_control() {
-                window.add(header.base_offset, header.max_timestamp);
+                window.add(header.base_offset, TimeMs(header.max_timestamp));
             }
             // The records of an undo have the timestamps of their originals.
             if !is_undo(header.producer_id) {
-                let add = |_, record: &Record| window.add(record.offset, record.timestamp);
+                let add = |_, record: &Record| window.add(record.offset, TimeMs(record.timestamp));
                 visit_records(key, slice::from_ref(batch), &offsets, add)?;
             }
         }

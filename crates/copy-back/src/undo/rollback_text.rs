@@ -76,7 +76,8 @@ pub(super) fn warnings(topic: &TopicUndo) -> Vec<String> {
 }
 
 /// The `known` keys, and at most `unread` more. `None` if there are none.
-fn keys_text(known: i64, unread: i64) -> Option<String> {
+fn keys_text(known: i64, unread: Option<i64>) -> Option<String> {
+    let unread = unread.unwrap_or(0);
     let bound = if unread > 0 { "up to " } else { "" };
     let keys = known + unread;
     (keys > 0).then(|| format!("{bound}{}", count(keys, "key")))
@@ -85,7 +86,7 @@ fn keys_text(known: i64, unread: i64) -> Option<String> {
 fn warnings_of(name: &str, cut: &Cut, total: &Uncertain, changes_nothing: bool) -> Vec<String> {
     let time = utc_ms(cut.to_ms);
     let mut warnings = Vec::new();
-    if let Some(keys) = keys_text(total.unknown_time, 0) {
+    if let Some(keys) = keys_text(total.unknown_time, None) {
         warnings.push(format!(
             "The rollback of {name} spares {keys} whose last write may be before --to or after \
              --keep-after. The timestamps around that time are absent, out of order or not the \
@@ -93,7 +94,7 @@ fn warnings_of(name: &str, cut: &Cut, total: &Uncertain, changes_nothing: bool) 
              later --keep-after can include these keys, and --json lists their offsets"
         ));
     }
-    if let Some(keys) = keys_text(total.unknown_value, total.unread.vanished) {
+    if let Some(keys) = keys_text(total.unknown_value, Some(total.unread.vanished)) {
         let (effect, remedy) = match cut.is_forced {
             true => (
                 "gives the last known value to",
@@ -108,7 +109,7 @@ fn warnings_of(name: &str, cut: &Cut, total: &Uncertain, changes_nothing: bool) 
              is unknown. {remedy}. With --json, the result lists the offsets of these keys"
         ));
     }
-    if let Some(keys) = keys_text(total.accepted, total.unread.accepted) {
+    if let Some(keys) = keys_text(total.accepted, Some(total.unread.accepted)) {
         warnings.push(match cut.is_forced {
             true => format!(
                 "Because of --force, the rollback of {name} gives {keys} a value whose deletion \

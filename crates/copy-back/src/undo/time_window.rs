@@ -7,6 +7,8 @@
 
 use std::ops::Range;
 
+use tarn_types::TimeMs;
+
 /// How far the clock of a producer may differ from Tarn's.
 const CLOCK_TOLERANCE_MS: i64 = 1_000;
 
@@ -43,7 +45,7 @@ impl TimeWindow {
         time_ms: i64,
         points: &[PointOffsets],
         log_end: i64,
-        now_ms: i64,
+        TimeMs(now_ms): TimeMs,
     ) -> TimeWindow {
         let earlier = points.iter().filter(|point| point.time_ms <= time_ms);
         let before = earlier.max_by_key(|point| point.time_ms);
@@ -81,7 +83,7 @@ impl TimeWindow {
     }
 
     /// Takes the next record or transaction marker. A negative timestamp is absent.
-    pub(super) fn add(&mut self, offset: i64, timestamp: i64) {
+    pub(super) fn add(&mut self, offset: i64, TimeMs(timestamp): TimeMs) {
         if self.is_complete || offset < self.offsets.start {
             return;
         }
@@ -143,9 +145,10 @@ mod tests {
         };
         let points = Vec::from_iter(points.iter().map(offsets));
         let log_end = timestamps.len() as i64;
-        let mut window = TimeWindow::new(time * 1_000, &points, log_end, NOW_SECONDS * 1_000);
+        let mut window =
+            TimeWindow::new(time * 1_000, &points, log_end, TimeMs(NOW_SECONDS * 1_000));
         for (offset, seconds) in (0..).zip(timestamps) {
-            window.add(offset, seconds * 1_000);
+            window.add(offset, TimeMs(seconds * 1_000));
         }
         window.unknown()
     }

@@ -69,12 +69,12 @@ impl Retention {
     }
 
     /// The windows once `configured` applies; `None` stands for a disabled archive. A window
-    /// that it replaces ends at `now_ms`, and those that have expired at `expiry_ms` are dropped.
-    pub fn follow(&self, configured: Option<Window>, now_ms: i64, expiry_ms: i64) -> Retention {
+    /// that it replaces ends at `now_ms`, and those that have expired at `expiry` are dropped.
+    pub fn follow(&self, configured: Option<Window>, now_ms: i64, expiry: TimeMs) -> Retention {
         let mut windows = Vec::new();
         for window in &self.0 {
             let is_superseded = configured.is_some_and(|new| new.includes(window));
-            if !is_superseded && !window.has_expired(expiry_ms) {
+            if !is_superseded && !window.has_expired(expiry.0) {
                 let until_ms = match window.until_ms {
                     i64::MAX => now_ms,
                     ended_ms => ended_ms,

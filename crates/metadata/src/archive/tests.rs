@@ -134,7 +134,7 @@ fn after(changes: &[(i64, i64)]) -> Retention {
     let mut retention = Retention::default();
     for &(time_ms, window_ms) in changes {
         let window = (window_ms > 0).then(|| Window::new(window_ms, Duration::ZERO));
-        retention = retention.follow(window, time_ms, time_ms);
+        retention = retention.follow(window, time_ms, TimeMs(time_ms));
     }
     retention
 }
@@ -164,7 +164,7 @@ fn a_point_keeps_the_longest_window_since_it_was_taken() {
     }
     assert_eq!(shortened.horizon_ms(200, TimeMs(1_050)), 200);
     assert_eq!(shortened.horizon_ms(250, TimeMs(1_050)), 1_043);
-    assert!(disabled.follow(None, 1_251, 1_251).is_empty());
+    assert!(disabled.follow(None, 1_251, TimeMs(1_251)).is_empty());
 }
 
 #[test]

@@ -227,7 +227,8 @@ impl Image {
     pub fn archive_retention(&self, mirror: &str, now_ms: i64) -> Option<Retention> {
         let none = Retention::default();
         let stored = self.archives.retentions.get(mirror).unwrap_or(&none);
-        let retention = stored.follow(self.archive_window(mirror), now_ms, self.expiry_ms(now_ms));
+        let expiry = TimeMs(self.expiry_ms(now_ms));
+        let retention = stored.follow(self.archive_window(mirror), now_ms, expiry);
         (!retention.is_empty()).then_some(retention)
     }
 

@@ -36,7 +36,7 @@ impl Layout {
     pub(crate) fn with_configs(&self, entries: &SourceEntries) -> Option<TopicDefinition> {
         TopicDefinition::new(
             self.partitions,
-            self.replication_factor,
+            i16::try_from(self.replication_factor).ok()?,
             &entries.own,
             &entries.inherited,
         )

@@ -17,6 +17,7 @@ use tarn_mirror_model::accepted::{ACCEPT_AFTER, Acceptance, Acceptances, Fate};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::Resource;
+use tarn_types::TimeMs;
 use tarn_wire::messages::mirror_archive_response::TopicFate;
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 use tarn_wire::{Str, Uuid};
@@ -83,7 +84,7 @@ fn follow_policy(
     }
     let expiry_ms = image.expiry_ms(survey.now_ms);
     let recent = policy::recent(image, mirror, expiry_ms);
-    let outcome = policy::decide(&topics, recent, delay_ms, survey.now_ms, expiry_ms);
+    let outcome = policy::decide(&topics, recent, delay_ms, TimeMs(survey.now_ms), expiry_ms);
     let mut deletions = Vec::new();
     for (member, topic) in members.iter().zip(&topics) {
         if let Some(loss) = loss_of(topic.fate)

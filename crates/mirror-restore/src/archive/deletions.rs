@@ -179,7 +179,7 @@ impl Suspect {
         topic_id: Uuid,
         last: LastDeleted,
         accepted_below: i64,
-        now_ms: i64,
+        TimeMs(now_ms): TimeMs,
     ) -> Option<Deletion> {
         let Suspect { seen, sample, .. } = self;
         // Such a batch was written after the change, whatever its timestamp.
@@ -458,7 +458,8 @@ impl Archive {
         let image = self.broker.image();
         let accepted = Acceptance::of(&image, &name.mirror, name.topic_id);
         let accepted_below = accepted.map_or(0, |it| it.start_offset(name.partition));
-        let Some(mut this) = suspect.unusual(name.topic_id, last, accepted_below, now_ms) else {
+        let Some(mut this) = suspect.unusual(name.topic_id, last, accepted_below, TimeMs(now_ms))
+        else {
             return;
         };
         this.ends.insert(name.partition, suspect.offsets.end);
@@ -526,7 +527,7 @@ mod tests {
             timestamp_ms,
             has_create_time: true,
         };
-        let deletion = suspect.unusual(Uuid::ZERO, last, 0, NOW_MS)?;
+        let deletion = suspect.unusual(Uuid::ZERO, last, 0, TimeMs(NOW_MS))?;
         Some(deletion.text("m", "t"))
     }
 

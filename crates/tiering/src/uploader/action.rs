@@ -2,7 +2,7 @@
 
 use tarn_archive::ObjectId;
 use tarn_metadata::Image;
-use tarn_types::now_ms;
+use tarn_types::{TimeMs, now_ms};
 
 use super::tracked::Unfinished;
 use crate::audit::{self, Audit, is_loss};
@@ -65,8 +65,8 @@ pub(super) async fn audit(
         AuditReason::Garbage(sequence) => delayed_ms.max(sequence),
         AuditReason::Interval => delayed_ms,
     };
-    let last_purge_ms = job.policy.purge.through_ms();
-    let audit = audit::run(&folder, id, &manifest, borrowed, time_ms, last_purge_ms).await?;
+    let last_purge = TimeMs(job.policy.purge.through_ms());
+    let audit = audit::run(&folder, id, &manifest, borrowed, time_ms, last_purge).await?;
     if let AuditReason::Purge(purged_ms) = reason
         && matches!(audit.is_clean, Ok(true))
     {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use tarn_metadata::{Image, Record};
 use tarn_mirror_model::accepted::Fate;
+use tarn_types::TimeMs;
 use tarn_wire::Uuid;
 
 use crate::commands::definition::{config_record, hidden_keys};
@@ -60,7 +61,9 @@ pub struct Outcome {
     pub accepted: Vec<Uuid>,
 }
 
-fn is_mass_deletion(lost: usize, all: usize) -> bool {
+fn is_mass_deletion(topics: &[Observed], recent: usize) -> bool {
+    let lost = recent + topics.iter().filter(|topic| topic.fate.is_lost()).count();
+    let all = recent + topics.len();
     lost == all || lost > LOST_TOPICS_MAX || (lost > 1 && lost * LOST_SHARE_DIVISOR > all)
 }
 
@@ -71,7 +74,7 @@ pub fn decide(
     topics: &[Observed],
     recent: usize,
     delay_ms: i64,
-    now_ms: i64,
+    TimeMs(now_ms): TimeMs,
     expiry_ms: i64,
 ) -> Outcome {
     let mut outcome = Outcome::default();
@@ -79,8 +82,7 @@ pub fn decide(
     if delay_ms <= 0 || topics.iter().any(|topic| topic.fate == Fate::Unknown) {
         return outcome;
     }
-    let lost = topics.iter().filter(|topic| topic.fate.is_lost()).count();
-    let is_mass = is_mass_deletion(lost + recent, topics.len() + recent);
+    let is_mass = is_mass_deletion(topics, recent);
     let has_any_undo = topics.iter().any(|topic| topic.has_undo);
     for topic in topics {
         let mark = match topic.mark {

@@ -197,7 +197,13 @@ fn the_policy_never_accepts_a_mass_deletion() {
         (1, 200, 20, true),
     ];
     for (lost, all, recent, is_mass) in cases {
-        let outcome = decide(&observed(lost, all), recent, DELAY_MS, NOW_MS, NOW_MS);
+        let outcome = decide(
+            &observed(lost, all),
+            recent,
+            DELAY_MS,
+            TimeMs(NOW_MS),
+            NOW_MS,
+        );
         let ids = (0..lost).map(|index| Uuid([index; 16]));
         let mut expected = Outcome::default();
         match is_mass {
@@ -241,18 +247,21 @@ fn the_policy_accepts_only_a_confirmed_and_archived_loss_after_its_delay() {
             accepted: Vec::from_iter(is_accepted.then_some(topic_id)),
         };
         assert_eq!(
-            decide(&topics, 0, DELAY_MS, NOW_MS, NOW_MS),
+            decide(&topics, 0, DELAY_MS, TimeMs(NOW_MS), NOW_MS),
             expected,
             "case {index}"
         );
-        assert_eq!(decide(&topics, 0, 0, NOW_MS, NOW_MS), Outcome::default());
+        assert_eq!(
+            decide(&topics, 0, 0, TimeMs(NOW_MS), NOW_MS),
+            Outcome::default()
+        );
     }
 }
 
 #[test]
 fn a_clock_that_jumps_ahead_ends_no_delay() {
     let jumped_ms = NOW_MS + 1_000 * DELAY_MS;
-    let outcome = decide(&observed(1, 3), 0, DELAY_MS, jumped_ms, NOW_MS - 1);
+    let outcome = decide(&observed(1, 3), 0, DELAY_MS, TimeMs(jumped_ms), NOW_MS - 1);
     assert_eq!(outcome, Outcome::default());
 }
 
