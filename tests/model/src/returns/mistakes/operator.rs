@@ -23,6 +23,8 @@ use crate::returns::world::World;
 const ROUNDS_MAX: usize = 12;
 /// A command can need several remedies, one after another.
 const ATTEMPTS_MAX: usize = 4;
+/// The exit code of a command that has stopped before its goal, and can be repeated.
+const NOT_REACHED: i32 = 2;
 /// A restore point has every topic before the first event, and a deleted topic is noticed soon.
 const MIRROR_CONFIGS: &str = "\
 mirror.archive.point.interval.ms=1000
@@ -245,6 +247,7 @@ impl<'a> Operator<'a> {
                 REJECTED if error["kind"] == "unavailable" || asks_to_wait(message) => {
                     scene.applications.run_rounds(1)?;
                 }
+                NOT_REACHED if asks_to_wait(message) => {}
                 _ => break,
             }
         }
