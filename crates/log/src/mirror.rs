@@ -8,7 +8,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use tarn_records::{ArrivingHeader, BatchHeader, Crc32c, HEADER_BYTES, RecordsError};
+use tarn_records::{ArrivingHeader, BatchHeader, BatchView, Crc32c, HEADER_BYTES, RecordsError};
 use tarn_types::{LeaderEpoch, TimeMs};
 
 use crate::error::LogError;
@@ -200,9 +200,8 @@ impl MirrorAppend {
     }
 
     fn push_locked(&mut self, w: &mut Writer, piece: &[u8]) -> Result<(), LogError> {
-        let log = Arc::clone(&self.log);
-        log.check_writable(w)?;
-        if self.over || !log.mirror_is_live(w, self.token) {
+        self.log.check_writable(w)?;
+        if self.over || !self.log.mirror_is_live(w, self.token) {
             return Err(LogError::Superseded);
         }
         let mut at = if self.info.beyond.is_some() {
@@ -213,7 +212,11 @@ impl MirrorAppend {
         let mut run: Option<Run> = None;
         while at < piece.len() {
             if self.batch.is_none() {
-                match self.begin_batch(w, &mut run, piece, at) {
+                let begun = match self.whole_batch(piece, at) {
+                    Some(batch) => self.take_whole_batch(w, &mut run, piece, &batch),
+                    None => self.begin_batch(w, &mut run, piece, at),
+                };
+                match begun {
                     Ok(used) => at += used,
                     Err(e) => {
                         // The good batches in front of a bad one stay.
@@ -227,7 +230,7 @@ impl MirrorAppend {
             };
             let current = match &mut run {
                 Some(r) => r,
-                None => run.insert(Run::resume(&log, batch)?),
+                None => run.insert(Run::resume(&self.log, batch)?),
             };
             let n = batch.missing.min(piece.len() - at);
             batch.take(&piece[at..at + n]);
@@ -244,6 +247,38 @@ impl MirrorAppend {
             }
         }
         self.write(w, run, piece)
+    }
+
+    /// The batch at `piece[at..]`, if all of it is there, its header is valid, and its offsets are
+    /// within the bounds. [`Self::begin_batch`] handles every other case.
+    fn whole_batch<'a>(&self, piece: &'a [u8], at: usize) -> Option<BatchView<'a>> {
+        if !self.head.bytes().is_empty() {
+            return None;
+        }
+        let mut batch = BatchView::first(&piece[at..]).ok()?;
+        batch.position = at;
+        (batch.header.last_offset() < self.bounds.offset_end).then_some(batch)
+    }
+
+    /// Checks a batch of `piece` in place and adds it to the run; gives its size.
+    fn take_whole_batch(
+        &mut self,
+        w: &mut Writer,
+        run: &mut Option<Run>,
+        piece: &[u8],
+        batch: &BatchView<'_>,
+    ) -> Result<usize, LogError> {
+        let (header, size) = (batch.header, batch.bytes.len());
+        let run = self.find_segment(w, run, &header, piece)?;
+        batch.check_crc()?;
+        let control_bytes = &batch.bytes[..size.min(CONTROL_BATCH_BYTES_MAX)];
+        let control = header
+            .is_control()
+            .then(|| control_or_unknown(control_bytes));
+        let position = run.end();
+        run.extend(batch.position..batch.position + size);
+        run.add(Incoming { header, control }, position);
+        Ok(size)
     }
 
     /// Collects a header from `piece[at..]` and opens its batch once it is whole; gives the number
@@ -312,7 +347,7 @@ impl MirrorAppend {
         piece: &[u8],
     ) -> Result<&'r mut Run, LogError> {
         self.bounds.check_epoch(h)?;
-        let log = Arc::clone(&self.log);
+        let log = &*self.log;
         let (next_offset, latest) = match run {
             Some(r) => (r.next_offset, r.latest_epoch),
             None => (log.log_end_offset(), log.latest_epoch().unwrap_or_default()),
@@ -347,6 +382,7 @@ impl MirrorAppend {
         if full {
             self.write(w, run.take(), piece)?;
         }
+        let log = &*self.log;
         if run.is_none() {
             let segment = log.segment_for(w, span, self.now_ms)?;
             let position = segment.size();
@@ -394,10 +430,7 @@ impl MirrorAppend {
             .into());
         }
         let control = batch.control.map(|bytes| control_or_unknown(&bytes));
-        run.done
-            .push((Incoming { header: h, control }, batch.position));
-        run.next_offset = h.next_offset();
-        run.latest_epoch = run.latest_epoch.max(LeaderEpoch(h.leader_epoch));
+        run.add(Incoming { header: h, control }, batch.position);
         Ok(())
     }
 
@@ -425,6 +458,7 @@ impl MirrorAppend {
         }
         self.log
             .publish_appended(&run.segment, end_position, end_offset, bytes);
+        w.note_published(end_position);
         self.info.end_offset = end_offset;
         Ok(())
     }
@@ -505,6 +539,14 @@ impl Run {
             next_offset: log.log_end_offset(),
             latest_epoch: log.latest_epoch().unwrap_or_default(),
         })
+    }
+    /// Adds a checked batch that starts at `position` in the segment.
+    fn add(&mut self, batch: Incoming, position: u64) {
+        self.next_offset = batch.header.next_offset();
+        self.latest_epoch = self
+            .latest_epoch
+            .max(LeaderEpoch(batch.header.leader_epoch));
+        self.done.push((batch, position));
     }
     /// Where the run ends in the file once everything is written.
     fn end(&self) -> u64 {

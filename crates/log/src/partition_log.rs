@@ -395,6 +395,14 @@ impl PartitionLog {
 }
 
 impl Writer {
+    /// The active segment is published up to `position`. Unless bytes stand behind it, the end of
+    /// the append has nothing to cut, and need not look at the segment.
+    pub(crate) fn note_published(&mut self, position: u64) {
+        if self.written_to <= position {
+            self.written_to = 0;
+        }
+    }
+
     fn mark_dirty(&mut self, segment: &Arc<Segment>) {
         if !self.dirty.iter().any(|s| Arc::ptr_eq(s, segment)) {
             segment.log.mark_unsynced();

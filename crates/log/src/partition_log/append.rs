@@ -365,7 +365,8 @@ impl PartitionLog {
         position: u64,
     ) -> Result<(), LogError> {
         let h = &batch.header;
-        segment.note_batch(h, position, self.config.load().index_interval_bytes)?;
+        let config = self.config.load();
+        segment.note_batch(h, position, config.index_interval_bytes)?;
         let (epoch, latest) = (LeaderEpoch(h.leader_epoch), self.latest_epoch());
         crate::invariant!(
             "L-7",
@@ -390,7 +391,7 @@ impl PartitionLog {
         let aborted = {
             let mut producers = self.producers.lock();
             let aborted = producers.apply(h, batch.control.as_ref());
-            producers.bound(self.config.load().producer_ids_max);
+            producers.bound(config.producer_ids_max);
             self.note_first_unstable(&producers);
             aborted
         };
