@@ -76,7 +76,7 @@ pub use error::{LogError, Rejection};
 pub use invariant::{InvariantCheck, invariants_broken};
 pub use listing::{ListedLog, list_logs};
 pub use meta_properties::MetaProperties;
-pub use mirror::{MirrorAppend, MirrorAppendInfo, MirrorBounds};
+pub use mirror::{MirrorAppend, MirrorAppendInfo, MirrorBounds, WholeAppend};
 pub use partition_log::offset_gap::gap_batch;
 pub use partition_log::restore::RestoredLog;
 pub use partition_log::snapshot::{SnapshotInfo, SnapshotOptions};

@@ -3,7 +3,8 @@
 //! limits of the produce path apply here.
 //!
 //! Between two pushes nothing is locked: the unfinished batch stands behind the published size, and
-//! a token tells whether another writer has cut it meanwhile.
+//! a token tells whether another writer has cut it meanwhile. Records that arrive in one piece are
+//! appended under one lock, with the same checks ([`PartitionLog::append_whole`]).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -74,6 +75,21 @@ impl MirrorBounds {
     }
 }
 
+/// A verbatim append whose bytes have all arrived.
+#[derive(Debug, Clone, Copy)]
+pub struct WholeAppend<'a> {
+    /// The batches. The last one may be cut off, and is dropped then.
+    pub bytes: &'a [u8],
+    /// Where the log must end.
+    pub expected_offset: i64,
+    /// See [`MirrorAppend::set_bounds`].
+    pub bounds: MirrorBounds,
+    /// See [`MirrorAppend::set_awaited`].
+    pub is_awaited: bool,
+    /// When the bytes arrived.
+    pub now: TimeMs,
+}
+
 /// A verbatim append under way. `Send + 'static`; holds no lock between pushes, so it may live
 /// across awaits. Dropping it (or an error) cuts the unfinished batch; whole batches pushed before
 /// stay, and are visible (`log_end_offset`) at once.
@@ -125,19 +141,51 @@ impl PartitionLog {
         expected_offset: i64,
         now: TimeMs,
     ) -> Result<MirrorAppend, LogError> {
+        let mut append = MirrorAppend::new(self, expected_offset, now);
+        append.begin(&mut self.lock_writer())?;
+        Ok(append)
+    }
+
+    /// [`Self::mirror_append`], one push and the finish, under one lock. On error the batches
+    /// before the bad one stay.
+    pub fn append_whole(
+        self: &Arc<Self>,
+        whole: WholeAppend<'_>,
+    ) -> Result<MirrorAppendInfo, LogError> {
+        // Declared before the guard, because dropping an append that is not over takes the lock.
+        let mut append = MirrorAppend::new(self, whole.expected_offset, whole.now);
+        append.bounds = whole.bounds;
+        append.is_awaited = whole.is_awaited;
         let mut w = self.lock_writer();
-        self.check_writable(&w)?;
-        let end_offset = self.log_end_offset();
-        if end_offset != expected_offset {
-            return Err(LogError::UnexpectedLogEnd {
-                expected: expected_offset,
-                log_end: end_offset,
-            });
-        }
-        let token = self.begin_mirror(&mut w)?;
+        append.begin(&mut w)?;
+        append.push_or_end(&mut w, whole.bytes)?;
+        append.finish_locked(&mut w)
+    }
+
+    /// [`Self::append_whole`] without bounds.
+    #[cfg(test)]
+    pub(crate) fn append_verbatim(
+        self: &Arc<Self>,
+        expected_offset: i64,
+        batches: &[u8],
+        now_ms: i64,
+    ) -> Result<MirrorAppendInfo, LogError> {
+        self.append_whole(WholeAppend {
+            bytes: batches,
+            expected_offset,
+            bounds: MirrorBounds::NONE,
+            is_awaited: false,
+            now: TimeMs(now_ms),
+        })
+    }
+}
+
+impl MirrorAppend {
+    /// An append that counts as over until [`Self::begin`].
+    fn new(log: &Arc<PartitionLog>, expected_offset: i64, now: TimeMs) -> MirrorAppend {
         let info = MirrorAppendInfo {
             first_offset: None,
-            end_offset,
+            end_offset: expected_offset,
             batches: 0,
             bytes: 0,
             records: 0,
@@ -146,34 +194,31 @@ impl PartitionLog {
             partial_tail_bytes: 0,
             beyond: None,
         };
-        drop(w);
-        Ok(MirrorAppend {
-            log: Arc::clone(self),
-            token,
+        MirrorAppend {
+            log: Arc::clone(log),
+            token: 0,
             now_ms: now.0,
-            over: false,
+            over: true,
             is_awaited: false,
             bounds: MirrorBounds::NONE,
             head: ArrivingHeader::default(),
             batch: None,
             info,
-        })
+        }
     }
-    /// [`Self::mirror_append`] + one push + finish.
-    #[cfg(test)]
-    pub(crate) fn append_verbatim(
-        self: &Arc<Self>,
-        expected_offset: i64,
-        batches: &[u8],
-        now_ms: i64,
-    ) -> Result<MirrorAppendInfo, LogError> {
-        let mut append = self.mirror_append(expected_offset, TimeMs(now_ms))?;
-        append.push(batches)?;
-        append.finish()
-    }
-}
 
-impl MirrorAppend {
+    /// Makes this the live append, if the log ends where it is expected to.
+    fn begin(&mut self, w: &mut Writer) -> Result<(), LogError> {
+        self.log.check_writable(w)?;
+        let (expected, log_end) = (self.info.end_offset, self.log.log_end_offset());
+        if log_end != expected {
+            return Err(LogError::UnexpectedLogEnd { expected, log_end });
+        }
+        self.token = self.log.begin_mirror(w)?;
+        self.over = false;
+        Ok(())
+    }
+
     /// Takes no batch beyond what its sender claims.
     pub fn set_bounds(&mut self, bounds: MirrorBounds) {
         self.bounds = bounds;
@@ -189,11 +234,15 @@ impl MirrorAppend {
     pub fn push(&mut self, piece: &[u8]) -> Result<(), LogError> {
         let log = Arc::clone(&self.log);
         let mut w = log.lock_writer();
-        let done = self.push_locked(&mut w, piece);
+        self.push_or_end(&mut w, piece)
+    }
+
+    fn push_or_end(&mut self, w: &mut Writer, piece: &[u8]) -> Result<(), LogError> {
+        let done = self.push_locked(w, piece);
         if done.is_err() {
             self.over = true;
-            if log.mirror_is_live(&w, self.token) {
-                log.supersede_mirror(&mut w)?;
+            if self.log.mirror_is_live(w, self.token) {
+                self.log.supersede_mirror(w)?;
             }
         }
         done
@@ -486,7 +535,11 @@ impl MirrorAppend {
     pub fn finish(mut self) -> Result<MirrorAppendInfo, LogError> {
         let log = Arc::clone(&self.log);
         let mut w = log.lock_writer();
-        if self.over || !log.mirror_is_live(&w, self.token) {
+        self.finish_locked(&mut w)
+    }
+
+    fn finish_locked(&mut self, w: &mut Writer) -> Result<MirrorAppendInfo, LogError> {
+        if self.over || !self.log.mirror_is_live(w, self.token) {
             return Err(LogError::Superseded);
         }
         self.over = true;
@@ -495,7 +548,7 @@ impl MirrorAppend {
             .as_ref()
             .map_or(0, |b| b.header.size() - b.missing);
         self.info.partial_tail_bytes = (partial + self.head.bytes().len()) as u64;
-        log.supersede_mirror(&mut w)?;
+        self.log.supersede_mirror(w)?;
         Ok(self.info.clone())
     }
 }

@@ -235,6 +235,63 @@ fn what_reaches_beyond_the_claimed_end_is_left_out_with_all_that_follows() {
     }
 }
 
+/// Single bytes never form a whole batch, so they take the other way through every check.
+#[test]
+fn one_call_and_single_bytes_agree_on_every_damaged_header_and_cut() {
+    let (good, next, last) = (batch(0, 2, 3, 5), batch(3, 2, 3, 5), batch(6, 2, 1, 5));
+    let all = [good.clone(), next.clone(), last].concat();
+    let bounds = MirrorBounds {
+        leader_epoch_max: LeaderEpoch(2),
+        offset_end: 100,
+    };
+    let in_second_batch = (good.len()..good.len() + 70).step_by(sized(1, 7));
+    let damaged = in_second_batch.map(|at| {
+        let mut bytes = all.clone();
+        bytes[at] ^= 1;
+        bytes
+    });
+    let cut = [0, 10, 61, 70, next.len()].map(|kept| all[..good.len() + kept].to_vec());
+    for (case, bytes) in damaged.chain(cut).enumerate() {
+        let homes = [Home::new(), Home::new()];
+        let [whole, streamed] = homes.each_ref().map(|it| it.open(&LogConfig::default()));
+        let at_once = whole.append_whole(WholeAppend {
+            bytes: &bytes,
+            expected_offset: 0,
+            bounds,
+            is_awaited: false,
+            now: TimeMs(NOW),
+        });
+        let mut append = streamed.mirror_append(0, TimeMs(NOW)).unwrap();
+        append.set_bounds(bounds);
+        let pushed = bytes.chunks(1).try_for_each(|byte| append.push(byte));
+        let by_bytes = pushed.and_then(|()| append.finish());
+        let kind = |error: LogError| std::mem::discriminant(&error);
+        assert_eq!(at_once.map_err(kind), by_bytes.map_err(kind), "case {case}");
+        assert_eq!(whole.log_end_offset(), streamed.log_end_offset());
+        let file = |home: &Home| std::fs::read(home.segment(0, "log")).unwrap();
+        assert_eq!(file(&homes[0]), file(&homes[1]), "case {case}");
+        assert!(file(&homes[0]).starts_with(&good), "case {case}");
+    }
+}
+
+#[test]
+fn one_call_supersedes_an_unfinished_append_and_needs_the_log_end() {
+    let home = Home::new();
+    let log = home.open(&LogConfig::default());
+    let (long, short) = (batch(0, 0, 2, 200), batch(0, 0, 1, 5));
+    let mut unfinished = log.mirror_append(0, TimeMs(NOW)).unwrap();
+    unfinished.push(&long[..300]).unwrap();
+    log.append_verbatim(0, &short, NOW).unwrap();
+    let rest = unfinished.push(&long[300..]);
+    assert!(matches!(rest, Err(LogError::Superseded)));
+    let again = log.append_verbatim(0, &short, NOW);
+    assert!(matches!(
+        again,
+        Err(LogError::UnexpectedLogEnd { log_end: 1, .. })
+    ));
+    assert_eq!(std::fs::read(home.segment(0, "log")).unwrap(), short);
+}
+
 #[test]
 fn limits_of_the_produce_path_do_not_apply() {
     let home = Home::new();
