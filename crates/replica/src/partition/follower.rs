@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tarn_log::{EpochEntry, LogError, MirrorAppend, MirrorAppendInfo, MirrorBounds};
+use tarn_log::{EpochEntry, LogError, MirrorAppend, MirrorAppendInfo, MirrorBounds, WholeAppend};
 use tarn_types::{LeaderEpoch, TimeMs};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -66,13 +66,7 @@ impl Partition {
         let mut append = disk::run(&self.log, || {
             self.as_follower(epoch, || self.log.mirror_append(offset, now))
         })?;
-        // Records of a mirror have the epochs of their source.
-        if self.guard() == MirrorGuard::Writable {
-            append.set_bounds(MirrorBounds {
-                leader_epoch_max: epoch,
-                ..MirrorBounds::NONE
-            });
-        }
+        append.set_bounds(self.replica_bounds(epoch));
         if self.shared.durability == Durability::Disk {
             append.set_awaited();
         }
@@ -81,6 +75,42 @@ impl Partition {
             epoch,
             append,
         })
+    }
+
+    /// As [`Self::replica_append`] with one push and the finish, when `bytes` is all that was sent.
+    pub(crate) fn replica_append_whole(
+        &self,
+        epoch: LeaderEpoch,
+        offset: i64,
+        bytes: &[u8],
+        now: TimeMs,
+    ) -> Result<MirrorAppendInfo, ReplicaError> {
+        let whole = WholeAppend {
+            bytes,
+            expected_offset: offset,
+            bounds: self.replica_bounds(epoch),
+            is_awaited: self.shared.durability == Durability::Disk,
+            now,
+        };
+        self.shared.note_bytes(bytes.len() as u64);
+        self.count_received(bytes.len() as u64);
+        let appended = disk::run(&self.log, || {
+            self.as_follower(epoch, || self.log.append_whole(whole))
+        });
+        self.log.dir_state().note_activity();
+        appended
+    }
+
+    /// What the batches from the leader of `epoch` may carry.
+    fn replica_bounds(&self, epoch: LeaderEpoch) -> MirrorBounds {
+        // Records of a mirror have the epochs of their source.
+        if self.state.lock().guard != MirrorGuard::Writable {
+            return MirrorBounds::NONE;
+        }
+        MirrorBounds {
+            leader_epoch_max: epoch,
+            ..MirrorBounds::NONE
+        }
     }
 
     /// Takes over what the leader of `epoch` says of its log. Gives whether it is news.

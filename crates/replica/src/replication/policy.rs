@@ -13,7 +13,7 @@ use tarn_fetch::{
     AfterError, FetchOptions, FetchPolicy, FetchedPartition, FetcherKey, Finished, HeldBackReason,
     LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested,
 };
-use tarn_log::Urgency;
+use tarn_log::{MirrorAppendInfo, Urgency};
 use tarn_types::{LeaderEpoch, NodeId, TimeMs, TopicIdPartition, now_ms};
 use tarn_wire::fetch_stream::{DivergingEpoch, FetchPartitionEnd, FetchPartitionStart};
 use tarn_wire::{ErrorCode, Str, Uuid};
@@ -61,7 +61,12 @@ pub struct LeaderResponse {
     epoch: LeaderEpoch,
     offset: i64,
     leader: LeaderBounds,
+    /// The size of its records.
+    records_bytes: usize,
+    /// The append of records that arrive in several pieces.
     append: Option<ReplicaAppend>,
+    /// The result of records that arrived in one piece.
+    appended: Option<MirrorAppendInfo>,
     error: Option<ReplicaError>,
 }
 
@@ -124,6 +129,12 @@ impl FollowerPolicy {
 
 impl LeaderResponse {
     fn push(&mut self, partition: &Arc<Partition>, piece: &[u8]) -> Result<(), ReplicaError> {
+        if piece.len() == self.records_bytes {
+            let info =
+                partition.replica_append_whole(self.epoch, self.offset, piece, TimeMs(now_ms()))?;
+            self.appended = Some(info);
+            return Ok(());
+        }
         let append = match &mut self.append {
             Some(append) => append,
             None => {
@@ -312,7 +323,9 @@ impl FetchPolicy for FollowerPolicy {
                 high_watermark: start.high_watermark,
                 log_start: start.log_start_offset,
             },
+            records_bytes: start.records_len.unwrap_or(0) as usize,
             append: None,
+            appended: None,
             error: None,
         };
         Some((partition.clone(), response))
@@ -332,7 +345,7 @@ impl FetchPolicy for FollowerPolicy {
         let appended = match (response.error, response.append) {
             (Some(error), _) => Err(error),
             (None, Some(append)) => append.finish().map(Some),
-            (None, None) => Ok(None),
+            (None, None) => Ok(response.appended),
         };
         let appended = match appended {
             Ok(appended) => appended,
