@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use tarn_log::{MirrorAppend, MirrorAppendInfo, MirrorBounds, Urgency};
+use tarn_log::{MirrorAppend, MirrorAppendInfo, MirrorBounds, Urgency, WholeAppend};
 use tarn_types::TimeMs;
 
 use crate::disk;
@@ -40,7 +40,7 @@ impl Partition {
         });
         match begun {
             Ok(mut append) => {
-                if self.has_followers() && self.needs_follower_disk() {
+                if self.is_mirror_append_awaited() {
                     append.set_awaited();
                 }
                 Ok(PartitionMirrorAppend {
@@ -54,6 +54,42 @@ impl Partition {
                 Err(error)
             }
         }
+    }
+
+    /// As [`Self::mirror_append`] with one push and the finish, when `bytes` is all that was sent.
+    /// On error the batches before the bad one stay.
+    pub fn mirror_append_whole(
+        &self,
+        expected_offset: i64,
+        bounds: MirrorBounds,
+        bytes: &[u8],
+        now: TimeMs,
+    ) -> Result<MirrorAppendInfo, ReplicaError> {
+        let whole = WholeAppend {
+            bytes,
+            expected_offset,
+            bounds,
+            is_awaited: self.is_mirror_append_awaited(),
+            now,
+        };
+        let log = self.log();
+        disk::run(log, || {
+            self.as_mirror(|| {
+                let end_before = log.log_end_offset();
+                let appended = log.append_whole(whole);
+                self.shared().note_bytes(bytes.len() as u64);
+                // While the guard is pinned, because it decides when the batches become visible.
+                if log.log_end_offset() != end_before {
+                    self.mirrored();
+                }
+                appended
+            })
+        })
+    }
+
+    /// Whether nobody relies on a mirrored append before it is synced.
+    fn is_mirror_append_awaited(&self) -> bool {
+        self.has_followers() && self.needs_follower_disk()
     }
 
     /// Syncs an append of a backlog, one log at a time, if local producers share the disk.

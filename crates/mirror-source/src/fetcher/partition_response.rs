@@ -9,7 +9,7 @@ use tarn_fetch::Requested;
 use tarn_log::{LogError, MirrorAppendInfo, MirrorBounds};
 use tarn_records::{ArrivingHeader, HEADER_BYTES};
 use tarn_replica::{DeferredWakeup, ReplicaError};
-use tarn_types::now_ms;
+use tarn_types::{TimeMs, now_ms};
 use tarn_wire::fetch_stream::FetchPartitionStart;
 use tokio::time::Instant;
 
@@ -74,7 +74,7 @@ pub(super) enum RequestedFrom {
 /// What to do with a batch that begins.
 enum Begin {
     /// It and all that follows are appended.
-    Append(AppendId),
+    Append,
     /// It is here already.
     PassOver,
     /// It overlaps the log end: it is buffered, and its records are compared.
@@ -105,7 +105,10 @@ pub(super) struct PartitionResponse {
     passed_over: bool,
     /// Offsets that the source had deleted, and that the log end has just passed.
     pub(super) skipped: Option<Range<i64>>,
+    /// The append of records that arrive in several pieces.
     open: Option<AppendId>,
+    /// The result of records that arrived in one piece.
+    appended: Option<MirrorAppendInfo>,
     /// Bytes so far, the bytes among them that were passed over, and our log end when the append
     /// was opened.
     taken: u64,
@@ -141,6 +144,7 @@ impl PartitionResponse {
             passed_over: false,
             skipped: None,
             open: None,
+            appended: None,
             taken: 0,
             passed_bytes: 0,
             opened_at: 0,
@@ -151,7 +155,11 @@ impl PartitionResponse {
 
     /// Takes the next piece of records.
     pub(super) fn push(&mut self, piece: &[u8]) {
+        if self.appended.is_some() {
+            return;
+        }
         self.taken += piece.len() as u64;
+        let is_last = self.start.records_len.map(u64::from) == Some(self.taken);
         let mut rest = piece;
         while self.open.is_none() {
             if let Some(mut batch) = self.overlapping.take() {
@@ -182,15 +190,19 @@ impl PartitionResponse {
                 return;
             }
             match self.begin_append() {
-                Ok(Begin::Append(id)) => {
-                    self.open = Some(id);
-                    let header = self.header;
-                    match from_header {
+                Ok(Begin::Append) => match from_header {
+                    Some(with_header) if is_last => return self.append_whole(with_header),
+                    Some(with_header) => {
+                        self.open_append();
                         // Each append is a write to the file.
-                        Some(with_header) => rest = with_header,
-                        None => self.append(header.bytes()),
+                        rest = with_header;
                     }
-                }
+                    None => {
+                        self.open_append();
+                        let header = self.header;
+                        self.append(header.bytes());
+                    }
+                },
                 Ok(Begin::PassOver) => {
                     let bytes = self.header.batch_bytes().unwrap_or(0);
                     self.pass_over = bytes.saturating_sub(HEADER_BYTES) as u64;
@@ -237,11 +249,34 @@ impl PartitionResponse {
             self.passed_over = true;
             self.header.clear();
         } else {
-            self.open = self.partition.open_append(end, self.bounds, now_ms())?;
-            self.over = self.open.is_none();
+            self.open_append();
             self.append(&new);
         }
         Ok(())
+    }
+
+    /// Appends all that is left of the records.
+    fn append_whole(&mut self, bytes: &[u8]) {
+        let now = TimeMs(now_ms());
+        match self
+            .partition
+            .append_whole(self.opened_at, self.bounds, bytes, now)
+        {
+            Ok(Some(appended)) => self.appended = Some(appended),
+            Ok(None) => self.over = true,
+            Err(e) => self.fail(e),
+        }
+    }
+
+    fn open_append(&mut self) {
+        match self
+            .partition
+            .open_append(self.opened_at, self.bounds, now_ms())
+        {
+            Ok(Some(id)) => self.open = Some(id),
+            Ok(None) => self.over = true,
+            Err(e) => self.fail(e),
+        }
     }
 
     fn append(&mut self, bytes: &[u8]) {
@@ -278,8 +313,8 @@ impl PartitionResponse {
         Ok(())
     }
 
-    /// Decides by the header of the batch that begins, and opens the append at the first that we do
-    /// not have.
+    /// Decides by the header of the batch that begins. The append starts at the first batch that we
+    /// do not have.
     fn begin_append(&mut self) -> Result<Begin, ReplicaError> {
         let (Some(base), Some(last)) = (self.header.base_offset(), self.header.last_offset())
         else {
@@ -287,7 +322,7 @@ impl PartitionResponse {
         };
         self.skip_gap(base)?;
         let local = &self.partition.local;
-        let mut end = local.log().log_end_offset();
+        let end = local.log().log_end_offset();
         let is_current = self.header.is_current_format();
         let fits = || self.header.batch_bytes() <= Some(overlap::BATCH_BYTES_MAX);
         let overlaps = is_current && (0..end).contains(&base) && last >= end - 1 && fits();
@@ -300,11 +335,11 @@ impl PartitionResponse {
             }
             RequestedFrom::AtEnd(_) => {
                 let is_claimed = base >= 0 && last < self.bounds.offset_end;
-                if is_current && is_claimed && is_empty(local) && base < end && end <= last {
+                if is_current && is_claimed && base < end && end <= last && is_empty(local) {
                     // The source's log starts inside this batch; a log can only start with a whole
                     // one.
                     local.mirror_truncate_fully_and_start_at(base)?;
-                    (end, self.opened_at) = (base, base);
+                    self.opened_at = base;
                 }
             }
             RequestedFrom::AtTail if !is_current => {
@@ -327,8 +362,7 @@ impl PartitionResponse {
             }
             RequestedFrom::AtTail => {}
         }
-        let opened = self.partition.open_append(end, self.bounds, now_ms())?;
-        Ok(opened.map_or(Begin::Leave, Begin::Append))
+        Ok(Begin::Append)
     }
 
     /// The partition is complete.
@@ -343,7 +377,7 @@ impl PartitionResponse {
         self.over |= self.open.is_some() && append.is_none();
         let appended = match append {
             Some(append) => Some(append.finish().map_err(AppendError::from)?),
-            None => None,
+            None => self.appended.take(),
         };
         let nothing_came = appended.as_ref().is_none_or(|info| info.batches == 0);
         let may_tell = nothing_came && !self.over;
@@ -428,6 +462,30 @@ mod tests {
             assert_eq!(end.appended.map(|a| a.batches), Some(2));
             assert!(!end.moved_nothing && end.cut_batch_bytes == 0);
         }
+    }
+
+    #[tokio::test]
+    async fn records_in_one_piece_open_no_streamed_append() {
+        let world = World::ready().await;
+        let bytes = [batch(0), batch(10)].concat();
+        let mut response = response(&world, RequestedFrom::AtEnd(0), bytes.len());
+        response.push(&bytes);
+        assert!(response.open.is_none() && world.partition.take_append().is_none());
+        assert_eq!(world.end(), 20);
+        let end = response.finish().expect("is kept");
+        assert_eq!(end.appended.map(|a| a.batches), Some(2));
+    }
+
+    #[tokio::test]
+    async fn records_in_one_piece_supersede_the_unfinished_response_of_another_fetcher() {
+        let world = World::ready().await;
+        let bytes = batch(0);
+        let mut old = response(&world, RequestedFrom::AtEnd(0), bytes.len());
+        old.push(&bytes[..70]);
+        respond(&world, RequestedFrom::AtEnd(0), &bytes).expect("is kept");
+        old.push(&bytes[70..]);
+        assert!(old.finish().expect("is left").appended.is_none());
+        assert_eq!(world.end(), 10);
     }
 
     #[tokio::test]

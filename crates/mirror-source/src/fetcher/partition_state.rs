@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tarn_client::Backoff;
 use tarn_fetch::{FetchedPartition, Patience, StallCounter};
-use tarn_log::MirrorBounds;
+use tarn_log::{MirrorAppendInfo, MirrorBounds};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_replica::{Partition, PartitionMirrorAppend, ReplicaError};
 use tarn_types::{LeaderEpoch, NodeId, TimeMs, TopicIdPartition};
@@ -285,6 +285,9 @@ impl FetchState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AppendId(u64);
 
+/// The streamed append that is under way, if there is one.
+type OpenAppend = Option<(AppendId, PartitionMirrorAppend)>;
+
 /// A partition being fetched.
 pub(super) struct PartitionFetchState {
     pub(super) assignment: PartitionAssignment,
@@ -293,7 +296,7 @@ pub(super) struct PartitionFetchState {
     /// Never held over a call to the file system.
     state: Mutex<FetchState>,
     /// Held over each write. Taken before `state` where both are needed.
-    append: Mutex<Option<(AppendId, PartitionMirrorAppend)>>,
+    append: Mutex<OpenAppend>,
     appends_opened: AtomicU64,
 }
 
@@ -453,6 +456,34 @@ impl PartitionFetchState {
         state.stalled = false;
     }
 
+    /// The lock for a new append; `None` when the assignment is over, or the content must be
+    /// compared first.
+    fn lock_for_append(&self) -> Option<MutexGuard<'_, OpenAppend>> {
+        let mut open = self.local.log().wait_for(&self.append);
+        if !self.with(|s| s.is_open() && !s.is_unchecked()) {
+            return None;
+        }
+        // One that was left behind by a task that is gone.
+        *open = None;
+        Some(open)
+    }
+
+    /// Appends all records of a response; `Ok(None)` as for [`Self::open_append`].
+    pub(super) fn append_whole(
+        &self,
+        offset: i64,
+        bounds: MirrorBounds,
+        bytes: &[u8],
+        now: TimeMs,
+    ) -> Result<Option<MirrorAppendInfo>, ReplicaError> {
+        // Held over the write, so that closing the partition waits for it.
+        let Some(_open) = self.lock_for_append() else {
+            return Ok(None);
+        };
+        let appended = self.local.mirror_append_whole(offset, bounds, bytes, now)?;
+        Ok(Some(appended))
+    }
+
     /// Opens an append at `offset` for batches within `bounds`; `Ok(None)` when the assignment is
     /// over, or the content must be compared first.
     pub(super) fn open_append(
@@ -461,12 +492,9 @@ impl PartitionFetchState {
         bounds: MirrorBounds,
         now_ms: i64,
     ) -> Result<Option<AppendId>, ReplicaError> {
-        let mut open = self.local.log().wait_for(&self.append);
-        if !self.with(|s| s.is_open() && !s.is_unchecked()) {
+        let Some(mut open) = self.lock_for_append() else {
             return Ok(None);
-        }
-        // One that was left behind by a task that is gone.
-        *open = None;
+        };
         let mut append = self.local.mirror_append(offset, TimeMs(now_ms))?;
         append.set_bounds(bounds);
         let id = AppendId(self.appends_opened.fetch_add(1, Ordering::Relaxed));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tarn_log::PRODUCED_BYTES_MAX;
+use tarn_log::{MirrorBounds, PRODUCED_BYTES_MAX};
 use tarn_records::Unpaced;
 use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, ReplicaError};
 use tarn_types::{LeaderEpoch, TimeMs};
@@ -28,6 +28,24 @@ async fn batches_are_kept_as_they_are_and_visible_before_the_append_ends() {
     let mut both = one.clone();
     both.extend_from_slice(&two);
     assert_eq!(bytes_of(&fetch_now(&partition, 0).await), both);
+}
+
+#[tokio::test]
+async fn one_call_shows_the_batches_before_a_bad_one_and_needs_a_mirror() {
+    let mut world = World::new().await;
+    let partition = world.topic("t").await;
+    let append = |offset, bytes: &[u8]| {
+        partition.mirror_append_whole(offset, MirrorBounds::NONE, bytes, TimeMs(NOW))
+    };
+    let refused = append(0, &source_batch(0, 0, 3));
+    assert!(matches!(refused, Err(ReplicaError::NotMirroring { .. })));
+    world.join_mirror("t", false, 10).await;
+    append(0, &source_batch(0, 0, 3)).expect("appends");
+    assert_eq!(partition.high_watermark(), 3);
+    let mut bytes = [source_batch(3, 0, 2), source_batch(5, 0, 2)].concat();
+    *bytes.last_mut().expect("has bytes") ^= 1;
+    append(3, &bytes).expect_err("the last CRC is wrong");
+    assert_eq!(partition.high_watermark(), 5);
 }
 
 #[tokio::test]
