@@ -341,16 +341,20 @@ impl FetchStream {
     /// Parses one unit from the input, completing it from the carry when a piece boundary cut it.
     fn step(&mut self) -> Result<Step> {
         if self.carry.is_empty() {
-            let input = self.input.clone();
+            // Moved out and back, because a clone costs two atomic operations.
+            let input = std::mem::take(&mut self.input);
             let mut cursor = Cursor::new(&input);
-            return match self.unit(&mut cursor) {
+            let parsed = self.unit(&mut cursor);
+            let used = cursor.used;
+            self.input = input;
+            return match parsed {
                 Ok(step) => {
-                    self.input.advance(cursor.used);
+                    self.input.advance(used);
                     self.check_trailing()?;
                     Ok(step)
                 }
                 Err(Fault::Incomplete(what)) => {
-                    self.carry.extend_from_slice(&input);
+                    self.carry.extend_from_slice(&self.input);
                     self.input = Bytes::new();
                     self.check_unfinished(what)
                 }
