@@ -5,17 +5,37 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tarn_types::{TopicIdPartition, TopicPartition};
-use tarn_wire::fetch_stream::FetchPartitionStart;
+use tarn_wire::{Str, Uuid};
 use tokio::sync::Notify;
 
 use crate::FetchedPartition;
 
+/// Where the partitions of one topic are in an assignment, by partition number.
+#[derive(Default)]
+pub(crate) struct TopicIndices(Vec<Option<usize>>);
+
+impl TopicIndices {
+    fn insert(&mut self, partition: i32, index: usize) {
+        let Ok(at) = usize::try_from(partition) else {
+            return;
+        };
+        if self.0.len() <= at {
+            self.0.resize(at + 1, None);
+        }
+        self.0[at] = Some(index);
+    }
+
+    /// The index of a partition that a response names.
+    pub(crate) fn find(&self, partition: i32) -> Option<usize> {
+        *self.0.get(usize::try_from(partition).ok()?)?
+    }
+}
+
 /// The partitions of one fetcher; replaced as a whole.
 pub(crate) struct Assignment<P> {
     pub(crate) partitions: Vec<Arc<P>>,
-    by_id: HashMap<TopicIdPartition, usize>,
-    by_name: HashMap<TopicPartition, usize>,
+    by_id: HashMap<Uuid, TopicIndices>,
+    by_name: HashMap<Str, TopicIndices>,
     /// Every partition's topic id at the source is known.
     pub(crate) all_have_ids: bool,
 }
@@ -40,16 +60,14 @@ impl<P: FetchedPartition> Assignment<P> {
         };
         for (index, partition) in partitions.iter().enumerate() {
             let number = partition.partition();
-            assignment.by_name.insert(
-                TopicPartition::new(partition.topic().clone(), number),
-                index,
-            );
+            let named = assignment.by_name.entry(partition.topic().clone());
+            named.or_default().insert(number, index);
             match partition.topic_id() {
-                Some(id) => {
-                    assignment
-                        .by_id
-                        .insert(TopicIdPartition::new(id, number), index);
-                }
+                Some(id) => assignment
+                    .by_id
+                    .entry(id)
+                    .or_default()
+                    .insert(number, index),
                 None => assignment.all_have_ids = false,
             }
         }
@@ -57,14 +75,12 @@ impl<P: FetchedPartition> Assignment<P> {
         Arc::new(assignment)
     }
 
-    /// The index of the partition that an answer speaks of.
-    pub(crate) fn find(&self, start: &FetchPartitionStart) -> Option<usize> {
-        if start.topic_id.is_zero() {
-            let key = TopicPartition::new(start.topic.clone(), start.partition_index);
-            self.by_name.get(&key).copied()
+    /// The partitions of a topic that a response names, by its id or else by its name.
+    pub(crate) fn topic(&self, name: &Str, id: Uuid) -> Option<&TopicIndices> {
+        if id.is_zero() {
+            self.by_name.get(name)
         } else {
-            let key = TopicIdPartition::new(start.topic_id, start.partition_index);
-            self.by_id.get(&key).copied()
+            self.by_id.get(&id)
         }
     }
 
@@ -127,5 +143,19 @@ impl<P> SharedAssignment<P> {
 
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_assigned_partition_numbers_are_found() {
+        let mut topic = TopicIndices::default();
+        topic.insert(5, 0);
+        topic.insert(2, 1);
+        let found = [5, 2, 3, 6, -1, i32::MAX].map(|partition| topic.find(partition));
+        assert_eq!(found, [Some(0), Some(1), None, None, None, None]);
     }
 }

@@ -8,6 +8,7 @@ use tarn_wire::fetch_stream::{FetchEvent, FetchHeader, FetchPartitionEnd, FetchP
 use tokio::time::Instant;
 
 use super::{Fetcher, Result};
+use crate::assignment::TopicIndices;
 use crate::size_limits::Scope;
 use crate::sizing::{Answer, Sizing};
 use crate::{AfterError, FetchPolicy, Finished, HeldBackReason, Requested};
@@ -90,6 +91,8 @@ impl<P: FetchPolicy> Fetcher<P> {
     ) -> Result<(), P> {
         let limits = self.limits();
         let mut current: Option<CurrentPartition<P::PartitionResponse>> = None;
+        let assignment = self.assignment.clone();
+        let mut topic: Option<&TopicIndices> = None;
         let mut event = first;
         self.response.begin(self.sent.at);
         let begun = self.response.begun;
@@ -105,8 +108,11 @@ impl<P: FetchPolicy> Fetcher<P> {
                     }
                     self.header(connection, &header).await?;
                 }
-                FetchEvent::Topic { .. } => {}
-                FetchEvent::PartitionStart(start) => current = self.begin(start),
+                FetchEvent::Topic { name, id, .. } => topic = assignment.topic(&name, id),
+                FetchEvent::PartitionStart(start) => {
+                    let index = topic.and_then(|it| it.find(start.partition_index));
+                    current = index.and_then(|index| self.begin(index, start));
+                }
                 FetchEvent::Records(piece) => {
                     bytes += piece.len() as u64;
                     if let Some(current) = &mut current
@@ -224,9 +230,9 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// A partition's part of the response begins; `None` when it is nothing we asked for.
     fn begin(
         &mut self,
+        index: usize,
         start: FetchPartitionStart,
     ) -> Option<CurrentPartition<P::PartitionResponse>> {
-        let index = self.assignment.find(&start)?;
         let bytes = start.records_len.unwrap_or(0);
         self.own.throttling.count(index, bytes, self.response.begun);
         let known = self.told.session.asked(index)?;
