@@ -45,8 +45,8 @@ pub use held_back::HeldBackReason;
 pub use manager::{Ended, FetcherManager, Outcome, Pause};
 pub use placement::{FetcherKey, Placement};
 pub use policy::{
-    AfterError, FetchOptions, FetchPolicy, FetchedPartition, Finished, NextRequest, RequestLimits,
-    Requested,
+    AfterError, FetchOptions, FetchPolicy, FetchedPartition, Finished, Moment, NextRequest,
+    RequestLimits, Requested,
 };
 pub use pool::{ConnectionPool, PoolLimit};
 pub use ranges::{Chunk, Predecessor, RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_client::{ClientError, Connection};
-use tarn_types::{LeaderEpoch, TopicIdPartition};
+use tarn_types::{LeaderEpoch, TimeMs, TopicIdPartition, now_ms};
 use tarn_wire::fetch_stream::{
     DivergingEpoch, FetchPartitionEnd, FetchPartitionStart, NodeEndpoint,
 };
@@ -82,6 +82,25 @@ pub enum NextRequest {
     Never,
 }
 
+/// One reading of both clocks, which many partitions share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Moment {
+    /// The time of day. It is read first, so a time of day derived from both is never too late.
+    pub time: TimeMs,
+    /// The monotonic clock.
+    pub instant: Instant,
+}
+
+impl Moment {
+    /// Reads the clocks.
+    pub fn now() -> Moment {
+        Moment {
+            time: TimeMs(now_ms()),
+            instant: Instant::now(),
+        }
+    }
+}
+
 /// From where a partition was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Requested {
@@ -93,6 +112,8 @@ pub struct Requested {
     pub sent: Instant,
     /// When the response began.
     pub begun: Instant,
+    /// When the piece of the response arrived in which the partition begins.
+    pub received: Moment,
 }
 
 /// What the records of a partition came to.

@@ -11,7 +11,7 @@ use super::{Fetcher, Result};
 use crate::assignment::TopicIndices;
 use crate::size_limits::Scope;
 use crate::sizing::{Answer, Sizing};
-use crate::{AfterError, FetchPolicy, Finished, HeldBackReason, Requested};
+use crate::{AfterError, FetchPolicy, Finished, HeldBackReason, Moment, Requested};
 
 /// Sessions refused in a row before the connection is given up.
 const SESSION_LOSSES_MAX: u32 = 5;
@@ -25,6 +25,9 @@ pub(super) struct ResponseState {
     /// When its Fetch went out.
     sent: Instant,
     begun: Instant,
+    /// When its latest piece arrived, and how many bytes were still to come then.
+    received: Moment,
+    bytes_to_come: u64,
     number: u64,
     /// By partition the last response that spoke of it.
     answered_in: Vec<u64>,
@@ -37,6 +40,8 @@ impl ResponseState {
         ResponseState {
             sent: now,
             begun: now,
+            received: Moment::now(),
+            bytes_to_come: 0,
             number: 0,
             answered_in: Vec::new(),
             served_in: Vec::new(),
@@ -59,10 +64,19 @@ impl ResponseState {
         self.answered_in[index]
     }
 
-    fn begin(&mut self, sent: Instant) {
+    fn begin(&mut self, sent: Instant, bytes_to_come: u64) {
         self.sent = sent;
-        self.begun = Instant::now();
+        self.received = Moment::now();
+        self.begun = self.received.instant;
+        self.bytes_to_come = bytes_to_come;
         self.number += 1;
+    }
+
+    /// Reads the clocks if another piece has arrived, so that its partitions need not.
+    fn note_progress(&mut self, bytes_to_come: u64) {
+        if std::mem::replace(&mut self.bytes_to_come, bytes_to_come) != bytes_to_come {
+            self.received = Moment::now();
+        }
     }
 
     /// False when this response spoke of the partition before.
@@ -94,7 +108,8 @@ impl<P: FetchPolicy> Fetcher<P> {
         let assignment = self.assignment.clone();
         let mut topic: Option<&TopicIndices> = None;
         let mut event = first;
-        self.response.begin(self.sent.at);
+        self.response
+            .begin(self.sent.at, connection.fetch_bytes_to_come());
         let begun = self.response.begun;
         let waited = begun.saturating_duration_since(self.sent.at);
         let asked_bytes = self.sent.bytes_max;
@@ -119,7 +134,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                         && let Some(response) = &mut current.response
                     {
                         self.policy.push(response, &piece);
-                        if begun.elapsed() > SLOW_RESPONSE {
+                        if self.response.received.instant - begun > SLOW_RESPONSE {
                             self.policy.busy();
                         }
                     }
@@ -145,6 +160,8 @@ impl<P: FetchPolicy> Fetcher<P> {
                 }
             }
             event = connection.next_fetch_event(limits).await?;
+            self.response
+                .note_progress(connection.fetch_bytes_to_come());
         }
     }
 
@@ -242,6 +259,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             fenced_with: epoch.filter(|_| self.sent.fences),
             sent: self.response.sent,
             begun: self.response.begun,
+            received: self.response.received,
         };
         if !self.response.is_first(index) {
             return None;
@@ -310,6 +328,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                     // The partitions before it must not wait for the end of a long response.
                     self.record_progress();
                     self.policy.pace(&self.assignment.partitions[index]).await;
+                    self.response.received = Moment::now();
                 }
             }
             Finished::Unused => self.own.throttling.measure(current.bytes, 0),

@@ -8,8 +8,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use tarn_fetch::Moment;
 use tarn_log::MirrorAppendInfo;
-use tarn_types::{TimeMs, now_ms};
+use tarn_types::TimeMs;
 use tokio::time::Instant;
 
 use super::rate::RateMeter;
@@ -32,9 +33,15 @@ pub(super) struct Exchange {
 impl Exchange {
     /// The answer to a request of then is here now.
     pub(super) fn since(sent: Instant) -> Exchange {
-        let answered_ms = now_ms();
+        Exchange::between(sent, Moment::now())
+    }
+
+    /// The answer to a request that was `sent` then was here at `answered`.
+    pub(super) fn between(sent: Instant, answered: Moment) -> Exchange {
+        let answered_ms = answered.time.0;
+        let took = answered.instant.saturating_duration_since(sent);
         // Rounded up: the time that is claimed for the request must not be too late.
-        let took_ms = i64::try_from(sent.elapsed().as_millis() + 1).unwrap_or(answered_ms);
+        let took_ms = i64::try_from(took.as_millis() + 1).unwrap_or(answered_ms);
         Exchange {
             sent_ms: answered_ms - took_ms,
             answered_ms,

@@ -479,7 +479,7 @@ impl MirrorPlane {
         self: &Arc<Self>,
         partition: &Arc<PartitionFetchState>,
         progress: &PartitionProgress,
-        now_ms: i64,
+        at: Exchange,
     ) {
         let local_end = partition.local.log().log_end_offset();
         {
@@ -498,7 +498,7 @@ impl MirrorPlane {
                 tracker.no_stall();
             }
             tracker.watchdog.stable_end = progress.last_stable_offset;
-            tracker.answered(ends, progress.log_start, Exchange::since(progress.sent));
+            tracker.answered(ends, progress.log_start, at);
         }
         partition.clear_error();
         if progress.log_start > progress.high_watermark {
@@ -506,14 +506,14 @@ impl MirrorPlane {
                 "the source reports log start offset {} and log end offset {}",
                 progress.log_start, progress.high_watermark
             );
-            partition.tracker.lock().set_error(&text, now_ms);
+            partition.tracker.lock().set_error(&text, at.answered_ms);
         } else if progress.log_start > partition.local.log().log_start_offset()
             && !self.follow_log_start(partition, progress.log_start.min(local_end))
         {
             return;
         }
         if let Some(appended) = &progress.appended {
-            self.note_append(partition, progress, local_end);
+            self.note_append(partition, local_end < progress.high_watermark, at);
             self.keep_epoch_above(partition, appended.last_leader_epoch);
         }
     }

@@ -9,7 +9,7 @@ use tarn_fetch::Requested;
 use tarn_log::{LogError, MirrorAppendInfo, MirrorBounds};
 use tarn_records::{ArrivingHeader, HEADER_BYTES};
 use tarn_replica::{DeferredWakeup, ReplicaError};
-use tarn_types::{TimeMs, now_ms};
+use tarn_types::TimeMs;
 use tarn_wire::fetch_stream::FetchPartitionStart;
 use tokio::time::Instant;
 
@@ -91,6 +91,8 @@ pub(super) struct PartitionResponse {
     sent: Instant,
     /// When the response began.
     pub(super) begun: Instant,
+    /// When the partition's part began.
+    received: TimeMs,
     /// Nothing is kept before a batch came that is ours, and whether one did.
     needs_proof: bool,
     proven: bool,
@@ -138,6 +140,7 @@ impl PartitionResponse {
             from,
             sent: requested.sent,
             begun: requested.begun,
+            received: requested.received.time,
             header: ArrivingHeader::default(),
             overlapping: None,
             pass_over: 0,
@@ -257,7 +260,7 @@ impl PartitionResponse {
 
     /// Appends all that is left of the records.
     fn append_whole(&mut self, bytes: &[u8]) {
-        let now = TimeMs(now_ms());
+        let now = self.received;
         match self
             .partition
             .append_whole(self.opened_at, self.bounds, bytes, now)
@@ -271,7 +274,7 @@ impl PartitionResponse {
     fn open_append(&mut self) {
         match self
             .partition
-            .open_append(self.opened_at, self.bounds, now_ms())
+            .open_append(self.opened_at, self.bounds, self.received.0)
         {
             Ok(Some(id)) => self.open = Some(id),
             Ok(None) => self.over = true,
@@ -433,6 +436,7 @@ mod tests {
             fenced_with: Some(LEADER.epoch),
             sent: Instant::now(),
             begun: Instant::now(),
+            received: tarn_fetch::Moment::now(),
         };
         PartitionResponse::new(world.partition.clone(), start, from, requested)
     }

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tarn_client::{BrokerNode, Connection, HostPort};
 use tarn_fetch::{
     AfterError, CatchUpOrder, ConnectionPool, FetchOptions, FetchPolicy, FetcherKey, Finished,
-    HeldBackReason, LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested,
-    Served, Throttle,
+    HeldBackReason, LogBounds, Moment, NextRequest, NoOffset, PartitionRequest, RequestLimits,
+    Requested, Served, Throttle,
 };
 use tarn_mirror_model::config::Isolation;
 use tarn_types::{LeaderEpoch, NodeId, TimeMs, now_ms};
@@ -372,7 +372,7 @@ impl FetchPolicy for MirrorPolicy {
             partition
                 .tracker
                 .lock()
-                .ends_at(ends, Exchange::since(requested.sent));
+                .ends_at(ends, Exchange::between(requested.sent, requested.received));
         }
         let from = requested_from(partition, requested.offset);
         let has_records = start.records_len.is_some_and(|len| len > 0);
@@ -496,10 +496,11 @@ impl FetchPolicy for MirrorPolicy {
     }
 
     fn record_progress(&self, progress: Vec<(Arc<PartitionFetchState>, PartitionProgress)>) {
-        let now = now_ms();
+        let now = Moment::now();
         // By reference, so that the followers are woken together at the end.
         for (partition, progress) in &progress {
-            self.mirror.answered(partition, progress, now);
+            let at = Exchange::between(progress.sent, now);
+            self.mirror.answered(partition, progress, at);
         }
     }
 

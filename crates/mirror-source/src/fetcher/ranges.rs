@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::debug;
 
+use super::lag::Exchange;
 use super::mirror::MirrorPlane;
 use super::partition_response::{PartitionResponse, RequestedFrom};
 use super::partition_state::{PartitionFetchState, last_epoch};
@@ -109,6 +110,7 @@ impl Handover {
             fenced_with: self.leader_epoch.known(),
             sent: chunk.sent,
             begun: Instant::now(),
+            received: tarn_fetch::Moment::now(),
         };
         let from = RequestedFrom::AtEnd(requested.offset);
         let mut response = PartitionResponse::new(partition.clone(), chunk.start, from, requested);
@@ -125,7 +127,7 @@ impl Handover {
                         progress.high_watermark = replica.responded(progress.high_watermark);
                     }
                 });
-                mirror.answered(partition, &progress, now_ms());
+                mirror.answered(partition, &progress, Exchange::since(progress.sent));
                 partition.local.log().log_end_offset() == chunk.offsets.end
             }
             Ok(_) => false,

@@ -1,22 +1,21 @@
 //! Explains a partition that makes no progress although no request has failed.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_mirror_model::config::Isolation;
 use tarn_types::{NodeId, now_ms};
 use tarn_wire::Str;
 
+use super::lag::Exchange;
 use super::mirror::MirrorPlane;
-use super::partition_response::PartitionProgress;
 use super::partition_state::{LogEnds, PartitionFetchState};
 use crate::seam::FetchProgress;
 
 /// How long a partition may make no progress before a reason is shown.
 const STALL_MS: i64 = 3_000;
 /// A response that takes this long keeps other partitions waiting.
-const SLOW_RESPONSE: Duration = Duration::from_secs(2);
+const SLOW_RESPONSE_MS: i64 = 2_000;
 
 /// When each source broker last sent records of a backlog, epoch ms. While it does so, its other
 /// partitions wait for their turn, which is lag and not a fault.
@@ -44,18 +43,17 @@ pub(super) struct Watchdog {
 }
 
 impl MirrorPlane {
-    /// Takes note of a response whose records were appended up to `local_end`.
+    /// Takes note of a response whose records were appended; `is_behind` = the source has more.
     pub(super) fn note_append(
         &self,
         partition: &PartitionFetchState,
-        response: &PartitionProgress,
-        local_end: i64,
+        is_behind: bool,
+        at: Exchange,
     ) {
-        let is_behind = local_end < response.high_watermark;
-        if (is_behind || response.sent.elapsed() >= SLOW_RESPONSE)
+        if (is_behind || at.answered_ms - at.sent_ms > SLOW_RESPONSE_MS)
             && let Some(node) = partition.with(|s| s.fetch_from())
         {
-            self.busy_brokers.0.lock().insert(node, now_ms());
+            self.busy_brokers.0.lock().insert(node, at.answered_ms);
         }
     }
 

@@ -14,7 +14,7 @@ use tarn_fetch::{
     LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested,
 };
 use tarn_log::{MirrorAppendInfo, Urgency};
-use tarn_types::{LeaderEpoch, NodeId, TimeMs, TopicIdPartition, now_ms};
+use tarn_types::{LeaderEpoch, NodeId, TimeMs, TopicIdPartition};
 use tarn_wire::fetch_stream::{DivergingEpoch, FetchPartitionEnd, FetchPartitionStart};
 use tarn_wire::{ErrorCode, Str, Uuid};
 use tokio::time::Instant;
@@ -61,6 +61,7 @@ pub struct LeaderResponse {
     epoch: LeaderEpoch,
     offset: i64,
     leader: LeaderBounds,
+    received: TimeMs,
     /// The size of its records.
     records_bytes: usize,
     /// The append of records that arrive in several pieces.
@@ -131,14 +132,14 @@ impl LeaderResponse {
     fn push(&mut self, partition: &Arc<Partition>, piece: &[u8]) -> Result<(), ReplicaError> {
         if piece.len() == self.records_bytes {
             let info =
-                partition.replica_append_whole(self.epoch, self.offset, piece, TimeMs(now_ms()))?;
+                partition.replica_append_whole(self.epoch, self.offset, piece, self.received)?;
             self.appended = Some(info);
             return Ok(());
         }
         let append = match &mut self.append {
             Some(append) => append,
             None => {
-                let new = partition.replica_append(self.epoch, self.offset, TimeMs(now_ms()))?;
+                let new = partition.replica_append(self.epoch, self.offset, self.received)?;
                 self.append.insert(new)
             }
         };
@@ -323,6 +324,7 @@ impl FetchPolicy for FollowerPolicy {
                 high_watermark: start.high_watermark,
                 log_start: start.log_start_offset,
             },
+            received: requested.received.time,
             records_bytes: start.records_len.unwrap_or(0) as usize,
             append: None,
             appended: None,
