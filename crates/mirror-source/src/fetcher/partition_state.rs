@@ -275,6 +275,13 @@ impl FetchState {
         self.check_due || self.checking
     }
 
+    /// Whether a fetch may ask for the partition now.
+    pub(super) fn is_ready(&self, now: Instant) -> bool {
+        self.is_open()
+            && !self.is_unchecked()
+            && self.blocked_until.is_none_or(|until| until <= now)
+    }
+
     fn is_open(&self) -> bool {
         !self.closed && !self.suspended
     }
@@ -372,10 +379,7 @@ impl PartitionFetchState {
 
     /// Whether a fetch may ask for the partition now.
     pub(super) fn is_ready(&self, now: Instant) -> bool {
-        let state = self.state.lock();
-        state.is_open()
-            && !state.is_unchecked()
-            && state.blocked_until.is_none_or(|until| until <= now)
+        self.state.lock().is_ready(now)
     }
 
     /// Whether metadata may be asked for its leader now.

@@ -271,24 +271,22 @@ impl FetchPolicy for MirrorPolicy {
         limits: RequestLimits,
         now: Instant,
     ) -> NextRequest {
-        if partition.with(|s| s.ranges.is_handed_over()) {
-            return NextRequest::HandedOver;
-        }
-        let end = partition.local.log().log_end_offset();
-        let (leader, bytes_min, blocked, starts, after_gap) = partition.with(|s| {
-            let after_gap = s.gap_after(end);
-            (
-                s.leader,
-                s.bytes_min,
-                s.blocked_until,
-                s.needs_start,
-                after_gap,
-            )
+        let wanted = partition.with(|s| {
+            if s.ranges.is_handed_over() {
+                return Err(NextRequest::HandedOver);
+            }
+            if !s.is_ready(now) || s.needs_start {
+                let later = s.blocked_until.filter(|&until| until > now);
+                return Err(later.map_or(NextRequest::Never, NextRequest::NotBefore));
+            }
+            // Read after the check above, because ranges move the log end.
+            let end = partition.local.log().log_end_offset();
+            Ok((end, s.leader, s.bytes_min, s.gap_after(end)))
         });
-        if !partition.is_ready(now) || starts {
-            let later = blocked.filter(|&until| until > now);
-            return later.map_or(NextRequest::Never, NextRequest::NotBefore);
-        }
+        let (end, leader, bytes_min, after_gap) = match wanted {
+            Ok(wanted) => wanted,
+            Err(not_now) => return not_now,
+        };
         if partition.local.awaits_upload() {
             return NextRequest::NotBefore(now + UPLOAD_WAIT);
         }
