@@ -92,5 +92,6 @@ pub use removals::{ArchiveFailure, LogKey, Removal, RemovalKind, Removals};
 pub use sync::{AllSynced, SyncDone, SyncFailures, SyncPolicy, Syncer, Urgency};
 pub use types::{
     AbortedTxn, ActiveProducer, AppendInfo, AppendOrigin, CleanOutcome, EpochEndOffset, EpochEntry,
-    OpenTransaction, RemoteSlice, RetentionOutcome, RetentionRule, Slice, TimestampAndOffset,
+    OpenTransaction, RemoteSlice, RetentionOutcome, RetentionRule, Slice, TailBytes,
+    TimestampAndOffset,
 };

@@ -380,17 +380,17 @@ impl PartitionLog {
         self.segments.load().last().cloned()
     }
     fn set_segments(&self, list: Vec<Arc<Segment>>) {
+        self.end.forget_tail();
         self.segments.store(Arc::new(list));
     }
-    /// Moves the log end, and gives the one before; readers see bytes and offset together.
-    fn publish_end(&self, segment: &Segment, position: u64, offset: i64) -> i64 {
+    /// Sets the log end for any reason but an append; readers see bytes and offset together.
+    fn publish_end(&self, segment: &Segment, position: u64, offset: i64) {
         segment.publish(position);
-        let end = LogEnd {
+        self.end.store(LogEnd {
             offset,
             segment_base: segment.base_offset,
             position,
-        };
-        self.end.store(end)
+        });
     }
 }
 

@@ -1,6 +1,7 @@
 //! What the log takes and gives: plain values without behaviour of their own.
 
 use std::fs::File;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -80,6 +81,15 @@ pub struct Slice {
     pub replaced: u32,
     /// `None` unless the file is a cached object of the bucket.
     pub remote: Option<Box<RemoteSlice>>,
+}
+
+/// Whole batches up to the log end, see [`crate::PartitionLog::read_tail`].
+#[derive(Debug, Clone)]
+pub enum TailBytes {
+    /// A copy from the write buffer.
+    Copied(Bytes),
+    /// A range of the active segment's file, which stays readable as that of a [`Slice`] does.
+    Written(Arc<File>, Range<u64>),
 }
 
 /// What the local indexes cannot say about a [`Slice`] from the bucket.

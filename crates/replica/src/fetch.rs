@@ -9,7 +9,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_log::{AbortedTxn, LogError, Slice};
+use tarn_log::{AbortedTxn, LogError, Responsiveness, Slice, TailBytes};
 use tarn_metadata::DesiredState;
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::{ErrorCode, FileRange, Records, Str};
@@ -589,13 +589,39 @@ fn read_for_replica(
     if standing == Standing::New {
         data.diverging_epoch = partition.divergence(replica.id, read);
     }
-    if data.diverging_epoch.is_none()
-        && !partition.holds_back(replica.id)
-        && let Some(slice) = find(read, log.log_end_offset(), room)?
-    {
+    if data.diverging_epoch.is_some() || partition.holds_back(replica.id) {
+        return Ok(data);
+    }
+    if let Some(tail) = read_tail(read, room) {
+        data.records = tail;
+    } else if let Some(slice) = find(read, log.log_end_offset(), room)? {
         data.records = records(slice);
     }
     Ok(data)
+}
+
+/// The records for a follower at or near the log end. `None` if the log must be searched.
+fn read_tail(read: &FetchRead, room: Room) -> Option<Records> {
+    let log = read.partition.log();
+    // A search reports a stalled disk.
+    if log.dir_state().responsiveness() != Responsiveness::Quick {
+        return None;
+    }
+    if read.fetch_offset == log.log_end_offset() {
+        return Some(Records::EMPTY);
+    }
+    if !room.may_copy {
+        return None;
+    }
+    let max_bytes = (read.max_bytes.max(0) as u64).min(room.left);
+    Some(match log.read_tail(read.fetch_offset, max_bytes)? {
+        TailBytes::Copied(bytes) => Records::Bytes(bytes),
+        TailBytes::Written(file, range) => Records::File(FileRange {
+            file,
+            offset: range.start,
+            len: range.end - range.start,
+        }),
+    })
 }
 
 /// Finds the bytes of a read below `upper`.

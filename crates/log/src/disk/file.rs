@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
 use crate::disk::open_files::{Idle, Purpose, Touched};
@@ -18,6 +19,7 @@ use crate::disk::state::LogDirState;
 use crate::error::LogError;
 use crate::file_io::{copy_synced, read_full};
 use crate::rewrite::rewrite;
+use crate::types::TailBytes;
 use crate::write_buffer::{Buffered, WriteBuffer};
 
 /// Unit in which the system counts the blocks of a file, whatever the file system's is.
@@ -239,6 +241,21 @@ impl FileHandle {
     pub(crate) fn buffered_from(&self, range: &Range<u64>) -> Option<u64> {
         let start = self.buffer.read().content()?.0;
         (start < range.end).then_some(start)
+    }
+    /// Returns `range` without a disk call, if the buffer or the open file has all of it.
+    pub(crate) fn at_hand(&self, range: Range<u64>) -> Option<TailBytes> {
+        // Not `read`: whoever discards a buffer may wait for the disk with the exclusive lock.
+        let buffer = self.buffer.try_read()?;
+        if let Some((start, bytes)) = buffer.content()
+            && start < range.end
+        {
+            let from = range.start.checked_sub(start)? as usize;
+            let bytes = bytes.get(from..(range.end - start) as usize)?;
+            return Some(TailBytes::Copied(Bytes::copy_from_slice(bytes)));
+        }
+        let file = self.open.try_lock()?.clone()?;
+        self.touched.set();
+        Some(TailBytes::Written(file, range))
     }
     /// Reserves blocks for `range` without changing the length. Nobody depends on it, so its errors
     /// are harmless.

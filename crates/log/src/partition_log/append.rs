@@ -13,7 +13,7 @@ use tarn_types::{LeaderEpoch, TimeMs};
 
 use super::journaled::Mark;
 use super::produce::PRODUCED_BYTES_MAX;
-use super::{PartitionLog, Writer};
+use super::{LogEnd, PartitionLog, Writer};
 use crate::config::{LogConfig, TimestampType};
 use crate::disk::stall;
 use crate::error::LogError;
@@ -404,7 +404,13 @@ impl PartitionLog {
         next_offset: i64,
         bytes: u64,
     ) {
-        let end = self.publish_end(segment, position, next_offset);
+        segment.publish(position);
+        let appended = LogEnd {
+            offset: next_offset,
+            segment_base: segment.base_offset,
+            position,
+        };
+        let end = self.end.advance(appended, &segment.log);
         crate::invariant!(
             "L-1",
             next_offset > end,

@@ -14,7 +14,7 @@ use crate::disk::file::FileHandle;
 use crate::error::LogError;
 use crate::scan::{Found, Scanner};
 use crate::segment::Segment;
-use crate::types::{Slice, TimestampAndOffset};
+use crate::types::{Slice, TailBytes, TimestampAndOffset};
 
 /// A segment may be removed between taking the snapshot and opening its file; a fresh snapshot
 /// settles it.
@@ -47,6 +47,20 @@ impl PartitionLog {
         min_one: bool,
     ) -> Result<Option<Slice>, LogError> {
         self.read_slice(offset, max_bytes, upper_offset, min_one, true)
+    }
+
+    /// Returns the batches from `offset` to the log end without a search or a disk call, if one of
+    /// the latest appends started there and they fit `max_bytes`. After `None`, use [`Self::read`].
+    pub fn read_tail(&self, offset: i64, max_bytes: u64) -> Option<TailBytes> {
+        if offset < self.local_start_offset() {
+            return None;
+        }
+        self.end.read_tail(offset, |file, range| {
+            if range.end - range.start > max_bytes {
+                return None;
+            }
+            file.at_hand(range)
+        })
     }
 
     fn read_slice(
