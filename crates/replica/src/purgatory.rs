@@ -43,18 +43,18 @@ impl Waiter {
         })
     }
 
-    /// Says that partition `index` of this request moved. Never allocates.
-    pub(crate) fn mark(&self, index: u32) {
-        {
-            let mut moved = self.moved.lock();
-            let (word, bit) = ((index / 64) as usize, 1u64 << (index % 64));
-            match moved.marked.get_mut(word) {
-                Some(word) if *word & bit == 0 => *word |= bit,
-                _ => return,
-            }
-            moved.indexes.push(index);
+    /// Says that partition `index` of this request moved. Never allocates. Returns whether it is
+    /// the first since the waiter last looked: the caller must then wake the waiter.
+    #[must_use]
+    fn mark(&self, index: u32) -> bool {
+        let mut moved = self.moved.lock();
+        let (word, bit) = ((index / 64) as usize, 1u64 << (index % 64));
+        match moved.marked.get_mut(word) {
+            Some(word) if *word & bit == 0 => *word |= bit,
+            _ => return false,
         }
-        self.notify.notify_one();
+        moved.indexes.push(index);
+        moved.indexes.len() == 1
     }
 
     /// Waits until at least one partition moved, then moves their numbers into `into` (cleared
@@ -77,6 +77,19 @@ impl Waiter {
             moved.marked[(index / 64) as usize] &= !(1u64 << (index % 64));
         }
         !into.is_empty()
+    }
+}
+
+/// Wakes waiters when it is dropped, so that each finds all partitions that were marked until then.
+/// Nobody else wakes them meanwhile, so do not hold it across an await or a disk call.
+#[derive(Debug, Default)]
+pub(crate) struct Wakeups(Vec<Arc<Waiter>>);
+
+impl Drop for Wakeups {
+    fn drop(&mut self) {
+        for waiter in &self.0 {
+            waiter.notify.notify_one();
+        }
     }
 }
 
@@ -138,9 +151,20 @@ impl WatchList {
     /// Wakes every waiter of this partition: it appended, its high watermark or log start moved,
     /// its leadership changed, or it is gone.
     pub(crate) fn signal(&self) {
+        self.mark(|waiter| waiter.notify.notify_one());
+    }
+
+    /// As [`Self::signal`], but the waiters sleep until `wakeups` is dropped.
+    pub(crate) fn signal_with(&self, wakeups: &mut Wakeups) {
+        self.mark(|waiter| wakeups.0.push(Arc::clone(waiter)));
+    }
+
+    fn mark(&self, mut wake: impl FnMut(&Arc<Waiter>)) {
         let entries = self.entries.lock();
         for (waiter, index) in entries.waiters.iter().flatten() {
-            waiter.mark(*index);
+            if waiter.mark(*index) {
+                wake(waiter);
+            }
             self.directory.note_woken_task();
         }
     }
@@ -161,7 +185,45 @@ impl WatchList {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::pin::pin;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::{Context, Wake, Waker};
     use std::time::Duration;
+
+    #[derive(Default)]
+    struct WakeCount(AtomicUsize);
+
+    impl Wake for WakeCount {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_waiter_is_woken_once_after_all_partitions_are_marked() {
+        let lists: [WatchList; 3] = Default::default();
+        let waiter = Waiter::new(3);
+        for (index, list) in (0..).zip(&lists) {
+            list.register(&waiter, index);
+        }
+        let count = Arc::new(WakeCount::default());
+        let waker = Waker::from(Arc::clone(&count));
+        let mut context = Context::from_waker(&waker);
+        let mut moved = Vec::new();
+        for round in 0..2 {
+            {
+                let mut waiting = pin!(waiter.moved(&mut moved));
+                assert!(waiting.as_mut().poll(&mut context).is_pending());
+                let mut wakeups = Wakeups::default();
+                lists.iter().for_each(|it| it.signal_with(&mut wakeups));
+                assert_eq!(count.0.load(Ordering::Relaxed), round);
+                drop(wakeups);
+                assert_eq!(count.0.load(Ordering::Relaxed), round + 1);
+                assert!(waiting.as_mut().poll(&mut context).is_ready());
+            }
+            assert_eq!(moved, [0, 1, 2]);
+        }
+    }
 
     #[tokio::test]
     async fn a_signal_names_the_partition_that_moved_once() {

@@ -194,7 +194,7 @@ async fn batches_beyond_the_claimed_end_fail_the_partition_at_the_third_time() {
     let world = World::new().await;
     let (mirror, events, partition) = mirror(&world);
     let progress = PartitionProgress {
-        _wakeup: None,
+        wakeup: None,
         sent: Instant::now(),
         last_stable_offset: -1,
         high_watermark: 10,

@@ -59,7 +59,7 @@ pub(super) struct PartitionProgress {
     /// records came.
     pub(super) proven: bool,
     pub(super) unproven: bool,
-    pub(super) _wakeup: Option<DeferredWakeup>,
+    pub(super) wakeup: Option<DeferredWakeup>,
 }
 
 /// From where a partition was asked for.
@@ -386,7 +386,7 @@ impl PartitionResponse {
         let may_tell = nothing_came && !self.over;
         let cut_batch = self.header.batch_bytes().filter(|_| may_tell);
         Ok(PartitionProgress {
-            _wakeup: self.wakeup.take(),
+            wakeup: self.wakeup.take(),
             sent: self.sent,
             high_watermark: self.start.high_watermark,
             last_stable_offset: self.start.last_stable_offset,

@@ -16,6 +16,7 @@ use tarn_fetch::{
     Requested, Served, Throttle,
 };
 use tarn_mirror_model::config::Isolation;
+use tarn_replica::DeferredWakeup;
 use tarn_types::{LeaderEpoch, NodeId, TimeMs, now_ms};
 use tarn_wire::fetch_stream::{
     DivergingEpoch, FetchPartitionEnd, FetchPartitionStart, NodeEndpoint,
@@ -495,11 +496,11 @@ impl FetchPolicy for MirrorPolicy {
 
     fn record_progress(&self, progress: Vec<(Arc<PartitionFetchState>, PartitionProgress)>) {
         let now = Moment::now();
-        // By reference, so that the followers are woken together at the end.
         for (partition, progress) in &progress {
             let at = Exchange::between(progress.sent, now);
             self.mirror.answered(partition, progress, at);
         }
+        DeferredWakeup::wake_together(progress.into_iter().filter_map(|(_, it)| it.wakeup));
     }
 
     fn nothing_new<'a>(

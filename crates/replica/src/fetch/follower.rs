@@ -42,6 +42,10 @@ pub struct FollowerReads {
     reads: Vec<FetchRead>,
     /// Has the indexes of the partitions that changed.
     waiter: Arc<Waiter>,
+    /// The partitions that the next request reads even if they have not changed. May repeat some.
+    due: Vec<u32>,
+    /// [`Entries::places`] between two requests, so that no request fills it for all partitions.
+    places: Vec<Option<u32>>,
     /// The key of each partition's watch list entry.
     watch_keys: Vec<u32>,
     expires_at: Instant,
@@ -90,13 +94,14 @@ impl FollowerReads {
     pub fn new(replica: ReplicaReader, reads: Vec<FetchRead>) -> Self {
         let waiter = Waiter::new(reads.len());
         let watch = |(index, read): (u32, &FetchRead)| {
-            waiter.mark(index);
             read.partition.follower_watchers().register(&waiter, index)
         };
         let lag_max = reads.first().map(|read| read.partition.shared().lag_max);
         FollowerReads {
             replica,
             expires_at: Instant::now() + lifetime(reads.len(), lag_max.unwrap_or_default()),
+            due: (0..reads.len() as u32).collect(),
+            places: Vec::new(),
             watch_keys: (0..).zip(&reads).map(watch).collect(),
             reads,
             waiter,
@@ -116,7 +121,7 @@ impl FollowerReads {
     /// Changes the offsets, epochs or limit of one partition.
     pub fn update(&mut self, index: usize, change: impl FnOnce(&mut FetchRead)) {
         change(&mut self.reads[index]);
-        self.waiter.mark(index as u32);
+        self.due.push(index as u32);
     }
 
     /// Serves one request as [`super::fetch`] does, but returns only the partitions that changed,
@@ -128,9 +133,11 @@ impl FollowerReads {
     ) -> Vec<(usize, FetchData)> {
         let mut entries = Entries {
             list: Vec::new(),
-            places: vec![None; self.reads.len()],
-            changed: Vec::new(),
+            places: std::mem::take(&mut self.places),
+            changed: std::mem::take(&mut self.due),
         };
+        entries.places.resize(self.reads.len(), None);
+        entries.add_changed();
         entries.take_from(&self.waiter);
         // Before the reads, which report a truncation that comes in between. From the end, where
         // the partitions that moved last are: producers wait for those.
@@ -152,7 +159,7 @@ impl FollowerReads {
                 () = &mut stop => break,
             }
         }
-        self.respond(entries.list)
+        self.respond(entries)
     }
 
     /// Reads the stale entries, and returns whether the response is due. Brings `deadline` forward
@@ -187,8 +194,11 @@ impl FollowerReads {
     }
 
     /// Records what the follower is told, and which partitions its next request must read again.
-    fn respond(&self, list: Vec<Entry>) -> Vec<(usize, FetchData)> {
+    fn respond(&mut self, entries: Entries) -> Vec<(usize, FetchData)> {
+        let list = entries.list;
+        self.places = entries.places;
         for Entry { index, data, .. } in &list {
+            self.places[*index] = None;
             let read = &self.reads[*index];
             read.partition.count_sent(self.replica.id, data.len());
             if data.error.is_none() {
@@ -200,12 +210,12 @@ impl FollowerReads {
             }
             let is_behind = read.fetch_offset < read.partition.log().log_end_offset();
             if data.is_empty() && (is_behind || data.is_urgent()) {
-                self.waiter.mark(*index as u32);
+                self.due.push(*index as u32);
             }
         }
         // After those that the limits left out, so that none starves.
         for entry in list.iter().filter(|entry| !entry.data.is_empty()) {
-            self.waiter.mark(entry.index as u32);
+            self.due.push(entry.index as u32);
         }
         list.into_iter().map(|it| (it.index, it.data)).collect()
     }

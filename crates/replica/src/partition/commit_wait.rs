@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Partition;
 use super::committed::Ack;
 use crate::error::ReplicaError;
+use crate::purgatory::Wakeups;
 
 /// Appends that wait for the disk and for their followers. `K` identifies one to the caller.
 pub struct CommitWait<K> {
@@ -60,9 +61,11 @@ impl<K> CommitWait<K> {
             .filter_map(|it| Some((&*it.partition, it.sync?)));
         let synced = Partition::sync_together(syncs, urgency);
         // Only now, so that one fetch of each follower gets all appends of the request.
+        let mut wakeups = Wakeups::default();
         for append in appends.iter().filter(|it| it.partition.has_followers()) {
-            append.partition.follower_watchers.signal();
+            append.partition.follower_watchers.signal_with(&mut wakeups);
         }
+        drop(wakeups);
         Some(CommitWait { appends, synced })
     }
 

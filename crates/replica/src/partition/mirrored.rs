@@ -9,16 +9,33 @@ use tarn_types::{LeaderEpoch, NodeId};
 use super::Partition;
 use crate::fetch::FetchRead;
 use crate::offsets::EpochEnd;
+use crate::purgatory::Wakeups;
 use crate::role::Role;
 
 /// While it lives, appends to a partition do not wake its followers. Dropping it does.
 #[derive(Debug)]
-pub struct DeferredWakeup(Arc<Partition>);
+pub struct DeferredWakeup(Option<Arc<Partition>>);
+
+impl DeferredWakeup {
+    /// Wakes each follower once, after all these partitions are marked for its response.
+    pub fn wake_together(all: impl IntoIterator<Item = DeferredWakeup>) {
+        let mut wakeups = Wakeups::default();
+        for mut deferred in all {
+            deferred.end(&mut wakeups);
+        }
+    }
+
+    fn end(&mut self, wakeups: &mut Wakeups) {
+        if let Some(partition) = self.0.take() {
+            partition.deferred_wakeups.fetch_sub(1, Ordering::AcqRel);
+            partition.follower_watchers.signal_with(wakeups);
+        }
+    }
+}
 
 impl Drop for DeferredWakeup {
     fn drop(&mut self) {
-        self.0.deferred_wakeups.fetch_sub(1, Ordering::AcqRel);
-        self.0.follower_watchers.signal();
+        self.end(&mut Wakeups::default());
     }
 }
 
@@ -28,7 +45,7 @@ impl Partition {
     pub fn defer_wakeup(self: &Arc<Self>) -> Option<DeferredWakeup> {
         self.has_followers().then(|| {
             self.deferred_wakeups.fetch_add(1, Ordering::AcqRel);
-            DeferredWakeup(Arc::clone(self))
+            DeferredWakeup(Some(Arc::clone(self)))
         })
     }
 

@@ -4,7 +4,8 @@ use std::future::pending;
 use std::sync::Arc;
 
 use tarn_replica::{
-    Durability, FetchParams, FetchRead, FollowerReads, Isolation, Partition, Reader, ReplicaReader,
+    DeferredWakeup, Durability, FetchParams, FetchRead, FollowerReads, Isolation, Partition,
+    Reader, ReplicaReader,
 };
 use tarn_types::{LeaderEpoch, NodeId};
 use tokio::time::timeout;
@@ -94,6 +95,6 @@ async fn deferred_wakeups_give_the_follower_all_appends_in_one_response() {
         produce(partition, 1, "x");
     }
     assert!(timeout(TOO_SOON, &mut waiting).await.is_err());
-    drop(wakeups);
+    DeferredWakeup::wake_together(wakeups.into_iter().flatten());
     assert_eq!(waiting.await, [0, 1, 2].map(|index| (index, size())));
 }
