@@ -454,6 +454,7 @@ impl PartitionLog {
         w.closed = true;
         w.mirror_token = 0;
         self.metadata.lock().gone = true;
+        self.end.forget_tail();
         self.segments.load().iter().for_each(|s| s.release_files());
     }
 
