@@ -240,6 +240,17 @@ impl Leadership {
         self.is_in_maximal_isr(id) || self.followers.iter().any(has_fetched)
     }
 
+    /// Whether this follower is in the ISR and has told a log end in this registration, and the
+    /// leader's log was not cut since.
+    pub(crate) fn is_known_in_sync(&self, reader: ReplicaReader) -> bool {
+        let is_known = |follower: &Follower| {
+            follower.id == reader.id
+                && follower.broker_epoch == reader.epoch
+                && follower.log_end.is_some()
+        };
+        self.isr.contains(&reader.id) && self.followers.iter().any(is_known)
+    }
+
     /// Whether the high watermark waits for this follower.
     pub(crate) fn waits_for(&self, id: NodeId) -> bool {
         let mut followers = self.followers.iter();

@@ -8,9 +8,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    FetchData, FetchParams, FetchRead, Limits, ReplicaReader, goes_on_elsewhere, let_others_run,
+    FetchData, FetchParams, FetchRead, Limits, PARTITIONS_PER_TURN, ReplicaReader,
+    goes_on_elsewhere, let_others_run,
 };
-use crate::guard::MirrorGuard;
+use crate::partition::Partition;
 use crate::purgatory::Waiter;
 use crate::role::LeaderBounds;
 
@@ -141,10 +142,9 @@ impl FollowerReads {
         entries.take_from(&self.waiter);
         // Before the reads, which report a truncation that comes in between. From the end, where
         // the partitions that moved last are: producers wait for those.
-        for (at, entry) in entries.list.iter().rev().enumerate() {
-            let_others_run(at).await;
-            let read = &self.reads[entry.index];
-            read.partition.note_fetch(self.replica, read);
+        for turn in entries.list.rchunks(PARTITIONS_PER_TURN) {
+            self.note_fetches(turn);
+            let_others_run(turn.len() - 1).await;
         }
         entries.take_from(&self.waiter);
 
@@ -160,6 +160,11 @@ impl FollowerReads {
             }
         }
         self.respond(entries)
+    }
+
+    fn note_fetches(&self, entries: &[Entry]) {
+        let reads = entries.iter().rev().map(|entry| &self.reads[entry.index]);
+        Partition::note_fetches(self.replica, reads);
     }
 
     /// Reads the stale entries, and returns whether the response is due. Brings `deadline` forward
@@ -182,12 +187,13 @@ impl FollowerReads {
                 continue;
             }
             is_urgent = goes_on_elsewhere(params.reader, &entry.data, read);
-            if read.partition.has_news_for(self.replica.id) {
-                let delay = match read.partition.guard() {
-                    MirrorGuard::Writable => BOUNDS_NEWS_AFTER,
-                    _ => MIRROR_BOUNDS_NEWS_AFTER,
-                };
-                *deadline = (now + delay).min(*deadline);
+            let delay = match read.partition.is_guarded() {
+                true => MIRROR_BOUNDS_NEWS_AFTER,
+                false => BOUNDS_NEWS_AFTER,
+            };
+            let news_at = now + delay;
+            if news_at < *deadline && read.partition.has_news_for(self.replica.id) {
+                *deadline = news_at;
             }
         }
         is_urgent || bytes >= min_bytes || now >= *deadline

@@ -14,6 +14,7 @@ use crate::fetch::{FetchRead, ReplicaReader};
 use crate::in_sync::{Answer, Follower, FollowerFetch, Leadership, Situation};
 use crate::isr::IsrProposal;
 use crate::offsets::EpochEnd;
+use crate::purgatory::Wakeups;
 use crate::role::{LeaderBounds, Role};
 
 /// A proposal of which nothing was heard for so long is decided again.
@@ -54,10 +55,23 @@ pub enum Replicas {
     All,
 }
 
+fn follower_fetch(reader: ReplicaReader, read: &FetchRead) -> FollowerFetch {
+    FollowerFetch {
+        id: reader.id,
+        broker_epoch: reader.epoch,
+        log_end: read.fetch_offset,
+        log_start: read.log_start_offset,
+    }
+}
+
 impl Partition {
     fn situation(&self) -> Situation {
+        self.situation_at(Instant::now())
+    }
+
+    fn situation_at(&self, now: Instant) -> Situation {
         Situation {
-            now: Instant::now(),
+            now,
             leader_end: self.log.log_end_offset(),
             high_watermark: self.log.high_watermark(),
             lag_max: self.shared.lag_max,
@@ -72,22 +86,76 @@ impl Partition {
         broker.is_some_and(|broker| broker_epoch == -1 || broker.epoch == broker_epoch)
     }
 
-    /// A follower says with its Fetch how far it is. What it may not say is refused when the read
-    /// comes to it.
-    pub(crate) fn note_fetch(self: &Arc<Self>, reader: ReplicaReader, read: &FetchRead) {
-        let fetch = FollowerFetch {
-            id: reader.id,
-            broker_epoch: reader.epoch,
-            log_end: read.fetch_offset,
-            log_start: read.log_start_offset,
+    /// A follower says with its Fetch how far it is in these partitions. What it may not say is
+    /// refused when the read comes to it.
+    pub(crate) fn note_fetches<'a>(
+        reader: ReplicaReader,
+        reads: impl Iterator<Item = &'a FetchRead>,
+    ) {
+        let mut reads = reads.peekable();
+        let Some(shared) = reads.peek().map(|read| Arc::clone(&read.partition.shared)) else {
+            return;
         };
+        let registered = shared.image.load().broker(reader.id).map(|it| it.epoch);
+        let is_registered = registered == Some(reader.epoch);
+        let now = Instant::now();
+        let mut wakeups = Wakeups::default();
+        let mut any_moved = false;
+        for read in reads {
+            let partition = &read.partition;
+            let acknowledged = match is_registered {
+                true => partition.note_acknowledgement(reader, read, now),
+                false => None,
+            };
+            if !acknowledged.unwrap_or_else(|| partition.note_fetch(reader, read)) {
+                continue;
+            }
+            any_moved = true;
+            if partition.advance_high_watermark() {
+                partition.watchers.signal();
+                partition.follower_watchers.signal_with(&mut wakeups);
+            }
+        }
+        if any_moved {
+            shared.follower_moved.notify_waiters();
+        }
+    }
+
+    /// As [`Self::note_fetch`] under one lock, for an in-sync follower whose last record has this
+    /// log's latest epoch. Such a log cannot diverge (I-3). `None` for every other Fetch.
+    fn note_acknowledgement(
+        &self,
+        reader: ReplicaReader,
+        read: &FetchRead,
+        now: Instant,
+    ) -> Option<bool> {
+        let mut role = self.role();
+        let Role::Leader(leading) = &mut *role else {
+            return None;
+        };
+        let leadership = &mut leading.leadership;
+        // The log end first: the epoch that is read afterwards covers everything below it.
+        let situation = self.situation_at(now);
+        let log = self.log.local_start_offset()..=situation.leader_end;
+        let continues = self.log.latest_epoch() == Some(read.last_fetched_epoch)
+            && log.contains(&read.fetch_offset)
+            && read.current_leader_epoch == leadership.epoch
+            && leadership.is_known_in_sync(reader);
+        // Whether it is eligible matters only outside the ISR.
+        continues.then(|| leadership.fetched(follower_fetch(reader, read), false, &situation))
+    }
+
+    /// Compares the follower's log with this one, and notes how far it is. Returns whether that
+    /// changes anything for the others.
+    fn note_fetch(self: &Arc<Self>, reader: ReplicaReader, read: &FetchRead) -> bool {
+        let fetch = follower_fetch(reader, read);
         match self.check_replica(reader, read) {
-            Err(_) => return,
+            Err(_) => return false,
             Ok(Standing::Known) => {}
             Ok(Standing::New) => {
                 let log = self.log.local_start_offset()..=self.log.log_end_offset();
                 if self.divergence(reader.id, read).is_some() || !log.contains(&read.fetch_offset) {
-                    return;
+                    return false;
                 }
             }
         }
@@ -98,23 +166,18 @@ impl Partition {
                 let (leadership, situation) = (&mut leading.leadership, self.situation());
                 if fetch.log_end > situation.leader_end {
                     // Our log was cut since it was compared.
-                    return;
+                    return false;
                 }
                 let moved = leadership.fetched(fetch, is_eligible, &situation);
                 let joins = is_eligible && !leadership.isr().contains(&reader.id);
                 (moved, joins && self.wanted_isr(leadership).is_some())
             }
-            Role::Leader(_) | Role::Alone | Role::Follower(_) => return,
+            Role::Leader(_) | Role::Alone | Role::Follower(_) => return false,
         };
-        if moved {
-            if self.advance_high_watermark() {
-                self.signal_high_watermark();
-            }
-            self.shared.follower_moved.notify_waiters();
-        }
         if joins {
             self.shared.isr_due(self);
         }
+        moved
     }
 
     /// Whether this replica may fetch: its leader epoch is ours, it has a replica of the partition,

@@ -8,6 +8,7 @@ use tarn_types::{LeaderEpoch, NodeId};
 
 use super::Partition;
 use crate::fetch::FetchRead;
+use crate::guard::MirrorGuard;
 use crate::offsets::EpochEnd;
 use crate::purgatory::Wakeups;
 use crate::role::Role;
@@ -47,6 +48,11 @@ impl Partition {
             self.deferred_wakeups.fetch_add(1, Ordering::AcqRel);
             DeferredWakeup(Some(Arc::clone(self)))
         })
+    }
+
+    /// Whether a mirror guards this partition. Unlike [`Self::guard`], it copies nothing.
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.state.lock().guard != MirrorGuard::Writable
     }
 
     /// The latest failover of this partition that the metadata records.

@@ -37,16 +37,24 @@ async fn followed() -> (Cluster, [Arc<Partition>; 3], FollowerReads) {
     (cluster, partitions, follower)
 }
 
+fn params(follower: &FollowerReads) -> FetchParams {
+    FetchParams {
+        reader: Reader::Replica(follower.replica()),
+        rack: None,
+        max_wait_ms: 0,
+        min_bytes: 1,
+        max_bytes: 1 << 20,
+        isolation: Isolation::ReadUncommitted,
+        may_copy: true,
+    }
+}
+
 /// The index and the record bytes of each partition in the response.
 async fn fetch(follower: &mut FollowerReads, wait_ms: i32, max_bytes: i32) -> Vec<(usize, u64)> {
     let params = FetchParams {
-        reader: Reader::Replica(follower.replica()),
-        rack: None,
         max_wait_ms: wait_ms,
-        min_bytes: 1,
         max_bytes,
-        isolation: Isolation::ReadUncommitted,
-        may_copy: true,
+        ..params(follower)
     };
     let response = follower.fetch(&params, pending()).await;
     assert!(response.iter().all(|(_, data)| data.error.is_none()));
@@ -97,4 +105,29 @@ async fn deferred_wakeups_give_the_follower_all_appends_in_one_response() {
     assert!(timeout(TOO_SOON, &mut waiting).await.is_err());
     DeferredWakeup::wake_together(wakeups.into_iter().flatten());
     assert_eq!(waiting.await, [0, 1, 2].map(|index| (index, size())));
+}
+
+#[tokio::test]
+async fn an_acknowledgement_counts_only_if_it_continues_the_log_of_this_leader() {
+    let (_cluster, partitions, mut follower) = followed().await;
+    let partition = &partitions[0];
+    let end = produce(partition, 1, "x");
+    let epoch = partition.leader_epoch();
+    let later = LeaderEpoch(epoch.0 + 1);
+    for (fetch_offset, last_fetched_epoch, current_leader_epoch, high_watermark) in [
+        (end + 1, epoch, epoch, 0),
+        (end, later, epoch, 0),
+        (end, epoch, later, 0),
+        (end, epoch, epoch, end),
+    ] {
+        follower.update(0, |read| {
+            read.fetch_offset = fetch_offset;
+            read.last_fetched_epoch = last_fetched_epoch;
+            read.current_leader_epoch = current_leader_epoch;
+        });
+        let params = params(&follower);
+        let response = follower.fetch(&params, pending()).await;
+        assert_eq!(response[0].1.is_urgent(), high_watermark == 0);
+        assert_eq!(partition.high_watermark(), high_watermark);
+    }
 }
