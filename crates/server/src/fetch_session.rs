@@ -56,58 +56,89 @@ struct Entry {
     key: PartitionKey,
     wanted: Wanted,
     last_sent: Option<LastSent>,
+    /// Its key in [`Session::order`].
+    position: u64,
 }
 
+/// One session. The slot of a partition changes only when the session forgets a partition.
 #[derive(Debug)]
-struct Session {
+pub(crate) struct Session {
     epoch: i32,
     by_id: bool,
     used_ms: i64,
-    /// Partitions in the order in which they are read; those that gave data move to the end, so
-    /// that none starves.
-    order: BTreeMap<u64, Entry>,
-    positions: HashMap<PartitionKey, u64>,
+    /// By slot.
+    entries: Vec<Entry>,
+    slots: HashMap<PartitionKey, usize>,
+    /// Slots in the order in which they are read; those that gave data move to the end, so that
+    /// none starves.
+    order: BTreeMap<u64, usize>,
     next_position: u64,
 }
 
 impl Session {
-    fn put(&mut self, key: PartitionKey, wanted: Wanted) {
-        match self
-            .positions
-            .get(&key)
-            .and_then(|position| self.order.get_mut(position))
-        {
-            Some(entry) => entry.wanted = wanted,
-            None => {
-                self.positions.insert(key.clone(), self.next_position);
-                self.order.insert(
-                    self.next_position,
-                    Entry {
-                        key,
-                        wanted,
-                        last_sent: None,
-                    },
-                );
-                self.next_position += 1;
-            }
+    /// Returns the partition's slot. A new partition gets the slot after all others.
+    fn put(&mut self, key: PartitionKey, wanted: Wanted) -> usize {
+        if let Some(&slot) = self.slots.get(&key) {
+            self.entries[slot].wanted = wanted;
+            return slot;
         }
+        let slot = self.entries.len();
+        self.slots.insert(key.clone(), slot);
+        self.order.insert(self.next_position, slot);
+        self.entries.push(Entry {
+            key,
+            wanted,
+            last_sent: None,
+            position: self.next_position,
+        });
+        self.next_position += 1;
+        slot
     }
 
     fn forget(&mut self, key: &PartitionKey) {
-        if let Some(position) = self.positions.remove(key) {
-            self.order.remove(&position);
+        let Some(slot) = self.slots.remove(key) else {
+            return;
+        };
+        self.order.remove(&self.entries.swap_remove(slot).position);
+        if let Some(moved) = self.entries.get(slot) {
+            self.slots.insert(moved.key.clone(), slot);
+            self.order.insert(moved.position, slot);
         }
     }
 
-    fn move_to_end(&mut self, key: &PartitionKey) {
-        let Some(position) = self.positions.get_mut(key) else {
-            return;
+    /// The slots of `keys`. `None` unless they are as many as the session has, and it has each.
+    pub(crate) fn slots_of(&self, keys: &[PartitionKey]) -> Option<Vec<usize>> {
+        if keys.len() != self.entries.len() {
+            return None;
+        }
+        let slot = |key: &PartitionKey| self.slots.get(key).copied();
+        keys.iter().map(slot).collect()
+    }
+
+    /// As [`SessionCache::note_sent`]. A `slot` saves the lookup, if the partition is still there.
+    pub(crate) fn note_sent(
+        &mut self,
+        key: &PartitionKey,
+        slot: Option<usize>,
+        sent: LastSent,
+        urgent: bool,
+        has_data: bool,
+    ) -> bool {
+        let slot = slot.filter(|&slot| self.entries.get(slot).is_some_and(|it| it.key == *key));
+        let Some(slot) = slot.or_else(|| self.slots.get(key).copied()) else {
+            return true;
         };
-        if let Some(entry) = self.order.remove(position) {
-            *position = self.next_position;
-            self.order.insert(self.next_position, entry);
+        let entry = &mut self.entries[slot];
+        let changed = urgent || has_data || entry.last_sent != Some(sent);
+        // After an error the next good answer is news, whatever the offsets are.
+        entry.last_sent = if urgent { None } else { Some(sent) };
+        if has_data {
+            self.order.remove(&entry.position);
+            entry.position = self.next_position;
+            self.order.insert(entry.position, slot);
             self.next_position += 1;
         }
+        changed
     }
 }
 
@@ -138,6 +169,13 @@ pub struct Asked {
     pub partitions: Vec<(PartitionKey, Wanted)>,
     /// Partitions that leave the session.
     pub forgotten: Vec<PartitionKey>,
+}
+
+impl Asked {
+    /// Whether it continues a session. It may then name a partition more than once.
+    pub(crate) fn is_incremental(&self) -> bool {
+        self.session_epoch != INITIAL_EPOCH && self.session_epoch != FINAL_EPOCH
+    }
 }
 
 /// Limits of the cache.
@@ -175,7 +213,7 @@ impl SessionCache {
 
     fn remove(&mut self, id: i32) {
         if let Some(session) = self.sessions.remove(&id) {
-            self.partitions -= session.positions.len();
+            self.partitions -= session.entries.len();
         }
     }
 
@@ -187,7 +225,7 @@ impl SessionCache {
         now_ms: i64,
         mut random: impl FnMut() -> i32,
     ) -> Result<Plan, ErrorCode> {
-        if asked.session_epoch == INITIAL_EPOCH || asked.session_epoch == FINAL_EPOCH {
+        if !asked.is_incremental() {
             if asked.session_id != 0 {
                 self.remove(asked.session_id);
             }
@@ -203,15 +241,21 @@ impl SessionCache {
             });
         }
         let session_id = asked.session_id;
-        self.advance(asked, now_ms)?;
+        self.advance(asked, now_ms, |_, _| ())?;
+        self.plan(session_id)
+    }
+
+    pub(crate) fn session(&mut self, session_id: i32) -> Option<&mut Session> {
+        self.sessions.get_mut(&session_id)
+    }
+
+    /// All partitions of a session, for an incremental request that was applied to it.
+    pub(crate) fn plan(&self, session_id: i32) -> Result<Plan, ErrorCode> {
         let Some(session) = self.sessions.get(&session_id) else {
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         };
-        let partitions = session
-            .order
-            .values()
-            .map(|entry| (entry.key.clone(), entry.wanted))
-            .collect();
+        let entries = session.order.values().map(|&slot| &session.entries[slot]);
+        let partitions = entries.map(|it| (it.key.clone(), it.wanted)).collect();
         Ok(Plan {
             session_id,
             incremental: true,
@@ -219,8 +263,14 @@ impl SessionCache {
         })
     }
 
-    /// Applies an incremental request to its session.
-    pub(crate) fn advance(&mut self, asked: Asked, now_ms: i64) -> Result<(), ErrorCode> {
+    /// Applies an incremental request to its session. `changed` gets the slot of each partition
+    /// that the request names.
+    pub(crate) fn advance(
+        &mut self,
+        asked: Asked,
+        now_ms: i64,
+        mut changed: impl FnMut(usize, Wanted),
+    ) -> Result<(), ErrorCode> {
         let session = self
             .sessions
             .get_mut(&asked.session_id)
@@ -231,16 +281,16 @@ impl SessionCache {
         if session.by_id != asked.by_id {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
-        let before = session.positions.len();
+        let before = session.entries.len();
         for key in &asked.forgotten {
             session.forget(key);
         }
         for (key, wanted) in asked.partitions {
-            session.put(key, wanted);
+            changed(session.put(key, wanted), wanted);
         }
         session.epoch = next_epoch(session.epoch);
         session.used_ms = now_ms;
-        let now = session.positions.len();
+        let now = session.entries.len();
         self.partitions = self.partitions - before + now;
         let grew_too_large =
             now > self.limits.partitions_per_session || self.partitions > self.limits.partitions;
@@ -275,7 +325,8 @@ impl SessionCache {
             by_id: asked.by_id,
             used_ms: now_ms,
             order: BTreeMap::new(),
-            positions: HashMap::new(),
+            entries: Vec::new(),
+            slots: HashMap::new(),
             next_position: 0,
         };
         for ((topic, partition), wanted) in &asked.partitions {
@@ -285,7 +336,7 @@ impl SessionCache {
             };
             session.put((topic, *partition), *wanted);
         }
-        self.partitions += session.positions.len();
+        self.partitions += session.entries.len();
         self.sessions.insert(id, session);
         id
     }
@@ -319,23 +370,8 @@ impl SessionCache {
         urgent: bool,
         has_data: bool,
     ) -> bool {
-        let Some(session) = self.sessions.get_mut(&session_id) else {
-            return true;
-        };
-        let Some(entry) = session
-            .positions
-            .get(key)
-            .and_then(|position| session.order.get_mut(position))
-        else {
-            return true;
-        };
-        let changed = urgent || has_data || entry.last_sent != Some(sent);
-        // After an error the next good answer is news, whatever the offsets are.
-        entry.last_sent = if urgent { None } else { Some(sent) };
-        if has_data {
-            session.move_to_end(key);
-        }
-        changed
+        self.session(session_id)
+            .is_none_or(|session| session.note_sent(key, None, sent, urgent, has_data))
     }
 
     /// Number of sessions.
@@ -460,6 +496,28 @@ mod tests {
         assert_eq!(cache.begin(forget, 0, ids()).unwrap().partitions.len(), 1);
         let last = cache.begin(ask(1, -1, &["a"]), 0, ids()).unwrap();
         assert_eq!((last.session_id, cache.len()), (0, 0));
+    }
+
+    #[test]
+    fn slots_follow_their_partitions_when_another_is_forgotten() {
+        let mut cache = SessionCache::new(limits(10));
+        cache.begin(ask(0, 0, &["a", "b", "c"]), 0, ids()).unwrap();
+        let mut request = ask(1, 1, &["c", "d", "c"]);
+        request.partitions[2].1 = wanted(7);
+        request.forgotten = vec![key("a")];
+        let mut named = Vec::new();
+        let changed = |slot, _| named.push(slot);
+        cache.advance(request, 0, changed).unwrap();
+        assert_eq!(named, [0, 2, 0]);
+        let session = cache.session(1).unwrap();
+        let slots = session.slots_of(&["b", "c", "d"].map(key));
+        assert_eq!(slots, Some(vec![1, 0, 2]));
+        assert_eq!(session.slots_of(&["b", "c"].map(key)), None);
+        assert_eq!(session.slots_of(&["a", "b", "c"].map(key)), None);
+        // That was the slot of "c" before the request.
+        session.note_sent(&key("c"), Some(2), LastSent::default(), false, true);
+        let expected = [("b", 0), ("d", 0), ("c", 7)].map(|(name, at)| (key(name), wanted(at)));
+        assert_eq!(cache.plan(1).unwrap().partitions, expected);
     }
 
     #[test]

@@ -35,8 +35,13 @@ fn lifetime(partitions: usize, lag_max: Duration) -> Duration {
     wanted.min(allowed).clamp(LIFETIME_MIN, LIFETIME_MAX)
 }
 
+fn expiry(reads: &[FetchRead]) -> Instant {
+    let lag_max = reads.first().map(|read| read.partition.shared().lag_max);
+    Instant::now() + lifetime(reads.len(), lag_max.unwrap_or_default())
+}
+
 /// The partitions that one follower fetches. The leader learns that the follower is alive only for
-/// those that changed, so the caller must replace this when it has expired.
+/// those that changed, so the caller must renew this when it has expired.
 #[derive(Debug)]
 pub struct FollowerReads {
     replica: ReplicaReader,
@@ -45,6 +50,8 @@ pub struct FollowerReads {
     waiter: Arc<Waiter>,
     /// The partitions that the next request reads even if they have not changed. May repeat some.
     due: Vec<u32>,
+    /// How many at the start of `due` the last response has left out.
+    left_out: usize,
     /// [`Entries::places`] between two requests, so that no request fills it for all partitions.
     places: Vec<Option<u32>>,
     /// The key of each partition's watch list entry.
@@ -97,11 +104,11 @@ impl FollowerReads {
         let watch = |(index, read): (u32, &FetchRead)| {
             read.partition.follower_watchers().register(&waiter, index)
         };
-        let lag_max = reads.first().map(|read| read.partition.shared().lag_max);
         FollowerReads {
             replica,
-            expires_at: Instant::now() + lifetime(reads.len(), lag_max.unwrap_or_default()),
+            expires_at: expiry(&reads),
             due: (0..reads.len() as u32).collect(),
+            left_out: 0,
             places: Vec::new(),
             watch_keys: (0..).zip(&reads).map(watch).collect(),
             reads,
@@ -112,6 +119,25 @@ impl FollowerReads {
     /// Whether all partitions must be read again, which keeps the idle ones in sync.
     pub fn is_expired(&self) -> bool {
         Instant::now() >= self.expires_at
+    }
+
+    /// Makes the next request read all partitions. Those that the last response left out stay
+    /// first. Those that it served stay last, so that their acknowledgements are noted first.
+    pub fn renew(&mut self) {
+        let mut is_served = vec![false; self.reads.len()];
+        for &index in &self.due[self.left_out..] {
+            is_served[index as usize] = true;
+        }
+        let idle = (0..self.reads.len() as u32).filter(|&index| !is_served[index as usize]);
+        let served = self.due.split_off(self.left_out);
+        self.due.extend(idle);
+        self.due.extend(served);
+        self.expires_at = expiry(&self.reads);
+    }
+
+    /// The partition with this index.
+    pub fn partition(&self, index: usize) -> &Arc<Partition> {
+        &self.reads[index].partition
     }
 
     /// Who fetches.
@@ -137,6 +163,7 @@ impl FollowerReads {
             places: std::mem::take(&mut self.places),
             changed: std::mem::take(&mut self.due),
         };
+        self.left_out = 0;
         entries.places.resize(self.reads.len(), None);
         entries.add_changed();
         entries.take_from(&self.waiter);
@@ -219,6 +246,7 @@ impl FollowerReads {
                 self.due.push(*index as u32);
             }
         }
+        self.left_out = self.due.len();
         // After those that the limits left out, so that none starves.
         for entry in list.iter().filter(|entry| !entry.data.is_empty()) {
             self.due.push(entry.index as u32);

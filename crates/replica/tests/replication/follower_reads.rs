@@ -131,3 +131,14 @@ async fn an_acknowledgement_counts_only_if_it_continues_the_log_of_this_leader()
         assert_eq!(partition.high_watermark(), high_watermark);
     }
 }
+
+#[tokio::test]
+async fn a_renewal_reads_all_partitions_and_starves_none() {
+    let (_cluster, partitions, mut follower) = followed().await;
+    produce(&partitions[0], 1, "x");
+    produce(&partitions[2], 1, "x");
+    assert_eq!(fetch(&mut follower, 0, 1).await, [(0, size()), (2, 0)]);
+    follower.renew();
+    let response = fetch(&mut follower, 0, 1).await;
+    assert_eq!(response, [(2, size()), (1, 0), (0, 0)]);
+}

@@ -25,7 +25,7 @@ use crate::access::cluster::Refusable;
 use crate::access::{Access, Named};
 use crate::dispatch::Call;
 use crate::fetch_session::{Asked, LastSent, PartitionKey, Plan, TopicKey, Wanted};
-use crate::follower_session::{FollowerSession, SessionRequest};
+use crate::follower_session::{FollowerSession, Piece, SessionRequest};
 use crate::node::Node;
 use crate::quotas::{Account, FetchAllowance};
 use crate::turn::Turn;
@@ -40,12 +40,6 @@ const ENDPOINTS_FROM: i16 = 16;
 const SESSIONLESS_EPOCH: i32 = -1;
 /// The session epoch of a request that asks for a new session.
 const NEW_SESSION_EPOCH: i32 = 0;
-
-/// The answer for one partition of the plan.
-struct Piece {
-    key: PartitionKey,
-    data: FetchData,
-}
 
 pub(crate) async fn handle(
     node: &Arc<Node>,
@@ -112,28 +106,30 @@ async fn serve(
     asked: Asked,
 ) -> Result<FetchResponse, ErrorCode> {
     let kept = call.connection.follower.lock().take();
-    let resumed = kept
-        .filter(|_| rights.check(Operation::ClusterAction, Resource::CLUSTER))
-        .and_then(|session| session.resume(params.reader, &asked));
-    let (session_id, incremental, mut pieces) = if let Some(session) = resumed {
-        drop(rights);
-        let id = asked.session_id;
-        node.sessions.lock().advance(asked, now_ms())?;
-        (
-            id,
-            true,
-            read_for_follower(node, call, &params, session).await,
-        )
-    } else {
-        let epoch = asked.session_epoch;
-        let plan = begin(node, asked)?;
-        let (id, incremental) = (plan.session_id, plan.incremental);
-        (
-            id,
-            incremental,
-            read(node, call, rights, params, plan, epoch).await,
-        )
+    let kept = kept.filter(|session| {
+        session.is_continued_by(params.reader, &asked)
+            && rights.check(Operation::ClusterAction, Resource::CLUSTER)
+    });
+    let epoch = asked.session_epoch;
+    let plan = match kept {
+        None => begin(node, asked)?,
+        Some(session) => {
+            let id = asked.session_id;
+            let mut resumed = session.resume(&mut node.sessions.lock(), asked, now_ms())?;
+            if let Some(session) = resumed.take() {
+                resumed = session.renewed(|key| hosted(node, key).ok()).await;
+            }
+            if let Some(session) = resumed {
+                drop(rights);
+                let mut pieces = read_for_follower(node, call, &params, session).await;
+                keep_news(node, id, true, &mut pieces);
+                return Ok(respond(node, call, id, pieces));
+            }
+            node.sessions.lock().plan(id)?
+        }
     };
+    let (session_id, incremental) = (plan.session_id, plan.incremental);
+    let mut pieces = read(node, call, rights, params, plan, epoch).await;
     if session_id != 0 {
         keep_news(node, session_id, incremental, &mut pieces);
     }
@@ -148,8 +144,7 @@ async fn read_for_follower(
 ) -> Vec<Piece> {
     let (changed, session) = session.fetch(params, node.stop.cancelled()).await;
     *call.connection.follower.lock() = session;
-    let piece = |(key, data)| Piece { key, data };
-    changed.into_iter().map(piece).collect()
+    changed
 }
 
 /// Reads the partitions of the plan, after waiting for records if necessary.
@@ -186,6 +181,7 @@ async fn read(
                 params.max_wait_ms = 0;
                 pieces.push(Some(Piece {
                     key,
+                    slot: None,
                     data: failed(error),
                 }));
             }
@@ -212,7 +208,11 @@ async fn read(
         _ => long_poll(node, &mut params, &reads).await,
     };
     for ((at, key), data) in read_keys.into_iter().zip(answers) {
-        pieces[at] = Some(Piece { key, data });
+        pieces[at] = Some(Piece {
+            key,
+            slot: None,
+            data,
+        });
     }
     pieces.into_iter().flatten().collect()
 }
@@ -257,9 +257,13 @@ fn find(
     {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
-    let found = match named {
-        Named::Name(name) => access.node.replicas.partition(name, key.1),
-        Named::Id(id) => access.node.replicas.partition_by_id(id, key.1),
+    hosted(access.node, key)
+}
+
+fn hosted(node: &Node, (topic, index): &PartitionKey) -> Result<Arc<Partition>, ErrorCode> {
+    let found = match topic {
+        TopicKey::Name(name) => node.replicas.partition(name, *index),
+        TopicKey::Id(id) => node.replicas.partition_by_id(id, *index),
     };
     found.map_err(|error| error.code())
 }
@@ -315,14 +319,13 @@ fn asked(call: &Call, request: &FetchRequest) -> Asked {
             partitions.push(((key.clone(), p.partition), wanted));
         }
     }
-    fold(&mut partitions);
     let mut forgotten = Vec::new();
     for topic in &request.forgotten_topics_data {
         let key = topic_key(&topic.topic, &topic.topic_id);
         forgotten.extend(topic.partitions.iter().map(|p| (key.clone(), *p)));
     }
     let in_session = call.version >= SESSIONS_FROM;
-    Asked {
+    let mut asked = Asked {
         session_id: if in_session { request.session_id } else { 0 },
         session_epoch: if in_session {
             request.session_epoch
@@ -332,7 +335,12 @@ fn asked(call: &Call, request: &FetchRequest) -> Asked {
         by_id,
         partitions,
         forgotten,
+    };
+    // A session has each partition once, so it folds an incremental request by itself.
+    if !asked.is_incremental() {
+        fold(&mut asked.partitions);
     }
+    asked
 }
 
 fn begin(node: &Node, asked: Asked) -> Result<Plan, ErrorCode> {
@@ -373,13 +381,16 @@ fn fold(partitions: &mut Vec<(PartitionKey, Wanted)>) {
 /// Leaves out of an incremental answer what has not changed, and notes what is sent.
 fn keep_news(node: &Node, session_id: i32, incremental: bool, pieces: &mut Vec<Piece>) {
     let mut sessions = node.sessions.lock();
+    let Some(session) = sessions.session(session_id) else {
+        return;
+    };
     pieces.retain(|piece| {
         let sent = LastSent {
             high_watermark: piece.data.high_watermark,
             log_start_offset: piece.data.log_start_offset,
         };
         let urgent = piece.data.is_urgent();
-        let news = sessions.note_sent(session_id, &piece.key, sent, urgent, !piece.data.is_empty());
+        let news = session.note_sent(&piece.key, piece.slot, sent, urgent, !piece.data.is_empty());
         news || !incremental
     });
 }
@@ -401,6 +412,7 @@ fn respond(node: &Node, call: &Call, session_id: i32, pieces: Vec<Piece>) -> Fet
     for Piece {
         key: (topic, index),
         mut data,
+        ..
     } in pieces
     {
         if down_conversion::format_for(call.version).is_some() {
