@@ -27,6 +27,7 @@ pub(crate) struct HostedPartitions {
 struct Maps {
     by_id: HashMap<Uuid, Topic>,
     id_by_name: HashMap<Str, Uuid>,
+    insertions: u64,
 }
 
 #[derive(Debug)]
@@ -74,6 +75,12 @@ impl HostedPartitions {
             partitions: HashMap::new(),
         });
         entry.partitions.insert(partition, hosted);
+        maps.insertions += 1;
+    }
+
+    /// How often a partition has been added or replaced.
+    pub(crate) fn insertions(&self) -> u64 {
+        self.maps.read().insertions
     }
 
     pub(crate) fn remove_topic(&self, id: &Uuid) -> Vec<(Str, i32, Hosted)> {

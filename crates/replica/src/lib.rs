@@ -65,7 +65,7 @@ pub use fetch::{
 };
 pub use guard::MirrorGuard;
 pub use isr::{IsrError, IsrProposal, IsrWriter};
-pub use manager::{Progress, ReplicaConfig, ReplicaManager};
+pub use manager::{Progress, ReplicaConfig, ReplicaManager, Revision};
 pub use mirror_append::PartitionMirrorAppend;
 pub use mirror_hold::MirrorHold;
 pub use offsets::{

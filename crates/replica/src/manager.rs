@@ -142,6 +142,13 @@ pub struct Progress {
     pub complete: i64,
 }
 
+/// Changes after a partition has been opened or removed, or has got another leader or config.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Revision {
+    in_force: i64,
+    insertions: u64,
+}
+
 impl ReplicaManager {
     /// Opens the log directories and every partition `image` assigns to this broker, and starts the
     /// background work. A directory that cannot be opened is left out unless it is the only one.
@@ -214,6 +221,14 @@ impl ReplicaManager {
     /// How far the partitions have followed the metadata.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.subscribe()
+    }
+
+    /// Read it before [`Self::partitions`]. The list is current until the revision changes.
+    pub fn revision(&self) -> Revision {
+        Revision {
+            in_force: self.progress.borrow().in_force,
+            insertions: self.hosted.insertions(),
+        }
     }
 
     /// The value a topic without a value of its own has here: broker values by synonym, then the

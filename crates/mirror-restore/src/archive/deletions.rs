@@ -19,7 +19,7 @@ use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_model::undo::{self, Cause, Facts, Keeping, Loss};
-use tarn_replica::{ArchiveBaseline, MirrorGuard, Partition};
+use tarn_replica::{ArchiveBaseline, MirrorGuard, Partition, Revision};
 use tarn_tiering::manifest_id;
 use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::messages::MirrorArchiveRequest;
@@ -230,72 +230,178 @@ impl Suspect {
     }
 }
 
-/// What is known of the archived partitions on this broker.
+/// What the last sample of a partition has left.
+struct Sampled {
+    seen: Seen,
+    sample: Sample,
+    /// `None` while the retention is unknown.
+    config: Option<Arc<LogConfig>>,
+}
+
+impl Sampled {
+    /// Whether further samples would differ only in their time, until the log start or the metadata
+    /// changes. Otherwise a response of the source can decide something.
+    fn is_settled(&self) -> bool {
+        let Sampled { seen, sample, .. } = self;
+        let awaits_fetch =
+            seen.retention_ms.has_open_raise() || seen.retention_bytes.has_open_raise();
+        seen.waiting_since_ms.is_none() && !(sample.is_leader && awaits_fetch)
+    }
+
+    /// The result of the samples that were left out, the last of which was due at `now_ms`.
+    fn seen_at(&self, now_ms: i64) -> Seen {
+        let mut seen = self.seen;
+        if let Some(config) = &self.config
+            && now_ms != self.sample.now_ms
+        {
+            seen.update(
+                config,
+                &Sample {
+                    now_ms,
+                    ..self.sample
+                },
+            );
+        }
+        seen
+    }
+}
+
+/// An archived partition.
+struct Watched {
+    partition: Arc<Partition>,
+    /// The log start offset at which the partition needs no sample.
+    settled_at: Option<i64>,
+    has_remote_part: bool,
+    last: Option<Sampled>,
+}
+
+impl Watched {
+    fn key(&self) -> TopicIdPartition {
+        TopicIdPartition::new(self.partition.topic_id(), self.partition.index())
+    }
+
+    /// Runs for every replica in every round, so it reads one number unless the log is tiered.
+    fn is_due(&self) -> bool {
+        let start_offset = match self.has_remote_part {
+            true => self.partition.log().log_start_offset(),
+            false => self.partition.log().local_start_offset(),
+        };
+        self.settled_at != Some(start_offset)
+    }
+}
+
+/// What is known of the archived partitions on this broker. A partition is sampled when its log
+/// start has moved, when the metadata has changed, and while a judgement waits for the source.
 #[derive(Default)]
-pub(super) struct Watch(BTreeMap<TopicIdPartition, Seen>);
+pub(super) struct Watch {
+    watched: Vec<Watched>,
+    /// The metadata offset and the revision of the replicas when they were listed.
+    listed_at: Option<(i64, Revision)>,
+    checked_ms: i64,
+}
 
 impl Watch {
     pub(super) async fn check(&mut self, archive: &Arc<Archive>) {
-        let samples = std::mem::take(&mut self.0);
-        let now_ms = archive.broker.now_ms();
+        let broker = &archive.broker;
+        let now_ms = broker.now_ms();
+        let checked_ms = std::mem::replace(&mut self.checked_ms, now_ms);
+        let current = (broker.image().offset(), broker.replicas.revision());
+        if self.listed_at.replace(current) != Some(current) {
+            self.list(broker.replicas.partitions());
+        }
         let mut points = EarlierPoints::default();
-        for partition in archive.broker.replicas.partitions() {
-            let config = partition.log().config();
-            if config.archive.is_none() {
+        for watched in &mut self.watched {
+            if !watched.is_due() {
                 continue;
             }
-            let key = TopicIdPartition::new(partition.topic_id(), partition.index());
-            // In this order, because the baseline moves first.
-            let mut sample = archive.sample(&partition, now_ms);
-            let start_offset = sample.start_offset;
-            let baseline = partition.archive_baseline();
-            let previous = samples.get(&key).copied();
-            let is_first_sample = previous.is_none();
-            let previous = previous.unwrap_or(Seen {
-                start_offset: baseline.start_offset,
-                ..Seen::default()
-            });
-            let mut seen = Seen {
-                start_offset,
-                waiting_since_ms: None,
-                is_leader: sample.is_leader,
-                ..previous
-            };
-            // An unknown retention is unlimited here, so the real one would pass for a lowered one.
-            let is_retention_known = !partition.membership().is_some_and(|member| {
-                retention::is_unknown(&archive.broker.image(), &member.mirror, partition.topic())
-            });
-            if is_retention_known {
-                if is_first_sample {
-                    let earlier = points.limits(archive, &partition, now_ms).await;
-                    seen.begin(baseline, earlier.unwrap_or_default(), &sample);
-                }
-                seen.update(&config, &sample);
-            }
-            let deleted = previous.start_offset.max(baseline.start_offset)..start_offset;
-            // The next leader may have taken its sample while it was still a follower.
-            if is_retention_known && !deleted.is_empty() && (seen.is_leader || previous.is_leader) {
-                let noticed_ms = previous.waiting_since_ms.unwrap_or(now_ms);
-                sample.bytes += underestimated_bytes(&partition).await as f64;
-                match BySize::of(seen.retention_bytes, &sample, now_ms - noticed_ms) {
-                    BySize::Explained => {}
-                    BySize::Unknown => {
-                        seen.start_offset = deleted.start;
-                        seen.waiting_since_ms = Some(noticed_ms);
-                    }
-                    BySize::Unexplained => {
-                        let suspect = Suspect {
-                            offsets: deleted,
-                            noticed_ms,
-                            seen,
-                            sample,
-                        };
-                        archive.judge(&partition, &suspect).await;
-                    }
-                }
-            }
-            self.0.insert(key, seen);
+            let partition = &watched.partition;
+            let previous = watched.last.as_ref().map(|last| last.seen_at(checked_ms));
+            let sampled = inspect(archive, partition, previous, &mut points, now_ms).await;
+            watched.has_remote_part = partition.log().has_remote_part();
+            watched.settled_at = sampled.is_settled().then_some(sampled.sample.start_offset);
+            watched.last = Some(sampled);
         }
+    }
+
+    /// Makes all archived partitions due.
+    fn list(&mut self, mut partitions: Vec<Arc<Partition>>) {
+        let known = self.watched.drain(..);
+        let mut known = BTreeMap::from_iter(known.map(|it| (it.key(), it.last)));
+        partitions.retain(|partition| partition.log().config().archive.is_some());
+        for partition in partitions {
+            let mut watched = Watched {
+                partition,
+                settled_at: None,
+                has_remote_part: false,
+                last: None,
+            };
+            watched.last = known.remove(&watched.key()).flatten();
+            self.watched.push(watched);
+        }
+    }
+}
+
+/// Samples a partition, and judges what has been deleted since the `previous` sample.
+async fn inspect(
+    archive: &Arc<Archive>,
+    partition: &Arc<Partition>,
+    previous: Option<Seen>,
+    points: &mut EarlierPoints,
+    now_ms: i64,
+) -> Sampled {
+    let config = partition.log().config();
+    // In this order, because the baseline moves first.
+    let mut sample = archive.sample(partition, now_ms);
+    let start_offset = sample.start_offset;
+    let baseline = partition.archive_baseline();
+    let is_first_sample = previous.is_none();
+    let previous = previous.unwrap_or(Seen {
+        start_offset: baseline.start_offset,
+        ..Seen::default()
+    });
+    let mut seen = Seen {
+        start_offset,
+        waiting_since_ms: None,
+        is_leader: sample.is_leader,
+        ..previous
+    };
+    // An unknown retention is unlimited here, so the real one would pass for a lowered one.
+    let is_retention_known = !partition.membership().is_some_and(|member| {
+        retention::is_unknown(&archive.broker.image(), &member.mirror, partition.topic())
+    });
+    if is_retention_known {
+        if is_first_sample {
+            let earlier = points.limits(archive, partition, now_ms).await;
+            seen.begin(baseline, earlier.unwrap_or_default(), &sample);
+        }
+        seen.update(&config, &sample);
+    }
+    let deleted = previous.start_offset.max(baseline.start_offset)..start_offset;
+    // The next leader may have taken its sample while it was still a follower.
+    if is_retention_known && !deleted.is_empty() && (seen.is_leader || previous.is_leader) {
+        let noticed_ms = previous.waiting_since_ms.unwrap_or(now_ms);
+        sample.bytes += underestimated_bytes(partition).await as f64;
+        match BySize::of(seen.retention_bytes, &sample, now_ms - noticed_ms) {
+            BySize::Explained => {}
+            BySize::Unknown => {
+                seen.start_offset = deleted.start;
+                seen.waiting_since_ms = Some(noticed_ms);
+            }
+            BySize::Unexplained => {
+                let suspect = Suspect {
+                    offsets: deleted,
+                    noticed_ms,
+                    seen,
+                    sample,
+                };
+                archive.judge(partition, &suspect).await;
+            }
+        }
+    }
+    Sampled {
+        seen,
+        sample,
+        config: is_retention_known.then_some(config),
     }
 }
 
@@ -529,6 +635,55 @@ mod tests {
         };
         let deletion = suspect.unusual(Uuid::ZERO, last, 0, TimeMs(NOW_MS))?;
         Some(deletion.text("m", "t"))
+    }
+
+    #[test]
+    fn leaving_out_the_samples_of_a_settled_partition_changes_nothing() {
+        let configs = [
+            log(DAY_MS, true, TimestampType::CreateTime),
+            log(-1, true, TimestampType::CreateTime),
+            log(DAY_MS, false, TimestampType::CreateTime),
+            log(7 * DAY_MS, true, TimestampType::LogAppendTime),
+        ];
+        let pairs = configs
+            .iter()
+            .flat_map(|a| configs.iter().map(move |b| (a, b)));
+        for ((before, after), is_leader) in pairs.flat_map(|it| [(it, true), (it, false)]) {
+            let at = |minute: i64| {
+                let now_ms = NOW_MS + minute * 60_000;
+                let fetched = Fetched {
+                    at_ms: now_ms,
+                    start_offset: 0,
+                };
+                Sample {
+                    now_ms,
+                    is_leader,
+                    is_mirrored: true,
+                    fetched: is_leader.then_some(fetched),
+                    ..Sample::default()
+                }
+            };
+            let mut always = Seen::default();
+            always.update(before, &at(0));
+            always.update(after, &at(0));
+            let mut last = Sampled {
+                seen: always,
+                sample: at(0),
+                config: Some(Arc::new(after.clone())),
+            };
+            // Beyond the memory of the watch.
+            for minute in 1..150 {
+                let sample = at(minute);
+                always.update(after, &sample);
+                if !last.is_settled() {
+                    assert_eq!(minute, 1, "only a raise needs another sample");
+                    last.seen.update(after, &sample);
+                    last.sample = sample;
+                }
+                let replayed = last.seen_at(sample.now_ms);
+                assert_eq!(format!("{replayed:?}"), format!("{always:?}"), "{minute}");
+            }
+        }
     }
 
     #[test]

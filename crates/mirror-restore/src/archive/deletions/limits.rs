@@ -97,6 +97,11 @@ impl Highest {
         }
     }
 
+    /// Whether it is still unknown how far the limit from before a raise has deleted.
+    pub(super) fn has_open_raise(self) -> bool {
+        self.raise.is_some_and(|raise| raise.end_offset.is_none())
+    }
+
     /// The lowest limit that can have moved the log start to that of `sample`.
     pub(super) fn limit(self, sample: &Sample) -> Option<i64> {
         let value = self.value.unwrap_or(i64::MAX);
