@@ -37,9 +37,7 @@ pub(crate) async fn run(service: Arc<Service>, task: Task) {
     let mut retries = BTreeMap::new();
     loop {
         let mut earlier = std::mem::take(&mut retries);
-        let mut partitions = service.replicas.partitions();
-        partitions.retain(|partition| partition.needs_recall());
-        for partition in partitions {
+        for partition in due(&service) {
             let key = TopicIdPartition::new(partition.topic_id(), partition.index());
             let image = service.replicas.image();
             // The tier of a drill never ends.
@@ -69,6 +67,15 @@ pub(crate) async fn run(service: Arc<Service>, task: Task) {
         });
         task.idle(sleep(CHECK_EVERY)).await;
     }
+}
+
+/// Only a log with a tier can have a remote part, so no other is visited.
+fn due(service: &Service) -> Vec<Arc<Partition>> {
+    let replicas = &service.replicas;
+    let image = replicas.image();
+    let tiered = image.archives().filter(|it| it.tier_offsets().is_some());
+    let open = tiered.flat_map(|it| replicas.partition_by_id(&it.key.topic_id, it.key.partition));
+    open.filter(|partition| partition.needs_recall()).collect()
 }
 
 async fn recall(partition: &Partition) -> Result<(), LogError> {
