@@ -26,7 +26,7 @@ use tarn_metadata::{DesiredState, Membership};
 use tarn_records::{Unpaced, batches};
 use tarn_types::{LeaderEpoch, NodeId, topics};
 use tarn_wire::{Str, Uuid};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 mod archive_baseline;
@@ -119,6 +119,8 @@ pub struct Partition {
     watchers: WatchList,
     /// Followers that wait for the log end or for news of the high watermark.
     follower_watchers: WatchList,
+    /// A follower has moved, or need not be waited for any more.
+    follower_moved: Notify,
     /// The number of live [`crate::DeferredWakeup`]s.
     deferred_wakeups: AtomicU32,
     verifications: transactional::Verifications,
@@ -193,6 +195,7 @@ impl Partition {
             has_fault: AtomicBool::new(false),
             watchers: WatchList::new(directory),
             follower_watchers: WatchList::new(directory),
+            follower_moved: Notify::new(),
             deferred_wakeups: AtomicU32::new(0),
             verifications: Default::default(),
             mirror_hold: Mutex::new(mirror_hold),
@@ -535,7 +538,7 @@ impl Partition {
             self.advance_high_watermark();
             self.signal_all();
             // Fewer replicas may have to be waited for.
-            self.shared.follower_moved.notify_waiters();
+            self.follower_moved.notify_waiters();
         }
     }
 
@@ -593,6 +596,7 @@ impl Partition {
             };
             self.take_role(&nobody);
         }
+        self.follower_moved.notify_waiters();
         self.signal_all();
     }
 

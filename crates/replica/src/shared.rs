@@ -54,8 +54,6 @@ pub(crate) struct Shared {
     pub(crate) sent_throttle: Throttle,
     /// Records that arrive for throttled replicas here.
     pub(crate) received_throttle: Throttle,
-    /// A follower told a new log end, or a leadership ended.
-    pub(crate) follower_moved: Notify,
     /// Partitions that a follower may join by now.
     isr_due: Mutex<Vec<Weak<Partition>>>,
     pub(crate) isr_changed: Notify,
@@ -80,7 +78,6 @@ impl Shared {
             unreachable_leaders: Mutex::default(),
             sent_throttle: Throttle::default(),
             received_throttle: Throttle::default(),
-            follower_moved: Notify::new(),
             isr_due: Mutex::default(),
             isr_changed: Notify::new(),
             health_changed: Notify::new(),

@@ -100,7 +100,6 @@ impl Partition {
         let is_registered = registered == Some(reader.epoch);
         let now = Instant::now();
         let mut wakeups = Wakeups::default();
-        let mut any_moved = false;
         for read in reads {
             let partition = &read.partition;
             let acknowledged = match is_registered {
@@ -110,14 +109,11 @@ impl Partition {
             if !acknowledged.unwrap_or_else(|| partition.note_fetch(reader, read)) {
                 continue;
             }
-            any_moved = true;
             if partition.advance_high_watermark() {
                 partition.watchers.signal();
                 partition.follower_watchers.signal_with(&mut wakeups);
             }
-        }
-        if any_moved {
-            shared.follower_moved.notify_waiters();
+            partition.follower_moved.notify_waiters();
         }
     }
 
@@ -358,6 +354,7 @@ impl Partition {
             let asked = (&isr[..], proposal.partition_epoch);
             leading.leadership.answered(asked, answer, retry_at);
         }
+        self.follower_moved.notify_waiters();
         if self.advance_high_watermark() {
             self.signal_high_watermark();
         }
@@ -416,7 +413,7 @@ impl Partition {
         holds: impl Fn(&Leadership) -> bool,
     ) -> Result<(), ReplicaError> {
         loop {
-            let moved = self.shared.follower_moved.notified();
+            let moved = self.follower_moved.notified();
             tokio::pin!(moved);
             moved.as_mut().enable();
             match &*self.role() {
