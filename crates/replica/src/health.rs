@@ -64,7 +64,7 @@ impl Reporter {
             }
             tokio::select! {
                 biased;
-                () = self.manager.shared.health_changed.notified() => {}
+                () = self.manager.next_pass(&self.manager.shared.health_changed) => {}
                 () = tokio::time::sleep(CHECK_EVERY), if !is_quiet => {}
             }
         }

@@ -116,6 +116,12 @@ impl HostedPartitions {
             .collect()
     }
 
+    /// The number of partitions. None of them is visited.
+    pub(crate) fn count(&self) -> usize {
+        let maps = self.maps.read();
+        maps.by_id.values().map(|it| it.partitions.len()).sum()
+    }
+
     /// Every open partition, in no order.
     pub(crate) fn online(&self) -> Vec<Arc<Partition>> {
         let maps = self.maps.read();

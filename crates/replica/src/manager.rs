@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tarn_log::{LogDir, OFFLINE_AFTER, PartitionLog, SyncPolicy, Syncer};
 use tarn_metadata::{Change, Delta, Image, Membership, PartitionImage, ResourceType, TopicImage};
-use tarn_types::{NodeId, defaults};
+use tarn_types::{NodeId, defaults, pace};
 use tarn_wire::{Str, Uuid};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -304,6 +304,20 @@ impl ReplicaManager {
     /// Every open partition, in no order.
     pub fn partitions(&self) -> Vec<Arc<Partition>> {
         self.hosted.online()
+    }
+
+    /// The number of partitions on this broker, open or not.
+    pub fn partition_count(&self) -> usize {
+        self.hosted.count()
+    }
+
+    /// Waits for the `news` that calls for the next pass over all partitions.
+    pub(crate) async fn next_pass(&self, news: &Notify) {
+        let pause = pace::after_pass(self.partition_count());
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+        news.notified().await;
     }
 
     /// Partitions assigned to this broker whose log could not be opened, with the reason.

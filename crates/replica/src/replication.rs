@@ -154,7 +154,7 @@ impl Followers {
                 loop {
                     let next = self.assign();
                     tokio::select! {
-                        () = self.manager.roles_changed.notified() => {}
+                        () = self.manager.next_pass(&self.manager.roles_changed) => {}
                         ended = self.fetchers.ended() => self.ended(ended),
                         () = tokio::time::sleep_until(next) => {}
                     }

@@ -11,6 +11,7 @@ pub mod driven;
 mod epoch;
 mod future;
 mod node;
+pub mod pace;
 mod partition;
 pub mod synced_offset;
 mod time;

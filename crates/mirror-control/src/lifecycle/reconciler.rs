@@ -12,7 +12,7 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::Task;
 use tarn_mirror_source::seam::PartitionAssignment;
 use tarn_replica::MirrorGuard;
-use tarn_types::TopicIdPartition;
+use tarn_types::{TopicIdPartition, pace};
 use tarn_wire::{Str, Uuid};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -113,7 +113,8 @@ impl LifeCycle {
                 self.store.sweep().await;
                 swept = Instant::now();
             }
-            tokio::time::sleep(Duration::from_millis(GATHER_MS)).await;
+            let pause = pace::after_pass(self.partitions.lock().len());
+            tokio::time::sleep(pause.max(Duration::from_millis(GATHER_MS))).await;
         }
     }
 
