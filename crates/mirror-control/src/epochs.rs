@@ -12,7 +12,7 @@ use tarn_metadata::{
 };
 use tarn_mirror_model::task::Task;
 use tarn_replica::Partition;
-use tarn_types::{Counter, LeaderEpoch, TopicIdPartition};
+use tarn_types::{Counter, LeaderEpoch, TopicIdPartition, pace};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tracing::{debug, warn};
@@ -213,7 +213,8 @@ impl EpochBumper {
             } else {
                 self.bumps.add(wanted.len() as u64);
             }
-            tokio::time::sleep(Duration::from_millis(COALESCE_MS)).await;
+            let pause = pace::after_change(self.broker.replicas.partition_count());
+            tokio::time::sleep(pause.max(Duration::from_millis(COALESCE_MS))).await;
         }
     }
 }

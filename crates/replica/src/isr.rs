@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tarn_client::Backoff;
 use tarn_metadata::ReplicaReport;
-use tarn_types::{BoxFuture, LeaderEpoch, NodeId};
+use tarn_types::{BoxFuture, LeaderEpoch, NodeId, pace};
 use tarn_wire::Uuid;
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -115,10 +115,20 @@ impl IsrProposer {
             .run_until_cancelled(async {
                 loop {
                     let due = self.due().await;
-                    self.propose(due).await;
+                    if self.propose(due).await {
+                        self.gather().await;
+                    }
                 }
             })
             .await;
+    }
+
+    /// Lets the followers of a restarted broker join in few changes of the metadata.
+    async fn gather(&self) {
+        let pause = pace::after_change(self.manager.partition_count());
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
     }
 
     /// Waits for partitions whose ISR may have to change.
@@ -148,7 +158,9 @@ impl IsrProposer {
         due
     }
 
-    async fn propose(&mut self, due: Vec<Arc<Partition>>) {
+    /// Returns whether anything was proposed.
+    async fn propose(&mut self, due: Vec<Arc<Partition>>) -> bool {
+        let mut has_proposed = false;
         let epoch = self.broker_epoch.load(Ordering::Acquire);
         let mut due = due.into_iter();
         loop {
@@ -157,8 +169,9 @@ impl IsrProposer {
                 .filter_map(|p| Some((p.propose_isr(epoch)?, p)));
             let (proposals, partitions): (Vec<_>, Vec<_>) = wanted.take(PROPOSALS_MAX).unzip();
             if proposals.is_empty() {
-                return;
+                return has_proposed;
             }
+            has_proposed = true;
             let asked = self.writer.propose(proposals.clone());
             let answers = tokio::time::timeout(ANSWER_WAIT_MAX, asked).await;
             let mut answers = answers.unwrap_or_default().into_iter();

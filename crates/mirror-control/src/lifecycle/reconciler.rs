@@ -315,7 +315,8 @@ impl LifeCycle {
             if ready.is_empty() {
                 if open > 0 {
                     // Others are still at it. Asked at every scan, they would store states later.
-                    tokio::time::sleep(Duration::from_millis(STORE_SCAN_MS)).await;
+                    let pause = pace::after_change(life.broker.replicas.partition_count());
+                    tokio::time::sleep(pause.max(Duration::from_millis(STORE_SCAN_MS))).await;
                 }
                 return;
             }
