@@ -30,10 +30,18 @@ pub use policy::FollowerPolicy;
 
 /// The first pause before a broker is connected to again.
 const RECONNECT_FIRST: Duration = Duration::from_millis(20);
-/// Fetchers are compared with the metadata at least so often, whatever was heard.
+/// Fetchers are compared with the metadata so often, whatever was heard.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 /// The same on the only broker of a cluster, which has nothing to follow.
 const COMPARE_ALONE_EVERY: Duration = Duration::from_secs(60);
+
+/// A comparison has every request rebuilt, so the pause grows with each thousand partitions.
+fn compare_every(followed: usize) -> Duration {
+    let thousands = u32::try_from(followed / 1_000).unwrap_or(u32::MAX);
+    COMPARE_EVERY
+        .saturating_mul(thousands)
+        .clamp(COMPARE_EVERY, COMPARE_ALONE_EVERY)
+}
 
 /// Settings of followers. The defaults are Kafka's.
 #[derive(Clone, Debug)]
@@ -181,7 +189,7 @@ impl Followers {
         let every = if is_alone {
             COMPARE_ALONE_EVERY
         } else {
-            COMPARE_EVERY
+            compare_every(groups.values().map(Vec::len).sum())
         };
         let latest = Instant::now() + every;
         let next = self.fetchers.assign(&self.policy, groups);
@@ -231,5 +239,17 @@ impl Followers {
         }
         let max = self.policy.config.backoff;
         self.fetchers.pause_up_to(broker, RECONNECT_FIRST, max);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_followed_partitions_are_compared_less_often() {
+        for (followed, seconds) in [(0, 5), (1_999, 5), (4_000, 20), (13_000, 60)] {
+            assert_eq!(compare_every(followed).as_secs(), seconds);
+        }
     }
 }
