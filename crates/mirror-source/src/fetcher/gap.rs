@@ -72,9 +72,10 @@ pub(super) fn skip_to_batch(
     if !is_replaced {
         return skip(partition, gap);
     }
-    drop(partition.take_append());
-    partition.local.expect_deletion_below(gap.end);
-    partition.local.mirror_truncate_fully_and_start_at(gap.end)
+    partition.discard_log(|local| {
+        local.expect_deletion_below(gap.end);
+        local.mirror_truncate_fully_and_start_at(gap.end)
+    })
 }
 
 /// The batches that cover `gap`; `None` if it is too small for them, or too large for a batch.
@@ -110,8 +111,7 @@ pub(super) fn skip(partition: &PartitionFetchState, gap: Range<i64>) -> Result<(
     let batches = keeps_records(partition, gap.end)
         .then(|| filler(gap.clone(), epoch, &local.log().open_transactions()));
     let Some(batches) = batches.flatten() else {
-        drop(partition.take_append());
-        return local.mirror_truncate_fully_and_start_at(gap.end);
+        return partition.discard_log(|local| local.mirror_truncate_fully_and_start_at(gap.end));
     };
     let bounds = MirrorBounds {
         leader_epoch_max: epoch,

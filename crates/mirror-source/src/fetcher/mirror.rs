@@ -526,10 +526,10 @@ impl MirrorPlane {
         offset: i64,
     ) -> bool {
         // A response can arrive after a pause, which must protect the records from a deletion.
-        if !partition.is_live() {
+        let Some(advanced) = partition.advance_log_start(offset) else {
             return true;
-        }
-        match partition.local.mirror_advance_log_start(offset) {
+        };
+        match advanced {
             Ok(start) => {
                 partition.with(|s| s.log_start_due = (start < offset).then_some(offset));
                 true
@@ -771,7 +771,9 @@ impl MirrorPlane {
         }
         let from = partition.local.log().log_end_offset();
         if let Err(e) = gap::skip(partition, from..offset) {
-            self.append_failed(partition, AppendError::Local(e));
+            if partition.is_live() {
+                self.append_failed(partition, AppendError::Local(e));
+            }
             return;
         }
         if skipped > 0 {

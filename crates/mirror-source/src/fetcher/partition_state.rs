@@ -17,7 +17,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tarn_client::Backoff;
 use tarn_fetch::{FetchedPartition, Patience, StallCounter};
-use tarn_log::{MirrorAppendInfo, MirrorBounds};
+use tarn_log::{LogError, MirrorAppendInfo, MirrorBounds};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_replica::{Partition, PartitionMirrorAppend, ReplicaError};
 use tarn_types::{LeaderEpoch, NodeId, TimeMs, TopicIdPartition};
@@ -524,6 +524,28 @@ impl PartitionFetchState {
         }
     }
 
+    /// Follows the source's log start; `None` when the assignment is over. The append's lock is
+    /// held, so that [`Self::close`] waits, and nothing is deleted after a pause has taken effect.
+    pub(super) fn advance_log_start(&self, offset: i64) -> Option<Result<i64, ReplicaError>> {
+        let _open = self.local.log().wait_for(&self.append);
+        self.is_live()
+            .then(|| self.local.mirror_advance_log_start(offset))
+    }
+
+    /// Runs `delete` in place of any open append, under the lock of [`Self::advance_log_start`].
+    /// Fails when the assignment is over.
+    pub(super) fn discard_log(
+        &self,
+        delete: impl FnOnce(&Partition) -> Result<(), ReplicaError>,
+    ) -> Result<(), ReplicaError> {
+        let mut open = self.local.log().wait_for(&self.append);
+        *open = None;
+        if !self.is_live() {
+            return Err(ReplicaError::Log(LogError::Superseded));
+        }
+        delete(&self.local)
+    }
+
     /// Takes whatever append is open out, to drop it.
     pub(super) fn take_append(&self) -> Option<PartitionMirrorAppend> {
         self.local
@@ -638,6 +660,25 @@ mod tests {
             None
         );
         assert!(!partition.is_live());
+    }
+
+    #[tokio::test]
+    async fn closing_waits_for_a_deletion_and_allows_no_further_one() {
+        let world = World::ready().await;
+        let partition = &world.partition;
+        let id = partition.open_append(0, bounds(), NOW).unwrap().unwrap();
+        partition.push(id, &batch(0)).unwrap();
+        let discarded = partition.discard_log(|_| {
+            assert!(!partition.close_soon(), "a deletion is under way");
+            Ok(())
+        });
+        assert!(discarded.is_ok());
+        assert!(partition.close_soon());
+        assert!(partition.advance_log_start(5).is_none());
+        let late = partition.discard_log(|local| local.mirror_truncate_fully_and_start_at(20));
+        assert!(late.is_err());
+        assert_eq!(partition.local.log().log_start_offset(), 0);
+        assert_eq!(world.end(), 10);
     }
 
     #[tokio::test]
