@@ -10,6 +10,9 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 const SMALLER_LIMITS: [usize; 2] = [1 << 20, 8 << 20];
 /// A conversion holds its input, its output, and the output's compressed or framed form.
 const BUFFERS: usize = 4;
+/// glibc maps an allocation above 32 MiB, and unmaps it when it is freed. It can keep smaller ones
+/// for each thread that has used them. Pages that are never written cost no memory.
+const MAPPED_BYTES: usize = 33 << 20;
 
 /// A pace that reserves the buffers of a conversion together with the memory of its codec.
 pub(crate) struct Budget<'a> {
@@ -48,6 +51,16 @@ impl<'a> Budget<'a> {
         }
         self.buffer_bytes = DECOMPRESSED_BYTES_MAX;
         attempt(DECOMPRESSED_BYTES_MAX, self)
+    }
+
+    /// The initial capacity of each buffer. With it, the memory of a large conversion returns to
+    /// the system together with its reservation.
+    pub(crate) fn capacity(&self) -> usize {
+        if self.buffer_bytes > SMALLER_LIMITS[0] {
+            MAPPED_BYTES
+        } else {
+            0
+        }
     }
 
     /// Counts processed bytes, and lets other jobs run after each piece.

@@ -118,8 +118,9 @@ impl DownConversion {
     ) -> Result<ControlFlow<()>, ConversionError> {
         let header = &batch.header;
         let codec = header.compression()?;
-        let payload = codec.decompress_paced(batch.payload(), limit, budget)?;
-        let mut inner = Vec::new();
+        let buffer = Vec::with_capacity(budget.capacity());
+        let payload = codec.decompress_paced(batch.payload(), limit, buffer, budget)?;
+        let mut inner = Vec::with_capacity(budget.capacity());
         let mut first_offset = None;
         let mut last_offset = header.base_offset;
         let mut max_timestamp = NO_TIMESTAMP;

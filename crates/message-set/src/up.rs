@@ -75,7 +75,10 @@ fn unwrap(wrapper: &Message<'_>, budget: &mut Budget<'_>) -> Result<Vec<u8>, Con
         _ => {}
     }
     budget.with_growing_limit(|limit, budget| {
-        let set = wrapper.codec.decompress_paced(&payload, limit, budget)?;
+        let buffer = Vec::with_capacity(budget.capacity());
+        let set = wrapper
+            .codec
+            .decompress_paced(&payload, limit, buffer, budget)?;
         build_batch(&set, wrapper, budget)
     })
 }
@@ -86,7 +89,7 @@ fn build_batch(
     outer: &Message<'_>,
     budget: &mut Budget<'_>,
 ) -> Result<Vec<u8>, ConversionError> {
-    let mut batch = BatchBuilder::new();
+    let mut batch = BatchBuilder::new().capacity(budget.capacity());
     while let Some(message) = Message::take(&mut set)? {
         if message.format != outer.format {
             return Err(Invalid("the messages have different formats"));

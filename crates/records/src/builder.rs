@@ -23,6 +23,7 @@ pub struct BatchBuilder {
     last_delta: i32,
     payload: Vec<u8>,
     scratch: Vec<u8>,
+    capacity: usize,
 }
 
 impl Default for BatchBuilder {
@@ -48,7 +49,15 @@ impl BatchBuilder {
             last_delta: -1,
             payload: Vec::new(),
             scratch: Vec::new(),
+            capacity: 0,
         }
+    }
+    /// Allocates at least this much for each of its buffers, and for the finished batch.
+    pub fn capacity(mut self, bytes: usize) -> Self {
+        self.payload.reserve(bytes);
+        self.scratch.reserve(bytes);
+        self.capacity = bytes;
+        self
     }
     /// Offset of the first record.
     pub fn base_offset(mut self, offset: i64) -> Self {
@@ -147,7 +156,8 @@ impl BatchBuilder {
     }
     /// The finished batch. Error only when the codec fails or the batch passes 2 GiB.
     pub fn build(&self) -> Result<Vec<u8>, RecordsError> {
-        let mut out = vec![0u8; HEADER_BYTES];
+        let mut out = Vec::with_capacity(self.capacity);
+        out.resize(HEADER_BYTES, 0u8);
         match self.compression {
             Compression::None => out.extend_from_slice(&self.payload),
             codec => out.extend_from_slice(&codec.compress(&self.payload)?),

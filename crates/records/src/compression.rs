@@ -74,17 +74,17 @@ impl Compression {
                 false => Ok(data.to_vec()),
             };
         }
-        self.decompress_paced(data, limit, &mut Unpaced)
+        self.decompress_paced(data, limit, Vec::new(), &mut Unpaced)
     }
 
-    /// As [`Compression::decompress`], at this `pace`.
+    /// As [`Compression::decompress`], into the empty buffer `out` and at this `pace`.
     pub fn decompress_paced(
         self,
         data: &[u8],
         limit: usize,
+        mut out: Vec<u8>,
         pace: &mut dyn StreamPace,
     ) -> Result<Vec<u8>, RecordsError> {
-        let mut out = Vec::new();
         let mut decoder = Decoder::new(self, data, limit, pace)?;
         match decoder.read_to_end(&mut out) {
             Ok(_) => Ok(out),
