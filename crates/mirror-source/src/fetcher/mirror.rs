@@ -526,19 +526,17 @@ impl MirrorPlane {
         offset: i64,
     ) -> bool {
         // A response can arrive after a pause, which must protect the records from a deletion.
-        let Some(advanced) = partition.advance_log_start(offset) else {
-            return true;
-        };
-        match advanced {
-            Ok(start) => {
+        match partition.advance_log_start(offset) {
+            None => {}
+            Some(Ok(start)) => {
                 partition.with(|s| s.log_start_due = (start < offset).then_some(offset));
-                true
             }
-            Err(e) => {
+            Some(Err(e)) => {
                 self.append_failed(partition, AppendError::Local(e));
-                false
+                return false;
             }
         }
+        true
     }
 
     /// M-8: asks for a higher local leader epoch when the source comes near or is above it; the
