@@ -47,7 +47,7 @@ use self::pace::{Load, Pace};
 use self::stored::StoredPoint;
 use super::adopter::Adopter;
 use super::checkpoint::{self, Checkpoints};
-use super::follower::{Follower, Internal};
+use super::follower::{Backlogs, Follower, Internal};
 use super::source_logs::SourceLogs;
 use super::status::{NoPoint, SyncStatus};
 use super::tracker::{MirroredTopic, Tracker};
@@ -130,6 +130,7 @@ struct Cycle<'a> {
     timeout_max: Option<Duration>,
     timeout_max_due: Instant,
     follower: Option<Follower>,
+    backlogs: Backlogs,
     blocked: [Option<Blocked>; 2],
     stored: StoredPoint,
     bounds: Bounds,
@@ -244,6 +245,7 @@ impl<'a> Cycle<'a> {
             timeout_max: None,
             timeout_max_due: now,
             follower: None,
+            backlogs: Backlogs::new(round.sync.data.clone(), round.mirror.clone()),
             blocked: [None; 2],
             stored: StoredPoint::new(view.image.topic(MIRROR_CHECKPOINTS).is_some(), now),
             bounds: Bounds::new(),
@@ -422,6 +424,7 @@ impl<'a> Cycle<'a> {
         if settings != self.logs.settings {
             let leaders = self.round.sync.data.leaders(self.round.mirror);
             self.logs = SourceLogs::new(settings, leaders);
+            self.backlogs.clear();
             self.leaders_due = Instant::now();
         }
         self.holds.metadata_changed();
@@ -438,6 +441,7 @@ impl<'a> Cycle<'a> {
         let wanted = (tracks || follows).then_some(tracks);
         if wanted != self.follower.as_ref().map(|it| it.tracks) {
             self.follower = wanted.map(Follower::new);
+            self.backlogs.clear();
             self.offsets.barrier.set_awaited(Vec::new());
             self.stored.tracker_replaced();
         }

@@ -1,20 +1,24 @@
 //! Reads the source's `__consumer_offsets` and `__transaction_state` into a [`Tracker`].
 
+mod backlogs;
 mod records;
 
 use serde::{Deserialize, Serialize};
 use tarn_client::Bound;
 use tarn_coordinator::partition_for_key;
+use tarn_fetch::Chunk;
 use tarn_mirror_source::source::is_denial;
 use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tarn_wire::{ErrorCode, Str};
 
+pub(super) use self::backlogs::Backlogs;
+use self::backlogs::{Advance, Partition};
 pub(super) use self::records::{IdSearch, PlainCommit, search_id};
 use super::source_logs::{Ends, Fetched, Listed, SourceLogs};
 use super::tracker::Tracker;
 
 /// One of the two topics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Internal {
     Offsets,
     State,
@@ -140,36 +144,52 @@ impl Follower {
         Ok(())
     }
 
-    /// Reads what is new in `topics`. Dropping the future loses nothing.
+    /// Reads what is new in `topics`. Dropping the future skips nothing.
     pub(super) async fn read(
         &mut self,
         logs: &mut SourceLogs,
+        backlogs: &mut Backlogs,
         topics: &[Internal],
         now_ms: i64,
     ) -> Result<Progress, Broken> {
         self.position(logs).await?;
-        let (frontier, mut wanted) = (self.tracker.frontier_ms(), Vec::new());
-        for &topic in topics {
-            for (partition, position) in (0..).zip(&mut self.positions[topic as usize]) {
-                let Some(position) = position else { continue };
-                position.is_at_end = false;
-                if frontier.is_none_or(|it| position.time_ms <= it) {
-                    wanted.push((topic.name(), partition, position.offset));
-                }
-            }
+        let frontier = self.tracker.frontier_ms();
+        let takes_ranges = topics == self.topics();
+        if frontier.is_some() {
+            backlogs.clear();
+        } else if takes_ranges && self.tracker.window_len() == 0 {
+            // A backlog of transactions would fill the window, which discards the ranges.
+            backlogs.start(logs).await;
         }
+        let wanted = self.wanted(topics, frontier, backlogs);
         let began = self.tracker.state_read_begins(now_ms);
-        let (count, fetched) = (wanted.len(), logs.fetch(wanted).await);
+        let count = wanted.len();
+        let is_reading = takes_ranges && backlogs.is_reading();
+        let receive = async {
+            match is_reading {
+                true => backlogs.receive().await,
+                false => Vec::new(),
+            }
+        };
+        let (fetched, chunks) = tokio::join!(biased; logs.fetch(wanted), receive);
         let mut progress = Progress {
             is_incomplete: fetched.len() < count,
+            has_more: is_reading,
             ..Progress::default()
         };
-        for it in fetched {
-            let topic = topics.iter().find(|topic| topic.name() == it.topic);
-            topic.map_or(Ok(()), |topic| {
-                self.take(*topic, &it, now_ms, &mut progress)
-            })?;
+        let mut advances = Vec::new();
+        for (partition, chunk) in chunks {
+            match self.take_chunk(partition, &chunk, now_ms, &mut progress)? {
+                Some(advance) => advances.push(advance),
+                None => backlogs.give_up(partition),
+            }
         }
+        for it in fetched {
+            if let Some(topic) = topics.iter().find(|topic| topic.name() == it.topic) {
+                advances.extend(self.take(*topic, &it, now_ms, &mut progress)?);
+            }
+        }
+        backlogs.advance(&advances);
         for &topic in self.topics() {
             let is_unlisted = self.has(topic) && logs.partition_count(&topic.name()) == 0;
             progress.is_incomplete |= is_unlisted || self.positions[topic as usize].contains(&None);
@@ -189,6 +209,54 @@ impl Follower {
         Ok(progress)
     }
 
+    /// The partitions and offsets of the next Fetch. None of `topics` is at its end until then.
+    fn wanted(
+        &mut self,
+        topics: &[Internal],
+        frontier_ms: Option<i64>,
+        backlogs: &Backlogs,
+    ) -> Vec<(Str, i32, i64)> {
+        let mut wanted = Vec::new();
+        for &topic in topics {
+            for (index, position) in (0..).zip(&mut self.positions[topic as usize]) {
+                let Some(position) = position else { continue };
+                position.is_at_end = false;
+                let is_due = frontier_ms.is_none_or(|it| position.time_ms <= it);
+                if is_due && !backlogs.has(Partition { topic, index }) {
+                    wanted.push((topic.name(), index, position.offset));
+                }
+            }
+        }
+        wanted
+    }
+
+    /// Returns `None`, and takes nothing, unless the chunk begins at the position.
+    fn take_chunk(
+        &mut self,
+        partition: Partition,
+        chunk: &Chunk,
+        now_ms: i64,
+        progress: &mut Progress,
+    ) -> Result<Option<Advance>, Broken> {
+        let position = self.positions[partition.topic as usize].get(partition.index as usize);
+        if position.copied().flatten().map(|it| it.offset) != Some(chunk.offsets.start) {
+            return Ok(None);
+        }
+        let fetched = Fetched {
+            topic: partition.topic.name(),
+            partition: partition.index,
+            code: ErrorCode::NONE,
+            // The chunk may have been requested before this read began, so it proves no end.
+            high_watermark: i64::MAX,
+            records: chunk.records.clone(),
+        };
+        let advance = self.take(partition.topic, &fetched, now_ms, progress)?;
+        Ok(advance.map(|advance| Advance {
+            high_watermark: chunk.start.high_watermark,
+            ..advance
+        }))
+    }
+
     fn is_loaded(&self, topic: Internal, logs: &SourceLogs) -> bool {
         let mut positions = self.positions[topic as usize].iter();
         logs.listed(&topic.name()).is_some()
@@ -201,14 +269,14 @@ impl Follower {
         fetched: &Fetched,
         now_ms: i64,
         progress: &mut Progress,
-    ) -> Result<(), Broken> {
+    ) -> Result<Option<Advance>, Broken> {
         // Without a transaction log, a gap only leaves some offsets to the next regular sync. Some
         // sources use offsets for batches that they never return.
         let may_have_gaps = !self.has(Internal::State);
         let partitions = self.positions[topic as usize].len() as i32;
         let position = self.positions[topic as usize].get_mut(fetched.partition as usize);
         let Some(Some(position)) = position else {
-            return Ok(());
+            return Ok(None);
         };
         match fetched.code {
             ErrorCode::NONE => {}
@@ -216,7 +284,7 @@ impl Follower {
             code if is_denial(code) => return Err(Broken::Denied(topic)),
             _ => {
                 progress.is_incomplete = true;
-                return Ok(());
+                return Ok(None);
             }
         }
         let mut reader = records::Reader {
@@ -244,7 +312,13 @@ impl Follower {
             self.tracker
                 .offsets_read(fetched.partition, position.offset);
         }
-        Ok(())
+        let index = fetched.partition;
+        Ok(Some(Advance {
+            partition: Partition { topic, index },
+            bytes: fetched.records.len(),
+            offsets: before..position.offset,
+            high_watermark: fetched.high_watermark,
+        }))
     }
 
     /// The offset below which the tracker has every record of a transactional id.

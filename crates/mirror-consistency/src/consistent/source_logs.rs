@@ -139,6 +139,15 @@ impl SourceLogs {
         }
     }
 
+    pub(super) fn leader(&self, topic: &str, partition: i32) -> Option<NodeId> {
+        self.leaders(topic).get(partition as usize)?.known()
+    }
+
+    /// The shared connection to a broker.
+    pub(super) async fn broker(&self, node: NodeId) -> Option<Handle> {
+        self.at(node, |broker| std::future::ready(Ok(broker))).await
+    }
+
     pub(super) fn partition_count(&self, topic: &str) -> usize {
         self.leaders(topic).len()
     }
@@ -368,8 +377,7 @@ impl SourceLogs {
         wanted.rotate_left(first);
         let mut led: BTreeMap<NodeId, Vec<Read>> = BTreeMap::new();
         for (topic, partition, offset) in wanted {
-            let leader = self.leaders(&topic).get(partition as usize);
-            let Some(leader) = leader.and_then(|it| it.known()) else {
+            let Some(leader) = self.leader(&topic, partition) else {
                 continue;
             };
             led.entry(leader).or_default().push(Read {

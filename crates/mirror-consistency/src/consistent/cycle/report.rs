@@ -64,9 +64,11 @@ impl Cycle<'_> {
             Loading if self.pace.is_source_down => {
                 NoPoint::NotEstablished("the source is unreachable".into())
             }
-            Loading | CatchingUp(_) | Skipped(_) | Restarted(..) => {
-                NoPoint::NotEstablished(why.to_string())
-            }
+            Loading => NoPoint::NotEstablished(match self.backlogs.describe() {
+                Some(left) => format!("{why}: {left}"),
+                None => why.to_string(),
+            }),
+            CatchingUp(_) | Skipped(_) | Restarted(..) => NoPoint::NotEstablished(why.to_string()),
             _ => NoPoint::Unproven(why.to_string()),
         })?;
         self.check_partners(tracker, selected)?;

@@ -42,6 +42,7 @@ impl Cycle<'_> {
         let was_busy = std::mem::take(&mut self.pace.is_source_busy);
         self.pace.has_backlog = false;
         if !self.may_read_source() || self.stored.is_restoring() {
+            self.backlogs.clear();
             return false;
         }
         // A busy source is listed first, which brings its commits and its watermarks closer.
@@ -138,7 +139,9 @@ impl Cycle<'_> {
             self.logs.expire_listing();
         }
         self.pace.is_source_down = !self.logs.refresh(&names).await;
-        if with_data && !self.pace.is_source_down {
+        if self.pace.is_source_down {
+            self.backlogs.clear();
+        } else if with_data {
             self.report_deleted();
         }
         let is_absent = |it: &Internal| self.is_absent(&it.name());
@@ -204,7 +207,8 @@ impl Cycle<'_> {
             return false;
         };
         let topics = &follower.topics()[usize::from(only_state)..];
-        let read = follower.read(&mut self.logs, topics, self.round.broker.now_ms());
+        let now_ms = self.round.broker.now_ms();
+        let read = follower.read(&mut self.logs, &mut self.backlogs, topics, now_ms);
         let progress = match read.await {
             Ok(progress) => progress,
             Err(broken) => {
