@@ -82,6 +82,8 @@ pub(crate) struct Barrier {
     awaited: Vec<Str>,
     waiting: BTreeMap<Str, BTreeMap<TopicIdPartition, VecDeque<Waiting>>>,
     len: usize,
+    /// The offsets that were found in force here, and have had no successor.
+    settled: Offsets,
     /// The topic that each group waited for at the last release, and since when.
     held: BTreeMap<Str, (Str, Instant)>,
 }
@@ -90,6 +92,8 @@ impl Barrier {
     /// Sets the topics that can be output. Offsets that wait for a topic that leaves are dropped,
     /// because their output will never be copied.
     pub(crate) fn set_topics(&mut self, topics: &HashMap<Str, Uuid>) {
+        // The loop calls this at each poll and metadata change, which limits how old these are.
+        self.settled.clear();
         let left = self
             .topics
             .extract_if(|id, it| topics.get(&it.name) != Some(id));
@@ -140,7 +144,20 @@ impl Barrier {
         queue.push_front(Waiting::new(offset, 0, false));
     }
 
+    /// Whether a commit only repeats the offset in force, as those of an idle consumer do.
+    pub(crate) fn is_settled(
+        &self,
+        group: &str,
+        key: TopicIdPartition,
+        offset: &GroupOffset,
+    ) -> bool {
+        self.settled.get(group).and_then(|it| it.get(&key)) == Some(offset)
+    }
+
     fn queue(&mut self, group: &Str, key: TopicIdPartition) -> &mut VecDeque<Waiting> {
+        if let Some(settled) = self.settled.get_mut(group) {
+            settled.remove(&key);
+        }
         let offsets = self.waiting.entry(group.clone()).or_default();
         offsets.entry(key).or_default()
     }
@@ -253,6 +270,8 @@ impl Barrier {
                 .into_iter()
                 .flat_map(|it| &it.offsets);
             let stored = HashMap::<_, _>::from_iter(stored.map(|it| (plan::key(it), it)));
+            let is_in_use =
+                (here.groups.get(group)).is_some_and(|it| it.has_members || it.has_pending_offsets);
             let outputs = rules.of(group);
             let ruled = outputs.map(|outputs| {
                 let is_output = |name: &Str| outputs.iter().any(|it| it.matches(name));
@@ -262,7 +281,12 @@ impl Barrier {
                 let other = || lagging.iter().find(|it| *it.1 != key.topic_id);
                 let slowest = ruled.unwrap_or_else(other);
                 let reached = slowest.map_or(Round::MAX, |it| it.0);
-                if let Some(offset) = take(queue, reached, stored.get(key).copied(), patience) {
+                let stored = stored.get(key).copied();
+                if let Some(offset) = take(queue, reached, stored, patience) {
+                    if queue.is_empty() && !is_in_use && is_in_force(stored, offset.offset) {
+                        let settled = self.settled.entry(group.clone()).or_default();
+                        settled.insert(*key, offset.clone());
+                    }
                     let offsets = released.entry(group.clone()).or_default();
                     offsets.insert(*key, offset);
                 }
@@ -297,6 +321,10 @@ impl Waiting {
             is_fresh,
         }
     }
+}
+
+fn is_in_force(stored: Option<&StoredOffset>, offset: i64) -> bool {
+    stored.is_some_and(|it| it.mirrored && it.offset == offset && it.source_offset == offset)
 }
 
 /// The offset to write for one partition, whose outputs have been copied up to round `reached`.

@@ -317,6 +317,9 @@ impl Cycle<'_> {
         let Some(key) = key.filter(|_| self.view.config.follows_groups()) else {
             return false;
         };
+        if self.offsets.barrier.is_settled(&it.group, key, &it.offset) {
+            return false;
+        }
         let offset = GroupOffset {
             metadata: it.offset.metadata.detach(),
             ..it.offset

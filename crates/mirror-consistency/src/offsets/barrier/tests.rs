@@ -130,3 +130,27 @@ fn a_long_lag_takes_bounded_memory_and_still_makes_progress() {
         assert!(synced > step - 1_500, "{synced} at {step}");
     }
 }
+
+#[test]
+fn a_repeated_commit_is_settled_until_another_one_or_a_poll() {
+    let is_settled = |barrier: &Barrier, metadata: &str| {
+        let offset = GroupOffset {
+            offset: 10,
+            leader_epoch: 0,
+            metadata: metadata.into(),
+        };
+        barrier.is_settled("g", IN, &offset)
+    };
+    let mut barrier = barrier();
+    commit(&mut barrier, 10, 0);
+    assert_eq!(release(&mut barrier, &[], Some(5)), Some(10));
+    assert!(!is_settled(&barrier, ""), "the write may fail");
+    commit(&mut barrier, 10, 0);
+    assert_eq!(release(&mut barrier, &[], Some(10)), Some(10));
+    assert!(is_settled(&barrier, "") && !is_settled(&barrier, "other"));
+    let mut polled = barrier.clone();
+    polled.set_topics(&[("in".into(), IN.topic_id), ("out".into(), OUT.topic_id)].into());
+    assert!(!is_settled(&polled, ""));
+    commit(&mut barrier, 20, 0);
+    assert!(!is_settled(&barrier, ""), "it would now be a reset");
+}
