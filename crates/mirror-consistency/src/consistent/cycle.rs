@@ -43,7 +43,7 @@ pub use self::current::CurrentPoint;
 use self::failover::PointRequest;
 use self::held::HeldOffset;
 use self::holds::Holds;
-use self::pace::{Load, Pace};
+use self::pace::{Load, Occasion, Pace};
 use self::stored::StoredPoint;
 use super::adopter::Adopter;
 use super::checkpoint::{self, Checkpoints};
@@ -271,6 +271,7 @@ impl<'a> Cycle<'a> {
         let mut due = Some(Instant::now());
         loop {
             let (mut poll, mut request, mut current) = (None, None, None);
+            let mut occasion = Occasion::Event;
             tokio::select! {
                 biased;
                 it = requests.recv() => request = it,
@@ -280,12 +281,17 @@ impl<'a> Cycle<'a> {
                 }
                 Ok(()) = changes.changed() => {}
                 it = currents.recv() => current = it,
-                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                    occasion = Occasion::Timer;
+                }
+            }
+            if poll.is_some() {
+                occasion = Occasion::Poll;
             }
             if current_term(self.round) != Some(self.term) || self.update_view().await.is_err() {
                 return;
             }
-            self.step(poll, request, &mut requests).await;
+            self.step(occasion, poll, request, &mut requests).await;
             if let Some(current) = current.filter(|_| !self.stored.is_restoring()) {
                 let _ = current.send(self.current_point().await);
             }
@@ -299,6 +305,7 @@ impl<'a> Cycle<'a> {
 
     async fn step(
         &mut self,
+        occasion: Occasion,
         poll: Option<Poll>,
         mut request: Option<PointRequest>,
         requests: &mut mpsc::Receiver<PointRequest>,
@@ -316,7 +323,7 @@ impl<'a> Cycle<'a> {
         if request.is_none() {
             // A failover must not wait for a source that hangs.
             tokio::select! {
-                news = self.read_source(poll.is_some()) => has_news = news,
+                news = self.read_source(occasion) => has_news = news,
                 received = requests.recv() => request = received,
             }
         }

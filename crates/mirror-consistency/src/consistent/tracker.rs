@@ -15,6 +15,7 @@ mod coverage;
 mod gap;
 pub(crate) mod handover;
 pub(crate) mod ids;
+mod in_use;
 mod log;
 mod open;
 mod owners;

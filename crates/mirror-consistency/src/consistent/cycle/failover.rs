@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Cycle;
 use super::local::CHECKPOINT_UNREAD;
+use super::pace::Occasion;
 use super::source::group_offset;
 use crate::consistent::status::NoPoint;
 use crate::consistent::tracker::handover::{Adoptions, Effects};
@@ -136,7 +137,10 @@ impl Cycle<'_> {
             } else {
                 SOURCE_LIMIT
             };
-            if timeout(limit, self.read_source(false)).await.is_err() {
+            if timeout(limit, self.read_source(Occasion::Event))
+                .await
+                .is_err()
+            {
                 // The next step finds out whether the source was only slow.
                 (self.pace.is_source_down, self.leaders_due) = (true, Instant::now());
             }

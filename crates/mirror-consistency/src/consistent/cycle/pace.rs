@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 /// The pause while there is work. An offset is synced after one to four of them.
 const STEP_PAUSE: Duration = Duration::from_millis(200);
 /// The same while nothing happens, and while the source does not respond.
@@ -11,6 +13,17 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_PER_PARTITION: Duration = Duration::from_micros(100);
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(10);
 const PAUSE_PER_CHECKPOINT_BYTE: Duration = Duration::from_nanos(500);
+/// Plain commits have the source list all partitions once per idle pause, or less often by this.
+const LISTING_PAUSE_PER_PARTITION: Duration = Duration::from_micros(30);
+
+/// Why a step runs. Only the timer's steps leave out what can wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Occasion {
+    Timer,
+    Poll,
+    /// A request, or a change of the mirror.
+    Event,
+}
 
 /// What the last step has found.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,6 +33,10 @@ pub(super) struct Pace {
     pub is_source_down: bool,
     /// A response of the source or a scan stopped before the end of a log.
     pub has_backlog: bool,
+    /// Offsets were waiting after the source was read.
+    pub had_offsets: bool,
+    /// When offsets may have the source list all partitions again.
+    listing_due: Option<Instant>,
 }
 
 /// What the next step would do.
@@ -37,6 +54,15 @@ pub(super) enum Load {
 }
 
 impl Pace {
+    pub(super) fn may_list_all(self, now: Instant) -> bool {
+        self.listing_due.is_none_or(|due| now >= due)
+    }
+
+    pub(super) fn lists_all(&mut self, partitions: usize, now: Instant) {
+        let pause = IDLE_PAUSE.max(LISTING_PAUSE_PER_PARTITION * partitions as u32);
+        self.listing_due = Some(now + pause);
+    }
+
     /// `None`: there is nothing to do until the next poll or change.
     pub(super) fn pause(self, load: Load) -> Option<Duration> {
         if self.has_backlog {
@@ -67,6 +93,23 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn continuous_commits_list_all_partitions_in_every_third_step_at_most() {
+        for (partitions, expected) in [(100, 20), (20_000, 20), (100_000, 4)] {
+            let start = Instant::now();
+            let mut pace = Pace::default();
+            let mut listings = 0;
+            for step in 0..60 {
+                let now = start + STEP_PAUSE * step;
+                if pace.may_list_all(now) {
+                    pace.lists_all(partitions, now);
+                    listings += 1;
+                }
+            }
+            assert_eq!(listings, expected, "{partitions}");
+        }
+    }
 
     #[test]
     fn the_pause_grows_with_the_mirror_and_ends_with_a_backlog() {

@@ -12,9 +12,10 @@ use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 use tarn_wire::{Str, Uuid};
 use tokio::time::{Instant, timeout};
 
+use super::pace::Occasion;
 use super::{Blocked, Cycle};
 use crate::consistent::follower::{Broken, Internal, PlainCommit};
-use crate::consistent::source_logs::{Listed, SourceLogs};
+use crate::consistent::source_logs::{Ends, Listed, SourceEnds, SourceLogs};
 use crate::consistent::tracker::{Committed, Tracker};
 
 /// How often missing internal topics and moved leaders are looked up while nothing else happens.
@@ -28,6 +29,16 @@ const TIMEOUT_MAX_WAIT: Duration = Duration::from_secs(4);
 /// How long a topic that cannot be processed is left alone.
 const SUSPENSION: Duration = Duration::from_secs(3_600);
 
+/// The topics that the source is asked about. Each scope includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    Internal,
+    /// Those that transactions use, and those that the source lacked.
+    Transactional,
+    /// Any of them can have the output of a plain commit.
+    All,
+}
+
 pub(super) fn group_offset(it: &Committed) -> GroupOffset {
     GroupOffset {
         offset: it.offset,
@@ -38,7 +49,11 @@ pub(super) fn group_offset(it: &Committed) -> GroupOffset {
 
 impl Cycle<'_> {
     /// Returns whether anything has changed. Dropping the future loses nothing.
-    pub(super) async fn read_source(&mut self, is_poll: bool) -> bool {
+    pub(super) async fn read_source(&mut self, occasion: Occasion) -> bool {
+        if occasion == Occasion::Timer && self.spares_source() {
+            return false;
+        }
+        let is_poll = occasion == Occasion::Poll;
         let was_busy = std::mem::take(&mut self.pace.is_source_busy);
         self.pace.has_backlog = false;
         if !self.may_read_source() || self.stored.is_restoring() {
@@ -48,9 +63,13 @@ impl Cycle<'_> {
         // A busy source is listed first, which brings its commits and its watermarks closer.
         let is_waiting =
             !self.offsets.barrier.is_empty() || self.tracker().is_some_and(Tracker::needs_scan);
-        let is_listed = was_busy || is_poll && is_waiting;
+        let has_offsets = self.pace.had_offsets || !self.offsets.barrier.is_empty();
+        let listed = match was_busy || is_poll && is_waiting {
+            true => self.scope(occasion, has_offsets),
+            false => Scope::Internal,
+        };
         let is_due = self.follower.is_some() && Instant::now() >= self.leaders_due;
-        if (is_listed || is_due || is_poll) && !self.list_topics(is_listed).await {
+        if (listed > Scope::Internal || is_due || is_poll) && !self.list_topics(listed).await {
             return false;
         }
         if is_poll {
@@ -59,17 +78,41 @@ impl Cycle<'_> {
         let has_news = self.follow(false).await;
         self.pace.is_source_busy = has_news;
         self.prepare_snapshot().await;
+        self.pace.had_offsets = !self.offsets.barrier.is_empty();
+        let scope = self.scope(occasion, self.pace.had_offsets);
         // An election can remove the unreplicated records that something waits for.
         let needs_ends = is_poll && is_waiting
-            || self.offsets.barrier.needs_source()
+            || scope == Scope::All && self.offsets.barrier.needs_source()
             || self
                 .tracker()
                 .is_some_and(|it| it.is_started() && (has_news || it.needs_source()));
-        if needs_ends && (is_listed || self.list_topics(true).await) {
-            self.observe().await;
+        if needs_ends && (listed >= scope || self.list_topics(scope).await) {
+            self.observe(scope).await;
         }
         self.read_timeout_max().await;
         has_news || needs_ends
+    }
+
+    /// Without transactions, new commits could only wait for the next listing of all partitions.
+    fn spares_source(&self) -> bool {
+        let is_urgent = |it: &Tracker| {
+            !it.is_started() || it.has_markers() || it.needs_source() || it.needs_scan()
+        };
+        !self.pace.may_list_all(Instant::now())
+            && !self.pace.has_backlog
+            && !self.tracker().is_some_and(is_urgent)
+    }
+
+    fn scope(&self, occasion: Occasion, has_offsets: bool) -> Scope {
+        let needs_all = occasion != Occasion::Timer
+            || has_offsets && self.pace.may_list_all(Instant::now())
+            || self
+                .tracker()
+                .is_some_and(|it| it.topics_in_use().is_none());
+        match needs_all {
+            true => Scope::All,
+            false => Scope::Transactional,
+        }
     }
 
     /// Reads the age beyond which an orphaned transaction counts as hanging.
@@ -117,31 +160,35 @@ impl Cycle<'_> {
         }
     }
 
-    fn names(&self, with_data: bool) -> Vec<Str> {
+    fn names(&self, scope: Scope) -> Vec<Str> {
         let internal = self.follower.iter().flat_map(|it| it.topics());
         let mut names = Vec::from_iter(internal.map(|it| it.name()));
-        if with_data {
-            let awaited = self.tracker().into_iter().flat_map(Tracker::awaited_topics);
-            names.extend(
-                self.offsets
-                    .outputs
-                    .keys()
-                    .cloned()
-                    .chain(awaited.map(Str::from)),
-            );
+        if scope == Scope::Internal {
+            return names;
         }
+        let tracker = self.tracker().filter(|_| scope == Scope::Transactional);
+        let in_use = tracker.and_then(Tracker::topics_in_use);
+        for name in self.offsets.outputs.keys() {
+            let is_in_use = in_use.as_ref().is_none_or(|it| it.contains(name.as_str()));
+            // An absence counts as a deletion only if it is confirmed.
+            if is_in_use || self.logs.partition_count(name) == 0 {
+                names.push(name.clone());
+            }
+        }
+        let awaited = self.tracker().into_iter().flat_map(Tracker::awaited_topics);
+        names.extend(awaited.map(Str::from));
         names
     }
 
-    async fn list_topics(&mut self, with_data: bool) -> bool {
-        let names = self.names(with_data);
+    async fn list_topics(&mut self, scope: Scope) -> bool {
+        let names = self.names(scope);
         if self.is_absent(TRANSACTION_STATE) && self.tracker().is_some_and(Tracker::has_markers) {
             self.logs.expire_listing();
         }
         self.pace.is_source_down = !self.logs.refresh(&names).await;
         if self.pace.is_source_down {
             self.backlogs.clear();
-        } else if with_data {
+        } else if scope > Scope::Internal {
             self.report_deleted();
         }
         let is_absent = |it: &Internal| self.is_absent(&it.name());
@@ -151,7 +198,7 @@ impl Cycle<'_> {
             false if internal.any(is_absent) => Instant::now() + LEADERS_INTERVAL,
             false => Instant::now() + LEADERS_VALID,
         };
-        let needed = BTreeSet::from_iter(self.names(true));
+        let needed = BTreeSet::from_iter(self.names(Scope::All));
         self.logs
             .retain(|it| needed.contains(it) || is_internal(it));
         if is_absent_with_markers(self) {
@@ -262,7 +309,7 @@ impl Cycle<'_> {
     }
 
     /// Reads the log ends and high watermarks, and then the rest of the transaction log.
-    async fn observe(&mut self) {
+    async fn observe(&mut self, scope: Scope) {
         let unstarted = self.tracker().filter(|it| it.is_started());
         let unstarted = unstarted.map(Tracker::unstarted_topics).into_iter();
         let unstarted = Vec::from_iter(unstarted.flatten().map(Str::from));
@@ -272,17 +319,29 @@ impl Cycle<'_> {
             tracker.for_each(|it| it.start_at(|topic, partition| starts.of(topic, partition)));
         }
         let is_tracking = self.tracker().is_some_and(Tracker::is_started);
-        let mut names = self.names(true);
+        if scope == Scope::All {
+            self.pace.lists_all(self.view.partitions, Instant::now());
+        }
+        let mut names = self.names(scope);
         let is_deleted = |name: &str| is_deleted(&self.logs, &self.view.image, name);
         names
             .retain(|it| !is_deleted(it) && (is_tracking || self.offsets.outputs.contains_key(it)));
-        let ends = self.logs.ends(&names).await;
-        self.offsets
-            .barrier
-            .observe(|topic| match is_deleted(topic) {
-                true => Some(&[]),
-                false => ends.log_ends.of_topic(topic),
-            });
+        let ends = match scope {
+            Scope::All => self.logs.ends(&names).await,
+            // Only plain commits and snapshots need log ends.
+            Scope::Internal | Scope::Transactional => SourceEnds {
+                high_watermarks: self.logs.bounds(&names, Bound::HighWatermark).await,
+                log_ends: Ends::default(),
+            },
+        };
+        if scope == Scope::All {
+            self.offsets
+                .barrier
+                .observe(|topic| match is_deleted(topic) {
+                    true => Some(&[]),
+                    false => ends.log_ends.of_topic(topic),
+                });
+        }
         let Some(follower) = self.follower.as_mut().filter(|_| is_tracking) else {
             return;
         };

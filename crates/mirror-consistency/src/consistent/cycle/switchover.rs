@@ -11,6 +11,7 @@ use tarn_wire::Str;
 use tokio::time::{Instant, timeout};
 
 use super::Cycle;
+use super::pace::Occasion;
 use crate::consistent::follower::Internal;
 
 /// How long the commits can be repeated: Kafka's default of `transaction.max.timeout.ms`.
@@ -31,7 +32,9 @@ impl Cycle<'_> {
         }
         self.last_active = Instant::now();
         self.pace.is_source_busy = true;
-        let has_responded = timeout(READ_LIMIT, self.read_source(false)).await.is_ok();
+        let has_responded = timeout(READ_LIMIT, self.read_source(Occasion::Event))
+            .await
+            .is_ok();
         self.scan(false, &mut BTreeSet::new()).await;
         let is_read = self
             .follower

@@ -77,7 +77,7 @@ impl Coverage {
         !self.patterns.is_empty()
     }
 
-    fn is_needed(&self) -> bool {
+    pub(super) fn is_needed(&self) -> bool {
         self.has_patterns() || !self.offsets_topics.is_empty()
     }
 

@@ -493,3 +493,18 @@ fn a_snapshot_waits_for_unreplicated_records_until_they_are_copied_or_lost() {
     assert_eq!(reached_ms(&mut script, 2, 120), Some(1));
     assert_eq!(reached_ms(&mut script, 3, 110), Some(3));
 }
+
+#[test]
+fn only_the_topics_of_transactions_are_in_use() {
+    let mut script = Script::new();
+    assert_eq!(script.tracker.topics_in_use(), Some(BTreeSet::new()));
+    script.transact(&["debit"], 10);
+    assert_eq!(script.tracker.topics_in_use(), Some(["debit", "in"].into()));
+    script.settle(&NAMES);
+    assert!(script.tracker.has_changed_offsets());
+    assert_eq!(script.tracker.topics_in_use(), Some(["debit", "in"].into()));
+    script.tracker.take_changed_offsets();
+    assert_eq!(script.tracker.topics_in_use(), Some(["debit"].into()));
+    script.mirror(&["in", "debit", "credit", "new"]);
+    assert_eq!(script.tracker.topics_in_use(), None, "a topic is joining");
+}
