@@ -310,6 +310,7 @@ impl<'a> Cycle<'a> {
         mut request: Option<PointRequest>,
         requests: &mut mpsc::Receiver<PointRequest>,
     ) {
+        self.pace.step_begins();
         self.restore().await;
         self.restore_handovers().await;
         // Before the source is read, which can take seconds if it hangs.
@@ -353,7 +354,6 @@ impl<'a> Cycle<'a> {
             Load::Working {
                 partitions: self.view.partitions,
                 entries: window + self.offsets.barrier.len() + self.offsets.count_here,
-                checkpoint_bytes: self.stored.bytes().len(),
             }
         } else if self.follower.is_some() && self.may_read_source() {
             Load::Watching
@@ -435,6 +435,7 @@ impl<'a> Cycle<'a> {
             self.leaders_due = Instant::now();
         }
         self.holds.metadata_changed();
+        self.pace.metadata_changed();
         self.adopting.is_due = true;
         self.update_outputs();
         let view = &self.view;

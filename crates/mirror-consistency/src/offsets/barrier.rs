@@ -3,7 +3,7 @@
 //! An application writes its output before it commits, so that output is below the log ends
 //! that the source reports after the commit. An offset waits until the copy has reached those.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
 use tarn_mirror_model::config::output_rules::OutputRules;
@@ -43,6 +43,8 @@ fn push_bounded<T>(queue: &mut VecDeque<T>, entry: T, len_max: usize) {
 struct LogEnds {
     reached: Round,
     ahead: VecDeque<(Round, i64)>,
+    /// The last offset of [`Barrier::copied`]. A log that still ends there has no new output.
+    copied: Option<i64>,
 }
 
 #[derive(Clone, Debug)]
@@ -94,6 +96,9 @@ impl Barrier {
     pub(crate) fn set_topics(&mut self, topics: &HashMap<Str, Uuid>) {
         // The loop calls this at each poll and metadata change, which limits how old these are.
         self.settled.clear();
+        for partition in self.topics.values_mut().flat_map(|it| &mut it.partitions) {
+            partition.copied = None;
+        }
         let left = self
             .topics
             .extract_if(|id, it| topics.get(&it.name) != Some(id));
@@ -186,6 +191,19 @@ impl Barrier {
         })
     }
 
+    /// The partitions whose copy is awaited, and those of the offsets that wait.
+    pub(crate) fn partitions_in_use(&self) -> BTreeSet<TopicIdPartition> {
+        let mut in_use = BTreeSet::from_iter(self.newest_offsets().map(|(_, key, _)| key));
+        for (id, topic) in &self.topics {
+            for (index, partition) in (0..).zip(&topic.partitions) {
+                if !partition.ahead.is_empty() {
+                    in_use.insert(TopicIdPartition::new(*id, index));
+                }
+            }
+        }
+        in_use
+    }
+
     /// Drops all waiting offsets.
     pub(crate) fn clear(&mut self) {
         (self.waiting, self.held, self.len) = Default::default();
@@ -223,6 +241,9 @@ impl Barrier {
                 match (*end, partition.ahead.back_mut()) {
                     (None, _) => {}
                     (Some(0), _) => (partition.reached, partition.ahead) = (self.round, [].into()),
+                    (Some(end), None) if partition.copied == Some(end) => {
+                        partition.reached = self.round;
+                    }
                     (Some(end), Some(last)) if last.1 == end => last.0 = self.round,
                     (Some(end), _) => {
                         // The source may have lost records in an election.
@@ -241,6 +262,7 @@ impl Barrier {
         else {
             return;
         };
+        partition.copied = Some(offset);
         while let Some((round, _)) = partition.ahead.pop_front_if(|it| it.1 <= offset) {
             partition.reached = round;
         }

@@ -14,7 +14,9 @@ use tarn_mirror_model::task::{blocking, join_all};
 use tarn_mirror_model::transition::PartitionRecord;
 use tarn_mirror_source::seam::DataPlane;
 use tarn_types::{NodeId, TopicIdPartition};
-use tarn_wire::messages::read_mirror_bounds_request::{PartitionHold, RequestedScan};
+use tarn_wire::messages::read_mirror_bounds_request::{
+    PartitionHold, RequestedScan, SelectedPartition,
+};
 use tarn_wire::messages::read_mirror_bounds_response::{MirrorBounds, ScannedLog};
 use tarn_wire::messages::{ReadMirrorBoundsRequest, ReadMirrorBoundsResponse};
 use tarn_wire::{Str, Uuid};
@@ -232,7 +234,13 @@ pub(super) async fn led_here(
     if request.sets_holds {
         scans::hold(&sync.broker, &request.mirror_name, &request.holds);
     }
-    let led = led(sync, &request.mirror_name, request.is_for_archive);
+    let mut led = led(sync, &request.mirror_name, request.is_for_archive);
+    if request.has_selection {
+        let selected = request.selected_partitions.iter();
+        let selected = selected.map(|it| TopicIdPartition::new(it.topic_id, it.partition));
+        let selected = BTreeSet::from_iter(selected);
+        led.retain(|(key, _)| selected.contains(key));
+    }
     let (broker, data) = (sync.broker.clone(), sync.data.clone());
     blocking(move || {
         let mut requested = request.scans;
@@ -293,6 +301,8 @@ pub struct Extras {
     pub holds: Option<Vec<PartitionHold>>,
     /// The bounds are for a restore point.
     pub is_for_archive: bool,
+    /// The only partitions that are wanted, unless all are.
+    pub selection: Option<BTreeSet<TopicIdPartition>>,
 }
 
 /// Asks the leaders of the topics' partitions.
@@ -319,6 +329,7 @@ fn requests(
         mirror_name: mirror.clone(),
         sets_holds: extras.holds.is_some(),
         is_for_archive: extras.is_for_archive,
+        has_selection: extras.selection.is_some(),
         ..Default::default()
     };
     let topics = topic_ids.iter().filter_map(|id| image.topic_by_id(id));
@@ -332,6 +343,17 @@ fn requests(
         let partition = image.partition_by_id(&scan.topic_id, scan.partition);
         if let Some(leader) = partition.and_then(|it| it.leader.known()) {
             requests.entry(leader).or_insert_with(new).scans.push(scan);
+        }
+    }
+    for key in extras.selection.iter().flatten() {
+        let partition = image.partition_by_id(&key.topic_id, key.partition);
+        if let Some(leader) = partition.and_then(|it| it.leader.known()) {
+            let request = requests.entry(leader).or_insert_with(new);
+            request.selected_partitions.push(SelectedPartition {
+                topic_id: key.topic_id,
+                partition: key.partition,
+                ..Default::default()
+            });
         }
     }
     for hold in extras.holds.iter().flatten() {

@@ -20,3 +20,8 @@ fields
     DeleteBelow int64 0+
 # For a restore point: a log that has failed over is described as it is now.
   IsForArchive bool 0+ tag=3
+# Only SelectedPartitions are described and scanned. Sent from format level 6 on.
+  HasSelection bool 0+ tag=4
+  SelectedPartitions []SelectedPartition 0+ tag=5
+    TopicId uuid 0+
+    Partition int32 0+

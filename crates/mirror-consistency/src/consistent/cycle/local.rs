@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Uuid;
@@ -19,7 +20,7 @@ use crate::consistent::checkpoint::{self, CHECKPOINT_BYTES_MAX};
 use crate::consistent::follower::Internal;
 use crate::consistent::tracker::Tracker;
 use crate::consistent::tracker::point::Hold;
-use crate::offsets::bounds::{self, Extras};
+use crate::offsets::bounds::{self, Bounds, Extras};
 use crate::offsets::coordinators::GroupsHere;
 use crate::offsets::plan;
 use crate::offsets::round::{BothSides, Summary};
@@ -40,6 +41,8 @@ struct Step {
     /// What remains of a poll after its offsets were offered.
     source: SourceGroups,
     here: Option<GroupsHere>,
+    /// The bounds of a scan that has left partitions out. Older bounds justify no write.
+    selected_bounds: Option<Bounds>,
     store: Store,
     summary: Summary,
 }
@@ -57,6 +60,7 @@ impl Step {
             is_complete_poll: is_poll && summary.problems.is_empty(),
             source,
             here: None,
+            selected_bounds: None,
             store: Store::NotTried,
             summary,
         }
@@ -114,7 +118,11 @@ impl Cycle<'_> {
                 step.here = Some(self.round.coordinators.read(&ids).await);
             }
             Stage::Scan => {
-                self.scan(step.is_poll, &mut step.summary.problems).await;
+                let selection = self.selection_to_scan(step);
+                let problems = &mut step.summary.problems;
+                self.scan_selected(selection.clone(), step.is_poll, problems)
+                    .await;
+                step.selected_bounds = selection.map(|keys| self.bounds_of(keys));
             }
             Stage::StorePoint => {
                 step.store = Store::Succeeded;
@@ -134,7 +142,9 @@ impl Cycle<'_> {
             Stage::WriteOffsets => {
                 if let Some(here) = step.here.take() {
                     let source = std::mem::take(&mut step.source);
-                    self.write_offsets(source, here, &mut step.summary).await;
+                    let bounds = step.selected_bounds.take();
+                    self.write_offsets(source, here, bounds, &mut step.summary)
+                        .await;
                 }
             }
             Stage::DropOffsets => {
@@ -150,10 +160,49 @@ impl Cycle<'_> {
         }
     }
 
+    /// The partitions that an offset or a transaction of this step depends on. `None` selects all.
+    fn selection_to_scan(&self, step: &Step) -> Option<BTreeSet<TopicIdPartition>> {
+        if step.is_poll
+            || self.pace.is_full_scan_due(Instant::now())
+            || !self.view.image.allows_format(WAY_BACK_FORMAT)
+        {
+            return None;
+        }
+        let mut selection = self.offsets.barrier.partitions_in_use();
+        if let Some(tracker) = self.tracker() {
+            for (id, partition) in tracker.partitions_in_use()? {
+                selection.insert(TopicIdPartition::new(Uuid(id), partition));
+            }
+        }
+        for group in step.here.iter().flat_map(|it| it.groups.values()) {
+            let held_back = group
+                .offsets
+                .iter()
+                .filter(|it| it.offset < it.source_offset);
+            selection.extend(held_back.map(plan::key));
+        }
+        Some(selection)
+    }
+
+    fn bounds_of(&self, keys: BTreeSet<TopicIdPartition>) -> Bounds {
+        let bounds = |key: TopicIdPartition| Some((key, self.bounds.get(&key)?.clone()));
+        keys.into_iter().filter_map(bounds).collect()
+    }
+
     /// Reads the bounds and the new markers of all copied logs, and advances the point. Returns
     /// whether a log has more markers.
     pub(super) async fn scan(
         &mut self,
+        renews_holds: bool,
+        problems: &mut BTreeSet<String>,
+    ) -> bool {
+        self.scan_selected(None, renews_holds, problems).await
+    }
+
+    /// The partitions outside of a `selection` keep their earlier bounds.
+    async fn scan_selected(
+        &mut self,
+        selection: Option<BTreeSet<TopicIdPartition>>,
         renews_holds: bool,
         problems: &mut BTreeSet<String>,
     ) -> bool {
@@ -173,8 +222,14 @@ impl Cycle<'_> {
             ..Default::default()
         };
         let holds = self.holds.to_send(renews_holds);
+        let mut scans = Vec::from_iter(scans.map(scan));
+        if let Some(selection) = &selection {
+            scans
+                .retain(|it| selection.contains(&TopicIdPartition::new(it.topic_id, it.partition)));
+        }
         let extras = Extras {
-            scans: scans.map(scan).collect(),
+            scans,
+            selection: selection.clone(),
             holds: holds.map(|holds| holds.iter().map(hold).collect()),
             is_for_archive: false,
         };
@@ -182,7 +237,14 @@ impl Cycle<'_> {
         let (sync, mirror) = (self.round.sync, self.round.mirror);
         let mut failures = BTreeSet::new();
         let (bounds, scans) = bounds::with_extras(sync, mirror, &ids, extras, &mut failures).await;
-        self.bounds = bounds;
+        self.pace.scanned = bounds.len();
+        if let Some(selection) = selection {
+            self.bounds.retain(|key, _| !selection.contains(key));
+            self.bounds.extend(bounds);
+        } else {
+            self.bounds = bounds;
+            self.pace.scanned_all(self.view.partitions, Instant::now());
+        }
         if failures.is_empty() {
             self.holds.delivered();
         }
@@ -249,6 +311,7 @@ impl Cycle<'_> {
             return Ok(());
         }
         let mut encoded = self.encode_checkpoint();
+        self.pace.encoded_bytes = encoded.len();
         if encoded.len() > CHECKPOINT_BYTES_MAX
             && let Some(tracker) = self.tracker_mut()
         {
@@ -335,13 +398,14 @@ impl Cycle<'_> {
         &mut self,
         mut source: SourceGroups,
         here: GroupsHere,
+        selected_bounds: Option<Bounds>,
         summary: &mut Summary,
     ) {
         summary.problems.extend(here.problems.iter().cloned());
         self.offsets.count_here = here.groups.values().map(|it| it.offsets.len()).sum();
         let tracker = self.follower.as_mut().map(|it| &mut it.tracker);
         let mut tracker = tracker.filter(|it| it.frontier_ms().is_none());
-        for (key, log) in &self.bounds {
+        for (key, log) in selected_bounds.as_ref().unwrap_or(&self.bounds) {
             let topic = self.view.image.topic_by_id(&key.topic_id);
             let Some((topic, stable)) = topic.zip(bounds::stable_offset(log)) else {
                 continue;
@@ -367,7 +431,8 @@ impl Cycle<'_> {
             source: Arc::new(source),
             here,
         };
-        let (image, bounds) = (&self.view.image, &self.bounds);
+        let image = &self.view.image;
+        let bounds = selected_bounds.as_ref().unwrap_or(&self.bounds);
         self.round.write(image, &sides, bounds, summary).await;
         if summary.offsets_written > 0 {
             self.holds.offsets_written();

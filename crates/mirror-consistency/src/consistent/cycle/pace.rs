@@ -9,12 +9,15 @@ const STEP_PAUSE: Duration = Duration::from_millis(200);
 /// The same while nothing happens, and while the source does not respond.
 const IDLE_PAUSE: Duration = Duration::from_millis(600);
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
-/// A large mirror pauses longer, so that the steps take a few percent of a core.
-const PAUSE_PER_PARTITION: Duration = Duration::from_micros(100);
+/// A large mirror pauses longer, by its size and by what the last step has done.
+const PAUSE_PER_PARTITION: Duration = Duration::from_micros(5);
+const PAUSE_PER_SCANNED_PARTITION: Duration = Duration::from_micros(15);
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(10);
 const PAUSE_PER_CHECKPOINT_BYTE: Duration = Duration::from_nanos(500);
 /// Plain commits have the source list all partitions once per idle pause, or less often by this.
 const LISTING_PAUSE_PER_PARTITION: Duration = Duration::from_micros(30);
+/// Until this time has passed, a step scans only the partitions that it depends on.
+const FULL_SCAN_PAUSE_PER_PARTITION: Duration = Duration::from_micros(200);
 
 /// Why a step runs. Only the timer's steps leave out what can wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +40,10 @@ pub(super) struct Pace {
     pub had_offsets: bool,
     /// When offsets may have the source list all partitions again.
     listing_due: Option<Instant>,
+    /// The partitions that it has scanned, and the size of the checkpoint if it has encoded one.
+    pub scanned: usize,
+    pub encoded_bytes: usize,
+    full_scan_due: Option<Instant>,
 }
 
 /// What the next step would do.
@@ -49,11 +56,27 @@ pub(super) enum Load {
         partitions: usize,
         /// Transactions in flight and offsets.
         entries: usize,
-        checkpoint_bytes: usize,
     },
 }
 
 impl Pace {
+    pub(super) fn step_begins(&mut self) {
+        self.scanned = 0;
+        self.encoded_bytes = 0;
+    }
+
+    pub(super) fn metadata_changed(&mut self) {
+        self.full_scan_due = None;
+    }
+
+    pub(super) fn is_full_scan_due(self, now: Instant) -> bool {
+        self.full_scan_due.is_none_or(|due| now >= due)
+    }
+
+    pub(super) fn scanned_all(&mut self, partitions: usize, now: Instant) {
+        self.full_scan_due = Some(now + FULL_SCAN_PAUSE_PER_PARTITION * partitions as u32);
+    }
+
     pub(super) fn may_list_all(self, now: Instant) -> bool {
         self.listing_due.is_none_or(|due| now >= due)
     }
@@ -74,11 +97,11 @@ impl Pace {
             Load::Working {
                 partitions,
                 entries,
-                checkpoint_bytes,
             } => {
                 let by_size = PAUSE_PER_PARTITION * partitions as u32
+                    + PAUSE_PER_SCANNED_PARTITION * self.scanned as u32
                     + PAUSE_PER_ENTRY * entries as u32
-                    + PAUSE_PER_CHECKPOINT_BYTE * checkpoint_bytes as u32;
+                    + PAUSE_PER_CHECKPOINT_BYTE * self.encoded_bytes as u32;
                 by_size.max(STEP_PAUSE)
             }
         };
@@ -116,14 +139,18 @@ mod tests {
         let working = |partitions| Load::Working {
             partitions,
             entries: 0,
-            checkpoint_bytes: 0,
         };
         let loads = [Load::Nothing, Load::Watching, working(10), working(20_000)];
         let millis = |pace: Pace| loads.map(|load| pace.pause(load).map(|pause| pause.as_millis()));
         let mut pace = Pace::default();
-        assert_eq!(millis(pace), [None, Some(600), Some(200), Some(2_000)]);
+        assert_eq!(millis(pace), [None, Some(600), Some(200), Some(200)]);
+        pace.scanned = 20_000;
+        assert_eq!(millis(pace)[3], Some(400));
+        pace.encoded_bytes = 3_200_000;
+        assert_eq!(millis(pace)[3], Some(2_000));
+        pace.step_begins();
         pace.is_source_down = true;
-        assert_eq!(millis(pace), [None, Some(1_000), Some(1_000), Some(2_000)]);
+        assert_eq!(millis(pace), [None, Some(1_000), Some(1_000), Some(1_000)]);
         pace.has_backlog = true;
         assert_eq!(millis(pace), [Some(0); 4]);
     }

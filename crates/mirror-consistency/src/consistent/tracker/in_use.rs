@@ -31,6 +31,13 @@ impl Tracker {
         Some(in_use)
     }
 
+    /// The mirrored ones among them, by topic id.
+    pub(crate) fn partitions_in_use(&self) -> Option<Vec<([u8; 16], i32)>> {
+        let logs = self.logs_in_use()?.into_iter();
+        let by_id = |id: LogId| Some((self.topics.get(&id.topic)?.id, id.partition));
+        Some(logs.filter_map(by_id).collect())
+    }
+
     /// The mirrored topics with such a partition.
     pub(crate) fn topics_in_use(&self) -> Option<BTreeSet<&str>> {
         let logs = self.logs_in_use()?.into_iter();

@@ -154,3 +154,28 @@ fn a_repeated_commit_is_settled_until_another_one_or_a_poll() {
     commit(&mut barrier, 20, 0);
     assert!(!is_settled(&barrier, ""), "it would now be a reset");
 }
+
+#[test]
+fn a_commit_needs_only_the_partitions_that_have_changed() {
+    let out = |partition| TopicIdPartition::new(OUT.topic_id, partition);
+    let mut ends = vec![Some(100); 20_000];
+    let mut barrier = barrier();
+    barrier.observe(|topic| (topic == "out").then_some(&ends[..]));
+    assert_eq!(barrier.partitions_in_use().len(), 20_000);
+    (0..20_000).for_each(|partition| barrier.copied(out(partition), 100));
+    let offset = GroupOffset {
+        offset: 10,
+        leader_epoch: 0,
+        metadata: Str::EMPTY,
+    };
+    barrier.offer(&"g".into(), IN, offset);
+    // One log has grown, and an election has truncated another one.
+    ends[7] = Some(101);
+    ends[9] = Some(99);
+    barrier.observe(|topic| (topic == "out").then_some(&ends[..]));
+    assert_eq!(barrier.partitions_in_use(), [IN, out(7), out(9)].into());
+    barrier.copied(out(9), 99);
+    assert_eq!(release(&mut barrier, &[], Some(0)), None);
+    barrier.copied(out(7), 101);
+    assert_eq!(release(&mut barrier, &[], Some(0)), Some(10));
+}
