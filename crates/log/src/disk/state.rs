@@ -98,6 +98,8 @@ pub struct LogDirState {
     /// The directory, opened before anything was written: a sync of its file system tells what
     /// failed since. `None` where the kernel or the file system does not.
     file_system: Option<File>,
+    /// Held during a syncfs, because the kernel reports each failure to only one call.
+    syncing_file_system: Mutex<()>,
     removals: Removals,
     /// Whether recovery has dropped data that may have been acknowledged.
     pub dropped_data: DroppedData,
@@ -209,6 +211,7 @@ impl LogDirState {
             file_system: File::open(dir)
                 .ok()
                 .filter(|dir| tarn_os::system().can_sync_file_system(dir)),
+            syncing_file_system: Mutex::default(),
             dropped_data: DroppedData::default(),
             removals: Removals::new(dir),
             #[cfg(test)]
@@ -425,6 +428,8 @@ impl LogDirState {
             return Err(self.fatal("syncfs", &self.dir, &e));
         };
         let _busy = stall::enter_sync(self);
+        let _one_at_a_time = self.syncing_file_system.lock();
+        self.check_online()?;
         #[cfg(test)]
         drop(self.faults.syncfs_hangs.lock());
         self.injected_sync_fault()
