@@ -81,6 +81,8 @@ pub struct LogDirState {
     active: AtomicBool,
     /// Batches whose producer waits for their sync.
     pub(crate) awaited_batches: Rate,
+    /// A producer has waited for a sync since the last checkpoint of the journal.
+    has_producers: AtomicBool,
     /// An index of one of its logs is wrong.
     repair: AtomicBool,
     /// Logs that may hold reserved blocks.
@@ -205,6 +207,7 @@ impl LogDirState {
             journal: Mutex::new(Journal::new(dir)),
             journal_enabled: AtomicBool::new(false),
             awaited_batches: Rate::default(),
+            has_producers: AtomicBool::new(false),
             write_buffers: WriteBuffers::default(),
             has_stale_entries: AtomicBool::new(false),
             checkpointing: Mutex::default(),
@@ -257,6 +260,16 @@ impl LogDirState {
     /// For how many batches in the last second a producer has waited for a sync.
     pub fn awaited_batches_per_second(&self, now: TimeMs) -> u32 {
         self.awaited_batches.per_second(now)
+    }
+    /// Notes that a producer waits for a sync of this directory, directly or through its leader.
+    pub fn note_producer(&self) {
+        if !self.has_producers.load(Ordering::Relaxed) {
+            self.has_producers.store(true, Ordering::Relaxed);
+        }
+    }
+    /// Whether [`Self::note_producer`] was called since the last call of this.
+    pub(crate) fn take_producers(&self) -> bool {
+        self.has_producers.swap(false, Ordering::Relaxed)
     }
     /// Notes that a checkpoint is due.
     pub fn note_activity(&self) {

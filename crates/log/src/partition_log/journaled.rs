@@ -24,9 +24,11 @@ use crate::segment::Segment;
 /// Larger appends are flushed instead: writing them twice costs more than a sync of their own.
 pub(crate) const JOURNALED_BYTES_MAX: u32 = 128 << 10;
 
-/// A checkpoint flushes a log on its own from this size. Commits wait for a whole syncfs, but pass
-/// between the flushes of single logs.
+/// Beside producers, a checkpoint flushes a log on its own from this size. Commits wait for a whole
+/// syncfs, but pass between the flushes of single logs.
 const FLUSHED_ALONE_BYTES_MIN: u64 = 16 << 10;
+/// The same without producers. From this size a sync of its own adds little to the cost of a log.
+const FLUSHED_ALONE_WITHOUT_PRODUCERS_BYTES_MIN: u64 = 1 << 20;
 
 /// A position in a log's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -340,9 +342,13 @@ pub(crate) fn checkpoint_journal(state: &LogDirState) -> Result<(), LogError> {
     };
     let logs: Vec<Arc<PartitionLog>> = logs.iter().filter_map(open_log).collect();
     let mut rest: Vec<&PartitionLog> = Vec::new();
+    let alone_bytes_min = match state.take_producers() {
+        true => FLUSHED_ALONE_BYTES_MIN,
+        false => FLUSHED_ALONE_WITHOUT_PRODUCERS_BYTES_MIN,
+    };
     let mut has_time = true;
     for log in &logs {
-        if has_time && log.unflushed_bytes() >= FLUSHED_ALONE_BYTES_MIN {
+        if has_time && log.unflushed_bytes() >= alone_bytes_min {
             log.flush()?;
             has_time = !state.journal.lock().is_checkpoint_late();
         } else {

@@ -161,6 +161,7 @@ impl PartitionLog {
         };
         if checked.is_awaited {
             self.state.awaited_batches.count(TimeMs(now_ms));
+            self.state.note_producer();
         }
         let how = Appending {
             check: checked.check,

@@ -204,6 +204,30 @@ fn a_checkpoint_flushes_large_logs_one_at_a_time() {
 }
 
 #[test]
+fn a_checkpoint_without_producers_syncs_the_file_system_once_and_survives_a_power_cut() {
+    let home = Home::new();
+    let broker = Broker::start(&home);
+    let logs: Vec<_> = (0..70).map(|partition| broker.log(partition)).collect();
+    let copied = batch(0, 0, 1, 20_000);
+    for log in &logs {
+        log.append_verbatim(0, &copied, NOW).unwrap();
+    }
+    broker.try_acknowledge(&logs).unwrap();
+    let before = broker.syncs();
+    broker.dir.checkpoint_journal().unwrap();
+    if broker.dir.state().can_sync_file_system() {
+        // The other sync starts the next generation.
+        assert_eq!(broker.syncs() - before, 2);
+    } else {
+        assert!(broker.syncs() - before > 70);
+    }
+    drop(logs);
+    assert_eq!(broker.cut_power(false), 0);
+    let broker = Broker::start(&home);
+    assert!((0..70).all(|partition| all_bytes(&broker.log(partition)) == copied));
+}
+
+#[test]
 fn a_log_that_is_set_aside_without_its_segment_leaves_no_entries_for_its_successor() {
     let home = Home::new();
     let broker = Broker::start(&home);

@@ -101,11 +101,15 @@ impl Partition {
         appended
     }
 
-    /// What the batches from the leader of `epoch` may carry.
+    /// What the batches from the leader of `epoch` may carry. Also notes whether producers may wait
+    /// for them.
     fn replica_bounds(&self, epoch: LeaderEpoch) -> MirrorBounds {
         // Records of a mirror have the epochs of their source.
         if self.state.lock().guard != MirrorGuard::Writable {
             return MirrorBounds::NONE;
+        }
+        if !self.internal {
+            self.log.dir_state().note_producer();
         }
         MirrorBounds {
             leader_epoch_max: epoch,
