@@ -199,6 +199,13 @@ pub trait FetchPolicy: Send + Sync + 'static {
         now: Instant,
     ) -> NextRequest;
 
+    /// When the next request has to be made again, even if no response mentions the partition. Only
+    /// for a policy that [acknowledges](FetchOptions::acknowledges): its scans renew every request.
+    fn renew_at(&self, partition: &Self::Partition, now: Instant) -> Option<Instant> {
+        let _ = (partition, now);
+        None
+    }
+
     /// Comes before the next requests of the `touched` ones among `partitions` are made: what a
     /// Fetch says may have to be on disk first.
     fn settle(

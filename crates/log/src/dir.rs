@@ -27,8 +27,8 @@ use crate::journal::{self, Replay};
 use crate::meta_properties::MetaProperties;
 use crate::names;
 use crate::partition_log::{
-    CHECKPOINT_EVERY_BYTES, PartitionLog, SegmentCheckpoints, TOGETHER_MIN, checkpoint_journal,
-    discard_stale_entries, in_parallel, remove_folder, snapshot,
+    CHECKPOINT_EVERY_BYTES, PartitionLog, SegmentCheckpoints, checkpoint_journal,
+    discard_stale_entries, in_parallel, remove_folder, snapshot, store_log_starts,
 };
 use crate::partition_metadata::PartitionMetadata;
 use crate::private;
@@ -389,6 +389,7 @@ impl LogDir {
     /// starts to where they are believed. Lines of partitions that are not open are kept as they
     /// were read.
     pub fn write_checkpoints(&self) -> Result<(), LogError> {
+        let stored = self.store_log_starts();
         // The logs are found under the lock of each file: a partition that is deleted meanwhile
         // must not get its line back.
         self.state.replace_recovery_points(|points| {
@@ -402,26 +403,20 @@ impl LogDir {
             (log.segment_count() > 0).then(|| log.high_watermark())
         })?;
         self.write_lines(checkpoint::LOG_STARTS, &self.log_starts, |log| {
-            let start = log.local_start_offset();
+            let start = log.stored_start_offset();
             log.first_segment_base()
                 .filter(|base| start > *base)
                 .map(|_| start)
         })?;
-        self.keep_log_starts()
+        stored
     }
-    /// Many moved starts are brought to the disk together.
-    fn keep_log_starts(&self) -> Result<(), LogError> {
-        let logs: Vec<Arc<PartitionLog>> = self.logs.lock().values().cloned().collect();
-        let moved: Vec<_> = logs.iter().filter(|l| l.log_start_is_unkept()).collect();
-        let together = moved.len() >= TOGETHER_MIN && self.state.can_sync_file_system();
-        let mut kept = Ok(());
-        for log in &moved {
-            kept = kept.and(log.keep_log_start(!together));
-        }
-        if together {
-            self.state.sync_file_system()?;
-        }
-        kept
+    /// Brings the log start offsets that have moved to the disk, many with shared syncs, and
+    /// removes the segments below those that were only raised. Blocks on disk.
+    pub fn store_log_starts(&self) -> Result<(), LogError> {
+        let _one_at_a_time = self.state.storing_starts.lock();
+        let mut logs: Vec<Arc<PartitionLog>> = self.logs.lock().values().cloned().collect();
+        logs.retain(|log| log.has_moved_start());
+        store_log_starts(&self.state, &logs)
     }
     fn write_lines(
         &self,

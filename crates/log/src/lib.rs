@@ -84,7 +84,7 @@ pub use partition_log::view::LogView;
 pub use partition_log::{
     CheckedBatch, CleanOptions, CleanerPause, Damage, Generation, Marker, PRODUCED_BYTES_MAX,
     PartitionLog, Replacement, ScannedTransaction, ScrubStep, SegmentCheckpoints, TransactionScan,
-    flush_all, keep_log_starts,
+    flush_all,
 };
 pub use partition_metadata::Integrity;
 pub use remote::{RemoteLog, RemoteReader, TimestampBound};

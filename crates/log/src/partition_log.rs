@@ -28,6 +28,7 @@ mod salvage;
 mod scrub;
 mod side_files;
 pub(crate) mod snapshot;
+mod start;
 mod table;
 mod tiered;
 mod transactions;
@@ -42,11 +43,12 @@ pub use resume::SegmentCheckpoints;
 pub use scrub::{Damage, ScrubStep};
 pub use transactions::{Marker, ScannedTransaction, TransactionScan};
 
+pub use flush::flush_all;
 pub(crate) use flush::{TOGETHER_MIN, in_parallel};
-pub use flush::{flush_all, keep_log_starts};
 pub(crate) use journaled::{checkpoint_journal, commit, discard_entries, discard_stale_entries};
 pub(crate) use maintain::remove_folder;
 pub use produce::{CheckedBatch, PRODUCED_BYTES_MAX};
+pub(crate) use start::store_log_starts;
 
 pub(crate) use append::{Fit, Incoming, Span};
 pub(crate) use recover::{CONTROL_BATCH_BYTES_MAX, control_or_unknown};

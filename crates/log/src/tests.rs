@@ -19,6 +19,7 @@ mod rot;
 mod shortage;
 mod snapshots;
 mod stalling;
+mod starts;
 mod tail;
 mod timestamps;
 mod transactions;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tarn_log::{LogDir, LogDirState, LogError, RetentionRule, flush_all};
 use tarn_types::now_ms;
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, error, info, warn};
 
@@ -18,6 +19,9 @@ use crate::topic_config;
 
 /// How long log starts that move are gathered before the checkpoint is written.
 const LOG_START_GATHER_MS: u64 = 100;
+
+/// The pause after raised log starts could not be stored.
+const LOG_START_RETRY: Duration = Duration::from_secs(1);
 
 /// How often logs are tried again that could not be opened.
 const REOPEN_MS: u64 = 5_000;
@@ -61,6 +65,10 @@ impl ReplicaManager {
         self.tasks.spawn(self.clone().keep_cleaning());
         for dir in self.dirs.iter() {
             self.tasks.spawn(self.clone().retry_journal(dir.clone()));
+            let raised = self.shared.raised_start.subscribe();
+            let stores = self.clone().store_raised_starts(dir.clone(), raised);
+            self.tasks
+                .spawn(self.cancel.clone().run_until_cancelled_owned(stores));
         }
         self.start_scrubs();
         self.tasks.spawn(self.clone().checkpoint_by_bytes());
@@ -145,6 +153,28 @@ impl ReplicaManager {
         {
             tokio::time::sleep(Duration::from_millis(LOG_START_GATHER_MS)).await;
             self.for_each_dir(&job);
+        }
+    }
+
+    /// Stores the log starts that fetchers have raised: the first at once, and then those that were
+    /// raised meanwhile together.
+    async fn store_raised_starts(
+        self: Arc<Self>,
+        dir: Arc<LogDir>,
+        mut raised: watch::Receiver<()>,
+    ) {
+        while raised.changed().await.is_ok() && dir.state().offline_reason().is_none() {
+            let stored = dir.clone();
+            let job = self.tasks.spawn_blocking(move || stored.store_log_starts());
+            let mut pause = Duration::from_millis(LOG_START_GATHER_MS);
+            if let Ok(Err(error)) = job.await {
+                warn!(dir = %dir.path().display(), %error, "cannot store log start offsets");
+                raised.mark_changed();
+                pause = LOG_START_RETRY;
+            }
+            dir.state().note_activity();
+            self.shared.log_start.notify_one();
+            tokio::time::sleep(pause).await;
         }
     }
 

@@ -145,15 +145,15 @@ impl Partition {
     }
 
     /// Follows the source's log start offset; gives the resulting one. Never beyond the high
-    /// watermark or a [`MirrorHold`]. Blocks on disk when it moves.
+    /// watermark or a [`MirrorHold`]. The disk follows in the background.
     pub fn mirror_advance_log_start(&self, offset: i64) -> Result<i64, ReplicaError> {
         let hold = self.mirror_hold();
         let offset = hold.map_or(offset, |it| offset.min(it.delete_below));
         if offset <= self.log().log_start_offset() {
             return Ok(self.log().log_start_offset());
         }
-        let start = self.as_mirror(|| self.log().advance_log_start(offset))?;
-        self.shared().note_log_start(self.log());
+        let start = self.as_mirror(|| self.log().raise_log_start(offset))?;
+        self.shared().note_raised_start();
         self.watchers().signal();
         Ok(start)
     }

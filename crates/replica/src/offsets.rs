@@ -254,8 +254,7 @@ impl Partition {
         self.shared().note_log_start(log);
         self.signal_all();
         // Files went first: on a full disk that is what makes space for this.
-        log.keep_log_start(true)
-            .map_err(|error| self.failed(error))?;
+        log.keep_log_start().map_err(|error| self.failed(error))?;
         Ok(start)
     }
 

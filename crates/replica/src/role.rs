@@ -47,8 +47,6 @@ pub(crate) struct Following {
     pub(crate) blocked_until: Option<Instant>,
     /// Errors in a row.
     pub(crate) failures: u32,
-    /// The log start offset has followed the leader's, but is not on disk yet.
-    pub(crate) has_unstored_start: bool,
 }
 
 impl Following {
@@ -62,7 +60,6 @@ impl Following {
             out_of_range_in: None,
             blocked_until: None,
             failures: 0,
-            has_unstored_start: false,
         }
     }
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tarn_log::{LogError, PartitionLog, Syncer};
 use tarn_metadata::Image;
 use tarn_types::NodeId;
-use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
+use tokio::sync::{Notify, OwnedMutexGuard, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::durability::Durability;
@@ -40,6 +40,8 @@ pub(crate) struct Shared {
     pub(crate) offline: Notify,
     /// A log start moved on somebody's order.
     pub(crate) log_start: Notify,
+    /// A log start was raised in memory. Each log directory has a receiver.
+    pub(crate) raised_start: watch::Sender<()>,
     /// The image last applied.
     pub(crate) image: ArcSwap<Image>,
     /// `replica.lag.time.max.ms`.
@@ -71,6 +73,7 @@ impl Shared {
             pacing: Mutex::default(),
             offline: Notify::new(),
             log_start: Notify::new(),
+            raised_start: watch::Sender::new(()),
             image: ArcSwap::default(),
             lag_max: config.replica_lag_max,
             selects_by_rack: config.selects_by_rack,
@@ -150,6 +153,11 @@ impl Shared {
     pub(crate) fn note_log_start(&self, log: &PartitionLog) {
         log.dir_state().note_activity();
         self.log_start.notify_one();
+    }
+
+    /// A log start was raised in memory, and has to be stored.
+    pub(crate) fn note_raised_start(&self) {
+        self.raised_start.send_replace(());
     }
 
     /// A log found its directory offline; the manager finds out which and says so once.

@@ -69,6 +69,9 @@ impl<P: FetchPolicy> Fetcher<P> {
                 bytes_max: self.size_limits.apply(Scope::Partition(index), bytes_max),
             };
             let partition = &self.assignment.partitions[index];
+            if let Some(at) = self.policy.renew_at(partition, now) {
+                self.scan.at = self.scan.at.min(at);
+            }
             let request = match self.policy.next_request(partition, limits, now) {
                 NextRequest::Now(request) => Some(request),
                 NextRequest::NotBefore(until) => {

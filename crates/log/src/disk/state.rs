@@ -97,6 +97,8 @@ pub struct LogDirState {
     pub(crate) has_stale_entries: AtomicBool,
     /// Held during a checkpoint of the journal.
     pub(crate) checkpointing: Mutex<()>,
+    /// Held while log start offsets are stored.
+    pub(crate) storing_starts: Mutex<()>,
     /// The directory, opened before anything was written: a sync of its file system tells what
     /// failed since. `None` where the kernel or the file system does not.
     file_system: Option<File>,
@@ -211,6 +213,7 @@ impl LogDirState {
             write_buffers: WriteBuffers::default(),
             has_stale_entries: AtomicBool::new(false),
             checkpointing: Mutex::default(),
+            storing_starts: Mutex::default(),
             file_system: File::open(dir)
                 .ok()
                 .filter(|dir| tarn_os::system().can_sync_file_system(dir)),

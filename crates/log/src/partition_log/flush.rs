@@ -71,14 +71,6 @@ pub fn flush_all(logs: &[Arc<PartitionLog>]) -> Vec<Result<i64, LogError>> {
         .collect()
 }
 
-/// Durably stores the log start offsets of `logs`, and returns the outcome of each in order.
-pub fn keep_log_starts(logs: &[Arc<PartitionLog>]) -> Vec<Result<(), LogError>> {
-    in_parallel(logs, |log| {
-        let _permit = log.wait_permit()?;
-        log.keep_log_start(true)
-    })
-}
-
 /// Runs `work`, which syncs files, for every log, and returns the outcome of each in order.
 pub(crate) fn in_parallel(
     logs: &[Arc<PartitionLog>],

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RwLock};
 use super::PartitionLog;
 use super::flush::Flushing;
 use super::journaled::Durable;
+use super::start::RaisedStart;
 
 #[derive(Clone)]
 struct Listener(Arc<dyn Fn() + Send + Sync>);
@@ -32,6 +33,7 @@ pub(super) struct FlushState {
     /// One flush at a time: a second one must not report what the first has not synced yet. Holds
     /// what is left to a running syncfs.
     pub(super) running: Mutex<Option<Flushing>>,
+    pub(super) raised_start: RaisedStart,
     /// Whether the syncer watches the age of the unsynced bytes.
     aging: AtomicBool,
     listener: RwLock<Option<Listener>>,

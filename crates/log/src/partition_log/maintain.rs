@@ -233,7 +233,7 @@ impl PartitionLog {
         self.change_epochs(w, |c| c.truncate_from_start(offset))
     }
     /// Takes segments wholly below the log start out of the list; the active one always stays.
-    fn detach_below_start(&self, w: &mut Writer) -> Result<Vec<Arc<Segment>>, LogError> {
+    pub(super) fn detach_below_start(&self, w: &mut Writer) -> Result<Vec<Arc<Segment>>, LogError> {
         let segments = self.segments.load_full();
         let start = self.local_start_offset();
         let count = segments
@@ -516,6 +516,6 @@ pub(crate) fn remove_folder(
 }
 
 /// Oldest first, so that a crash in between leaves a log without a hole.
-fn remove_all(gone: &[Arc<Segment>]) -> Result<(), LogError> {
+pub(super) fn remove_all(gone: &[Arc<Segment>]) -> Result<(), LogError> {
     gone.iter().try_for_each(|s| s.remove())
 }

@@ -14,6 +14,7 @@ use super::PartitionLog;
 use crate::checkpoint;
 use crate::config::OpenOptions;
 use crate::descriptors::is_shortage;
+use crate::disk::stall;
 use crate::error::LogError;
 use crate::names;
 use crate::partition_metadata::{self, CompactionState, PartitionMetadata};
@@ -22,6 +23,9 @@ use crate::types::EpochEntry;
 
 /// Newest entries of an epoch checkpoint that are compared with the batches at each opening.
 const EPOCHS_CHECKED_MAX: usize = 64;
+
+/// The next `partition.metadata`, while it waits for a syncfs.
+const STAGED_METADATA: &str = "partition.metadata.start.tmp";
 
 /// `partition.metadata` as it is on disk (or about to be, while the log has no folder).
 #[derive(Debug, Default)]
@@ -33,25 +37,95 @@ pub(super) struct Metadata {
     is_start_unsynced: bool,
 }
 
+/// A raised log start offset in a file that has not replaced `partition.metadata` yet.
+#[derive(Debug)]
+pub(super) struct StagedStart {
+    /// The content from which the file was made.
+    before: PartitionMetadata,
+    offset: i64,
+}
+
 impl PartitionLog {
-    /// Makes the log start offset outlive a crash, on disk when this returns if `durable`. Does not
-    /// hold up appends.
-    pub fn keep_log_start(&self, durable: bool) -> Result<(), LogError> {
+    /// Makes the log start offset outlive a crash; it is on disk when this returns. Does not hold
+    /// up appends.
+    pub fn keep_log_start(&self) -> Result<(), LogError> {
         let mut metadata = self.metadata.lock();
-        let start = self.local_start_offset();
-        let known = metadata.content.log_start.is_some_and(|s| s >= start)
-            && !(durable && metadata.is_start_unsynced);
-        if metadata.gone || known || start == 0 || self.segments.load().is_empty() {
+        let Some(start) = self.start_to_keep(&metadata) else {
             return Ok(());
-        }
+        };
         let content = PartitionMetadata {
             log_start: Some(start),
             ..metadata.content.clone()
         };
-        self.write_metadata(&content, durable)?;
+        self.write_metadata(&content, true)?;
         metadata.content = content;
-        metadata.is_start_unsynced = !durable;
+        metadata.is_start_unsynced = false;
         Ok(())
+    }
+    /// The log start offset, unless it is on disk or needs no file.
+    fn start_to_keep(&self, metadata: &Metadata) -> Option<i64> {
+        let start = self.local_start_offset();
+        let known =
+            metadata.content.log_start.is_some_and(|s| s >= start) && !metadata.is_start_unsynced;
+        let is_needless = metadata.gone || start == 0 || self.segments.load().is_empty();
+        (!known && !is_needless).then_some(start)
+    }
+    /// Whether [`Self::keep_log_start`] has nothing to write.
+    pub(super) fn is_start_synced(&self) -> bool {
+        self.start_to_keep(&self.metadata.lock()).is_none()
+    }
+    /// The log start offset that outlives a crash, if that is known.
+    pub(super) fn synced_log_start(&self) -> Option<i64> {
+        let metadata = self.wait_for(&self.metadata);
+        if self.start_to_keep(&metadata).is_none() {
+            return Some(self.local_start_offset());
+        }
+        let kept = metadata.content.log_start;
+        kept.filter(|_| !metadata.is_start_unsynced)
+    }
+    /// The first step of [`Self::keep_log_start`] for logs that share a syncfs. `None` leaves the
+    /// log to that function, which also reports any error.
+    pub(super) fn stage_log_start(&self) -> Option<StagedStart> {
+        let metadata = self.metadata.lock();
+        let offset = self.start_to_keep(&metadata)?;
+        let content = PartitionMetadata {
+            log_start: Some(offset),
+            ..metadata.content.clone()
+        };
+        let path = self.dir.join(STAGED_METADATA);
+        let written = self.state.replace_file(&path, &content.format()?, false);
+        written.is_ok().then(|| StagedStart {
+            before: metadata.content.clone(),
+            offset,
+        })
+    }
+    /// Puts the staged file, which must be synced, in place. Returns false if it is out of date or
+    /// cannot be renamed.
+    pub(super) fn install_log_start(&self, staged: &StagedStart) -> bool {
+        let mut metadata = self.metadata.lock();
+        if metadata.gone {
+            return false;
+        }
+        let _busy = stall::enter(&self.state);
+        let path = self.dir.join(STAGED_METADATA);
+        // A truncation can have restarted the log at a lower offset.
+        let is_current =
+            metadata.content == staged.before && staged.offset <= self.local_start_offset();
+        if !is_current || std::fs::rename(&path, self.dir.join(partition_metadata::FILE)).is_err() {
+            // The next opening of the log removes what is left.
+            let _ = std::fs::remove_file(&path);
+            return false;
+        }
+        metadata.content.log_start = Some(staged.offset);
+        metadata.is_start_unsynced = true;
+        true
+    }
+    /// The rename of [`Self::install_log_start`] is synced.
+    pub(super) fn confirm_log_start(&self, staged: &StagedStart) {
+        let mut metadata = self.metadata.lock();
+        if metadata.content.log_start == Some(staged.offset) {
+            metadata.is_start_unsynced = false;
+        }
     }
     /// Whether [`Self::keep_log_start`] has anything to write beyond what the first segment says.
     pub(crate) fn log_start_is_unkept(&self) -> bool {

@@ -26,7 +26,7 @@ fn fill(log: &PartitionLog, batches: i32) {
 }
 fn delete_records(log: &PartitionLog, offset: i64) {
     assert_eq!(log.advance_log_start(offset).unwrap(), offset);
-    log.keep_log_start(true).unwrap();
+    log.keep_log_start().unwrap();
 }
 fn bounds(log: &PartitionLog) -> (i64, i64) {
     (log.log_start_offset(), log.log_end_offset())

@@ -519,7 +519,7 @@ fn power_cuts_between_all_kinds_of_changes_leave_exactly_what_was_acknowledged()
                 3 => broker.dir.delete_log("t", partition).unwrap(),
                 4 | 5 => {
                     log.advance_log_start(offset).unwrap();
-                    log.keep_log_start(true).unwrap();
+                    log.keep_log_start().unwrap();
                 }
                 6 | 7 => _ = log.clean(1 << 16, NOW, &mut |_| true).unwrap(),
                 8 => replace(&log),

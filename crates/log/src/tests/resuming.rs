@@ -191,7 +191,7 @@ fn the_epoch_of_an_earlier_segment_survives_the_deletion_of_all_records() {
     log.set_high_watermark(2);
     finish(&broker, &log, begin(&log));
     log.advance_log_start(2).unwrap();
-    log.keep_log_start(true).unwrap();
+    log.keep_log_start().unwrap();
     drop((broker, log));
     let (_broker, log) = start(&home, 200);
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(1)));

@@ -169,47 +169,25 @@ impl Partition {
         }
     }
 
-    /// Has the log begin where the leader's does, as far as the high watermark allows it. Blocks on
-    /// disk when it moves. Returns whether [`Self::store_log_starts`] must precede the next Fetch.
-    pub(crate) fn follow_log_start(&self) -> Result<bool, ReplicaError> {
+    /// Has the log begin where the leader's does, as far as the high watermark allows it. The disk
+    /// follows in the background.
+    pub(crate) fn follow_log_start(&self) -> Result<(), ReplicaError> {
         let before = self.log.local_start_offset();
-        let (wanted, is_unstored) = match &*self.role() {
-            Role::Follower(following) => (following.leader.log_start, following.has_unstored_start),
-            Role::Alone | Role::Leader(_) => return Ok(false),
+        let wanted = match &*self.role() {
+            Role::Follower(following) => following.leader.log_start,
+            Role::Alone | Role::Leader(_) => return Ok(()),
         };
         if wanted <= before {
-            return Ok(is_unstored);
+            return Ok(());
         }
         let start = disk::run(&self.log, || {
-            self.as_follower(self.leader_epoch(), || self.log.advance_local_start(wanted))
+            self.as_follower(self.leader_epoch(), || self.log.raise_local_start(wanted))
         })?;
         if start > before {
-            self.set_unstored_start(true);
-            self.shared.note_log_start(&self.log);
+            self.shared.note_raised_start();
             self.signal_all();
         }
-        Ok(is_unstored || start > before)
-    }
-
-    /// Stores the log start offsets of these followers, because their next Fetch lets the leader
-    /// acknowledge DeleteRecords. Returns the outcome of each in order. Blocks on disk.
-    pub(crate) fn store_log_starts(partitions: &[&Partition]) -> Vec<Result<(), ReplicaError>> {
-        if partitions.is_empty() {
-            return Vec::new();
-        }
-        let logs = Vec::from_iter(partitions.iter().map(|partition| partition.log.clone()));
-        let outcomes = disk::out_of_the_runtime(|| tarn_log::keep_log_starts(&logs));
-        let finish = |(partition, outcome): (&&Partition, Result<(), LogError>)| {
-            partition.set_unstored_start(outcome.is_err());
-            outcome.map_err(|error| partition.failed(error))
-        };
-        partitions.iter().zip(outcomes).map(finish).collect()
-    }
-
-    fn set_unstored_start(&self, is_unstored: bool) {
-        if let Role::Follower(following) = &mut *self.role() {
-            following.has_unstored_start = is_unstored;
-        }
+        Ok(())
     }
 
     /// Cuts what the leader of `epoch` does not have; gives the new log end. Blocks on disk.

@@ -35,6 +35,8 @@ const DIVERGING_FROM: i16 = 12;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A follower asks several times within `replica.lag.time.max.ms`, however quiet its leader is.
 const QUIET_PART_OF_LAG_MAX: u32 = 8;
+/// How soon the leader learns that a log start offset has been stored.
+const STORED_START_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Errors in a row after which the log tells of them, and again after each doubling.
 const TOLD_FROM: u32 = 8;
 
@@ -234,7 +236,8 @@ impl FetchPolicy for FollowerPolicy {
             current_leader_epoch: epoch,
             fetch_offset: log.log_end_offset(),
             last_fetched_epoch: log.latest_epoch().unwrap_or(LeaderEpoch::NONE),
-            log_start_offset: log.local_start_offset(),
+            // The leader acknowledges DeleteRecords by this offset.
+            log_start_offset: log.stored_start_offset(),
             bytes_max: limits.bytes_max,
         })
     }
@@ -262,19 +265,16 @@ impl FetchPolicy for FollowerPolicy {
                 }
             }
         }
-        let mut moved = Vec::new();
         for partition in touched() {
-            match partition.follow_log_start() {
-                Ok(true) => moved.push(&**partition),
-                Ok(false) => {}
-                Err(error) => self.block(partition, &error),
-            }
-        }
-        for (partition, stored) in moved.iter().zip(Partition::store_log_starts(&moved)) {
-            if let Err(error) = stored {
+            if let Err(error) = partition.follow_log_start() {
                 self.block(partition, &error);
             }
         }
+    }
+
+    fn renew_at(&self, partition: &Partition, now: Instant) -> Option<Instant> {
+        let is_storing = partition.log().has_unstored_start();
+        is_storing.then(|| now + STORED_START_CHECK_EVERY)
     }
 
     fn out_of_range(&self, partition: &Arc<Partition>, bounds: Result<LogBounds, NoOffset>) {
