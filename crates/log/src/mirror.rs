@@ -86,6 +86,8 @@ pub struct WholeAppend<'a> {
     pub bounds: MirrorBounds,
     /// See [`MirrorAppend::set_awaited`].
     pub is_awaited: bool,
+    /// See [`MirrorAppend::set_journaled`].
+    pub is_journaled: bool,
     /// When the bytes arrived.
     pub now: TimeMs,
 }
@@ -100,6 +102,7 @@ pub struct MirrorAppend {
     now_ms: i64,
     over: bool,
     is_awaited: bool,
+    is_journaled: bool,
     bounds: MirrorBounds,
     /// The header of the batch that begins, while it is not whole.
     head: ArrivingHeader,
@@ -156,6 +159,7 @@ impl PartitionLog {
         let mut append = MirrorAppend::new(self, whole.expected_offset, whole.now);
         append.bounds = whole.bounds;
         append.is_awaited = whole.is_awaited;
+        append.is_journaled = whole.is_journaled;
         let mut w = self.lock_writer();
         append.begin(&mut w)?;
         append.push_or_end(&mut w, whole.bytes)?;
@@ -175,6 +179,7 @@ impl PartitionLog {
             expected_offset,
             bounds: MirrorBounds::NONE,
             is_awaited: false,
+            is_journaled: false,
             now: TimeMs(now_ms),
         })
     }
@@ -200,6 +205,7 @@ impl MirrorAppend {
             now_ms: now.0,
             over: true,
             is_awaited: false,
+            is_journaled: false,
             bounds: MirrorBounds::NONE,
             head: ArrivingHeader::default(),
             batch: None,
@@ -227,6 +233,12 @@ impl MirrorAppend {
     /// Promises that nobody relies on these batches before a sync, here or on a follower.
     pub fn set_awaited(&mut self) {
         self.is_awaited = true;
+    }
+
+    /// Promises that while [`PartitionLog::awaits_journal`] holds, a commit is requested and
+    /// nothing above the durable end becomes visible. [`Self::set_awaited`] takes precedence.
+    pub fn set_journaled(&mut self) {
+        self.is_journaled = true;
     }
 
     /// Takes the next bytes, cut anywhere. On error nothing of the bad batch is kept, the batches
@@ -486,7 +498,8 @@ impl MirrorAppend {
     /// Writes a run and takes its whole batches into the log; the log end moves.
     fn write(&mut self, w: &mut Writer, run: Option<Run>, piece: &[u8]) -> Result<(), LogError> {
         let Some(mut run) = run else { return Ok(()) };
-        if self.is_awaited && run.is_whole() && self.log.should_buffer(self.now_ms) {
+        let is_buffered = run.is_whole() && self.should_buffer(run.unwritten.len() as u64);
+        if is_buffered {
             self.log.mark_unpublished(w, &run.segment, run.end());
             run.segment.write_buffered(&piece[run.unwritten.clone()])?;
         } else {
@@ -505,11 +518,29 @@ impl MirrorAppend {
             bytes += incoming.header.size() as u64;
             self.count(&incoming.header);
         }
+        self.note_buffering(is_buffered, end_offset);
         self.log
             .publish_appended(&run.segment, end_position, end_offset, bytes);
         w.note_published(end_position);
         self.info.end_offset = end_offset;
         Ok(())
+    }
+
+    fn should_buffer(&self, bytes: u64) -> bool {
+        if self.is_awaited {
+            return self.log.should_buffer(self.now_ms);
+        }
+        let now = TimeMs(self.now_ms);
+        self.is_journaled && self.log.should_buffer_for_journal(bytes, now)
+    }
+
+    /// Precedes the publication of the batches up to `end_offset`.
+    fn note_buffering(&self, is_buffered: bool, end_offset: i64) {
+        if !is_buffered {
+            self.log.clear_buffered_end();
+        } else if !self.is_awaited {
+            self.log.set_buffered_end(end_offset);
+        }
     }
 
     fn count(&mut self, h: &BatchHeader) {

@@ -13,6 +13,7 @@ mod end;
 mod flush;
 mod flush_state;
 mod integrity;
+mod journal_first;
 mod journaled;
 mod maintain;
 pub(crate) mod offset_gap;

@@ -8,6 +8,7 @@
 //! Appends that nobody waits for are synced by size and age, beside the syncs that somebody waits
 //! for. When many logs are dirty, one sync of their file system serves them all.
 
+mod gather;
 mod policy;
 mod waiter;
 

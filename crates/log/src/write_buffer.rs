@@ -1,7 +1,8 @@
 //! Collects small appends in memory, so that a busy segment gets one write for many of them.
 //!
 //! Only appends that become durable before anyone learns of them are buffered: every buffered byte
-//! that was acknowledged is in the journal, or on a follower's disk. `file.rs` does the I/O.
+//! that was acknowledged or visible is in the journal, or on a follower's disk. `file.rs` does the
+//! I/O.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};

@@ -3,7 +3,8 @@
 //!
 //! Everything here is allowed only while the partition is read-only by its mirror. Whole batches
 //! become visible as they arrive (below the epoch gate), waiting fetches are woken at once, and the
-//! syncer is told so that they are on disk within its bounds.
+//! syncer is told so that they are on disk within its bounds. Batches that are buffered for the
+//! journal become visible with its next commit.
 
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use tarn_log::{MirrorAppend, MirrorAppendInfo, MirrorBounds, Urgency, WholeAppen
 use tarn_types::TimeMs;
 
 use crate::disk;
+use crate::durability::Durability;
 use crate::error::ReplicaError;
 use crate::partition::Partition;
 
@@ -42,6 +44,8 @@ impl Partition {
             Ok(mut append) => {
                 if self.is_mirror_append_awaited() {
                     append.set_awaited();
+                } else if self.shared().durability == Durability::Disk {
+                    append.set_journaled();
                 }
                 Ok(PartitionMirrorAppend {
                     partition: self.clone(),
@@ -70,6 +74,7 @@ impl Partition {
             expected_offset,
             bounds,
             is_awaited: self.is_mirror_append_awaited(),
+            is_journaled: self.shared().durability == Durability::Disk,
             now,
         };
         let log = self.log();

@@ -241,7 +241,7 @@ impl Partition {
     /// from memory is to be seen. The caller bounds the wait.
     pub fn wait_visible(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
         let end = self.log.log_end_offset();
-        if !self.is_durable_only() || self.log.durable_end() >= end {
+        if !self.hides_unsynced() || self.log.durable_end() >= end {
             return None;
         }
         let synced = self.shared.sync_upto(&self.syncer, &self.log, end);
@@ -278,7 +278,7 @@ impl Partition {
 
     /// More of the log is on disk.
     fn became_durable(&self) {
-        if self.is_durable_only() && self.advance_high_watermark() {
+        if self.waited_for_sync() && self.advance_high_watermark() {
             self.signal_high_watermark();
         }
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -92,6 +92,9 @@ pub struct LogDirState {
     pub(crate) flushing_many: Mutex<()>,
     pub(crate) journal: Mutex<Journal<Weak<dyn Member>>>,
     journal_enabled: AtomicBool,
+    /// When the first commit began that is still running, has failed or has found the journal full.
+    /// `i64::MAX` if there is none.
+    pub(crate) commit_begun_ms: AtomicI64,
     pub(crate) write_buffers: WriteBuffers,
     /// The journal may have entries of a deleted log.
     pub(crate) has_stale_entries: AtomicBool,
@@ -208,6 +211,7 @@ impl LogDirState {
             flushing_many: Mutex::default(),
             journal: Mutex::new(Journal::new(dir)),
             journal_enabled: AtomicBool::new(false),
+            commit_begun_ms: AtomicI64::new(i64::MAX),
             awaited_batches: Rate::default(),
             has_producers: AtomicBool::new(false),
             write_buffers: WriteBuffers::default(),

@@ -33,6 +33,8 @@ pub(super) struct FlushState {
     /// One flush at a time: a second one must not report what the first has not synced yet. Holds
     /// what is left to a running syncfs.
     pub(super) running: Mutex<Option<Flushing>>,
+    /// See [`PartitionLog::buffered_end`].
+    pub(super) buffered_end: AtomicI64,
     pub(super) raised_start: RaisedStart,
     /// Whether the syncer watches the age of the unsynced bytes.
     aging: AtomicBool,

@@ -91,6 +91,17 @@ impl PartitionLog {
         state.is_journal_enabled() && state.write_buffers.admits(now_ms, rate_min, disk)
     }
 
+    /// The bytes that are not durable yet; `None` if only a flush can make them durable.
+    pub(super) fn bytes_after_mark(&self) -> Option<u64> {
+        let (segment_base, position) = match self.flush_state.durable.lock().mark? {
+            Mark::NewLog(base) => (base, 0),
+            Mark::At(base, position) => (base, position),
+        };
+        let end = self.end.load();
+        let bytes = end.position.checked_sub(position);
+        bytes.filter(|_| end.segment_base == segment_base)
+    }
+
     fn tail(&self) -> Option<Tail<'_>> {
         if !self.state.is_journal_enabled() {
             return None;
@@ -280,9 +291,12 @@ pub(crate) fn commit(state: &Arc<LogDirState>, logs: &[&PartitionLog]) -> bool {
     let in_dir = logs.iter().filter(|log| Arc::ptr_eq(&log.state, state));
     let mut tails = in_dir.filter_map(|log| log.tail()).peekable();
     let mut added = Vec::new();
+    let now_ms = tarn_types::now_ms();
+    state.commit_begun_ms.fetch_min(now_ms, Ordering::Relaxed);
     loop {
         let mut journal = state.journal.lock();
         if tails.peek().is_none() || journal.is_full() || !state.is_journal_enabled() {
+            note_ready(state, &journal);
             return journal.needs_checkpoint();
         }
         while let Some(tail) = tails.next_if(|tail| tail.add_to(&mut journal)) {
@@ -297,6 +311,13 @@ pub(crate) fn commit(state: &Arc<LogDirState>, logs: &[&PartitionLog]) -> bool {
         }
         drop(journal);
         added.drain(..).for_each(|tail| tail.committed());
+    }
+}
+
+/// Notes that the next commit has nothing to wait for, unless the journal is full.
+fn note_ready(state: &LogDirState, journal: &DirJournal) {
+    if !journal.is_full() {
+        state.commit_begun_ms.store(i64::MAX, Ordering::Relaxed);
     }
 }
 
@@ -335,6 +356,7 @@ pub(crate) fn checkpoint_journal(state: &LogDirState) -> Result<(), LogError> {
         if journal.can_switch() {
             sync_journal(state, || journal.switch())?;
         }
+        note_ready(state, &journal);
         match journal.pending_checkpoint() {
             Some(checkpoint) => checkpoint,
             None => return Ok(()),

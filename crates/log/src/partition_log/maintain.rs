@@ -175,6 +175,7 @@ impl PartitionLog {
     /// any longer.
     pub(super) fn forget_synced_above(&self, w: &mut Writer, offset: i64) -> Result<(), LogError> {
         self.release_journal(w)?;
+        self.clear_buffered_end();
         self.remove_checkpoint(w)?;
         self.note_truncation(offset)?;
         self.recent.stop();

@@ -265,3 +265,69 @@ fn a_group_of_syncs_completes_once_with_one_commit_per_directory() {
     let durable = Vec::from_iter(logs.iter().map(|(_, log)| log.durable_end()));
     assert_eq!(durable, [1, 2, 1, 2, 1, 2]);
 }
+
+/// Copies one batch as a leader without followers does.
+fn copy_for_journal(log: &Arc<PartitionLog>, value_bytes: usize) {
+    let end = log.log_end_offset();
+    let mut append = log.mirror_append(end, TimeMs(NOW)).unwrap();
+    append.set_journaled();
+    append.push(&batch(end, 0, 1, value_bytes)).unwrap();
+    append.finish().unwrap();
+}
+
+#[test]
+fn copies_for_the_journal_cost_one_commit_and_no_write_and_survive_the_process() {
+    let home = Home::new();
+    let broker = buffering(&home);
+    let logs = Vec::from_iter((0..10).map(|partition| broker.log(partition)));
+    for round in 1..=3 {
+        for log in &logs {
+            copy_for_journal(log, 1_000);
+            assert!(log.awaits_journal());
+            broker.syncer.commit_soon(log);
+        }
+        while broker.syncer.sync_next() {}
+        assert!(!logs.iter().any(|log| log.awaits_journal()));
+        assert_eq!((broker.syncs(), in_file(&home)), (round, 0));
+    }
+    drop((logs, broker));
+    let broker = buffering(&home);
+    assert!((0..10).all(|partition| broker.log(partition).log_end_offset() == 3));
+}
+
+#[test]
+fn a_copy_is_written_with_its_predecessors_if_the_journal_would_be_late_or_cost_more() {
+    for (value_bytes, commit_begun_ms, is_written) in [
+        (100, i64::MAX, false),
+        (100, NOW - 49, false),
+        (100, NOW - 50, true),
+        (16_000, i64::MAX, true),
+    ] {
+        let home = Home::new();
+        let broker = buffering(&home);
+        let log = broker.log(0);
+        copy_for_journal(&log, 1_000);
+        let begun = &broker.dir.state().commit_begun_ms;
+        begun.store(commit_begun_ms, std::sync::atomic::Ordering::Relaxed);
+        copy_for_journal(&log, value_bytes);
+        assert_eq!(log.awaits_journal(), !is_written);
+        let expected = if is_written { log.size_bytes() } else { 0 };
+        assert_eq!(in_file(&home), expected);
+    }
+}
+
+#[test]
+fn a_truncation_ends_the_wait_for_the_journal() {
+    let home = Home::new();
+    let broker = buffering(&home);
+    let log = broker.log(0);
+    (0..3).for_each(|_| copy_for_journal(&log, 100));
+    assert_eq!(log.truncate_to(2).unwrap(), 2);
+    assert!(!log.awaits_journal());
+    assert_eq!(in_file(&home), log.size_bytes());
+    copy_for_journal(&log, 100);
+    assert!(
+        !log.awaits_journal(),
+        "only a flush can follow a truncation"
+    );
+}

@@ -259,6 +259,7 @@ fn one_call_and_single_bytes_agree_on_every_damaged_header_and_cut() {
             expected_offset: 0,
             bounds,
             is_awaited: false,
+            is_journaled: false,
             now: TimeMs(NOW),
         });
         let mut append = streamed.mirror_append(0, TimeMs(NOW)).unwrap();

@@ -178,7 +178,7 @@ impl Partition {
         if has_followers && !is_awaited && self.deferred_wakeups.load(Ordering::Acquire) == 0 {
             self.follower_watchers.signal();
         }
-        if self.is_durable_only() {
+        if self.hides_unsynced() {
             if syncs_later {
                 self.syncer.note_append(&self.log);
             }
@@ -200,6 +200,9 @@ impl Partition {
             self.syncer.note_append_for_journal(&self.log);
         }
         self.appended(false);
+        if self.log.awaits_journal() {
+            self.syncer.commit_soon(&self.log);
+        }
         if self.is_durable_only() && !self.watchers.is_empty() {
             self.sync_for_readers();
         }
@@ -213,9 +216,19 @@ impl Partition {
         }
     }
 
+    /// Whether readers see nothing above the durable end for now.
+    pub(super) fn hides_unsynced(&self) -> bool {
+        self.is_durable_only() || self.log.awaits_journal()
+    }
+
+    /// Whether a sync may have made more records visible.
+    pub(super) fn waited_for_sync(&self) -> bool {
+        self.is_durable_only() || self.log.buffered_end() > self.log.high_watermark()
+    }
+
     pub(super) fn visible_end(&self) -> i64 {
         let end = self.log.log_end_offset();
-        if self.is_durable_only() {
+        if self.hides_unsynced() {
             end.min(self.log.durable_end())
         } else {
             end

@@ -90,6 +90,7 @@ impl Partition {
             expected_offset: offset,
             bounds: self.replica_bounds(epoch),
             is_awaited: self.shared.durability == Durability::Disk,
+            is_journaled: false,
             now,
         };
         self.shared.note_bytes(bytes.len() as u64);

@@ -4,7 +4,7 @@ use tarn_metadata::{Record, ResourceType};
 use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, Partition, fetch};
 use tarn_types::LeaderEpoch;
 use tarn_wire::Str;
-use tarn_wire::messages::ConfigRecord;
+use tarn_wire::messages::{ConfigRecord, FeatureLevelRecord};
 
 use crate::world::{World, batch, fetch_now, mirror, params, produce, read, source_batch};
 
@@ -95,4 +95,38 @@ async fn a_mirror_shows_what_it_copied_at_once_unless_its_key_says_durable() {
     let reads = [read(&partition, 3)];
     let answers = fetch(&params(20_000, 1), &reads).await;
     assert!(!answers[0].is_empty() && visible_is_durable(&partition));
+}
+
+/// A busy broker without followers buffers what it copies. The commit that makes it visible needs
+/// no reader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn buffered_copies_become_visible_through_the_journal() {
+    let mut world = World::with(Durability::Disk).await;
+    let journal = FeatureLevelRecord {
+        name: Str::from("tarn.format.version"),
+        feature_level: 3,
+        ..Default::default()
+    };
+    let always_buffer = ConfigRecord {
+        resource_type: ResourceType::BROKER.0,
+        resource_name: Str::from(""),
+        name: Str::from("log.write.buffer.min.rate"),
+        value: Some(Str::from("0")),
+        ..Default::default()
+    };
+    let records = [Record::from(journal), Record::Config(always_buffer)];
+    world.apply(&records).await;
+    let partition = world.topic("t").await;
+    world.join_mirror("t", false, 10).await;
+    mirror(&partition, &source_batch(0, 0, 3));
+    assert_eq!(partition.log().buffered_end(), 3);
+    assert!(partition.high_watermark() <= partition.log().durable_end());
+    let visible = async {
+        while partition.high_watermark() < 3 {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
+    };
+    let visible = tokio::time::timeout(std::time::Duration::from_secs(20), visible);
+    visible.await.expect("becomes visible");
+    assert_eq!(partition.log().durable_end(), 3);
 }
