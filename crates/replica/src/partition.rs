@@ -32,6 +32,7 @@ use tokio::time::Instant;
 mod archive_baseline;
 mod commit_wait;
 mod committed;
+mod elected;
 mod fault;
 mod follower;
 mod leader;
@@ -103,6 +104,7 @@ pub struct Partition {
     durable_only: AtomicBool,
     /// The log end offset at the opening, until the high watermark is restored.
     recovered_end: AtomicI64,
+    elected_at: AtomicI64,
     /// Held over a local append, from the check of the guard to the last byte.
     appending: Mutex<()>,
     /// Taken while the high watermark is computed and set, so that it never moves backwards between
@@ -165,6 +167,7 @@ impl Partition {
         let partition = Arc::new(Partition {
             internal: topics::is_internal(&topic),
             recovered_end: AtomicI64::new(log.log_end_offset()),
+            elected_at: AtomicI64::new(log.log_end_offset()),
             topic,
             topic_id,
             index,
@@ -319,20 +322,6 @@ impl Partition {
     /// The published leader epoch.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(self.leader_epoch.load(Ordering::Acquire))
-    }
-
-    /// The leader, or [`NodeId::NONE`].
-    pub fn leader(&self) -> NodeId {
-        NodeId(self.leader.load(Ordering::Acquire))
-    }
-
-    fn set_leader(&self, leader: NodeId) {
-        self.leader.store(leader.0, Ordering::Release);
-    }
-
-    /// Whether this broker leads the partition.
-    pub fn is_leader(&self) -> bool {
-        self.leader() == self.shared.node_id
     }
 
     /// Leadership and replicas, as last seen in the image.
