@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
-use tarn_mirror_model::verify::VerifiedCounts;
+use tarn_mirror_model::verify::{Share, VerifiedCounts};
 use tarn_types::NodeId;
 use tarn_wire::messages::{
     DescribeMirrorLossResponse, MirrorEventValue as Event, ReadMirrorHistoryRequest,
@@ -227,6 +227,10 @@ impl From<Event> for HistoryEvent {
             partly_equal: event.partly_equal_partitions,
             different: event.different_partitions,
             uncompared: event.uncompared_partitions,
+            share: Share {
+                compared: event.compared_offsets,
+                unsampled: event.unsampled_offsets,
+            },
         };
         HistoryEvent {
             time: time(event.time_ms),

@@ -171,6 +171,8 @@ impl Event {
             partly_equal_partitions: self.verified.partly_equal,
             different_partitions: self.verified.different,
             uncompared_partitions: self.verified.uncompared,
+            compared_offsets: self.verified.share.compared,
+            unsampled_offsets: self.verified.share.unsampled,
             ..Default::default()
         };
         (&self.mirror, value)

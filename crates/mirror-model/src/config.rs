@@ -41,7 +41,7 @@ pub use self::broker::BrokerSettings;
 pub use self::keys::{ALIASES, CARRIED, KEYS};
 use self::patterns::{PatternError, Patterns};
 pub use self::source::{ConnectionSettings, FetchSettings, Isolation, SourceSettings};
-use crate::verify::{ALL_PPM, Schedule};
+use crate::verify::{ALL_PPM, BUDGET_PERCENT, Schedule};
 
 /// Resource type of mirrors in DescribeConfigs, IncrementalAlterConfigs, ListConfigResources and
 /// ConfigRecord.
@@ -327,6 +327,7 @@ impl MirrorConfig {
             interval: Duration::from_millis(self.number("mirror.verify.interval.ms") as u64),
             bytes_per_second: self.number("mirror.verify.rate"),
             sample_ppm: ((ratio * f64::from(ALL_PPM)).round() as i32).max(1),
+            budget_percent: u32::try_from(self.number(BUDGET_PERCENT)).ok(),
         })
     }
 

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use tarn_wire::messages::verify_mirror_response::{BatchDifference, VerifiedPartition};
 
-pub use self::totals::{Totals, VerifiedCounts};
+pub use self::totals::{Share, Totals, VerifiedCounts};
 
+/// The config that limits the traffic of continuous verification.
+pub const BUDGET_PERCENT: &str = "mirror.verify.budget.percent";
 /// A sample of everything, in millionths.
 pub const ALL_PPM: i32 = 1_000_000;
 /// Partitions in one pass of a caller.
@@ -24,6 +26,8 @@ pub struct Schedule {
     pub bytes_per_second: i64,
     /// The share of offsets that a round compares, in millionths.
     pub sample_ppm: i32,
+    /// The bytes that a round may read, in percent of the new ones. `None` is no limit.
+    pub budget_percent: Option<u32>,
 }
 
 /// A difference in one line, without the headers.

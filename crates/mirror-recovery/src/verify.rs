@@ -7,6 +7,7 @@
 //! needs no broker. Not here: the one batch that is compared before copying goes on (`content`).
 
 mod batches;
+mod budget;
 mod compare;
 mod continuous;
 mod copied;
@@ -14,10 +15,12 @@ mod cursor;
 mod fetch;
 mod keys;
 mod leader;
+mod marks;
 mod offline;
 mod pass;
 mod rebatched;
 pub(crate) mod results;
+mod sample;
 #[cfg(test)]
 mod tests;
 
@@ -26,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_metadata::TIMELINE_FORMAT;
+use tarn_metadata::{TIMELINE_FORMAT, WAY_BACK_FORMAT};
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::MirrorError;
@@ -35,14 +38,14 @@ use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::verify::{
-    ALL_PPM, PASS_PARTITIONS_MAX, SIDES, Totals, VerifiedCounts, difference_text,
+    ALL_PPM, PASS_PARTITIONS_MAX, SIDES, Share, Totals, VerifiedCounts, difference_text,
 };
 use tarn_mirror_source::seam::DataPlane;
 use tarn_security::acl::{Operation, Resource};
 use tarn_wire::messages::verify_mirror_response::{BatchDifference, VerifiedPartition};
 use tarn_wire::messages::{VerifyMirrorRequest, VerifyMirrorResponse};
 use tarn_wire::{ErrorCode, Str, Uuid};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OnceCell, mpsc, oneshot};
 use tracing::warn;
 
 pub use self::continuous::Verification;
@@ -71,6 +74,8 @@ pub struct Verifier {
     passes: Mutex<HashMap<(Str, Uuid), Steps>>,
     continuous: Mutex<HashMap<Str, continuous::Running>>,
     results: OnceLock<Arc<Results>>,
+    /// Loaded by the first mirror that has a budget.
+    marks: OnceCell<Arc<marks::Marks>>,
 }
 
 impl Verifier {
@@ -91,6 +96,7 @@ impl Verifier {
             passes: Mutex::default(),
             continuous: Mutex::default(),
             results: OnceLock::new(),
+            marks: OnceCell::new(),
         })
     }
 
@@ -110,7 +116,10 @@ impl Verifier {
     }
 
     /// Records the event of a pass or a round, which `tarn mirror report` adds up.
-    fn record(&self, mirror: &str, text: &str, counts: VerifiedCounts) {
+    fn record(&self, mirror: &str, text: &str, mut counts: VerifiedCounts) {
+        if !self.broker.image().allows_format(WAY_BACK_FORMAT) {
+            counts.share = Share::default();
+        }
         let mut event = Event::of_mirror(mirror, EventKind::Verify, text);
         if self.broker.image().allows_format(TIMELINE_FORMAT) {
             event = event.with_counts(counts);
@@ -160,7 +169,9 @@ impl Verifier {
             while let Ok(Some(caller)) = tokio::time::timeout(IDLE_MAX, asked.recv()).await {
                 let response = pass.step().await;
                 outcomes.add(&own.broker.image(), &response.partitions, from_start);
+                let share = counts.share + Totals::of(&response.partitions).share();
                 counts = outcomes.counts(partitions);
+                counts.share = share;
                 // A check that follows must see the result. A promote, which compares tails, must
                 // not wait for the history.
                 if pass.id().is_zero() && !is_tail {

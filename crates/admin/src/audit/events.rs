@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use tarn_mirror_model::timeline::DAY_MS;
-use tarn_mirror_model::verify::VerifiedCounts;
+use tarn_mirror_model::verify::{Share, VerifiedCounts};
 
 use crate::history::{History, HistoryEvent};
 
@@ -79,6 +79,9 @@ pub(super) struct VerifiedDays {
     pub(super) partly_equal: i64,
     pub(super) different: i64,
     pub(super) uncompared: i64,
+    /// Both are 0 for passes below format level 6.
+    compared_offsets: i64,
+    unsampled_offsets: i64,
 }
 
 impl VerifiedDays {
@@ -100,6 +103,15 @@ impl VerifiedDays {
             partly_equal: counts.partly_equal.into(),
             different: counts.different.into(),
             uncompared: counts.uncompared.into(),
+            compared_offsets: counts.share.compared,
+            unsampled_offsets: counts.share.unsampled,
+        }
+    }
+
+    pub(super) fn share(&self) -> Share {
+        Share {
+            compared: self.compared_offsets,
+            unsampled: self.unsampled_offsets,
         }
     }
 
@@ -122,6 +134,9 @@ fn join_neighbours(
                 last.partly_equal += row.partly_equal;
                 last.different += row.different;
                 last.uncompared += row.uncompared;
+                let share = last.share() + row.share();
+                last.compared_offsets = share.compared;
+                last.unsampled_offsets = share.unsampled;
             }
             _ => joined.push(row),
         }

@@ -336,7 +336,10 @@ fn write_verifications(html: &mut Html, verifications: &Verifications) {
     for days in select(html, &verifications.days, "worst", |days| days.result) {
         let result = match days.result {
             VerifyResult::Equal => Text("Equal".into()),
-            VerifyResult::PartlyEqual => Text("Samples equal".into()),
+            VerifyResult::PartlyEqual => match days.share().percentage() {
+                Some(share) => Text(format!("Samples equal: {share} of the offsets")),
+                None => Text("Samples equal".into()),
+            },
             VerifyResult::Incomplete => Text("Incomplete".into()),
             VerifyResult::Different => Alarm("Different"),
         };

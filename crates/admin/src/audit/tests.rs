@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use tarn_mirror_model::timeline::{
     Cause, Causes, Copied, Coverage, DAY_MS, MINUTE_MS, Period, SAMPLE_MS, Sample, StoredPeriod,
 };
-use tarn_mirror_model::verify::VerifiedCounts;
+use tarn_mirror_model::verify::{Share, VerifiedCounts};
 use tarn_wire::messages::read_mirror_timeline_response::StoredMirrorPeriod;
 use tarn_wire::messages::{MirrorEventValue, ReadMirrorTimelineResponse};
 use tarn_wire::{decode_exact, encode_body};
@@ -118,6 +118,7 @@ fn verifications() -> Verifications {
             partly_equal: 0,
             different,
             uncompared,
+            share: Share::default(),
         };
         events.push(HistoryEvent {
             verified: Some(counts),
@@ -213,6 +214,29 @@ fn ninety_days_keep_every_miss_and_every_gap() {
     ] {
         assert!(page.contains(text), "{text}");
     }
+}
+
+#[test]
+fn sampled_days_show_the_compared_share() {
+    let sampled = |hour, compared| HistoryEvent {
+        verified: Some(VerifiedCounts {
+            partly_equal: 1,
+            share: Share {
+                compared,
+                unsampled: 1_000 - compared,
+            },
+            ..VerifiedCounts::default()
+        }),
+        ..event(hour, "verify", "")
+    };
+    let events = history(vec![sampled(1, 10), sampled(25, 20)]);
+    let mut report = first_hour("m");
+    report.verifications = Verifications::new(EventList::new(events, START_MS));
+    assert!(
+        report
+            .html()
+            .contains("Samples equal: 1.50% of the offsets")
+    );
 }
 
 #[test]

@@ -10,6 +10,7 @@ use tarn_mirror_model::accepted::ACCEPT_AFTER;
 use tarn_mirror_model::config::policy::{self, POLICY_FORMAT};
 use tarn_mirror_model::config::start::{self, LATEST_SET_AT, START_POSITION, StartPosition};
 use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, MirrorConfig, SOURCE_CLUSTER_ID};
+use tarn_mirror_model::verify::BUDGET_PERCENT;
 use tarn_wire::messages::{ConfigRecord, FeatureLevelRecord};
 use tarn_wire::{ProtocolRevision, Str};
 
@@ -267,7 +268,7 @@ fn check_acceptance(config: &MirrorConfig) -> Result<(), MirrorError> {
 }
 
 fn check_format(image: &Image, key: &str) -> Result<(), MirrorError> {
-    if key == ACCEPT_AFTER && !image.allows_format(WAY_BACK_FORMAT) {
+    if [ACCEPT_AFTER, BUDGET_PERCENT].contains(&key) && !image.allows_format(WAY_BACK_FORMAT) {
         return Err(MirrorError::InvalidConfig(format!(
             "{key} needs tarn.format.version {WAY_BACK_FORMAT}. Finalize the upgrade first"
         )));

@@ -341,6 +341,9 @@ pub static KEYS: &[ConfigDef] = &[
          the limit."),
     key("mirror.verify.sample.ratio", Double, Some("1.0"), Fraction(0.000_001, 1.0),
         "Fraction of the offsets that a round of continuous verification compares."),
+    key("mirror.verify.budget.percent", Int, Some("-1"), ExactOrBetween(-1, 1, 100),
+        "Bytes that a round of continuous verification reads, in percent of those mirrored since \
+         the last round; -1 disables the budget. Requires format level 6."),
     key("mirror.check.interval.ms", Long, Some("300000"), ExactOrBetween(0, 1_000, 86_400_000),
         "Interval between the readiness checks that update the metrics; 0 disables them."),
     key("mirror.check.max.rpo.ms", Long, Some("60000"), AtLeast(0),

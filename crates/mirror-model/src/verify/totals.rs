@@ -2,6 +2,7 @@
 //! Pure. Not here: single differences.
 
 use std::fmt;
+use std::ops::Add;
 
 use super::VerifiedPartition;
 use crate::words::Wording;
@@ -17,6 +18,43 @@ pub struct VerifiedCounts {
     pub different: i32,
     /// The comparison did not end, or the copy had not caught up.
     pub uncompared: i32,
+    /// How much of the partitions was compared. It is stored from format level 6.
+    pub share: Share,
+}
+
+/// The offsets inside and outside of a sample.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Share {
+    /// Offsets that were compared.
+    pub compared: i64,
+    /// Offsets outside of the sample.
+    pub unsampled: i64,
+}
+
+impl Add for Share {
+    type Output = Share;
+
+    fn add(self, other: Share) -> Share {
+        Share {
+            compared: self.compared.saturating_add(other.compared),
+            unsampled: self.unsampled.saturating_add(other.unsampled),
+        }
+    }
+}
+
+impl Share {
+    /// The compared share, such as `1.42%`, rounded down. `None` unless it is a sample.
+    pub fn percentage(self) -> Option<String> {
+        if self.unsampled <= 0 {
+            return None;
+        }
+        let compared = i128::from(self.compared.max(0));
+        let hundredths = compared * 10_000 / (compared + i128::from(self.unsampled));
+        Some(match hundredths {
+            0 => "less than 0.01%".to_owned(),
+            _ => format!("{}.{:02}%", hundredths / 100, hundredths % 100),
+        })
+    }
 }
 
 /// The results of partitions, added up.
@@ -36,6 +74,8 @@ pub struct Totals {
     pub compacted_batches: i64,
     /// Records of those of which it is not known whether they were rightly dropped.
     pub unchecked_records: i64,
+    /// Offsets that were compared.
+    pub compared_offsets: i64,
     /// Offsets below the log start of one side.
     pub deleted_offsets: i64,
     /// Offsets outside of the sample.
@@ -60,11 +100,20 @@ impl Totals {
             bytes: sum(|it| it.bytes),
             compacted_batches: sum(|it| it.compacted_batches),
             unchecked_records: sum(|it| it.unchecked_records),
+            compared_offsets: sum(compared_offsets),
             deleted_offsets: sum(|it| it.deleted_offsets),
             unsampled_offsets: sum(|it| it.unsampled_offsets),
             uncopied_offsets: sum(|it| it.source_end_offset.saturating_sub(it.end_offset).max(0)),
         }
     }
+}
+
+fn compared_offsets(result: &VerifiedPartition) -> i64 {
+    let passed = result.next_offset.saturating_sub(result.start_offset);
+    let left_out = result
+        .deleted_offsets
+        .saturating_add(result.unsampled_offsets);
+    passed.saturating_sub(left_out).max(0)
 }
 
 impl fmt::Display for Totals {
@@ -77,6 +126,14 @@ impl Totals {
     /// Whether nothing was compared, although the source has records.
     pub fn lacks_copy(&self) -> bool {
         self.batches == 0 && self.compacted_batches == 0 && self.uncopied_offsets > 0
+    }
+
+    /// How much was compared.
+    pub fn share(&self) -> Share {
+        Share {
+            compared: self.compared_offsets,
+            unsampled: self.unsampled_offsets,
+        }
     }
 
     /// The totals as one line.
@@ -119,6 +176,33 @@ impl Totals {
             write!(f, "{before} {count} {what}")?;
             before = ",";
         }
+        if let (Wording::Plain, Some(percentage)) = (wording, self.share().percentage()) {
+            write!(f, "; {percentage} of the offsets were compared")?;
+        }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_sample_has_a_share_and_it_is_rounded_down() {
+        for (unsampled_offsets, expected) in [
+            (0, None),
+            (1, Some("99.99%")),
+            (985_800, Some("1.42%")),
+            (999_999, Some("less than 0.01%")),
+        ] {
+            let totals = Totals::of(&[VerifiedPartition {
+                start_offset: 100,
+                next_offset: 1_000_150,
+                deleted_offsets: 50,
+                unsampled_offsets,
+                ..Default::default()
+            }]);
+            assert_eq!(totals.share().percentage().as_deref(), expected);
+        }
     }
 }

@@ -2,6 +2,8 @@
 //! partitions led here, and keeps the last result in memory for describe, metrics and the history.
 //! Not here: a round itself, which is a `pass`.
 
+mod budgeted;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +23,7 @@ use tarn_wire::messages::verify_mirror_request::VerifyTopic;
 use tarn_wire::{ErrorCode, Str};
 use tokio::time::{Instant, sleep};
 
+use super::budget::Budget;
 use super::pass::Pass;
 use super::results::{Outcomes, is_nearly_complete};
 use super::{SIDES, Totals, VerifiedPartition, Verifier, difference_text};
@@ -273,28 +276,51 @@ impl Rounds {
         Some(progress.error.is_none() && is_nearly_complete(progress.lag_records?, at_source))
     }
 
-    async fn compare(&self, topics: Vec<VerifyTopic>, round: &mut Round, task: &Task) {
-        let first = || "the first round is in progress".into();
-        self.findings.lock().summary.get_or_insert_with(first);
-        let scope = VerifyMirrorRequest {
+    fn scope(&self, topics: Vec<VerifyTopic>) -> VerifyMirrorRequest {
+        VerifyMirrorRequest {
             mirror_name: self.mirror.clone(),
             topics,
             sample_ppm: self.schedule.sample_ppm,
             bytes_per_second: self.schedule.bytes_per_second,
             ..Default::default()
-        };
-        let truncations = self.truncations();
-        let mut pass = Pass::new(&self.verifier, scope);
+        }
+    }
+
+    /// The results of one step, which are on show at once.
+    async fn step(&self, pass: &mut Pass) -> Vec<VerifiedPartition> {
+        let mut results = pass.step().await.partitions;
+        // Its new leader verifies it.
+        results.retain(|result| result.error_code != ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
+        for result in &results {
+            self.note(result);
+        }
+        results
+    }
+
+    async fn compare_all(&self, topics: Vec<VerifyTopic>) -> Vec<VerifiedPartition> {
+        let mut pass = Pass::new(&self.verifier, self.scope(topics));
         let mut results = Vec::new();
         while !pass.id().is_zero() {
-            for result in pass.step().await.partitions {
-                // Its new leader verifies it.
-                if result.error_code != ErrorCode::NOT_LEADER_OR_FOLLOWER.0 {
-                    self.note(&result);
-                    results.push(result);
-                }
-            }
+            results.extend(self.step(&mut pass).await);
         }
+        results
+    }
+
+    async fn compare(&self, topics: Vec<VerifyTopic>, round: &mut Round, task: &Task) {
+        let first = || "the first round is in progress".into();
+        self.findings.lock().summary.get_or_insert_with(first);
+        let truncations = self.truncations();
+        let results = match self.schedule.budget_percent {
+            Some(percent) => {
+                let budget = Budget {
+                    percent,
+                    sample_ppm: self.schedule.sample_ppm,
+                };
+                let is_round = round.results.is_empty();
+                self.compare_within(budget, topics, is_round).await
+            }
+            None => self.compare_all(topics).await,
+        };
         for key in self.store(&results, &truncations).await {
             round.verified.insert(key, truncations.get(&key).copied());
         }
@@ -366,6 +392,8 @@ impl Rounds {
         let mut findings = self.findings.lock();
         let key = (result.topic.clone(), result.partition_index);
         let known = findings.differences.get(&key).map(|it| it.0);
+        // Within a budget, every pass compares the log from a known difference on.
+        let has_looked = result.unsampled_offsets == 0 || self.schedule.budget_percent.is_some();
         if let Some(difference) = result.differences.first() {
             if known != Some(difference.offset) {
                 let (name, text) = (
@@ -382,9 +410,7 @@ impl Rounds {
                 let shown = shown.since(self.verifier.broker.now_ms());
                 findings.differences.insert(key, (difference.offset, shown));
             }
-        } else if result.error_code == 0
-            && (result.unsampled_offsets == 0 || known < Some(result.start_offset))
-        {
+        } else if result.error_code == 0 && (has_looked || known < Some(result.start_offset)) {
             findings.differences.remove(&key);
         }
         findings.counts.bytes_total += result.bytes as u64;
@@ -422,6 +448,7 @@ impl Rounds {
         let mut counts = outcomes.counts(results.len());
         // A sample may have passed over a known difference.
         counts.different = counts.different.max(totals.different as i32);
+        counts.share = totals.share();
         findings.summary = Some(text.clone());
         (text, counts)
     }
@@ -432,8 +459,11 @@ impl Rounds {
         };
         let now_ms = self.verifier.broker.now_ms();
         let mut findings = self.findings.lock();
-        let is_news =
-            |(last, at_ms)| last != counts || now_ms >= SAME_EVENT_MS_MIN.saturating_add(at_ms);
+        let is_news = |(mut last, at_ms): (VerifiedCounts, i64)| {
+            // The share is different in every round.
+            last.share = counts.share;
+            last != counts || now_ms >= SAME_EVENT_MS_MIN.saturating_add(at_ms)
+        };
         if findings.recorded.is_none_or(is_news) {
             findings.recorded = Some((counts, now_ms));
             self.verifier.record(&self.mirror, &text, counts);

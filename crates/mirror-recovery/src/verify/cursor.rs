@@ -26,6 +26,7 @@ use super::compare::{Compaction, Comparison, Side, Stop};
 use super::copied::Copied;
 use super::fetch::{Answer, FETCH_BYTES_MAX, Fetched};
 use super::keys::DroppedKeys;
+use super::sample::Sample;
 use super::{ALL_PPM, BatchDifference, VerifiedPartition};
 
 /// What the first Fetch of a partition asks for, and each one of a sample.
@@ -66,6 +67,8 @@ pub(super) struct Cursor {
     pub(super) download: Option<Download>,
     /// From where the source has the log on its disk. It is listed if [`Cursor::may_be_at_gap`].
     pub(super) source_local_start: Option<i64>,
+    /// The windows that a budget has chosen.
+    pub(super) sample: Option<Sample>,
 }
 
 impl Cursor {
@@ -97,6 +100,7 @@ impl Cursor {
             searched: (-1, 0),
             download: None,
             source_local_start: None,
+            sample: None,
         }
     }
 
@@ -141,7 +145,7 @@ impl Cursor {
     }
 
     pub(super) fn is_sample(&self) -> bool {
-        self.scope.sample_ppm < ALL_PPM
+        self.scope.sample_ppm < ALL_PPM || self.sample.is_some()
     }
 
     /// Begins an attempt. The first one fixes the range; later ones only shorten it.
@@ -184,7 +188,9 @@ impl Cursor {
         let result = &mut self.comparison.result;
         result.start_offset = start.min(end);
         (result.next_offset, result.end_offset) = (result.start_offset, end);
-        if self.is_sample() && start < end {
+        if self.sample.is_some() {
+            self.follow_sample(log);
+        } else if self.is_sample() && start < end {
             // Each pass looks at other windows.
             let windows = (log.total_bytes() / WINDOW_BYTES as u64).max(1) as i64;
             let window = ((log.log_end_offset() - log.log_start_offset()) / windows).max(1);
@@ -192,6 +198,25 @@ impl Cursor {
             self.skip_unsampled((RandomState::new().hash_one(start) % choices) as i64);
         }
         Ok(())
+    }
+
+    /// Moves to the next offset of the sample, and sizes the Fetch for it.
+    fn follow_sample(&mut self, log: &PartitionLog) {
+        let Some(sample) = &mut self.sample else {
+            return;
+        };
+        let result = &self.comparison.result;
+        let (next, end) = (result.next_offset, result.end_offset);
+        let offset = sample.advance(next).map_or(end, |offset| offset.min(end));
+        // A source exceeds the limit for the first batch of only one partition in each response.
+        let batch_bytes = local_batch_bytes(log, offset..end).unwrap_or(WINDOW_BYTES as u64);
+        let bytes_max = batch_bytes.clamp(self.fetch_bytes_max as u64, FETCH_BYTES_MAX as u64);
+        self.fetch_bytes = sample.fetch_bytes(batch_bytes).min(bytes_max) as i32;
+        if offset > next {
+            self.skip_unsampled(offset - next);
+            // The skipped records may supersede those that compaction has dropped.
+            self.comparison.keys.give_up();
+        }
     }
 
     /// The offsets that a sample leaves out for so many compared ones.
@@ -348,6 +373,7 @@ impl Cursor {
         };
         let (from, end) = (self.offset(), self.comparison.result.end_offset);
         let window_start = BatchHeader::parse(source.bytes).map_or(from, |it| it.base_offset);
+        let received_bytes = source.bytes.len();
         let download = OnceCell::new();
         let files = Box::new(|offset| local_file(&log, offset..end, &download));
         let outcome = self
@@ -355,9 +381,15 @@ impl Cursor {
             .run(&mut source, &mut InFiles::new(from..end, buffer, files));
         self.download = download.into_inner().filter(|_| outcome.is_err());
         outcome?;
-        if !self.is_sample() {
+        let has_advanced = self.offset() > from;
+        if let Some(sample) = &mut self.sample {
+            if has_advanced {
+                sample.charge(received_bytes);
+                self.follow_sample(&log);
+            }
+        } else if !self.is_sample() {
             self.fetch_bytes = (self.fetch_bytes * 4).min(self.fetch_bytes_max);
-        } else if self.offset() > from {
+        } else if has_advanced {
             self.skip_unsampled(self.gap_after(self.offset() - window_start));
         }
         Ok(())
@@ -484,6 +516,15 @@ pub(super) async fn step_all<S: Send + 'static>(
             None => return (cursors, state),
         }
     }
+}
+
+/// The size of the first batch of these offsets, if that is on the local disk.
+fn local_batch_bytes(log: &PartitionLog, offsets: Range<i64>) -> Option<u64> {
+    if offsets.is_empty() || offsets.start < log.local_start_offset() {
+        return None;
+    }
+    let slice = log.read(offsets.start, 1, i64::MAX, true).ok()??;
+    Some(slice.len)
 }
 
 /// The rest of the segment that holds the first of these offsets. Nothing more is read once a

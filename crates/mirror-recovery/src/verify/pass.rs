@@ -26,6 +26,7 @@ use super::cursor::{Cursor, step_all};
 use super::fetch::{Fetcher, Rate};
 use super::keys::KEYS_MAX;
 use super::leader::{AtLeader, Progress, offsets};
+use super::sample::Sample;
 use super::{ALL_PPM, Verifier};
 
 /// How long one step works.
@@ -35,6 +36,9 @@ const LEADERS_MAX: usize = 8;
 /// First and longest pause between two attempts.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
+/// What to compare of each topic and partition.
+pub(super) type Samples = BTreeMap<(Str, i32), Sample>;
+
 /// A pass. Dropping it ends it.
 pub(super) struct Pass {
     work: Option<BoxFuture<'static, ()>>,
@@ -42,7 +46,16 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    pub(super) fn new(verifier: &Arc<Verifier>, mut scope: VerifyMirrorRequest) -> Pass {
+    pub(super) fn new(verifier: &Arc<Verifier>, scope: VerifyMirrorRequest) -> Pass {
+        Pass::sampling(verifier, scope, Samples::new())
+    }
+
+    /// A pass that compares only the windows of the partitions that have a sample.
+    pub(super) fn sampling(
+        verifier: &Arc<Verifier>,
+        mut scope: VerifyMirrorRequest,
+        mut samples: Samples,
+    ) -> Pass {
         let mut partitions = BTreeSet::new();
         for topic in take(&mut scope.topics) {
             partitions.extend(
@@ -56,7 +69,12 @@ impl Pass {
         let checks_keys = scope.sample_ppm == ALL_PPM && scope.tail_offsets < 0;
         let key_room = Arc::new(Semaphore::new(if checks_keys { KEYS_MAX } else { 0 }));
         let scope = Arc::new(scope);
-        let cursor = |key| Cursor::new(key, scope.clone(), key_room.clone());
+        let cursor = |key: (Str, i32)| {
+            let sample = samples.remove(&key);
+            let mut cursor = Cursor::new(key, scope.clone(), key_room.clone());
+            cursor.sample = sample;
+            cursor
+        };
         let cursors = partitions.into_iter().map(cursor).collect();
         let progress = Arc::new(Progress(Mutex::new(VerifyMirrorResponse {
             pass_id: Uuid::random(),

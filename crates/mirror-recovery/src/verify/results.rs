@@ -17,7 +17,7 @@ use tarn_mirror_consistency::topics::decode;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::EventKind;
 use tarn_mirror_model::task::blocking;
-use tarn_mirror_model::verify::VerifiedCounts;
+use tarn_mirror_model::verify::{Share, VerifiedCounts};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Uuid;
 use tarn_wire::messages::{MirrorEventValue, VerifyMirrorRequest};
@@ -79,6 +79,7 @@ impl Outcomes {
             partly_equal: count(Outcome::PartlyEqual),
             different: count(Outcome::Different),
             uncompared: partitions.saturating_sub(self.0.len()) as i32,
+            share: Share::default(),
         }
     }
 

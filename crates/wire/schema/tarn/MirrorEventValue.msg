@@ -18,3 +18,6 @@ fields
   PartlyEqualPartitions int32 0+ tag=1
   DifferentPartitions int32 0+ tag=2
   UncomparedPartitions int32 0+ tag=3
+# The offsets of a verification inside and outside of its sample, from format level 6.
+  ComparedOffsets int64 0+ tag=4
+  UnsampledOffsets int64 0+ tag=5
