@@ -4,13 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use tarn_metadata::ARCHIVE_FORMAT;
+use tarn_metadata::{ARCHIVE_FORMAT, WAY_BACK_FORMAT};
 use tarn_mirror_model::accepted::ACCEPT_AFTER;
 use tarn_mirror_model::config::exclusions::MIN_ISR_SYNC;
 use tarn_mirror_model::config::patterns::{Patterns, escaped, exactly};
 use tarn_mirror_model::config::policy::{self, POLICY_FORMAT};
 use tarn_mirror_model::config::{BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_EXCLUDE, TOPICS_INCLUDE};
 use tarn_mirror_model::promotion::fence::SourceFences;
+use tarn_mirror_model::verify::BUDGET_PERCENT;
 use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tarn_wire::Str;
 
@@ -220,15 +221,37 @@ fn two_phase_ids(jobs: &BTreeSet<&str>, decision: Decision) -> Choice {
     )
 }
 
-fn safeguards(facts: &Facts) -> Vec<Choice> {
-    let destination = &facts.destination;
-    let mut choices = vec![
+fn load_on_the_source(facts: &Facts) -> [Choice; 3] {
+    let has_budget = facts.destination.format_level >= WAY_BACK_FORMAT;
+    [
+        choice(
+            "mirror.fetch.linger.ms",
+            "250",
+            Ok(()),
+            "Pause between fetches, which saves CPU on both clusters. The default is 25.\n\
+             Cost: a failover can lose this many more milliseconds of records, or twice as\n\
+             many before Kafka 2.8.",
+        ),
         choice(
             "mirror.verify.continuous",
             "true",
             Ok(()),
             "Compare the copy with the source every day. This reads the source again.",
         ),
+        choice(
+            BUDGET_PERCENT,
+            "10",
+            require(has_budget, NOT_FINALIZED),
+            "Compare only samples, and the records around restarts and leader changes.\n\
+             Cost: the source sends this many percent more than the mirror copies, and a\n\
+             difference elsewhere can go unnoticed. Without it, each round reads every record.",
+        ),
+    ]
+}
+
+fn safeguards(facts: &Facts) -> Vec<Choice> {
+    let destination = &facts.destination;
+    let mut choices = vec![
         choice(
             "mirror.archive.retention.ms",
             "1d",
@@ -284,11 +307,14 @@ pub(super) fn yaml(request: &SetupRequest, facts: &Facts) -> String {
     let mut choices = what_to_copy(facts);
     choices.extend(how_to_fail_over(facts));
     choices.extend(for_applications(facts));
+    choices.extend(load_on_the_source(facts));
     choices.extend(safeguards(facts));
     for choice in choices {
         let line = format!("{}: {}", choice.key, choice.value);
         let is_free = require(given.get(choice.key).is_none(), "the config-file sets it");
-        text += &format!("      # {}\n", choice.purpose);
+        for comment in choice.purpose.lines() {
+            text += &format!("      # {comment}\n");
+        }
         text += &match is_free.and(choice.decision) {
             Ok(()) => format!("      {line}\n"),
             Err(reason) => format!("      # Not set: {reason}.\n      # {line}\n"),

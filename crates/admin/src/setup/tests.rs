@@ -104,6 +104,20 @@ fn a_config_is_set_only_if_it_is_known_to_work() {
 }
 
 #[test]
+fn the_file_has_a_linger_and_from_level_6_a_budget_with_their_costs() {
+    for (format_level, budget_percent) in [(5, None), (6, Some(10))] {
+        let mut facts = secured();
+        facts.destination.format_level = format_level;
+        let configs = configs(&facts);
+        let schedule = configs.verify_schedule().unwrap();
+        assert_eq!(schedule.budget_percent, budget_percent);
+        assert_eq!(configs.number("mirror.fetch.linger.ms"), 250);
+        let text = file::yaml(&SetupRequest::default(), &facts);
+        assert_eq!(text.matches("# Cost: ").count(), 2);
+    }
+}
+
+#[test]
 fn min_isr_is_synced_unless_a_smaller_destination_would_need_every_replica() {
     for (source_replicas, min_isr, brokers, replicas, is_synced, warns) in [
         (3, Some(2), 3, None, true, false),
