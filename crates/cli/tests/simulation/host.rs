@@ -295,6 +295,10 @@ impl Faults for Simulator {
         }
     }
 
+    fn take_fetched_bytes(&self, node: &str) -> u64 {
+        network().fetched_bytes.remove(node).unwrap_or(0)
+    }
+
     fn skip(&self, time: Duration) {
         system::skip_time_of_day(time.as_millis() as i64);
     }

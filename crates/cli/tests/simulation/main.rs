@@ -35,6 +35,7 @@ mod start;
 mod system;
 mod tables;
 mod undo_decisions;
+mod verification;
 
 use std::fs;
 use std::path::Path;

@@ -184,6 +184,8 @@ pub(crate) struct Network {
     /// If set, only the requests of this API are counted and interrupted.
     pub(crate) counted_api: Option<i16>,
     late: Option<LateRequest>,
+    /// What each server has sent on the connections that fetch from it.
+    pub(crate) fetched_bytes: BTreeMap<String, u64>,
 }
 
 impl Network {
@@ -333,6 +335,13 @@ impl Network {
             if api_key == Some(FETCH) && !connection.has_sent_fetch {
                 connection.has_sent_fetch = true;
                 self.links.apply_to(connection);
+            }
+            if let Packet::Data(bytes) = &packet
+                && end == SERVER
+                && connection.has_sent_fetch
+            {
+                let server = connection.ends[SERVER].process.clone();
+                *self.fetched_bytes.entry(server).or_default() += bytes.len() as u64;
             }
             let is_tool = connection.ends[end].process == TOOL;
             connection.ends[end].send(packet);

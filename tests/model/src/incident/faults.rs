@@ -76,6 +76,8 @@ pub trait Faults: Host {
     fn set_clock(&self, node: &str, offset_ms: i64);
     /// Advances the time of day of all nodes and clients.
     fn skip(&self, time: Duration);
+    /// What a node has sent since the last call, on the connections that fetch from it.
+    fn take_fetched_bytes(&self, node: &str) -> u64;
     /// Counts and interrupts only the requests of this API from now on.
     fn count_only(&self, api_key: i16);
     /// Interrupts the next command at the request with this index. Returns how many requests

@@ -149,6 +149,8 @@ impl World<'_> {
                 let lines = content.join(" ").replace("\\n", "\n");
                 fs::write(self.dir.join(name), lines).map_err(text)?;
             }
+            ["reset-fetched", node] => _ = self.host.take_fetched_bytes(node),
+            ["expect-fetched", node, least, most] => self.expect_fetched(node, [least, most])?,
             ["kill", node] => self.inject_into(node, Fault::Down(Outage::Kill))?,
             ["start", node] => self.inject_into(node, Fault::Up)?,
             ["back-up", node] => self.inject_into(node, Fault::Backup)?,
@@ -362,6 +364,13 @@ impl World<'_> {
         let outcome = self.expect_code(command, KILLED.into());
         self.host.interrupt(None);
         outcome
+    }
+
+    fn expect_fetched(&self, node: &str, [least, most]: [&str; 2]) -> Result {
+        let expected = number::<u64>(least)?..=number::<u64>(most)?;
+        let bytes = self.host.take_fetched_bytes(node);
+        self.note(&format!("{node} has sent {bytes} bytes"));
+        Claim::Outcome.require(expected.contains(&bytes), format_args!("{bytes} bytes"))
     }
 
     fn expect_code(&self, command: &str, code: i32) -> Result {
