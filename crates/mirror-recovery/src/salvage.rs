@@ -10,6 +10,7 @@ mod local;
 mod output;
 mod partition;
 mod problem;
+mod ranges;
 mod reader;
 mod resent;
 mod run;

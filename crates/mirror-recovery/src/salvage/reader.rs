@@ -8,16 +8,18 @@ use tarn_client::{
     Bound, ClientError, Cluster, Connection, FetchOptions, FetchResult, FetchSize, Fetched, Handle,
     IsolationLevel, Leader, LogReader, PartitionKey, Read, ReadError, ReadOutcome,
 };
+use tarn_fetch::ConnectionPool;
 use tarn_mirror_model::task::join_all;
 use tarn_mirror_source::source::throttled;
 use tarn_records::{BatchHeader, BatchView};
-use tarn_types::NodeId;
+use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::ErrorCode;
 use tarn_wire::messages::ListTransactionsRequest;
 use tarn_wire::messages::list_transactions_response::TransactionState;
 use tokio::time::timeout;
 
 use super::problem::{Problem, Result};
+use super::ranges::Ranges;
 
 /// The first fetch shares its connection with other partitions.
 const FETCH_SIZE: FetchSize = FetchSize {
@@ -62,6 +64,9 @@ pub(super) struct Reader {
     leader: NodeId,
     connections: Connections,
     fetches: u64,
+    /// The mirror's extra connections to the leader. Ranges over them are tried until one fails.
+    pub(super) pool: Option<ConnectionPool>,
+    ranges: Option<Ranges>,
     committed: LogReader,
     single_batches: LogReader,
 }
@@ -87,6 +92,8 @@ impl Reader {
                 dedicated: None,
             },
             fetches: 0,
+            pool: None,
+            ranges: None,
         })
     }
 
@@ -128,6 +135,13 @@ impl Reader {
     /// The batches from the first of `offsets` on. `None` if the log is proven to have no batch
     /// among them. They end at or below the last stable offset.
     pub(super) async fn committed(&mut self, offsets: Range<i64>) -> Result<Option<Fetched>> {
+        if let Some(mut ranges) = self.ranges.take() {
+            if let Some(fetched) = ranges.next(offsets.start).await {
+                self.ranges = Some(ranges);
+                return Ok(Some(fetched));
+            }
+            self.pool = None;
+        }
         self.fetches += 1;
         if self.fetches == 2 {
             let options = &self.cluster.options().connection;
@@ -138,7 +152,14 @@ impl Reader {
             // The source may limit connections.
             self.connections.dedicated = open.await.ok();
         }
-        self.fetch(offsets, IsolationLevel::ReadCommitted).await
+        let fetched = self
+            .fetch(offsets.clone(), IsolationLevel::ReadCommitted)
+            .await?;
+        if let (Some(fetched), Some(pool)) = (&fetched, &self.pool) {
+            let epoch = LeaderEpoch(self.committed.leader_epoch);
+            self.ranges = Ranges::after(fetched, offsets, &self.key, epoch, pool).await;
+        }
+        Ok(fetched)
     }
 
     async fn fetch(

@@ -33,7 +33,7 @@ use super::problem::Problem;
 use super::reader::Reader;
 use crate::loss::{Losses, RecordedFailover};
 
-/// The partitions that are read at a time. Each holds one fetch response.
+/// The partitions that are read at a time. Each holds one fetch response, beside its ranges.
 const PARTITIONS_MAX: usize = 32;
 const ENDS_WAIT: Duration = Duration::from_secs(10);
 
@@ -289,6 +289,7 @@ impl Run<'_> {
         let may_have_written = job.failback_phase >= FailbackPhase::Copying;
         let failback = CurrentFailback::of(checkpoint, &job.local.recorded, may_have_written);
         let mut reader = Reader::open(self.source.cluster()?, key, source_end.leader).await?;
+        reader.pool = self.describer.data.pool(&name.mirror, source_end.leader);
         let mut salvage = Salvage {
             local: &job.local,
             target: &job.target,
