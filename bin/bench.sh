@@ -15,7 +15,7 @@ command -v cargo >/dev/null || { echo "bench.sh: Rust is missing: install it wit
 target=${CARGO_TARGET_DIR:-$PWD/target}
 
 build_previous_release() {
-  local commit=2c6efc13
+  local commit=fa04d19e
   local tree=$target/released/$commit
   # The harness stores the binary's name with the results.
   export TARN_PREVIOUS_BIN=$tree/tarn-$commit
@@ -37,16 +37,21 @@ case " $* " in
   *)
     [ -n "${TARN_BIN:-}" ] || cargo build --profile optimized -q -p tarn-cli
     # The harness says in a sentence what is missing when a scenario that is asked for needs it.
-    if command -v java >/dev/null; then bin/fetch-kafka.sh 4.3.1 mirrormaker-4.3.1 >&2 || true; fi
+    if command -v java >/dev/null; then bin/fetch-kafka.sh 4.3.1 2.1.1 mirrormaker-4.3.1 >&2 || true; fi
     case " $* " in
-      *" mirror-release "* | *" X13 "* | *" published "* | *" all "*)
+      *" --against none "* | *" --profile "*) ;;
+      *" production "* | *" standby "* | *" applications "* | *" traffic "* | *" partitions "* | \
+        *" append-cost "* | *" untuned "* | *" wan "* | *" mirror-release "* | *" published "* | *" all "*)
         [ -n "${TARN_PREVIOUS_BIN:-}" ] || build_previous_release ;;
+    esac
+    case " $* " in
+      *" append-cost "* | *" published "* | *" all "*) tests/install.sh valgrind >&2 || true ;;
     esac
     case " $* " in
       *" archive "* | *" published "* | *" all "*) tests/install.sh seaweedfs >&2 || true ;;
     esac
     case " $* " in
-      *" wan "* | *" standby-wan "* | *" untuned "* | *" X8 "* | *" published "* | *" all "*)
+      *" wan "* | *" standby-wan "* | *" untuned "* | *" traffic "* | *" X8 "* | *" published "* | *" all "*)
         # The WAN link is made with `ip`.
         if ! command -v ip >/dev/null && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
           apt-get install -y -q iproute2 >&2 || true

@@ -329,7 +329,9 @@ case $#:${1:-} in
     phase memcheck memcheck ;;
   1:gates | 1:regression-gates)
     required "install valgrind" tests/install.sh cc valgrind; build_optimized
-    phase gates "$target/optimized/tarn-gates" ;;
+    phase gates "$target/optimized/tarn-gates"
+    TARN_BIN=$target/optimized/tarn phase "mirrored append" \
+      cargo run -q -p tarn-bench -- append-cost --against none --force --check ;;
   [12]:storm)
     [ "${2:-}" != --long ] || export STORM_REQUESTS=${STORM_REQUESTS:-5000000}
     prepare; build_optimized

@@ -4,6 +4,8 @@
 //! A verdict is always computed from this table and the measured figures. Not here: how anything is
 //! measured (`scenarios`).
 
+mod everyday;
+
 /// What is counted, with its unit. Scenarios and this table use the same words, so that figures
 /// find their goal.
 pub mod measure {
@@ -89,6 +91,18 @@ pub mod measure {
     pub const REQUESTS: &str = "requests";
     /// The most space that was in use on a file system.
     pub const DISK_MB: &str = "MB on disk";
+    /// Bytes that the source sent, with all headers, for each byte of the log or of the values.
+    pub const SENT_PER_BYTE: &str = "sent bytes/byte";
+    /// User-space instructions of all nodes for one mirrored append.
+    pub const INSTRUCTIONS: &str = "instructions/append";
+    /// The longest time from a record's scheduled send until a consumer of the copy has it.
+    pub const LONGEST_LAG_S: &str = "s of longest lag";
+    /// The longest time from an offset commit on the source until the mirror returns it.
+    pub const COMMIT_AGE_S: &str = "s to sync an offset";
+    /// The CPU of all nodes until a restarted one is in sync.
+    pub const RESTART_PROCESSOR_S: &str = "processor s to restart";
+    /// The CPU of all nodes during a consistent failover.
+    pub const FAILOVER_PROCESSOR_S: &str = "processor s to fail over";
     /// What the disk of this machine took in the same round, appended and synced.
     pub const DISK_MB_PER_S: &str = "disk MB/s";
 }
@@ -101,8 +115,21 @@ pub const KEYED_CASES: [&str; 4] = [
     "100 partitions, unthrottled",
 ];
 
-/// The cases of S1 to S3.
+/// The cases of S1 to S5, H1 and H2.
 pub const STANDBY_CASES: [&str; 2] = ["100 partitions", "1,000 partitions"];
+
+/// The cases of Z2.
+pub const PARTITION_CASES: [&str; 2] = ["2,000 partitions", "20,000 partitions"];
+
+/// The uneven logs of W2, on the current Kafka and on the oldest.
+pub const UNEVEN_CASES: [[&str; 3]; 2] = [
+    ["documents", "phases", "runs"],
+    [
+        "documents, Kafka 2.1",
+        "phases, Kafka 2.1",
+        "runs, Kafka 2.1",
+    ],
+];
 
 /// The cases of A2.
 pub const ARCHIVE_READ_CASES: [&str; 2] = ["8 partitions", "1 partition"];
@@ -307,6 +334,7 @@ pub fn all() -> Vec<Goal> {
     goals.extend(standby_goals());
     goals.push(size_goal());
     goals.extend(archive_goals());
+    goals.extend(everyday::goals());
     goals
 }
 
@@ -708,7 +736,8 @@ mod tests {
     fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P9 P10 P13 P14 R3 X1 X2 X3 X4 X5 X7 X8 W1 X10 X11 X12 X13 C1 C2 C3 C5 \
-                        K1 K2 K3 K4 K5 F1 F2 F3 F4 F5 S1 S2 S3 Z1 A1 A2 A3";
+                        K1 K2 K3 K4 K5 F1 F2 F3 F4 F5 S1 S2 S3 Z1 A1 A2 A3 \
+                        H1 H2 S4 S5 K6 I1 W2 W3 X9 Z2";
         assert_eq!(ids.join(" "), expected);
     }
 }

@@ -47,11 +47,14 @@ struct Arguments {
     /// Run one round of Tarn and write a CPU profile to target/profiles instead of results
     #[arg(long)]
     profile: bool,
+    /// Exit with 1 unless every target is met; the results are never published
+    #[arg(long)]
+    check: bool,
 }
 
 impl Arguments {
     fn is_published(&self) -> bool {
-        self.scale == 1.0 && !self.profile && self.rows.is_empty()
+        self.scale == 1.0 && !self.profile && !self.check && self.rows.is_empty()
     }
 
     fn check_rows(&self, scenario: &dyn Scenario) -> Result<()> {
@@ -78,11 +81,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let published = repository.join("bench/results");
     if arguments.what.iter().any(|what| what == "list") {
-        for scenario in scenarios::ALL {
-            let goals = scenario.goals().iter().filter_map(|id| goals::find(id));
-            let titles: Vec<&str> = goals.map(|goal| goal.title).collect();
-            println!("{:<24} {}", scenario.name(), titles.join("; "));
-        }
+        list();
         return Ok(true);
     }
     if arguments.what == ["report"] {
@@ -117,6 +116,9 @@ fn run(arguments: &Arguments) -> Result<bool> {
         match runner::run(*scenario, &ctx, &options, &store, &repository) {
             Ok(record) => {
                 print!("{}", table::text(&record));
+                if arguments.check && !table::meets_targets(&record) {
+                    failed.push(scenario.name());
+                }
                 records.push(record);
             }
             Err(e) => {
@@ -134,9 +136,17 @@ fn run(arguments: &Arguments) -> Result<bool> {
     }
     write_json(arguments, &records)?;
     if !failed.is_empty() {
-        eprintln!("bench: not finished: {}", failed.join(", "));
+        eprintln!("bench: failed: {}", failed.join(", "));
     }
     Ok(failed.is_empty())
+}
+
+fn list() {
+    for scenario in scenarios::ALL {
+        let goals = scenario.goals().iter().filter_map(|id| goals::find(id));
+        let titles: Vec<&str> = goals.map(|goal| goal.title).collect();
+        println!("{:<24} {}", scenario.name(), titles.join("; "));
+    }
 }
 
 fn options(arguments: &Arguments) -> Result<Options> {
@@ -270,7 +280,7 @@ mod tests {
     fn an_unknown_name_is_answered_with_the_known_ones() {
         let said = choose(&["P99".to_owned()]).err().unwrap().to_string();
         assert!(
-            said.starts_with("unknown scenario \"P99\"; choose from: all, standby,"),
+            said.starts_with("unknown scenario \"P99\"; choose from: all, production,"),
             "{said}"
         );
     }

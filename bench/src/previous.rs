@@ -1,13 +1,11 @@
-//! Starts the previous release of Tarn, which `bin/bench.sh` builds.
+//! Runs a scenario's code on the previous release of Tarn, which `bin/bench.sh` builds.
 
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use tarn_tests::ports::placements;
-use tarn_tests::process::Scratch;
-use tarn_tests::tarn::{Tarn, run_under, write_config};
+use tarn_tests::tarn::Substitute;
 
-use crate::scenario::DEFAULTS_THAT_TESTS_CHANGE;
+use crate::scenario::Side;
 
 const VARIABLE: &str = "TARN_PREVIOUS_BIN";
 
@@ -30,18 +28,15 @@ pub fn name() -> Result<String> {
         .to_string())
 }
 
-/// A fresh node with its defaults.
+/// Runs `work` for `side`. For [`Side::Previous`], every node and command that `work` starts is of
+/// the previous release.
 ///
 /// # Errors
-/// There is no such binary.
-pub fn start() -> Result<Tarn> {
-    let (scratch, alone) = (Scratch::new("previous"), placements(1).remove(0));
-    let program = program()?.display().to_string();
-    // The launcher is given the current binary as its first argument, and drops it.
-    let launcher = ["sh", "-c", r#"shift; exec "$0" "$@""#, &program];
-    run_under(scratch.path(), &launcher.map(str::to_owned));
-    write_config(scratch.path(), &alone, DEFAULTS_THAT_TESTS_CHANGE);
-    let mut tarn = Tarn::launch_in(scratch, &alone);
-    tarn.await_ready();
-    Ok(tarn)
+/// There is no such binary, or `work` fails.
+pub fn run_as<T>(side: Side, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let _substitute = match side {
+        Side::Previous => Some(Substitute::new(program()?)),
+        Side::Tarn | Side::Kafka | Side::Mm2 => None,
+    };
+    work()
 }

@@ -70,14 +70,13 @@ fn expand_all(template: &str, records: &[Record], files: &mut Files) -> Result<S
         let (directive, tail) = tail
             .split_once("}}")
             .context("unclosed {{ in the template")?;
-        if let Some(scenario) = directive.strip_prefix("if ") {
+        if let Some(condition) = directive.strip_prefix("if ") {
             let (section, tail) = tail
                 .strip_prefix('\n')
                 .and_then(|tail| tail.split_once("{{end}}\n"))
                 .context("{{if}} and its {{end}} must each end a line")?;
             page.push_str(text);
-            let has_run = |it: &Record| it.scenario == scenario && !it.rounds.is_empty();
-            if records.iter().any(has_run) {
+            if records.iter().any(|it| has_results(it, condition)) {
                 page.push_str(&expand_all(section, records, files)?);
             }
             rest = tail;
@@ -91,6 +90,14 @@ fn expand_all(template: &str, records: &[Record], files: &mut Files) -> Result<S
     }
     page.push_str(rest);
     Ok(page)
+}
+
+/// `condition` is `SCENARIO` or `SCENARIO:KEY`.
+fn has_results(record: &Record, condition: &str) -> bool {
+    match condition.split_once(':') {
+        Some((scenario, key)) => record.scenario == scenario && !record.cases(key).is_empty(),
+        None => record.scenario == condition && !record.rounds.is_empty(),
+    }
 }
 
 fn expand(directive: &str, records: &[Record], files: &mut Files) -> Result<String> {

@@ -336,6 +336,18 @@ impl Ctx {
         result
     }
 
+    /// Copies `file` to the profiles as `name`, if profiles are wanted.
+    ///
+    /// # Errors
+    /// The file cannot be copied.
+    pub fn keep_profile(&self, name: &str, file: &Path) -> Result<()> {
+        if let Some(folder) = &self.profiles {
+            std::fs::create_dir_all(folder)?;
+            std::fs::copy(file, folder.join(name))?;
+        }
+        Ok(())
+    }
+
     /// A fresh Tarn as a user would run it. `settings` are lines of `server.properties` on top of
     /// the defaults; figures of goals need none unless the goal says so.
     #[must_use]

@@ -49,6 +49,14 @@ pub fn lines(record: Option<&Record>, id: &str) -> Vec<Line> {
     lines
 }
 
+/// Whether every target of the record's goals was measured and met.
+#[must_use]
+pub fn meets_targets(record: &Record) -> bool {
+    let all = record.goals.iter().flat_map(|id| lines(Some(record), id));
+    all.filter_map(|line| line.verdict)
+        .all(|verdict| verdict >= Verdict::Met)
+}
+
 fn with_target(record: Option<&Record>, id: &str, case: &Case) -> Line {
     let better = Better::of(case.measure);
     let mut line = line(record, id, (case.name, case.measure), Some(better));
@@ -163,6 +171,21 @@ mod tests {
         assert!((line.ratio.unwrap() - 4.1 / 0.6).abs() < 1e-9);
         assert_eq!(line.verdict, Some(Verdict::Stretch));
         assert!(text(&record).contains("0.600 (0.500–0.700)"));
+    }
+
+    #[test]
+    fn a_check_fails_for_a_missed_target_and_for_a_missing_figure() {
+        let record = |counts: &[f64]| {
+            let counted = |count: &f64| round(1, Side::Tarn, "I1", measure::INSTRUCTIONS, *count);
+            Record {
+                goals: vec!["I1".to_owned()],
+                rounds: counts.iter().map(counted).collect(),
+                ..Record::default()
+            }
+        };
+        assert!(meets_targets(&record(&[1_000.0])));
+        assert!(!meets_targets(&record(&[1_000_000.0])));
+        assert!(!meets_targets(&record(&[])));
     }
 
     #[test]

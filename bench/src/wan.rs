@@ -20,9 +20,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use tarn_tests::ports::free_port;
+use tarn_tests::settings::Settings;
 
 use forwarder::Forwarder;
 use namespace::NetworkNamespace;
+
+/// The MTU between the regions of a cloud.
+pub const DISTANT_MTU: u16 = 8_500;
 
 /// A running emulation.
 #[derive(Debug)]
@@ -97,6 +102,19 @@ impl Wan {
     #[must_use]
     pub fn namespace(&self) -> &str {
         self.namespace.name()
+    }
+
+    /// The settings of one more listener for a broker outside, and its address, which clients
+    /// inside reach over the link.
+    #[must_use]
+    pub fn outer_listener(&self) -> (Settings, String) {
+        let address = format!("{}:{}", namespace::OUTER_ADDRESS, free_port());
+        let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,DISTANT:PLAINTEXT";
+        let settings = Settings::default()
+            .set("listeners+", format!("DISTANT://{address}"))
+            .set("advertised.listeners+", format!("DISTANT://{address}"))
+            .set("listener.security.protocol.map", protocols);
+        (settings, address)
     }
 
     /// Address of what runs inside the namespace, as seen from both sides.

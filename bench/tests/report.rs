@@ -140,6 +140,12 @@ fn a_conditional_section_appears_once_its_scenario_has_run() {
 }
 
 #[test]
+fn a_conditional_section_can_wait_for_one_key_of_a_scenario() {
+    let template = "{{if broker:P1}}\na\n{{end}}\n{{if broker:P2}}\nb\n{{end}}\n";
+    assert_eq!(page(template, &record(SECONDS, &[(Tarn, 1.0)])), "a\n");
+}
+
+#[test]
 fn a_malformed_template_is_an_error() {
     for template in [
         "{{runs",

@@ -12,7 +12,6 @@ use tarn_tests::{pki, segments};
 use super::source::Source;
 use super::wire::{self, Topic};
 use crate::mm2::{Mm2, Tuning};
-use crate::previous;
 use crate::process::Usage;
 use crate::scenario::{Ctx, Side};
 
@@ -47,11 +46,7 @@ impl Destination {
     ) -> Result<Self> {
         match side {
             Side::Tarn | Side::Previous => {
-                let tarn = if side == Side::Tarn {
-                    ctx.tarn(settings)
-                } else {
-                    previous::start()?
-                };
+                let tarn = ctx.tarn(settings);
                 tarn.create_mirror(
                     MIRROR,
                     &source.bootstrap(),

@@ -7,14 +7,17 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest, ListOffsetsRequest,
-    ProduceRequest, TopicName,
+    CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
+    ListOffsetsRequest, ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion, StrBytes};
 use kafka_protocol::records::{
@@ -23,6 +26,7 @@ use kafka_protocol::records::{
 use tarn_tests::raw::RawClient;
 
 const CREATE_TOPICS_VERSION: i16 = 5;
+const DELETE_RECORDS_VERSION: i16 = 2;
 const DELETE_TOPICS_VERSION: i16 = 5;
 const LIST_OFFSETS_VERSION: i16 = 7;
 /// The last version before topic ids.
@@ -31,7 +35,7 @@ const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const LEADER_NOT_AVAILABLE: i16 = 5;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
-const LATEST: i64 = -1;
+pub(crate) const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 /// Creating thousands of partitions takes a Java broker a while.
 const CREATE_LIMIT: Duration = Duration::from_secs(60);
@@ -175,6 +179,26 @@ pub(crate) fn delete_topic(client: &mut RawClient, name: &str) -> Result<()> {
     let response = client.call(DELETE_TOPICS_VERSION, &request)?;
     let is_deleted = response.responses.iter().all(|it| it.error_code == 0);
     ensure!(is_deleted, "topic {name} cannot be deleted: {response:?}");
+    Ok(())
+}
+
+/// Deletes the records below `offset`, which may be [`LATEST`], in every partition.
+pub(crate) fn delete_records(client: &mut RawClient, topic: &Topic, offset: i64) -> Result<()> {
+    let partitions = (0..topic.partitions).map(|index| {
+        DeleteRecordsPartition::default()
+            .with_partition_index(index)
+            .with_offset(offset)
+    });
+    let wanted = DeleteRecordsTopic::default()
+        .with_name(topic_name(&topic.name))
+        .with_partitions(partitions.collect());
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![wanted])
+        .with_timeout_ms(i32::try_from(CREATE_LIMIT.as_millis())?);
+    let response = client.call(DELETE_RECORDS_VERSION, &request)?;
+    let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
+    let rejected = partitions.find(|it| it.error_code != 0);
+    ensure!(rejected.is_none(), "{}: {rejected:?}", topic.name);
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use crate::process::jit_cpu_s;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 
 const GOAL: &str = "K5";
+const PREVIOUS_GOAL: &str = "K6";
 const TOPICS: u32 = 25;
 const PARTITIONS_PER_TOPIC: i32 = 12;
 /// Records per second of all producers.
@@ -35,11 +36,15 @@ impl Scenario for Applications {
     }
 
     fn goals(&self) -> &'static [&'static str] {
-        &[GOAL]
+        &[GOAL, PREVIOUS_GOAL]
     }
 
     fn rival(&self) -> Option<Side> {
         Some(Side::Kafka)
+    }
+
+    fn peers(&self) -> Vec<Side> {
+        vec![Side::Kafka, Side::Previous]
     }
 
     fn about(&self) -> &'static str {
@@ -91,7 +96,7 @@ impl Rounds for Load {
         self.sides.round(ctx, side, |broker| {
             with_clients(&mut self.client, broker, |client| {
                 send(ctx, client, RATE, SETTLE_MS)?;
-                broker.profiled(ctx, "applications", || measured(ctx, client, broker))
+                broker.profiled(ctx, "applications", || measured(ctx, client, broker, side))
             })
         })
     }
@@ -113,7 +118,12 @@ fn send(ctx: &Ctx, client: &mut JavaClient, rate: u64, millis: u64) -> Result<[f
     client.run(&format!("send {rate} {}", ctx.scaled(millis, 200)))
 }
 
-fn measured(ctx: &Ctx, client: &mut JavaClient, broker: &Broker) -> Result<Vec<Sample>> {
+fn measured(
+    ctx: &Ctx,
+    client: &mut JavaClient,
+    broker: &Broker,
+    side: Side,
+) -> Result<Vec<Sample>> {
     let written_before = disk::written_bytes()?;
     let jit_before = jit_cpu_s(&[broker.pid()]);
     let meter = broker.meter();
@@ -128,6 +138,14 @@ fn measured(ctx: &Ctx, client: &mut JavaClient, broker: &Broker) -> Result<Vec<S
         (measure::P50_MS, p50),
         (measure::P99_MS, p99),
     ];
-    let samples = figures.map(|(name, value)| Sample::new(GOAL, "", name, value));
-    Ok(samples.to_vec())
+    let goals: &[&'static str] = match side {
+        Side::Tarn => &[GOAL, PREVIOUS_GOAL],
+        Side::Previous => &[PREVIOUS_GOAL],
+        Side::Kafka | Side::Mm2 => &[GOAL],
+    };
+    let mut samples = Vec::new();
+    for &goal in goals {
+        samples.extend(figures.map(|(name, value)| Sample::new(goal, "", name, value)));
+    }
+    Ok(samples)
 }

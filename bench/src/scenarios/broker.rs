@@ -32,12 +32,12 @@ impl Broker {
     /// Starts a fresh one. Both sides get the same `settings`.
     pub(crate) fn start(ctx: &Ctx, side: Side, settings: &[(&str, &str)]) -> Self {
         let (system, bootstrap, pid) = match side {
-            Side::Tarn => {
+            Side::Tarn | Side::Previous => {
                 let mut tarn = ctx.tarn(settings);
                 let (bootstrap, pid) = (tarn.bootstrap(), tarn.process().id());
                 (System::Tarn(tarn), bootstrap, pid)
             }
-            Side::Kafka | Side::Mm2 | Side::Previous => {
+            Side::Kafka | Side::Mm2 => {
                 let kafka = ctx.kafka(settings);
                 let (bootstrap, pid) = (kafka.bootstrap(), kafka.process().id());
                 (System::Kafka(kafka), bootstrap, pid)

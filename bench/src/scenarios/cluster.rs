@@ -7,6 +7,8 @@ use anyhow::{Result, ensure};
 use tarn_tests::cluster::{TarnCluster, partitions};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::ports::on_loopback;
+use tarn_tests::raw::RawClient;
+use tarn_tests::wait;
 
 use crate::mirroring::wire::{self, Topic};
 use crate::scenario::Side;
@@ -33,8 +35,8 @@ impl Nodes {
     /// sync before it is acknowledged. `kafka` has further settings for Kafka.
     pub(crate) fn start(side: Side, kafka: &[(&str, &str)]) -> Self {
         match side {
-            Side::Tarn => Self::Tarn(TarnCluster::start(&[IN_SYNC])),
-            Side::Kafka | Side::Mm2 | Side::Previous => {
+            Side::Tarn | Side::Previous => Self::Tarn(TarnCluster::start(&[IN_SYNC])),
+            Side::Kafka | Side::Mm2 => {
                 let settings = [KAFKA_CLUSTER, kafka].concat();
                 Self::Kafka(Kafka::start_cluster_measured(NODES, &settings))
             }
@@ -63,10 +65,7 @@ impl Nodes {
     /// The processes of all nodes.
     pub(crate) fn pids(&mut self) -> Vec<u32> {
         match self {
-            Self::Tarn(cluster) => cluster
-                .ids()
-                .map(|id| cluster.node(id).process().id())
-                .collect(),
+            Self::Tarn(cluster) => pids(cluster),
             Self::Kafka(nodes) => nodes.iter().map(|node| node.process().id()).collect(),
         }
     }
@@ -105,6 +104,42 @@ impl Nodes {
         self.await_in_sync(name)?;
         Ok(())
     }
+}
+
+/// The processes of all nodes.
+pub(crate) fn pids(cluster: &mut TarnCluster) -> Vec<u32> {
+    let ids = cluster.ids();
+    ids.map(|id| cluster.node(id).process().id()).collect()
+}
+
+/// [`wire::log_ends`] or [`wire::log_starts`].
+type Offsets = fn(&mut RawClient, &[Topic]) -> Result<Vec<i64>>;
+
+/// Waits until the leader of every partition reports at least its `wanted` offset.
+pub(crate) fn await_offsets(
+    cluster: &mut TarnCluster,
+    topics: &[Topic],
+    offsets: Offsets,
+    wanted: &[i64],
+) {
+    let ports = Vec::from_iter(cluster.ids().map(|id| cluster.node(id).port()));
+    // A question about many partitions is work for the brokers.
+    let pause = Duration::from_micros(50 * wanted.len() as u64);
+    wait::until(SETTLE_LIMIT, "the leaders reach their offsets", || {
+        std::thread::sleep(pause);
+        let mut reached = vec![false; wanted.len()];
+        for port in &ports {
+            let led = RawClient::connect(*port).and_then(|mut it| offsets(&mut it, topics));
+            let led = led.map_err(|error| format!("{error:#}"))?;
+            for (index, offset) in led.into_iter().enumerate() {
+                reached[index] |= offset >= wanted[index];
+            }
+        }
+        match reached.iter().filter(|it| !**it).count() {
+            0 => Ok(()),
+            behind => Err(format!("{behind} partitions are behind")),
+        }
+    });
 }
 
 fn place(id: i32) -> usize {

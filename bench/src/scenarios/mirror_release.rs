@@ -8,8 +8,8 @@ use crate::mirroring::destination::Destination;
 use crate::mirroring::fill::Payload;
 use crate::mirroring::source::Source;
 use crate::mirroring::wire::Topic;
+use crate::mm2;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
-use crate::{mm2, previous};
 
 const WARM_BYTES: u64 = 250_000_000;
 const COPY_BYTES: u64 = 3_000_000_000;
@@ -81,13 +81,6 @@ impl Copies {
 }
 
 impl Rounds for Copies {
-    fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
-        if side == Side::Previous {
-            ctx.remark(format!("the previous release is {}", previous::name()?));
-        }
-        Ok(())
-    }
-
     fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
         let mut to = self.destination(ctx, side)?;
         copy(ctx, &mut to, &self.source, &self.warm)?;

@@ -19,15 +19,18 @@ pub mod scale_start;
 pub mod stock_clients;
 
 // Mirrors, alone or beside MirrorMaker 2 and an earlier release.
+pub mod append_cost;
 pub mod archive;
 pub mod mirror_bystander;
 pub mod mirror_compressed;
 pub mod mirror_copy;
 pub mod mirror_lag;
 pub mod mirror_release;
+pub mod partitions;
 pub mod scale_mirror;
 pub mod size;
 pub mod standby;
+pub mod traffic;
 pub mod untuned;
 pub mod wan;
 
@@ -37,8 +40,12 @@ pub mod kafka_failback;
 
 /// The scenarios of docs/performance.md, the most important first.
 pub const ALL: &[&dyn Scenario] = &[
-    &standby::Distance::Loopback,
-    &standby::Distance::Wan,
+    &standby::Variant::Production,
+    &standby::Variant::Loopback,
+    &standby::Variant::Wan,
+    &traffic::Traffic,
+    &partitions::Partitions,
+    &append_cost::AppendCost,
     &keyed_produce::Variant::Plain,
     &keyed_produce::Variant::Replicated,
     &keyed_produce::Variant::Tls,

@@ -1,4 +1,4 @@
-//! S1 to S3: the cost of a standby that follows a stock producer with random keys.
+//! S1 to S5, H1 and H2: the cost of a standby that follows a stock producer with random keys.
 
 mod destination;
 mod source;
@@ -23,7 +23,8 @@ const SETTLE_MS: u64 = 2_000;
 /// Long enough for Tarn to change to one fetcher, and for the previous topic to be deleted.
 const FOLLOW_MS: u64 = 8_000;
 const BASELINE_MS: u64 = 10_000;
-const COST_MS: u64 = 15_000;
+/// Two of Tarn's checkpoint intervals.
+const COST_MS: u64 = 20_000;
 const LAG_MS: u64 = 6_000;
 /// The warm-up runs at this rate, so that it also fills Tarn's journal files.
 const WARM_UP_RATE: u64 = 2 * RATE;
@@ -31,13 +32,13 @@ const JVM_WARM_UP_MS: u64 = 30_000;
 const TARN_WARM_UP_MS: u64 = 10_000;
 
 macro_rules! about {
-    ($distance:literal) => {
+    ($variant:literal) => {
         concat!(
-            $distance,
+            $variant,
             " One Java producer 4.3.1 with its defaults sends 5,000 values of 1,000 bytes per \
              second, with random keys, to one Kafka broker. Its log is in memory, so that the disk \
              counts only the destination's writes. All systems run for all rounds, after a warm-up \
-             at twice the rate. Each row has a new topic. After 8 s, 15 s give the CPU of both \
+             at twice the rate. Each row has a new topic. After 8 s, 20 s give the CPU of both \
              sides and the disk bytes per replica. For 6 s more, a Java consumer of the \
              destination measures the lag from the scheduled send time. Then 10 s without the \
              destination give the source's own CPU. Tarn's copies are compared byte for byte, and \
@@ -46,18 +47,21 @@ macro_rules! about {
     };
 }
 
-/// How far the source is from the destination. Each distance is a scenario.
+/// The source, and its distance from the destination. Each variant is a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Distance {
+pub enum Variant {
+    /// On loopback, with groups and transactions, and with the file of `tarn mirror setup`.
+    Production,
     /// The same network namespace.
     Loopback,
     /// An emulated link with a round trip of 30 ms.
     Wan,
 }
 
-impl Scenario for Distance {
+impl Scenario for Variant {
     fn name(&self) -> &'static str {
         match self {
+            Self::Production => "production",
             Self::Loopback => "standby",
             Self::Wan => "standby-wan",
         }
@@ -65,7 +69,8 @@ impl Scenario for Distance {
 
     fn goals(&self) -> &'static [&'static str] {
         match self {
-            Self::Loopback => &["S1", "S2", "S3"],
+            Self::Production => &["H1", "H2"],
+            Self::Loopback => &["S1", "S2", "S3", "S4", "S5"],
             Self::Wan => &["S1", "S3"],
         }
     }
@@ -76,13 +81,22 @@ impl Scenario for Distance {
 
     fn peers(&self) -> Vec<Side> {
         match self {
-            Self::Loopback => vec![Side::Kafka, Side::Mm2],
+            Self::Production => vec![Side::Mm2, Side::Previous],
+            Self::Loopback => vec![Side::Kafka, Side::Mm2, Side::Previous],
             Self::Wan => vec![Side::Mm2],
         }
     }
 
     fn about(&self) -> &'static str {
         match self {
+            Self::Production => about!(
+                "Loopback. Two more Java clients transform 20 records per second in transactions \
+                 with offsets, and another commits plainly; both sides copy their topics too. Tarn \
+                 has three replicas, min.insync.replicas=2 and the file that its own setup command \
+                 writes. Unlike the other systems, its nodes are new for each row, and are killed \
+                 before the source is measured alone. MirrorMaker 2 has its defaults, one broker \
+                 and no checkpoint connector."
+            ),
             Self::Loopback => about!(
                 "Loopback, defaults on all sides. The Kafka follower is a second broker of the \
                  source cluster."
@@ -109,28 +123,33 @@ impl Scenario for Distance {
             topics: 0,
         };
         let destinations = Vec::new();
-        Ok(Box::new(Standbys { destinations, load }))
+        Ok(Box::new(Standbys {
+            variant: *self,
+            destinations,
+            load,
+        }))
     }
 }
 
 struct Standbys {
-    destinations: Vec<(Kind, Destination)>,
+    variant: Variant,
+    destinations: Vec<(Side, Kind, Destination)>,
     load: Load,
 }
 
 impl Rounds for Standbys {
     fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
-        for &kind in Kind::of(side) {
+        for &kind in Kind::of(self.variant, side) {
             let mut destination = Destination::start(ctx, kind, &self.load.source)?;
             // The first destination also warms up the source and the clients.
-            let is_cold = side != Side::Tarn || self.destinations.is_empty();
+            let is_cold = matches!(side, Side::Kafka | Side::Mm2) || self.destinations.is_empty();
             let millis = if is_cold {
                 JVM_WARM_UP_MS
             } else {
                 TARN_WARM_UP_MS
             };
             self.load.warm_up(ctx, &mut destination, millis)?;
-            self.destinations.push((kind, destination));
+            self.destinations.push((side, kind, destination));
         }
         Ok(())
     }
@@ -139,9 +158,12 @@ impl Rounds for Standbys {
         let mut samples = Vec::new();
         for (partitions, case) in PARTITIONS.into_iter().zip(STANDBY_CASES) {
             let mut one_node_cpu = None;
-            for (kind, destination) in &mut self.destinations {
-                if !Kind::of(side).contains(kind) {
+            for (of, kind, destination) in &mut self.destinations {
+                if *of != side {
                     continue;
+                }
+                if *kind == Kind::SetUp {
+                    *destination = Destination::start(ctx, *kind, &self.load.source)?;
                 }
                 ctx.progress(format!("{kind:?}, {case}"));
                 let profile = format!("standby-{kind:?}-{partitions}");
@@ -150,7 +172,12 @@ impl Rounds for Standbys {
                     Kind::OneNode => one_node_cpu = Some(cpu),
                     _ => figures.extend(one_node_cpu.map(|it| (measure::TIMES_ONE_NODE, cpu / it))),
                 }
-                for goal in kind.goals() {
+                let wanted = self.variant.goals();
+                for goal in kind
+                    .goals(self.variant, side)
+                    .iter()
+                    .filter(|it| wanted.contains(it))
+                {
                     let sample = |&(name, value): &(_, _)| Sample::new(goal, case, name, value);
                     samples.extend(figures.iter().map(sample));
                 }
@@ -189,7 +216,7 @@ impl Load {
 
     fn warm_up(&mut self, ctx: &Ctx, to: &mut Destination, millis: u64) -> Result<()> {
         let topic = self.open_topic(ctx, PARTITIONS[0])?;
-        to.follow(&self.source, &topic)?;
+        to.follow(ctx, &self.source, &topic)?;
         self.send(ctx, WARM_UP_RATE, millis)?;
         self.lag(ctx, to, &topic)?;
         to.detach(&self.source, &topic)?;
@@ -207,7 +234,10 @@ impl Load {
         let topic = self.open_topic(ctx, partitions)?;
         let (pids, mut source_pids) = (to.pids(&self.source), self.source.pids());
         source_pids.retain(|pid| !pids.contains(pid));
-        to.follow(&self.source, &topic)?;
+        to.follow(ctx, &self.source, &topic)?;
+        if matches!(to, Destination::SetUp(_)) {
+            self.send(ctx, WARM_UP_RATE, TARN_WARM_UP_MS)?;
+        }
         ctx.warm_cache(ctx.scaled(RATE * (COST_MS + LAG_MS) * (1 + to.replicas()), 0))?;
         self.send(ctx, RATE, FOLLOW_MS)?;
         let written_before = disk::written_bytes()?;

@@ -4,28 +4,22 @@ mod commands;
 mod copy;
 mod source;
 
-use std::time::Duration;
-
 use anyhow::Result;
 
 use self::source::{Listener, Source};
 use crate::goals::measure::{MB_PER_S, PERCENT_OF_CONTROL, SECONDS, SECONDS_ADDED};
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
-use crate::wan::Shape;
+use crate::wan::{DISTANT_MTU, Shape};
 
 const GOAL: &str = "W1";
+/// The failback whose command runs beside Kafka.
+const NEAR_KAFKA_GOAL: &str = "W3";
 const MIRROR: &str = "bench";
 const PARTITIONS: i32 = 48;
-/// Another region: a round trip of 70 ms, without loss or a rate limit.
-const DISTANT: Shape = Shape {
-    one_way: Duration::from_millis(35),
-    ..Shape::CLEAR
-};
-const DISTANT_MTU: u16 = 8_500;
 
 type Row = fn(&Ctx, &mut Source) -> Result<Vec<Sample>>;
 
-const ROWS: [(&str, Row); 11] = [
+const ROWS: [(&str, Row); 12] = [
     ("control", copy::control),
     ("mirror-48", |ctx, source| {
         copy::backlog(ctx, source, "48 partitions", PARTITIONS, Listener::Plain)
@@ -45,8 +39,9 @@ const ROWS: [(&str, Row); 11] = [
     ("failback-large", |ctx, source| {
         commands::failback(ctx, source, "large failback", 1_000_000_000)
     }),
+    ("failback-near-kafka", commands::failback_near_kafka),
     ("topics", |ctx, source| {
-        commands::many_topics(ctx, source, DISTANT, "")
+        commands::many_topics(ctx, source, Shape::DISTANT, "")
     }),
     // Last, so that a cold Kafka cannot hide what the distance adds.
     ("topics-near", |ctx, source| {
@@ -67,11 +62,11 @@ impl Scenario for Untuned {
     }
 
     fn goals(&self) -> &'static [&'static str] {
-        &[GOAL]
+        &[GOAL, NEAR_KAFKA_GOAL]
     }
 
     fn rival(&self) -> Option<Side> {
-        None
+        Some(Side::Previous)
     }
 
     fn rows(&self) -> Vec<&'static str> {
@@ -88,7 +83,8 @@ impl Scenario for Untuned {
          with the source. Following reports the age of the oldest missing record while 40 MB/s are \
          written to 48 partitions for 30 s. The row with loss has 8 partitions, a round trip of \
          100 ms, 50 MB/s, an MTU of 1,500 and 0.1 % loss in each direction. Commands are timed \
-         from start to exit, with a quiet period of 0 s (failback) or 1 s (promote)."
+         from start to exit, with a quiet period of 0 s (failback) or 1 s (promote). They run \
+         beside Tarn, except for one failback of 1 GB that runs beside Kafka."
     }
 
     fn disk_bytes(&self, ctx: &Ctx) -> u64 {
@@ -106,7 +102,7 @@ impl Rounds for Source {
         for (name, row) in ROWS.into_iter().filter(|(name, _)| ctx.runs_row(name)) {
             ctx.progress(format!("row {name}"));
             self.wan.set_mtu(DISTANT_MTU)?;
-            self.wan.set_shape(DISTANT);
+            self.wan.set_shape(Shape::DISTANT);
             for sample in row(ctx, self)? {
                 let figure = format!("{:.1} {}", sample.value, sample.measure);
                 ctx.progress(format!("{}: {figure}", sample.case));
@@ -133,5 +129,5 @@ fn relative(sample: &Sample, all: &[Sample]) -> Option<Sample> {
         }
         _ => return None,
     };
-    Some(Sample::new(GOAL, &sample.case, measure, value))
+    Some(Sample::new(sample.goal, &sample.case, measure, value))
 }

@@ -9,11 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::tools;
 
 use crate::goals::measure;
 use crate::log_files;
+use crate::mirroring::uneven::Uneven;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 use crate::wan::{Shape, Wan};
 
@@ -40,9 +42,22 @@ struct Case {
     topic: &'static str,
     partitions: i32,
     congestion_control: &'static str,
+    goal: &'static str,
+    shape: Shape,
 }
 
-const CASES: [Case; 4] = [
+/// Batches of mixed sizes over a slower link without loss.
+const UNEVEN: Case = Case {
+    goal: "X9",
+    shape: Shape {
+        rate: Some(25_000_000),
+        loss: 0.0,
+        ..Shape::X8
+    },
+    ..case("1 uneven partition", "wan-uneven", 1, "bbr")
+};
+
+const EVEN: [Case; 4] = [
     case("1 partition", "wan-1", 1, "bbr"),
     case("8 partitions", "wan-8", 8, "bbr"),
     case("500 partitions", "wan-500", 500, "bbr"),
@@ -60,6 +75,8 @@ const fn case(
         topic,
         partitions,
         congestion_control,
+        goal: "X8",
+        shape: Shape::X8,
     }
 }
 
@@ -73,11 +90,11 @@ impl Scenario for WanLink {
     }
 
     fn goals(&self) -> &'static [&'static str] {
-        &["X8"]
+        &["X8", "X9"]
     }
 
     fn rival(&self) -> Option<Side> {
-        None
+        Some(Side::Previous)
     }
 
     fn about(&self) -> &'static str {
@@ -91,12 +108,13 @@ impl Scenario for WanLink {
          (tcp_no_metrics_save). Measured are the bytes of the .log files at the destination over \
          10 s, from 6 s after the first byte on; 50 MB/s counts headers, so that 96.5 % is the \
          most that record bytes can reach. The case with cubic at the source is a bound, not a \
-         goal. The copy is compared byte by byte with the source afterwards."
+         goal. The uneven partition has log-normal record sizes, and crosses a link of 25 MB/s \
+         without loss. The copy is compared byte by byte with the source afterwards."
     }
 
     fn disk_bytes(&self, ctx: &Ctx) -> u64 {
-        // Three topics at the source, one copy at a time.
-        4 * ctx.scaled(TOPIC_BYTES, 100_000_000)
+        // Four topics at the source, one copy at a time.
+        5 * ctx.scaled(TOPIC_BYTES, 100_000_000)
     }
 
     fn setup(&self, ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
@@ -111,13 +129,15 @@ impl Scenario for WanLink {
             ],
         );
         let bytes = ctx.scaled(TOPIC_BYTES, 60_000_000);
-        for case in CASES.iter().filter(|c| c.congestion_control == "bbr") {
+        for case in EVEN.iter().filter(|c| c.congestion_control == "bbr") {
             ctx.progress(format!("filling {} with {bytes} bytes", case.topic));
             source
                 .cluster()
                 .create_topic(case.topic, case.partitions, json!({}));
             fill(&source, case.topic, bytes / RECORD_BYTES);
         }
+        let mut client = RawClient::connect_to(source.address())?;
+        Uneven::Documents.fill(&mut client, UNEVEN.topic, bytes / 2)?;
         Ok(Box::new(Line { wan, source }))
     }
 }
@@ -131,7 +151,7 @@ struct Line {
 impl Rounds for Line {
     fn round(&mut self, ctx: &Ctx, _side: Side) -> Result<Vec<Sample>> {
         let mut samples = Vec::new();
-        for case in CASES {
+        for case in EVEN.into_iter().chain([UNEVEN]) {
             samples.push(self.copy(ctx, case)?);
         }
         Ok(samples)
@@ -143,11 +163,11 @@ impl Line {
         ctx.progress(format!("{}: copying over the link", case.title));
         // Connections keep the congestion control that they were opened with.
         self.wan.set_congestion_control(case.congestion_control)?;
-        self.wan.set_shape(Shape::X8);
+        self.wan.set_shape(case.shape);
         let share = self.share(ctx, case);
         self.wan.set_shape(Shape::CLEAR);
         Ok(Sample::new(
-            "X8",
+            case.goal,
             case.title,
             measure::PERCENT_OF_LINK,
             share?,
@@ -193,7 +213,8 @@ impl Line {
         self.wan.set_shape(Shape::CLEAR);
         tarn.process().kill();
         self.compare(&tarn, case)?;
-        Ok(100.0 * bytes as f64 / seconds / LINK_BYTES_PER_S)
+        let rate = case.shape.rate.context("the link has no rate")?;
+        Ok(100.0 * bytes as f64 / seconds / rate as f64)
     }
 
     fn source_bytes(&self, case: Case) -> u64 {

@@ -32,6 +32,12 @@ impl Shape {
         loss: 0.0,
     };
 
+    /// Another region: a round trip of 70 ms, without loss or a rate limit.
+    pub const DISTANT: Shape = Shape {
+        one_way: Duration::from_millis(35),
+        ..Shape::CLEAR
+    };
+
     /// The link of goal X8: 100 ms round trip, 50 MB/s, 0.1 % loss, a queue of one bandwidth-delay
     /// product.
     pub const X8: Shape = Shape {

@@ -11,7 +11,7 @@ use tun_rs::{DeviceBuilder, SyncDevice};
 /// The MTU of a new link.
 pub const ETHERNET_MTU: u16 = 1_500;
 /// Address of this side.
-const OUTER_ADDRESS: &str = "10.213.77.1";
+pub(super) const OUTER_ADDRESS: &str = "10.213.77.1";
 /// Address inside the namespace.
 pub(super) const INNER_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 213, 77, 2);
 /// Network of the two.

@@ -7,11 +7,13 @@ use tarn_tests::cluster::TarnCluster;
 use tarn_tests::raw::RawClient;
 use tarn_tests::{segments, wait};
 
+use super::Variant;
 use super::source::{DELETE_AT_ONCE, Source};
+use crate::mirroring::commands;
 use crate::mirroring::wire::{self, Topic};
 use crate::mm2::{Mm2, Tuning};
 use crate::scenario::{Ctx, DEFAULTS_THAT_TESTS_CHANGE, Side};
-use crate::scenarios::cluster::{NODES, SETTLE_LIMIT};
+use crate::scenarios::cluster::{NODES, SETTLE_LIMIT, pids};
 
 const MIRROR: &str = "standby";
 /// The defaults of a single node, which the test harness changes for clusters.
@@ -25,27 +27,34 @@ const SINGLE_NODE: [(&str, &str); 3] = [
 pub(super) enum Kind {
     OneNode,
     ThreeReplicas,
+    /// Three replicas with the file of `tarn mirror setup`.
+    SetUp,
     MirrorMaker,
     KafkaFollower,
 }
 
 impl Kind {
-    pub(super) fn of(side: Side) -> &'static [Self] {
+    pub(super) fn of(variant: Variant, side: Side) -> &'static [Self] {
         match side {
-            Side::Tarn => &[Self::OneNode, Self::ThreeReplicas],
+            Side::Tarn | Side::Previous if variant == Variant::Production => &[Self::SetUp],
+            Side::Tarn | Side::Previous => &[Self::OneNode, Self::ThreeReplicas],
             Side::Mm2 => &[Self::MirrorMaker],
             Side::Kafka => &[Self::KafkaFollower],
-            Side::Previous => &[],
         }
     }
 
-    /// The goals that compare its figures.
-    pub(super) fn goals(self) -> &'static [&'static str] {
-        match self {
-            Self::OneNode => &["S1", "S2"],
-            Self::MirrorMaker => &["S1"],
-            Self::KafkaFollower => &["S2"],
-            Self::ThreeReplicas => &["S3"],
+    /// The goals that compare its figures. Each goal has at most one other side.
+    pub(super) fn goals(self, variant: Variant, side: Side) -> &'static [&'static str] {
+        match (self, side) {
+            (Self::OneNode, Side::Previous) => &["S4"],
+            (Self::OneNode, _) => &["S1", "S2", "S4"],
+            (Self::ThreeReplicas, Side::Previous) => &["S5"],
+            (Self::ThreeReplicas, _) => &["S3", "S5"],
+            (Self::SetUp, Side::Previous) => &["H2"],
+            (Self::SetUp, _) => &["H1", "H2"],
+            (Self::MirrorMaker, _) if variant == Variant::Production => &["H1"],
+            (Self::MirrorMaker, _) => &["S1"],
+            (Self::KafkaFollower, _) => &["S2"],
         }
     }
 }
@@ -53,6 +62,8 @@ impl Kind {
 pub(super) enum Destination {
     /// With a replica on every node.
     Tarn(TarnCluster),
+    /// The same for one topic only. Its mirror would read the source as long as a node runs.
+    SetUp(TarnCluster),
     MirrorMaker(Box<Mm2>),
     KafkaFollower,
 }
@@ -70,6 +81,7 @@ impl Destination {
         Ok(match kind {
             Kind::OneNode => tarn(1, &SINGLE_NODE),
             Kind::ThreeReplicas => tarn(NODES, &[]),
+            Kind::SetUp => Self::SetUp(TarnCluster::start(DEFAULTS_THAT_TESTS_CHANGE)),
             Kind::KafkaFollower => Self::KafkaFollower,
             Kind::MirrorMaker => {
                 let tuning = source
@@ -84,17 +96,14 @@ impl Destination {
 
     pub(super) fn replicas(&self) -> u64 {
         match self {
-            Self::Tarn(cluster) => cluster.ids().count() as u64,
+            Self::Tarn(cluster) | Self::SetUp(cluster) => cluster.ids().count() as u64,
             Self::MirrorMaker(_) | Self::KafkaFollower => 1,
         }
     }
 
     pub(super) fn pids(&mut self, source: &Source) -> Vec<u32> {
         match self {
-            Self::Tarn(cluster) => {
-                let ids = cluster.ids();
-                ids.map(|id| cluster.node(id).process().id()).collect()
-            }
+            Self::Tarn(cluster) | Self::SetUp(cluster) => pids(cluster),
             Self::MirrorMaker(mm2) => mm2.pids().to_vec(),
             Self::KafkaFollower => source.pids().split_off(1),
         }
@@ -103,7 +112,9 @@ impl Destination {
     /// The client ports of its brokers. Empty for the follower, which consumers do not read.
     fn ports(&mut self) -> Vec<u16> {
         match self {
-            Self::Tarn(cluster) => cluster.ids().map(|id| cluster.node(id).port()).collect(),
+            Self::Tarn(cluster) | Self::SetUp(cluster) => {
+                cluster.ids().map(|id| cluster.node(id).port()).collect()
+            }
             Self::MirrorMaker(mm2) => vec![mm2.kafka().port()],
             Self::KafkaFollower => Vec::new(),
         }
@@ -115,13 +126,23 @@ impl Destination {
     }
 
     /// Starts to copy the topic, and waits until it has caught up.
-    pub(super) fn follow(&mut self, source: &Source, topic: &Topic) -> Result<()> {
+    pub(super) fn follow(&mut self, ctx: &Ctx, source: &Source, topic: &Topic) -> Result<()> {
         match self {
             Self::Tarn(cluster) => {
                 cluster.node(1).add_topics(MIRROR, &topic.name);
                 cluster.await_in_sync(&topic.name);
             }
-            Self::MirrorMaker(mm2) => mm2.add(&topic.name)?,
+            Self::SetUp(cluster) => {
+                let bootstrap = cluster.bootstrap();
+                let configs = commands::set_up(&bootstrap, &source.bootstrap(), "")?;
+                ctx.remark(format!("setup wrote {configs}"));
+                cluster.await_in_sync(&topic.name);
+                commands::await_point(&bootstrap)?;
+            }
+            Self::MirrorMaker(mm2) => {
+                let topics = [&[topic.name.as_str()][..], source.other_topics()].concat();
+                mm2.add(&topics.join(","))?;
+            }
             Self::KafkaFollower => source.replicate(topic)?,
         }
         self.await_caught_up(source, topic)
@@ -154,14 +175,14 @@ impl Destination {
         let name = topic.name.as_str();
         match self {
             Self::Tarn(cluster) => {
-                cluster.assert_same_bytes(name, topic.partitions);
-                for partition in 0..topic.partitions {
-                    let copy = cluster.partition_dir(1, name, partition);
-                    segments::same(&source.partition_dir(name, partition), &copy)
-                        .with_context(|| format!("{name}-{partition} differs from the source"))?;
-                }
+                compare(cluster, source, topic)?;
                 cluster.mirrors_ok(&["--remove", "--mirror", MIRROR, "--topic", name, "--wait"]);
                 cluster.check_healthy();
+            }
+            Self::SetUp(cluster) => {
+                compare(cluster, source, topic)?;
+                cluster.check_healthy();
+                cluster.ids().for_each(|id| cluster.node(id).kill());
             }
             Self::MirrorMaker(mm2) => mm2.stop()?,
             Self::KafkaFollower => return Ok(false),
@@ -172,9 +193,21 @@ impl Destination {
     /// Deletes the topic on both sides.
     pub(super) fn delete(&mut self, source: &Source, topic: &Topic) -> Result<()> {
         let name = topic.name.as_str();
-        if let Some(port) = self.ports().first() {
+        let is_running = !matches!(self, Self::SetUp(_));
+        if let Some(port) = self.ports().first().filter(|_| is_running) {
             wire::delete_topic(&mut RawClient::connect(*port)?, name)?;
         }
         wire::delete_topic(&mut source.connect()?, name)
     }
+}
+
+fn compare(cluster: &TarnCluster, source: &Source, topic: &Topic) -> Result<()> {
+    let name = topic.name.as_str();
+    cluster.assert_same_bytes(name, topic.partitions);
+    for partition in 0..topic.partitions {
+        let copy = cluster.partition_dir(1, name, partition);
+        segments::same(&source.partition_dir(name, partition), &copy)
+            .with_context(|| format!("{name}-{partition} differs from the source"))?;
+    }
+    Ok(())
 }

@@ -1,5 +1,6 @@
 //! The source of the standby scenarios: one Kafka broker that keeps its log in memory. On loopback
-//! its cluster has a second broker, with its log on disk, which can follow a topic.
+//! its cluster has a second broker, with its log on disk, which can follow a topic. In production
+//! it has applications with groups and transactions instead.
 
 use std::fs;
 use std::path::PathBuf;
@@ -17,20 +18,24 @@ use tarn_tests::raw::RawClient;
 use tarn_tests::wait;
 use tempfile::TempDir;
 
-use super::Distance;
-use crate::mirroring::wire::{self, Topic, topic_name};
+use super::Variant;
+use crate::mirroring::wire::{self, Resource, Topic, topic_name};
 use crate::scenario::Ctx;
 use crate::scenarios::cluster::SETTLE_LIMIT;
+use crate::scenarios::java_client::JavaClient;
 use crate::wan::{Shape, Wan};
 
 const LEADER: BrokerId = BrokerId(1);
 const FOLLOWER: BrokerId = BrokerId(2);
 const TIMEOUT_MS: i32 = 60_000;
 const ROUND_TRIP: Duration = Duration::from_millis(30);
+const APPLICATION_TOPICS: [&str; 2] = ["input", "output"];
+const APPLICATION_PARTITIONS: i32 = 10;
 /// The files of one row's topic must not be deleted during a later row.
 pub(super) const DELETE_AT_ONCE: (&str, &str) = ("log.segment.delete.delay.ms", "100");
 
 pub(super) struct Source {
+    applications: Option<JavaClient>,
     // The brokers end before their namespace and their directory.
     brokers: Vec<Kafka>,
     wan: Option<Wan>,
@@ -38,17 +43,18 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn start(ctx: &Ctx, distance: Distance) -> Result<Self> {
+    pub(super) fn start(ctx: &Ctx, variant: Variant) -> Result<Self> {
         ctx.progress("starting the source Kafka");
         let memory = TempDir::with_prefix_in("tarn-bench-", "/dev/shm")?;
         let data = memory.path().join("data").display().to_string();
         let mut leader = vec![("log.dirs", data.as_str()), DELETE_AT_ONCE];
-        let (brokers, wan) = match distance {
-            Distance::Loopback => {
+        let (brokers, wan) = match variant {
+            Variant::Production => (vec![ctx.kafka(&leader)], None),
+            Variant::Loopback => {
                 let settings = [leader, vec![DELETE_AT_ONCE]];
                 (Kafka::start_each_measured(&settings), None)
             }
-            Distance::Wan => {
+            Variant::Wan => {
                 let wan = Wan::open(0)?;
                 leader.push(("socket.send.buffer.bytes", "-1"));
                 let kafka = Kafka::start_measured_in(wan.namespace(), wan.inner_address(), &leader);
@@ -59,14 +65,39 @@ impl Source {
                 (vec![kafka], Some(wan))
             }
         };
-        let source = Self {
+        let mut source = Self {
+            applications: None,
             brokers,
             wan,
             memory,
         };
         let config = format!("bootstrap.servers={}\n", source.bootstrap());
         fs::write(source.client_config(), config)?;
+        if variant == Variant::Production {
+            source.start_applications()?;
+        }
         Ok(source)
+    }
+
+    /// Two processors transform 20 records per second, with a commit interval of 100 ms.
+    fn start_applications(&mut self) -> Result<()> {
+        for name in APPLICATION_TOPICS {
+            self.create(&Topic::new(name, APPLICATION_PARTITIONS))?;
+        }
+        let mut client = JavaClient::start("Pipeline.java")?;
+        let topics = APPLICATION_TOPICS.join(" ");
+        let [] = client.run(&format!("start {} 2 20 {topics}", self.bootstrap()))?;
+        let [_total, _transactions, _records] = client.run("run 100 1000")?;
+        self.applications = Some(client);
+        Ok(())
+    }
+
+    /// The topics that a destination copies beside the measured one.
+    pub(super) fn other_topics(&self) -> &'static [&'static str] {
+        match self.applications {
+            Some(_) => &APPLICATION_TOPICS,
+            None => &[],
+        }
     }
 
     /// The network namespace of the source and its producer.
@@ -116,7 +147,18 @@ impl Source {
         let mut client = self.connect()?;
         let response = client.call(5, &request)?;
         ensure!(response.topics[0].error_code == 0, "{response:?}");
-        wire::await_leaders(&mut client, std::slice::from_ref(topic))
+        wire::await_leaders(&mut client, std::slice::from_ref(topic))?;
+        if self.applications.is_some() {
+            // The file of `setup` copies this config. Kafka caps it at the number of replicas.
+            let resources = [Resource::Topic(&topic.name)];
+            wire::set_config(
+                self.brokers[0].port(),
+                resources,
+                "min.insync.replicas",
+                "2",
+            )?;
+        }
+        Ok(())
     }
 
     /// Adds a replica of each partition on the follower.

@@ -5,21 +5,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use kafka_protocol::messages::{FindCoordinatorRequest, GroupId, OffsetCommitRequest};
-use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::Compression;
+use tarn_tests::process;
 use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
-use tarn_tests::{process, wait};
 
 use super::source::{Listener, Source};
-use super::{GOAL, MIRROR, PARTITIONS};
+use super::{GOAL, MIRROR, NEAR_KAFKA_GOAL, PARTITIONS};
 use crate::goals::measure::{MB_PER_S, SECONDS};
 use crate::mirroring::fill::{self, Payload, VALUE_BYTES};
 use crate::mirroring::wire::{self, Topic};
+use crate::mirroring::{commands, groups};
 use crate::scenario::{Ctx, Sample};
 use crate::scenarios::consistent_failover::{await_copied, command};
 use crate::wan::Shape;
@@ -56,7 +52,45 @@ pub(super) fn failback(
     let bytes = fill::fill(tarn.port(), &topic, bytes, Payload::Random)?;
     let records = usize::try_from(bytes)? / VALUE_BYTES;
     let rate = bytes as f64 / 1e6 / timed_failback(&tarn, source, topics, records)?;
+    // The log is in memory.
+    wire::delete_topic(&mut source.connect()?, &topic.name)?;
     Ok(vec![Sample::new(GOAL, case, MB_PER_S, rate)])
+}
+
+/// Returns 1 GB to Kafka, with the command on Kafka's side of the link.
+pub(super) fn failback_near_kafka(ctx: &Ctx, source: &mut Source) -> Result<Vec<Sample>> {
+    let topic = source.new_topic(PARTITIONS)?;
+    let topics = slice::from_ref(&topic);
+    let (settings, distant) = source.wan.outer_listener();
+    let tarn = ctx.tarn(&settings.pairs());
+    tarn.create_mirror(MIRROR, &source.kafka.bootstrap(), &[]);
+    tarn.add_topics(MIRROR, &topic.name);
+    await_copied(&tarn, topics, &source.ends(topics)?);
+    timed(&tarn, "failover", &["--all", "--yes"])?;
+    let bytes = fill::fill(
+        tarn.port(),
+        &topic,
+        ctx.scaled(1_000_000_000, 1),
+        Payload::Random,
+    )?;
+    let expected = source.records(topics)? + i64::try_from(bytes / VALUE_BYTES as u64)?;
+    let line = format!("failback {MIRROR} {}", FAILBACK.join(" "));
+    let started = Instant::now();
+    source.wan.inside(|| commands::run(&distant, &line))?;
+    let rate = bytes as f64 / 1e6 / started.elapsed().as_secs_f64();
+    let records = source.records(topics)?;
+    ensure!(
+        records == expected,
+        "Kafka has {records} of {expected} records"
+    );
+    // The log is in memory.
+    wire::delete_topic(&mut source.connect()?, &topic.name)?;
+    Ok(vec![Sample::new(
+        NEAR_KAFKA_GOAL,
+        "failback near Kafka",
+        MB_PER_S,
+        rate,
+    )])
 }
 
 /// Takes 500 topics, each with a group, to Tarn and back, and mirrors them again.
@@ -124,27 +158,8 @@ fn produce_and_commit(port: u16, topics: &[Topic]) -> Result<usize> {
         wire::produce_safely(&mut client, &topic.name, 0, batch.clone())?;
     }
     for (topic, end) in topics.iter().zip(wire::log_ends(&mut client, topics)?) {
-        wait::until(LIMIT, "the group coordinator is loaded", || {
-            commit(&mut client, &topic.name, end - 1).map_err(|error| format!("{error:#}"))
-        });
+        let group = format!("group-{}", topic.name);
+        groups::commit(&mut client, &group, topic, end - 1);
     }
     Ok(values.len() * topics.len())
-}
-
-fn commit(client: &mut RawClient, topic: &str, offset: i64) -> Result<()> {
-    let group = StrBytes::from_string(format!("group-{topic}"));
-    // The first of these requests creates the offsets topic.
-    let find = FindCoordinatorRequest::default().with_key(group.clone());
-    client.call(3, &find)?;
-    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-    let topic = OffsetCommitRequestTopic::default()
-        .with_name(wire::topic_name(topic))
-        .with_partitions(vec![partition]);
-    let request = OffsetCommitRequest::default()
-        .with_group_id(GroupId(group))
-        .with_topics(vec![topic]);
-    let response = client.call(8, &request)?;
-    let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
-    ensure!(partitions.any(|it| it.error_code == 0), "{response:?}");
-    Ok(())
 }
