@@ -41,7 +41,7 @@ case " $* " in
     case " $* " in
       *" --against none "* | *" --profile "*) ;;
       *" production "* | *" standby "* | *" applications "* | *" traffic "* | *" partitions "* | \
-        *" append-cost "* | *" untuned "* | *" wan "* | *" mirror-release "* | *" published "* | *" all "*)
+        *" append-cost "* | *" untuned "* | *" wan "* | *" mirror-copy "* | *" published "* | *" all "*)
         [ -n "${TARN_PREVIOUS_BIN:-}" ] || build_previous_release ;;
     esac
     case " $* " in

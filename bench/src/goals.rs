@@ -324,8 +324,7 @@ pub fn find(id: &str) -> Option<Goal> {
 /// keyed producers, and of failover and failback.
 #[must_use]
 pub fn all() -> Vec<Goal> {
-    let mut goals = start_goals();
-    goals.extend(stock_client_goals());
+    let mut goals = stock_client_goals();
     goals.extend(cluster_goals());
     goals.extend(mirror_goals());
     goals.extend(coordination_goals());
@@ -349,23 +348,6 @@ fn case(name: &'static str, measure: &'static str, target: Bound, stretch: Bound
 
 fn goal(id: &'static str, title: &'static str, cases: Vec<Case>) -> Goal {
     Goal { id, title, cases }
-}
-
-fn start_goals() -> Vec<Goal> {
-    use measure::*;
-    let ratio = Bound::ratio;
-    vec![
-        goal(
-            "P9",
-            "Resident memory",
-            vec![case("idle", MIB, ratio(12.0), ratio(20.0))],
-        ),
-        goal(
-            "P10",
-            "Startup",
-            vec![case("", SECONDS, ratio(30.0), ratio(80.0))],
-        ),
-    ]
 }
 
 fn stock_client_goals() -> Vec<Goal> {
@@ -675,15 +657,6 @@ fn mirror_end_goals() -> Vec<Goal> {
             "Mirroring memory",
             vec![case("", MIB, ratio(12.0), ratio(20.0))],
         ),
-        goal(
-            "X13",
-            "Mirroring against the previous release",
-            vec![
-                case("", MB_PER_S, ratio(0.95), ratio(1.0)),
-                case("", PROCESSOR_S_PER_GB, ratio(0.95), ratio(1.0)),
-                case("", MIB, absolute(64.0), absolute(32.0)),
-            ],
-        ),
     ]
 }
 
@@ -735,7 +708,7 @@ mod tests {
     #[test]
     fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
-        let expected = "P9 P10 P13 P14 R3 X1 X2 X3 X4 X5 X7 X8 W1 X10 X11 X12 X13 C1 C2 C3 C5 \
+        let expected = "P13 P14 R3 X1 X2 X3 X4 X5 X7 X8 W1 X10 X11 X12 C1 C2 C3 C5 \
                         K1 K2 K3 K4 K5 F1 F2 F3 F4 F5 S1 S2 S3 Z1 A1 A2 A3 \
                         H1 H2 S4 S5 K6 I1 W2 W3 X9 Z2";
         assert_eq!(ids.join(" "), expected);

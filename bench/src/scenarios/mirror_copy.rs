@@ -47,6 +47,10 @@ impl Scenario for MirrorCopy {
         Some(Side::Mm2)
     }
 
+    fn peers(&self) -> Vec<Side> {
+        vec![Side::Mm2, Side::Previous]
+    }
+
     fn rival_settings(&self) -> RivalSettings {
         RivalSettings::Tuned
     }

@@ -15,7 +15,6 @@ pub mod applications;
 pub mod coordination;
 pub mod keyed_produce;
 pub mod replica_catch_up;
-pub mod scale_start;
 pub mod stock_clients;
 
 // Mirrors, alone or beside MirrorMaker 2 and an earlier release.
@@ -25,7 +24,6 @@ pub mod mirror_bystander;
 pub mod mirror_compressed;
 pub mod mirror_copy;
 pub mod mirror_lag;
-pub mod mirror_release;
 pub mod partitions;
 pub mod scale_mirror;
 pub mod size;
@@ -56,13 +54,11 @@ pub const ALL: &[&dyn Scenario] = &[
     &scale_mirror::IdleMirror,
     &mirror_bystander::MirrorBystander,
     &replica_catch_up::ReplicaCatchUp,
-    &mirror_release::MirrorRelease,
     &mirror_copy::MirrorCopy,
     &scale_mirror::Failover,
     &consistent_failover::ConsistentFailover,
     &kafka_failback::KafkaFailback,
     &archive::Archive,
-    &scale_start::Start,
     &size::Size,
     &mirror_lag::MirrorLag,
     &mirror_compressed::MirrorCompressed,

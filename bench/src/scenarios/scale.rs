@@ -24,8 +24,6 @@ const MAPPINGS: u64 = 262_144;
 const MAPPINGS_FILE: &str = "/proc/sys/vm/max_map_count";
 /// How often a producer that was refused tries again.
 const TRY_AGAIN: Duration = Duration::from_micros(500);
-/// Memory that a broker touches while it starts.
-pub(super) const START_BYTES: u64 = 1_500_000_000;
 /// Longest wait for one answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 /// Shortest wait for one, however little time is left.
@@ -60,26 +58,11 @@ impl Broker {
         }
     }
 
-    pub(super) fn pid(&mut self) -> u32 {
-        match self {
-            Self::Tarn(tarn) => tarn.process().id(),
-            Self::Kafka(kafka) => kafka.process().id(),
-        }
-    }
-
     /// Ends it the hard way.
     pub(super) fn kill(&mut self) {
         match self {
             Self::Tarn(tarn) => tarn.kill(),
             Self::Kafka(kafka) => kafka.kill(),
-        }
-    }
-
-    /// Ends it in order.
-    pub(super) fn stop(&mut self) {
-        match self {
-            Self::Tarn(tarn) => drop(tarn.stop()),
-            Self::Kafka(kafka) => kafka.stop(),
         }
     }
 
