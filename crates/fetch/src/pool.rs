@@ -31,6 +31,9 @@ const PERIOD_ROUND_TRIPS: u32 = 7;
 const PERIOD_MIN: Duration = Duration::from_millis(500);
 const REQUEST_BYTES_MIN: usize = 256 << 10;
 const REQUEST_BYTES_MAX: usize = 2 << 20;
+/// Large batches can make a request so many times as large, up to `ENLARGED_BYTES_MAX`.
+const ENLARGED_FACTOR: usize = 24;
+const ENLARGED_BYTES_MAX: usize = 16 << 20;
 /// A longer throttle time closes the pool.
 const THROTTLE_MAX: Duration = Duration::from_secs(2);
 /// How long a pool stays closed after a failed request, and after it met a limit of the broker.
@@ -75,6 +78,8 @@ struct State {
     limit: Option<PoolLimit>,
     request_bytes: usize,
     sample: Sample,
+    /// The bytes that readers have discarded since the last sample.
+    discarded: u64,
     sampled_until: Option<Instant>,
 }
 
@@ -102,6 +107,7 @@ impl State {
 
     fn take_sample(&mut self) -> Sample {
         self.set_busy(self.busy);
+        self.discarded = 0;
         std::mem::take(&mut self.sample)
     }
 
@@ -246,6 +252,16 @@ impl ConnectionPool {
         share.min(state.request_bytes).max(REQUEST_BYTES_MIN)
     }
 
+    /// The limit for a request that would otherwise lose much to cut or repeated batches.
+    pub(crate) fn enlarged_request_bytes(&self) -> usize {
+        (self.shared.state.lock().request_bytes * ENLARGED_FACTOR).min(ENLARGED_BYTES_MAX)
+    }
+
+    /// So many received bytes were of no use. They do not count as a gain.
+    pub(crate) fn discarded(&self, bytes: usize) {
+        self.shared.state.lock().discarded += bytes as u64;
+    }
+
     pub(crate) fn has_idle(&self) -> bool {
         let state = self.shared.state.lock();
         !state.idle.is_empty() && !state.is_confirming && !state.is_paused()
@@ -346,11 +362,13 @@ impl Generation {
 
     fn sample(&self, period: Duration, width: &mut Width) -> Option<()> {
         let mut state = self.state()?;
-        let sample = state.take_sample();
+        let discarded = state.discarded;
+        let mut sample = state.take_sample();
         if sample.bytes > 0 {
             let bytes = sample.bytes as f64 * period.div_duration_f64(sample.busy);
             state.request_bytes = (bytes as usize).min(REQUEST_BYTES_MAX);
         }
+        sample.bytes = sample.bytes.saturating_sub(discarded);
         width.sampled(sample, state.max);
         drop(state);
         tracing::debug!(?sample, ?width, "sampled the extra connections");

@@ -4,9 +4,12 @@
 //! error: anything unusual ends the read of that partition, and its user continues with ordinary
 //! fetches.
 
+#[cfg(test)]
+mod link_tests;
 mod memory;
 mod plan;
 mod request;
+mod waste;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -26,6 +29,7 @@ use memory::{Account, BUDGET, Reservation};
 pub use plan::Predecessor;
 use plan::{Density, Discontinuous, Plan, Wanted};
 use request::{Exchange, Part};
+use waste::RangeSize;
 
 const REQUEST_PARTITIONS_MAX: usize = 500;
 /// One request in this many serves the partitions that have waited longest, whatever the order.
@@ -259,7 +263,9 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             let Some(active) = self.reads.get_mut(&id) else {
                 continue;
             };
-            match active.plan.pop() {
+            let popped = active.plan.pop();
+            self.pool.discarded(active.plan.waste.take_discarded());
+            match popped {
                 Ok(None) => {}
                 Err(Discontinuous) => self.end(id, RangeEnd::Discontinuous),
                 Ok(Some(next)) => {
@@ -295,10 +301,12 @@ impl<K: RangeKey + Clone> RangeReader<K> {
                 active.plan.cancel(&part.wanted);
                 continue;
             }
+            let is_next = part.wanted.is_next;
             match active.receive(part, exchange.sent, self.options.read_committed) {
                 Ok(()) => self.arrived.extend([id]),
                 // Only the first partition of a request is sure to get a batch.
                 Err(RangeEnd::NoRecords) if position > 0 => {}
+                Err(RangeEnd::NoRecords) if !is_next => active.plan.back_off(),
                 Err(end) => self.end(id, end),
             }
         }
@@ -316,6 +324,10 @@ impl<K: RangeKey + Clone> RangeReader<K> {
         // Leaves room for the margin of a range.
         let configured = self.options.response_bytes_max.unsigned_abs() as usize / 8 * 7;
         let bytes = self.pool.request_bytes(backlog).min(configured);
+        let size = RangeSize {
+            bytes,
+            bytes_max: self.pool.enlarged_request_bytes().min(configured),
+        };
         let now = Instant::now();
         self.reads.retain(|id, active| {
             let end = active.end(open_since, backlog < bytes, now);
@@ -325,7 +337,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             end.is_none()
         });
         while self.pool.has_idle() {
-            let parts = self.next_parts(bytes);
+            let parts = self.next_parts(size);
             let open_since = open_since.filter(|_| !parts.is_empty());
             let Some(leased) = open_since.and_then(|since| self.pool.take(since)) else {
                 return;
@@ -343,7 +355,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
     }
 
     /// The ranges of the next request. Those that are needed soonest go first.
-    fn next_parts(&self, bytes: usize) -> Vec<Part> {
+    fn next_parts(&self, size: RangeSize) -> Vec<Part> {
         let rank = |active: &ActiveRead<K>| match self.options.order {
             _ if self.requests_sent.is_multiple_of(OLDEST_EVERY) => 0,
             CatchUpOrder::RoundRobin => 0,
@@ -352,7 +364,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
         };
         let mut candidates: Vec<(u64, &ActiveRead<K>, Wanted)> = Vec::new();
         for (&id, active) in &self.reads {
-            let wanted = active.plan.wanted(bytes, self.density);
+            let wanted = active.plan.wanted(size, self.density);
             candidates.extend(wanted.map(|wanted| (id, active, wanted)));
         }
         candidates.sort_by_key(|(_, it, wanted)| (wanted.depth, rank(it), it.served_at));
@@ -360,7 +372,8 @@ impl<K: RangeKey + Clone> RangeReader<K> {
         let mut named = BTreeSet::new();
         let mut total = 0;
         for (id, active, wanted) in candidates {
-            let is_full = total + wanted.bytes > bytes || parts.len() == REQUEST_PARTITIONS_MAX;
+            let is_full =
+                total + wanted.bytes > size.bytes || parts.len() == REQUEST_PARTITIONS_MAX;
             if is_full && !parts.is_empty() {
                 break;
             }

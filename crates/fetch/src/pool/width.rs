@@ -46,7 +46,7 @@ pub enum PoolLimit {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sample {
     pub(super) elapsed: Duration,
-    /// Record bytes received.
+    /// Record bytes received, without those that were discarded.
     pub(super) bytes: u64,
     /// The sum of the times for which each connection had a request.
     pub(super) busy: Duration,

@@ -12,6 +12,7 @@ use tarn_records::{BatchHeader, batches};
 use tarn_types::LeaderEpoch;
 
 use super::memory::AHEAD_BYTES_MAX;
+use super::waste::{Observed, RangeSize, Risk, Waste};
 
 /// A range requests one part in this many more than its estimate, and a batch if that is small.
 const MARGIN_SHARE: f64 = 32.0;
@@ -24,6 +25,10 @@ const DEPTH_MIN: usize = 4;
 const DEPTH_MAX: usize = 512;
 /// A range that had no room for its first batch is repeated with this multiple of its size.
 const RETRY_FACTOR: usize = 4;
+/// While the first range of a large backlog is in flight, so many small ones sample the rest.
+const PROBES: i64 = 2;
+const PROBE_BYTES: usize = 256 << 10;
+const PROBED_BACKLOG_BYTES_MIN: usize = 32 << 20;
 
 /// What is known of the batch before the first offset of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +56,10 @@ impl Density {
 
     fn bytes(self, offsets: i64) -> usize {
         (offsets as f64 / self.batch_offsets * self.batch_bytes) as usize
+    }
+
+    fn offset_bytes(self) -> f64 {
+        self.batch_bytes / self.batch_offsets
     }
 }
 
@@ -90,7 +99,18 @@ struct Response<T> {
 struct Slot<T> {
     /// An estimate until there is a response.
     offsets: Range<i64>,
+    /// As requested, until there is a response.
+    bytes: usize,
     response: Option<Response<T>>,
+}
+
+/// The first offsets that are neither requested nor received.
+struct Hole {
+    offsets: Range<i64>,
+    /// Of the last response before it.
+    density: Density,
+    /// The number of ranges before it.
+    depth: usize,
 }
 
 pub(super) struct Plan<T> {
@@ -105,6 +125,8 @@ pub(super) struct Plan<T> {
     slots: Vec<Slot<T>>,
     depth_max: usize,
     bytes_min: usize,
+    probes: i64,
+    pub(super) waste: Waste,
 }
 
 impl<T> Plan<T> {
@@ -122,6 +144,8 @@ impl<T> Plan<T> {
             slots: Vec::new(),
             depth_max: DEPTH_START,
             bytes_min: 0,
+            probes: 0,
+            waste: Waste::default(),
         }
     }
 
@@ -134,8 +158,13 @@ impl<T> Plan<T> {
         self.density.unwrap_or(guess).bytes(offsets)
     }
 
-    /// The first range that is neither requested nor received, of about `bytes` at most.
-    pub(super) fn wanted(&self, bytes: usize, guess: Density) -> Option<Wanted> {
+    /// The range to request next, of about this size at most.
+    pub(super) fn wanted(&self, size: RangeSize, guess: Density) -> Option<Wanted> {
+        let range = self.range_in(self.hole(guess), size);
+        range.or_else(|| self.probe(size, guess))
+    }
+
+    fn hole(&self, guess: Density) -> Hole {
         let mut density = self.density.unwrap_or(guess);
         let mut hole = self.remaining.clone();
         let mut depth = 0;
@@ -151,16 +180,40 @@ impl<T> Plan<T> {
             density = slot.response.as_ref().map_or(density, |it| it.density);
             depth += 1;
         }
+        Hole {
+            offsets: hole,
+            density,
+            depth,
+        }
+    }
+
+    fn range_in(&self, hole: Hole, size: RangeSize) -> Option<Wanted> {
+        let Hole {
+            offsets: hole,
+            density,
+            depth,
+        } = hole;
         let is_next = hole.start == self.remaining.start;
         let may_read_ahead = depth < self.depth_max && self.distance(hole.start) < AHEAD_BYTES_MAX;
         if hole.is_empty() || !(is_next || may_read_ahead) {
             return None;
         }
+        let bytes = self.waste.range_bytes(size, self.repeats_batch);
+        let spread = self.waste.spread(&Risk {
+            offset_bytes: density.offset_bytes(),
+            pending_bytes: bytes + self.slots.iter().map(|it| it.bytes).sum::<usize>(),
+            is_next,
+        })?;
         let fitting = (bytes as f64 / density.batch_bytes).floor();
         let missing = (hole.end.abs_diff(hole.start) as f64 / density.batch_offsets).ceil();
-        let count = fitting.min(missing).max(1.0);
-        let span = (count * density.batch_offsets).round() as i64;
-        let estimate = (count + f64::from(self.repeats_batch)) * density.batch_bytes;
+        let mut count = fitting.min(missing);
+        // A smaller request overlaps the following range less, but might repeat one more batch.
+        if hole.end < self.remaining.end && !self.repeats_batch {
+            count = count.min((missing / spread).ceil().max((fitting / 2.0).floor()));
+        }
+        let count = count.max(1.0);
+        let span = (count * density.batch_offsets * spread).round() as i64;
+        let estimate = (count + f64::from(self.repeats_batch && !is_next)) * density.batch_bytes;
         let margin = estimate / MARGIN_SHARE + density.batch_bytes.min(MARGIN_BATCH_BYTES_MAX);
         let mut wanted = Wanted {
             offsets: hole.start..hole.start.saturating_add(span).min(hole.end),
@@ -171,11 +224,31 @@ impl<T> Plan<T> {
             is_next,
         };
         if is_next && self.repeats_batch {
-            wanted.bytes += 2 * self.last_batch.map_or(0, |it| it.size());
+            let repeated = self.last_batch.map_or(0, |it| it.size());
+            wanted.bytes += repeated + (2 * repeated).min(MARGIN_BATCH_BYTES_MAX as usize);
         } else if is_next {
             wanted.last_fetched_epoch = self.last_epoch;
         }
         Some(wanted)
+    }
+
+    /// A small range far ahead. Dense parts have most of the offsets, so it is likely to find one
+    /// before many ranges overlap there.
+    fn probe(&self, size: RangeSize, guess: Density) -> Option<Wanted> {
+        let is_large = self.remaining_bytes(guess) >= PROBED_BACKLOG_BYTES_MIN;
+        if self.density.is_some() || self.probes >= PROBES || !is_large {
+            return None;
+        }
+        let step = self.remaining.end.saturating_sub(self.remaining.start) / (PROBES + 1);
+        let start = self.remaining.start + step * (self.probes + 1);
+        (step > 0).then(|| Wanted {
+            offsets: start..start + 1,
+            fetch_offset: start - i64::from(self.repeats_batch),
+            last_fetched_epoch: LeaderEpoch::NONE,
+            bytes: size.bytes.min(PROBE_BYTES),
+            depth: self.slots.len(),
+            is_next: false,
+        })
     }
 
     /// The estimated bytes up to this offset. Without a response, nothing is near.
@@ -185,7 +258,14 @@ impl<T> Plan<T> {
     }
 
     pub(super) fn requested(&mut self, wanted: &Wanted) {
-        self.insert(wanted.offsets.clone(), None);
+        self.probes += i64::from(self.density.is_none() && !wanted.is_next);
+        self.insert(wanted.offsets.clone(), wanted.bytes, None);
+    }
+
+    /// The broker had no records in time for a range that is not next, as with remote storage.
+    pub(super) fn back_off(&mut self) {
+        self.depth_max = (self.depth_max / 2).max(DEPTH_MIN);
+        self.bytes_min = 0;
     }
 
     /// The range has no response, and is wanted again.
@@ -210,6 +290,19 @@ impl<T> Plan<T> {
             batch_bytes: bytes as f64 / f64::from(count),
             batch_offsets: ((end - first.header.base_offset) as f64 / f64::from(count)).max(1.0),
         };
+        self.waste.observe(&Observed {
+            bytes,
+            offset_bytes: density.offset_bytes(),
+            large_batch_bytes: large_batch_bytes(records.split_at(bytes)),
+        });
+        let only_repeats = self.repeats_batch && wanted.is_next && end <= wanted.offsets.start;
+        if only_repeats && records.len() > bytes && records.len() >= wanted.bytes {
+            // The limit has cut the first new batch.
+            self.waste.discard(records.len());
+            self.bytes_min = wanted.bytes.saturating_mul(RETRY_FACTOR);
+            return true;
+        }
+        self.waste.discard(records.len() - bytes);
         let mut offsets = wanted.offsets.clone();
         // Otherwise a repetition would bring nothing either, so it waits until the range is next.
         if end > offsets.start {
@@ -225,14 +318,21 @@ impl<T> Plan<T> {
             requested_as_next: wanted.is_next.then_some(wanted.offsets.start),
             tag,
         };
-        self.insert(offsets, Some(response));
+        self.insert(offsets, bytes, Some(response));
         true
     }
 
-    fn insert(&mut self, offsets: Range<i64>, response: Option<Response<T>>) {
+    fn insert(&mut self, offsets: Range<i64>, bytes: usize, response: Option<Response<T>>) {
         let is_before = |slot: &Slot<T>| slot.offsets.start <= offsets.start;
         let index = self.slots.partition_point(is_before);
-        self.slots.insert(index, Slot { offsets, response });
+        self.slots.insert(
+            index,
+            Slot {
+                offsets,
+                bytes,
+                response,
+            },
+        );
     }
 
     /// The batches from the next offset on, if they have arrived.
@@ -244,19 +344,17 @@ impl<T> Plan<T> {
         {
             let Some(position) = self.judge(&response)? else {
                 self.depth_max = (self.depth_max - DEPTH_STEP).max(DEPTH_MIN);
+                self.waste.discard(response.records.len());
                 continue;
             };
+            self.waste.discard(position);
+            self.waste.deliver(response.records.len() - position);
             self.depth_max = (self.depth_max + DEPTH_STEP).min(DEPTH_MAX);
             self.remaining.start = response.last.next_offset();
             self.last_batch = Some(response.last);
             self.last_epoch = LeaderEpoch(response.last.leader_epoch);
             self.density = Some(response.density);
-            // When records get much larger, distant responses would hold the memory for long.
-            let is_near = |slot: &Slot<T>| {
-                response.density.bytes(slot.offsets.start - next) < 4 * AHEAD_BYTES_MAX
-            };
-            self.slots
-                .retain(|slot| slot.response.is_none() || is_near(slot));
+            self.discard_distant(response.density);
             return Ok(Some(Continuation {
                 records: response.records.slice(position..),
                 offsets: next..self.remaining.start,
@@ -264,6 +362,20 @@ impl<T> Plan<T> {
             }));
         }
         Ok(None)
+    }
+
+    /// Distant responses would hold their memory for long.
+    fn discard_distant(&mut self, density: Density) {
+        let offset_bytes = self.waste.densest.unwrap_or(density.offset_bytes());
+        self.slots.retain(|slot| {
+            let offsets = slot.offsets.start.saturating_sub(self.remaining.start);
+            let is_near = offsets as f64 * offset_bytes < 4.0 * AHEAD_BYTES_MAX as f64;
+            let is_kept = slot.response.is_none() || is_near;
+            if !is_kept {
+                self.waste.discard(slot.bytes);
+            }
+            is_kept
+        });
     }
 
     /// The position of the first new batch in a response that skips none. `None` discards the
@@ -296,6 +408,14 @@ impl<T> Plan<T> {
             Ok(None)
         }
     }
+}
+
+/// The size of the batch that was cut, or the average size of the batch that contains any one byte.
+fn large_batch_bytes((whole, cut): (&[u8], &[u8])) -> f64 {
+    let sizes = batches(whole).map_while(Result::ok);
+    let squares: f64 = sizes.map(|it| (it.bytes.len() as f64).powi(2)).sum();
+    let cut_bytes = BatchHeader::parse(cut).map_or(0, |it| it.size());
+    (squares / whole.len() as f64).max(cut_bytes as f64)
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ fn copy(
     let mut delays = delays.iter();
     while !plan.remaining.is_empty() && !run.is_discontinuous {
         while in_flight.len() < 16
-            && let Some(wanted) = plan.wanted(bytes, Density::GUESS)
+            && let Some(wanted) = plan.wanted(RangeSize::fixed(bytes), Density::GUESS)
         {
             plan.requested(&wanted);
             in_flight.push(wanted);
@@ -221,17 +221,21 @@ fn a_range_needs_evidence_that_it_continues_the_log() {
 #[test]
 fn only_the_next_range_carries_the_last_epoch_and_an_empty_response_proves_nothing() {
     let mut plan = Plan::new(0..100, Predecessor::Epoch(LeaderEpoch(4)));
-    let first = plan.wanted(1, Density::GUESS).unwrap();
+    let first = plan.wanted(RangeSize::fixed(1), Density::GUESS).unwrap();
     plan.requested(&first);
-    assert_eq!(plan.wanted(1, Density::GUESS), None, "sizes are unknown");
+    assert_eq!(
+        plan.wanted(RangeSize::fixed(1), Density::GUESS),
+        None,
+        "sizes are unknown"
+    );
     assert!(!plan.received(&first, &Bytes::new(), ()));
-    let again = plan.wanted(1, Density::GUESS).unwrap();
+    let again = plan.wanted(RangeSize::fixed(1), Density::GUESS).unwrap();
     assert!(again.offsets == first.offsets && again.bytes > first.bytes);
     assert_eq!(again.last_fetched_epoch, LeaderEpoch(4));
     plan.received(&again, &batch(0..10, 5, 1), ());
     assert_eq!(plan.pop().unwrap().unwrap().offsets, 0..10);
     for expected in [(10, LeaderEpoch(5)), (20, LeaderEpoch::NONE)] {
-        let wanted = plan.wanted(1, Density::GUESS).unwrap();
+        let wanted = plan.wanted(RangeSize::fixed(1), Density::GUESS).unwrap();
         assert_eq!((wanted.fetch_offset, wanted.last_fetched_epoch), expected);
         plan.requested(&wanted);
     }

@@ -1,0 +1,201 @@
+//! Counts the bytes and the time that plans need for uneven logs, over a model of a distant link.
+
+use std::iter::repeat_n;
+
+use bytes::Bytes;
+use tarn_records::{BatchBuilder, BatchHeader, LENGTH_PREFIX_BYTES};
+use tarn_types::LeaderEpoch;
+
+use super::plan::{Density, Plan, Predecessor, Wanted};
+use super::waste::RangeSize;
+
+/// What a connection to an untuned broker carries in a round trip. The model's unit of time is
+/// one byte on one connection.
+const WINDOW_BYTES: usize = 100_000;
+const CONNECTIONS: usize = 32;
+/// As a pool chooses for such connections.
+const SIZE: RangeSize = RangeSize {
+    bytes: 7 * WINDOW_BYTES,
+    bytes_max: 16 << 20,
+};
+const OVERHEAD_BYTES: usize = 100;
+
+/// The records and the bytes of each batch.
+type Shape = Vec<(usize, usize)>;
+
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, limit: usize) -> usize {
+        let product = self.0.wrapping_mul(6_364_136_223_846_793_005);
+        self.0 = product.wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) as usize % limit
+    }
+}
+
+/// Adds the runs of batches that `run` returns, until the log has so many bytes.
+fn shape(bytes: usize, mut run: impl FnMut() -> Shape) -> Shape {
+    let mut batches = Vec::new();
+    let mut total = 0;
+    while total < bytes {
+        let more = run();
+        total += more.iter().map(|it| it.1).sum::<usize>();
+        batches.extend(more);
+    }
+    batches
+}
+
+/// Records of 2^x bytes, where x is about normal with a mean of 11 and a deviation of 2.2.
+fn documents() -> Shape {
+    let mut random = Random(1);
+    shape(108_000_000, || {
+        let mut records = 0;
+        let mut bytes = 0;
+        while records < 8 && bytes < 16_000 {
+            let sum: usize = (0..3).map(|_| random.below(1_000)).sum();
+            let exponent: f64 = 11.0 + 2.2 * (sum as f64 - 1_498.5) / 500.0;
+            records += 1;
+            bytes += (exponent.exp2() as usize).min(900_000);
+        }
+        vec![(records, bytes + OVERHEAD_BYTES)]
+    })
+}
+
+fn alternating() -> Shape {
+    let period = repeat_n((1, 10_000), 2_000).chain(repeat_n((150, 16_000), 1_200));
+    Vec::from_iter(period).repeat(3)
+}
+
+/// Runs of batches with 1 to 2,000 records of 100 bytes to 800 kB.
+fn random_runs(seed: u64) -> Shape {
+    let mut random = Random(seed);
+    shape(167_000_000, || {
+        let record_bytes: usize = 100 << random.below(14);
+        let records = (1 + random.below(2_000)).min(900_000 / record_bytes);
+        vec![(records, records * record_bytes + OVERHEAD_BYTES); 1 + random.below(20)]
+    })
+}
+
+/// Equal records in batches of 1 kB to 1 MB.
+fn mixed_batches() -> Shape {
+    let mut random = Random(3);
+    shape(200_000_000, || {
+        let records: usize = 1 << random.below(11);
+        vec![(records, records * 1_000)]
+    })
+}
+
+/// A plan reads only the headers of batches, so all other bytes are zero.
+struct Log {
+    bytes: Bytes,
+    /// The position and the header of each batch.
+    batches: Vec<(usize, BatchHeader)>,
+}
+
+impl Log {
+    fn new(shape: &[(usize, usize)]) -> Log {
+        let mut bytes = vec![0; shape.iter().map(|it| it.1).sum()];
+        let mut batches = Vec::new();
+        let mut position = 0;
+        let mut offset = 0;
+        for &(records, size) in shape {
+            let mut builder = BatchBuilder::new()
+                .base_offset(offset)
+                .last_offset_delta(records as i32 - 1)
+                .leader_epoch(0);
+            builder.add_at(0, 0, None, None, &[]);
+            let empty: Bytes = builder.build().unwrap().into();
+            let batch = &mut bytes[position..position + size];
+            batch[..empty.len()].copy_from_slice(&empty);
+            let length = (size - LENGTH_PREFIX_BYTES) as i32;
+            batch[8..LENGTH_PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+            batches.push((position, BatchHeader::parse(batch).unwrap()));
+            position += size;
+            offset += records as i64;
+        }
+        let bytes = bytes.into();
+        Log { bytes, batches }
+    }
+
+    /// As Kafka reads: at least one batch, and a partial one at the end.
+    fn read(&self, wanted: &Wanted) -> Bytes {
+        let is_before = |it: &(usize, BatchHeader)| it.1.next_offset() <= wanted.fetch_offset;
+        let (position, first) = self.batches[self.batches.partition_point(is_before)];
+        let end = position + wanted.bytes.max(first.size());
+        self.bytes.slice(position..end.min(self.bytes.len()))
+    }
+}
+
+/// In percent of the log's size, and of the rate of one connection that never waits.
+struct Outcome {
+    sent: usize,
+    rate: usize,
+}
+
+/// Copies all but the first batch.
+fn copy(log: &Log, has_topic_id: bool) -> Outcome {
+    let (_, first) = log.batches[0];
+    let (_, last) = log.batches[log.batches.len() - 1];
+    let predecessor = match has_topic_id {
+        true => Predecessor::Epoch(LeaderEpoch(0)),
+        false => Predecessor::Repeated(first),
+    };
+    let mut plan = Plan::new(first.next_offset()..last.next_offset(), predecessor);
+    let mut in_flight: Vec<(usize, Wanted, Bytes)> = Vec::new();
+    let mut now = 0;
+    let mut sent = 0;
+    let mut copied = first.size();
+    while !plan.remaining.is_empty() {
+        while in_flight.len() < CONNECTIONS
+            && let Some(wanted) = plan.wanted(SIZE, Density::GUESS)
+        {
+            plan.requested(&wanted);
+            let records = log.read(&wanted);
+            sent += records.len();
+            in_flight.push((now + WINDOW_BYTES + records.len(), wanted, records));
+        }
+        assert!(sent < 10 * log.bytes.len(), "no progress");
+        let earliest = (0..in_flight.len()).min_by_key(|&index| in_flight[index].0);
+        let (arrival, wanted, records) = in_flight.remove(earliest.unwrap());
+        now = arrival;
+        assert!(plan.received(&wanted, &records, ()));
+        while let Some(next) = plan.pop().unwrap() {
+            assert_eq!(next.records.as_ptr(), log.bytes[copied..].as_ptr());
+            copied += next.records.len();
+        }
+    }
+    assert_eq!(copied, log.bytes.len());
+    Outcome {
+        sent: sent * 100 / copied,
+        rate: copied * 100 / now,
+    }
+}
+
+#[test]
+fn a_backlog_of_any_shape_is_sent_little_more_than_once() {
+    // The lowest rates with and without a topic ID.
+    let cases = [
+        ("even", vec![(16, 16_000); 12_000], [1_900, 1_900]),
+        ("large batches", vec![(100, 1_000_000); 200], [1_900, 400]),
+        ("documents", documents(), [800, 800]),
+        ("alternating", alternating(), [120, 120]),
+        ("random runs", random_runs(2), [80, 80]),
+        ("other random runs", random_runs(5), [80, 80]),
+        ("mixed batches", mixed_batches(), [400, 200]),
+    ];
+    for (name, shape, rates_min) in cases {
+        let log = Log::new(&shape);
+        for (has_topic_id, rate_min) in [true, false].into_iter().zip(rates_min) {
+            let Outcome { sent, rate } = copy(&log, has_topic_id);
+            let case = format!("{name}, topic ID {has_topic_id}: sent {sent}%, rate {rate}%");
+            println!("{case}");
+            assert!(sent < 120 && rate >= rate_min, "{case}");
+        }
+    }
+}
+
+#[test]
+fn nine_tenths_of_a_full_link_are_stored_with_batches_of_mixed_sizes() {
+    let sent = copy(&Log::new(&mixed_batches()), true).sent;
+    assert!(sent < 111, "sent {sent}%");
+}
