@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use width::PoolLimit;
-use width::{Sample, Width};
+use width::{Sample, Width, reserved_for_live};
 
 /// A broker that has ever responded faster gets no extra connections.
 const DISTANT_FROM: Duration = Duration::from_millis(10);
@@ -34,6 +34,8 @@ const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Large batches can make a request so many times as large, up to `ENLARGED_BYTES_MAX`.
 const ENLARGED_FACTOR: usize = 24;
 const ENLARGED_BYTES_MAX: usize = 16 << 20;
+/// For so long after a response for a live partition, backlogs leave some connections idle.
+const RESERVED_FOR: Duration = Duration::from_secs(5);
 /// A longer throttle time closes the pool.
 const THROTTLE_MAX: Duration = Duration::from_secs(2);
 /// How long a pool stays closed after a failed request, and after it met a limit of the broker.
@@ -75,6 +77,7 @@ struct State {
     is_confirming: bool,
     /// No connection is opened or used before.
     paused_until: Option<Instant>,
+    reserved_until: Option<Instant>,
     limit: Option<PoolLimit>,
     request_bytes: usize,
     sample: Sample,
@@ -265,6 +268,18 @@ impl ConnectionPool {
     pub(crate) fn has_idle(&self) -> bool {
         let state = self.shared.state.lock();
         !state.idle.is_empty() && !state.is_confirming && !state.is_paused()
+    }
+
+    /// A reader has had a response for a live partition.
+    pub(crate) fn observe_live(&self) {
+        self.shared.state.lock().reserved_until = Some(Instant::now() + RESERVED_FOR);
+    }
+
+    /// Backlogs wait until the reserve is idle again, so they get only what live partitions leave.
+    pub(crate) fn has_idle_for_backlogs(&self) -> bool {
+        let state = self.shared.state.lock();
+        let has_reserve = state.reserved_until > Some(Instant::now());
+        !has_reserve || state.idle.len() > reserved_for_live(state.open())
     }
 
     /// An idle connection, if the pool has been open since this time.

@@ -7,6 +7,7 @@
 #[cfg(test)]
 mod link_tests;
 mod memory;
+mod order;
 mod plan;
 mod request;
 mod waste;
@@ -26,14 +27,13 @@ use tokio::time::Instant;
 use crate::CatchUpOrder;
 use crate::pool::ConnectionPool;
 use memory::{Account, BUDGET, Reservation};
+use order::{Candidate, Turn, Writes};
 pub use plan::Predecessor;
 use plan::{Density, Discontinuous, Plan, Wanted};
 use request::{Exchange, Part};
 use waste::RangeSize;
 
 const REQUEST_PARTITIONS_MAX: usize = 500;
-/// One request in this many serves the partitions that have waited longest, whatever the order.
-const OLDEST_EVERY: u64 = 4;
 /// How often a reader that waits for memory, a rate or a quota tries again.
 const RETRY_EVERY: Duration = Duration::from_millis(25);
 /// A read ends if it could not request anything for this long.
@@ -154,6 +154,8 @@ struct ActiveRead<K> {
     /// When it was added, or last had a response with records.
     served_at: Instant,
     high_watermark: i64,
+    /// It goes before backlogs, also those of other readers.
+    is_live: bool,
     /// When the latest request with a response was sent.
     sent: Instant,
 }
@@ -204,6 +206,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             plan: Plan::new(read.offsets.clone(), read.predecessor),
             served_at: Instant::now(),
             high_watermark: -1,
+            is_live: false,
             sent: read.confirmed_at,
             read,
         };
@@ -302,7 +305,13 @@ impl<K: RangeKey + Clone> RangeReader<K> {
                 continue;
             }
             let is_next = part.wanted.is_next;
-            match active.receive(part, exchange.sent, self.options.read_committed) {
+            let received = active.receive(part, exchange.sent, self.options.read_committed);
+            active.is_live =
+                self.options.order == CatchUpOrder::SmallLagFirst && active.writes().is_live();
+            if active.is_live {
+                self.pool.observe_live();
+            }
+            match received {
                 Ok(()) => self.arrived.extend([id]),
                 // Only the first partition of a request is sure to get a batch.
                 Err(RangeEnd::NoRecords) if position > 0 => {}
@@ -356,18 +365,30 @@ impl<K: RangeKey + Clone> RangeReader<K> {
 
     /// The ranges of the next request. Those that are needed soonest go first.
     fn next_parts(&self, size: RangeSize) -> Vec<Part> {
-        let rank = |active: &ActiveRead<K>| match self.options.order {
-            _ if self.requests_sent.is_multiple_of(OLDEST_EVERY) => 0,
-            CatchUpOrder::RoundRobin => 0,
-            CatchUpOrder::SmallLagFirst => active.plan.remaining_bytes(self.density),
-            CatchUpOrder::LargeLagFirst => usize::MAX - active.plan.remaining_bytes(self.density),
-        };
+        let turn = Turn::new(self.options.order, self.requests_sent);
+        let serves_backlogs = turn.is_for_oldest || self.pool.has_idle_for_backlogs();
         let mut candidates: Vec<(u64, &ActiveRead<K>, Wanted)> = Vec::new();
         for (&id, active) in &self.reads {
-            let wanted = active.plan.wanted(size, self.density);
+            // Until its first response, any partition that is followed may be live.
+            let may_be_live = active.read.follows && active.high_watermark < 0;
+            let wanted = if active.is_live {
+                active
+                    .plan
+                    .wanted(RangeSize::fixed(size.bytes), self.density)
+            } else {
+                let wanted = active.plan.wanted(size, self.density);
+                wanted.filter(|it| serves_backlogs || (may_be_live && it.is_next))
+            };
             candidates.extend(wanted.map(|wanted| (id, active, wanted)));
         }
-        candidates.sort_by_key(|(_, it, wanted)| (wanted.depth, rank(it), it.served_at));
+        candidates.sort_by_key(|(_, active, wanted)| {
+            let candidate = Candidate {
+                is_live: active.is_live,
+                depth: wanted.depth,
+                remaining_bytes: active.plan.remaining_bytes(self.density),
+            };
+            (turn.rank(&candidate), active.served_at)
+        });
         let mut parts = Vec::new();
         let mut named = BTreeSet::new();
         let mut total = 0;
@@ -398,6 +419,15 @@ impl<K: RangeKey + Clone> RangeReader<K> {
 }
 
 impl<K: RangeKey> ActiveRead<K> {
+    fn writes(&self) -> Writes {
+        let remaining = &self.plan.remaining;
+        Writes {
+            elapsed: self.read.confirmed_at.elapsed(),
+            written: remaining.end.saturating_sub(self.read.offsets.end),
+            missing: remaining.end.saturating_sub(remaining.start),
+        }
+    }
+
     fn end(
         &self,
         open_since: Option<Instant>,

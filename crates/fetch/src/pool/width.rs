@@ -28,6 +28,13 @@ const COLLAPSE_RETRY_MAX: Duration = Duration::from_secs(40);
 const UNUSED_MAX: Duration = Duration::from_secs(10);
 /// Kafka measures a quota over this time.
 const QUOTA_WINDOW: Duration = Duration::from_secs(11);
+/// One connection in so many is kept for live partitions. The pool can still be saturated.
+const RESERVED_EVERY: usize = 8;
+
+/// How many of the open connections a backlog leaves idle beside a live partition.
+pub(super) fn reserved_for_live(open: usize) -> usize {
+    open / RESERVED_EVERY
+}
 
 /// Why a pool does not grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,103 @@
+//! Decides which partitions are live, and which range is requested first. Pure.
+
+use std::time::Duration;
+
+use crate::CatchUpOrder;
+
+/// A partition is live if its producers have written all that it lacks within this time.
+const LIVE_LAG_MAX: Duration = Duration::from_secs(10);
+/// One request in this many serves the partitions that have waited longest, whatever the order.
+const OLDEST_EVERY: u64 = 4;
+
+/// What was seen of a partition since its read began.
+pub(super) struct Writes {
+    pub(super) elapsed: Duration,
+    /// The offsets that the broker has gained.
+    pub(super) written: i64,
+    /// The offsets that are not delivered yet.
+    pub(super) missing: i64,
+}
+
+impl Writes {
+    pub(super) fn is_live(&self) -> bool {
+        let lag_max = self.written as f64 * LIVE_LAG_MAX.as_secs_f64();
+        self.written > 0 && self.missing as f64 * self.elapsed.as_secs_f64() <= lag_max
+    }
+}
+
+/// A range that waits for a connection.
+pub(super) struct Candidate {
+    pub(super) is_live: bool,
+    /// The number of ranges of its partition before it.
+    pub(super) depth: usize,
+    pub(super) remaining_bytes: usize,
+}
+
+/// The order for one request.
+#[derive(Clone, Copy)]
+pub(super) struct Turn {
+    order: CatchUpOrder,
+    pub(super) is_for_oldest: bool,
+}
+
+impl Turn {
+    pub(super) fn new(order: CatchUpOrder, requests_sent: u64) -> Turn {
+        Turn {
+            order,
+            is_for_oldest: requests_sent.is_multiple_of(OLDEST_EVERY),
+        }
+    }
+
+    /// The lowest goes first, and among equals the partition that has waited longest.
+    pub(super) fn rank(self, candidate: &Candidate) -> (bool, usize, usize) {
+        let size = match self.order {
+            _ if self.is_for_oldest => return (false, candidate.depth, 0),
+            CatchUpOrder::RoundRobin => 0,
+            CatchUpOrder::SmallLagFirst => candidate.remaining_bytes,
+            CatchUpOrder::LargeLagFirst => usize::MAX - candidate.remaining_bytes,
+        };
+        (!candidate.is_live, candidate.depth, size)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_is_live_if_it_lacks_only_recent_records() {
+        for (seconds, written, missing, expected) in [
+            (1, 1_000, 1_500, true),
+            (1, 1_000, 10_001, false),
+            (60, 60_000, 9_000, true),
+            (60, 100, 9_000, false),
+            (1, 0, 1, false),
+        ] {
+            let writes = Writes {
+                elapsed: Duration::from_secs(seconds),
+                written,
+                missing,
+            };
+            assert_eq!(writes.is_live(), expected, "{seconds} {written} {missing}");
+        }
+    }
+
+    #[test]
+    fn a_live_partition_gets_more_connections_before_a_backlog_gets_its_first() {
+        let live = Candidate {
+            is_live: true,
+            depth: 3,
+            remaining_bytes: 9,
+        };
+        let backlog = Candidate {
+            is_live: false,
+            depth: 0,
+            remaining_bytes: 1,
+        };
+        let is_live_first = [0, 1, 2, 3, 4].map(|sent| {
+            let turn = Turn::new(CatchUpOrder::SmallLagFirst, sent);
+            turn.rank(&live) < turn.rank(&backlog)
+        });
+        assert_eq!(is_live_first, [false, true, true, true, false]);
+    }
+}
