@@ -3,6 +3,7 @@
 //! All connections of a pool lead to the same process: new ones are used only after an older one
 //! has responded again, and any failure closes them all.
 
+mod opening;
 mod width;
 
 use std::sync::Arc;
@@ -24,6 +25,8 @@ use width::{Sample, Width, reserved_for_live};
 const DISTANT_FROM: Duration = Duration::from_millis(10);
 /// Behind a proxy the TCP handshake is fast. This many slow requests then prove the distance.
 const PROBES: usize = 8;
+/// So many more are opened and closed again, to see that the broker has room for other clients.
+const SPARE_CONNECTIONS: usize = 2;
 /// The time for new connections to leave TCP's slow start.
 const SETTLE_ROUND_TRIPS: u32 = 4;
 /// The duration of a sample, and the intended duration of a request.
@@ -421,16 +424,20 @@ impl Generation {
     }
 
     async fn grow(&self, count: usize, width: &mut Width) -> Option<()> {
-        let attempts: JoinSet<_> = (0..count).map(|_| (self.shared.connect)()).collect();
-        let opened = Vec::from_iter(attempts.join_all().await.into_iter().flatten());
-        if self.state()?.open_since.is_some() {
-            self.confirm().await?;
-        }
-        if opened.len() < count {
-            width.rejected(self.state()?.open() + opened.len());
+        let room = self.state()?.max.saturating_sub(width.connections);
+        let attempts = count + room.min(SPARE_CONNECTIONS);
+        let mut opened = opening::open(attempts, || (self.shared.connect)()).await;
+        let existing = self.state()?.open();
+        if opened.len() < attempts {
+            width.rejected(existing + opened.len());
         }
         if width.connections == 0 {
             return self.close(width.limit);
+        }
+        // The broker's other clients may be waiting for these.
+        opened.truncate(width.connections.saturating_sub(existing));
+        if !opened.is_empty() && self.state()?.open_since.is_some() {
+            self.confirm().await?;
         }
         self.state()?.idle.splice(..0, opened);
         self.resize(width)?;

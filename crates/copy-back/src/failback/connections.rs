@@ -17,6 +17,11 @@ const DISTANT: Duration = Duration::from_millis(10);
 /// A round that takes longer is limited by the link or by a quota.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// At `max.connections`, Kafka stops accepting. A connection that takes longer than this time and
+/// so many round trips is taken as that limit.
+const CONNECT_TIME: Duration = Duration::from_millis(800);
+const CONNECT_ROUND_TRIPS: u32 = 12;
+
 /// How many connections the next round uses. Pure.
 struct Width {
     count: usize,
@@ -116,15 +121,24 @@ impl<'a> Connections<'a> {
             self.open.push((leader, kafka));
         }
         drop(unused);
+        let round_trip = self.lane.kafka.cluster.round_trip_min().unwrap_or_default();
+        let limit = CONNECT_TIME.max(round_trip * CONNECT_ROUND_TRIPS);
         let mut attempts = Vec::new();
         for (leader, kafka) in &self.open {
-            attempts.push(async move { kafka.cluster.broker((*leader)?).await.err() });
+            attempts.push(async move {
+                let Some(leader) = *leader else { return true };
+                let attempt = tokio::time::timeout(limit, kafka.cluster.broker(leader));
+                matches!(attempt.await, Ok(Ok(_)))
+            });
         }
-        let errors = join_all(attempts).await;
-        if errors.iter().any(Option::is_some) {
-            let mut errors = errors.into_iter();
-            self.open.retain(|_| errors.next().flatten().is_none());
+        let accepted = join_all(attempts).await;
+        if accepted.contains(&false) {
+            let mut accepted = accepted.into_iter();
+            self.open.retain(|_| accepted.next() == Some(true));
+            // The other half is left to Kafka's other clients.
+            self.open.truncate(self.open.len() / 2);
             self.width.max = 1 + self.open.len();
+            self.width.count = self.width.count.min(self.width.max);
         }
     }
 }
