@@ -13,6 +13,9 @@ const ORDERED_PER_OLDEST: i64 = 3;
 /// From this size, the records of a partition in a response may be a backlog.
 const BACKLOG_BYTES_MIN: u64 = 128 << 10;
 
+/// A partition is live if it lacks at most what is written during so many responses.
+const LAG_RESPONSES_MAX: u64 = 4;
+
 /// Which of the partitions that are behind are served first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CatchUpOrder {
@@ -38,6 +41,13 @@ pub struct Served {
     pub bytes: u64,
 }
 
+/// Whether a partition that lacked `left_before` offsets lacks only recent ones after `served`.
+fn is_live(left_before: u64, served: Served) -> bool {
+    let known = served.offsets.saturating_add(served.offsets_left);
+    let written = known.saturating_sub(left_before);
+    written > 0 && served.offsets_left <= written.saturating_mul(LAG_RESPONSES_MAX)
+}
+
 /// How much is admitted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
@@ -57,12 +67,16 @@ struct Backlog {
     ticket: Option<u64>,
     /// Its last records had [`BACKLOG_BYTES_MIN`].
     was_large: bool,
+    /// It lacked only recent offsets after its last records.
+    is_live: bool,
 }
 
 /// See the module. Partitions are indices into the fetcher's assignment.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
     pub(crate) order: CatchUpOrder,
+    /// Live partitions do not wait in the queue, and take no room in the window.
+    pub(crate) serves_live_first: bool,
     backlogs: Vec<Backlog>,
     /// Found behind by the last response; they join the queue before the next Fetch.
     behind: Vec<usize>,
@@ -92,6 +106,14 @@ impl CatchUp {
 
     pub(crate) fn is_waiting(&self, index: usize) -> bool {
         self.backlogs[index].ticket.is_some()
+    }
+
+    pub(crate) fn is_live(&self, index: usize) -> bool {
+        self.backlogs[index].is_live
+    }
+
+    pub(crate) fn goes_first(&self, index: usize) -> bool {
+        self.serves_live_first && self.is_live(index)
     }
 
     /// Partitions that are behind and requested, and have had no records since.
@@ -125,8 +147,12 @@ impl CatchUp {
 
     /// A response spoke of the partition.
     pub(crate) fn served(&mut self, index: usize, served: Served) {
+        let left_before = self.backlogs[index].offsets;
         self.backlogs[index].offsets = served.offsets_left;
         if served.offsets > 0 {
+            // Before its first records, a backlog cannot be told from new records.
+            let is_known = self.backlogs[index].bytes_per_offset.is_some();
+            self.backlogs[index].is_live = is_known && is_live(left_before, served);
             self.backlogs[index].was_large = served.bytes >= BACKLOG_BYTES_MIN;
             self.bytes_per_offset = served.bytes as f64 / served.offsets as f64;
             self.backlogs[index].bytes_per_offset = Some(self.bytes_per_offset);
@@ -161,8 +187,15 @@ impl CatchUp {
     /// Fills the window, and adds those that it admits to `touched`.
     pub(crate) fn admit(&mut self, window: Window, touched: &mut Vec<usize>) {
         for index in std::mem::take(&mut self.behind) {
-            if self.backlogs[index].offsets > 0 {
+            if self.backlogs[index].offsets == 0 {
+                continue;
+            }
+            if !self.goes_first(index) {
                 self.enqueue(index);
+            } else if !self.admitted.contains(&index) {
+                self.release(index);
+                self.admitted.insert(index);
+                touched.push(index);
             }
         }
         let most = window.partition_bytes.max(1);
@@ -177,6 +210,7 @@ impl CatchUp {
         room -= self
             .admitted
             .iter()
+            .filter(|&&i| !self.goes_first(i))
             .map(|&i| cost(&self.backlogs[i]))
             .sum::<i64>();
         // The window may have been a far larger one.
@@ -285,6 +319,28 @@ mod tests {
                 queue.answered(true);
             }
             assert_eq!(turns, expected, "{order:?}");
+        }
+    }
+
+    #[test]
+    fn a_partition_is_live_if_it_lacks_only_what_was_just_written() {
+        for (before, after, expected) in
+            [(0, 0, true), (2, 3, true), (1, 0, false), (90, 90, false)]
+        {
+            assert_eq!(is_live(before, left(after)), expected, "{before} {after}");
+        }
+    }
+
+    #[test]
+    fn a_live_partition_is_in_every_request_and_leaves_the_window_to_backlogs() {
+        let mut queue = behind(CatchUpOrder::SmallLagFirst, &[500, 2, 9_000]);
+        queue.serves_live_first = true;
+        queue.served(1, left(2));
+        for turn in 1..20 {
+            let admitted = admit(&mut queue);
+            assert!(admitted.len() == 2 && admitted[0] == 1, "{admitted:?}");
+            queue.served(1, left(2));
+            queue.served(admitted[1], left(500 - turn));
         }
     }
 

@@ -26,6 +26,7 @@ mod bounds;
 mod catch_up;
 mod fetcher;
 mod held_back;
+mod live;
 mod manager;
 mod placement;
 mod policy;

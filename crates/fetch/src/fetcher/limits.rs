@@ -4,10 +4,11 @@
 use tokio::time::Instant;
 
 use super::Fetcher;
-use crate::FetchPolicy;
 use crate::catch_up::{CatchUp, Window};
+use crate::live::ShortResponses;
 use crate::size_limits::Scope;
 use crate::throttle::{Demand, Throttling};
+use crate::{CatchUpOrder, FetchPolicy};
 
 /// Without a throttle, partitions for so many responses are admitted: sizes are estimates, and a
 /// response that is not full costs throughput.
@@ -18,6 +19,7 @@ const WINDOW_RESPONSES: i64 = 2;
 pub(super) struct OwnLimits {
     pub(super) throttling: Throttling,
     pub(super) catch_up: CatchUp,
+    pub(super) short: ShortResponses,
     /// Most bytes of the next response.
     pub(super) response_bytes_max: i32,
     /// A throttle or the handover of backlogs has set that size.
@@ -58,10 +60,22 @@ impl<P: FetchPolicy> Fetcher<P> {
         false
     }
 
+    /// The size at which live partitions do not wait long behind a backlog. A throttle has its own.
+    fn short_response_bytes(&self) -> Option<i32> {
+        let catch_up = &self.own.catch_up;
+        let applies = catch_up.order == CatchUpOrder::SmallLagFirst
+            && catch_up.is_behind()
+            && !self.own.throttling.is_on();
+        self.own.short.bytes_max().filter(|_| applies)
+    }
+
     /// Sizes the next response and admits partitions to it, each with at most `share` bytes.
     pub(super) fn admit(&mut self, share: i32, now: Instant) {
         let unthrottled = self.sizing.bytes_max().min(self.handover_bytes_max());
+        let short = self.short_response_bytes().filter(|&it| it < unthrottled);
+        let unthrottled = short.unwrap_or(unthrottled);
         let own = &mut self.own;
+        own.catch_up.serves_live_first = short.is_some();
         let demand = Demand {
             is_behind: own.catch_up.is_behind(),
             may_overlap: !self.assignment.all_have_ids,
@@ -72,7 +86,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             .min(self.size_limits.apply(Scope::Response, unthrottled));
         own.response_bytes_max = bytes_max;
         own.has_small_responses = own.throttling.is_on() || unthrottled < self.sizing.bytes_max();
-        let responses = if own.throttling.is_on() {
+        let responses = if own.throttling.is_on() || short.is_some() {
             1
         } else {
             WINDOW_RESPONSES

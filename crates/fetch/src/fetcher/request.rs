@@ -63,7 +63,11 @@ impl<P: FetchPolicy> Fetcher<P> {
                 continue;
             }
             let lags = self.lagging.by_index[index];
-            let bytes_max = if lags { share } else { configured };
+            let bytes_max = match lags {
+                _ if self.own.catch_up.goes_first(index) => share.max(self.own.response_bytes_max),
+                true => share,
+                false => configured,
+            };
             let limits = RequestLimits {
                 version,
                 bytes_max: self.size_limits.apply(Scope::Partition(index), bytes_max),

@@ -180,6 +180,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.scan.complete_sent = Some(self.response.sent);
             let was_full = answer.bytes > 0 && Sizing::is_full(answer);
             self.own.catch_up.answered(was_full);
+            self.own.short.answered(answer);
             if self.policy.options().acknowledges {
                 // A larger response takes longer to be acknowledged.
                 self.sizing.heard(answer);
@@ -323,6 +324,8 @@ impl<P: FetchPolicy> Fetcher<P> {
                 self.own.throttling.measure(current.bytes, served.batches);
                 let is_backlog = self.own.catch_up.is_backlog(index, served);
                 self.own.catch_up.served(index, served);
+                let is_live = served.offsets > 0 && self.own.catch_up.is_live(index);
+                self.own.short.served(served, is_live);
                 self.progress.push((partition, progress));
                 if is_backlog {
                     // The partitions before it must not wait for the end of a long response.
