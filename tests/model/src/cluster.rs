@@ -360,6 +360,13 @@ impl<'a> Cluster<'a> {
             .map_err(text)
     }
 
+    /// The same with values that are padded to this size.
+    pub(crate) fn produce_padded(&self, batch: &Batch, value_bytes: usize) -> Result<Produced> {
+        self.client()
+            .produce(batch, value_bytes, None)
+            .map_err(text)
+    }
+
     /// The same with this timestamp, and with values that are padded to this size.
     pub(crate) fn produce_at(
         &self,

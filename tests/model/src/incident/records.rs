@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::iter::repeat_n;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::claims::Claim;
@@ -16,6 +17,10 @@ use crate::state::Side;
 
 /// Partition 0 is busier, so that its log outgrows the uncommitted tail of a former leader.
 const EXTRA_BATCHES: usize = 3;
+/// These batches of a burst have larger records, so ranges leave holes before them and overlap
+/// after them. Some exceed a range.
+const LARGE_BATCHES: Range<usize> = 40..80;
+const LARGE_VALUE_BYTES: usize = 160;
 
 /// A producer with `acks=all` that is not idempotent. Each attempt sends a new record.
 pub(super) const ACKS_ALL: Option<Producer> = Some(Producer {
@@ -129,7 +134,12 @@ impl World<'_> {
                     .records
                     .extend(self.next_batch(partition, None).records);
             }
-            if append(self[side].client(), &batch).is_err() {
+            let client = self[side].client();
+            let produced = match LARGE_BATCHES.contains(&index) {
+                true => client.produce_padded(&batch, LARGE_VALUE_BYTES >> (index % 3)),
+                false => client.produce(&batch),
+            };
+            if !matches!(produced, Ok(Produced::At(_))) {
                 break;
             }
         }
