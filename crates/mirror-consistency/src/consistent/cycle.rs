@@ -354,6 +354,10 @@ impl<'a> Cycle<'a> {
             Load::Working {
                 partitions: self.view.partitions,
                 entries: window + self.offsets.barrier.len() + self.offsets.count_here,
+                tracked: match self.tracks_all() {
+                    true => self.view.partitions,
+                    false => self.pace.listed,
+                },
             }
         } else if self.follower.is_some() && self.may_read_source() {
             Load::Watching

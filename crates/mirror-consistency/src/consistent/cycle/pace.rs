@@ -14,8 +14,9 @@ const PAUSE_PER_PARTITION: Duration = Duration::from_micros(5);
 const PAUSE_PER_SCANNED_PARTITION: Duration = Duration::from_micros(15);
 const PAUSE_PER_ENTRY: Duration = Duration::from_micros(10);
 const PAUSE_PER_CHECKPOINT_BYTE: Duration = Duration::from_nanos(500);
-/// Plain commits have the source list all partitions once per idle pause, or less often by this.
-const LISTING_PAUSE_PER_PARTITION: Duration = Duration::from_micros(30);
+/// The source is left alone for this time for each partition that it has listed. That limits its
+/// load, whatever the size of the mirror.
+const LISTING_PAUSE_PER_PARTITION: Duration = Duration::from_micros(100);
 /// Until this time has passed, a step scans only the partitions that it depends on.
 const FULL_SCAN_PAUSE_PER_PARTITION: Duration = Duration::from_micros(200);
 
@@ -43,6 +44,8 @@ pub(super) struct Pace {
     /// The partitions that it has scanned, and the size of the checkpoint if it has encoded one.
     pub scanned: usize,
     pub encoded_bytes: usize,
+    /// The partitions that the source has listed only for transactions.
+    pub listed: usize,
     full_scan_due: Option<Instant>,
 }
 
@@ -56,6 +59,8 @@ pub(super) enum Load {
         partitions: usize,
         /// Transactions in flight and offsets.
         entries: usize,
+        /// The partitions that the source may have to list in every step.
+        tracked: usize,
     },
 }
 
@@ -63,6 +68,7 @@ impl Pace {
     pub(super) fn step_begins(&mut self) {
         self.scanned = 0;
         self.encoded_bytes = 0;
+        self.listed = 0;
     }
 
     pub(super) fn metadata_changed(&mut self) {
@@ -97,12 +103,14 @@ impl Pace {
             Load::Working {
                 partitions,
                 entries,
+                tracked,
             } => {
                 let by_size = PAUSE_PER_PARTITION * partitions as u32
                     + PAUSE_PER_SCANNED_PARTITION * self.scanned as u32
                     + PAUSE_PER_ENTRY * entries as u32
                     + PAUSE_PER_CHECKPOINT_BYTE * self.encoded_bytes as u32;
-                by_size.max(STEP_PAUSE)
+                let for_source = LISTING_PAUSE_PER_PARTITION * tracked as u32;
+                by_size.max(for_source).max(STEP_PAUSE)
             }
         };
         if self.is_source_down {
@@ -119,7 +127,7 @@ mod tests {
 
     #[test]
     fn continuous_commits_list_all_partitions_in_every_third_step_at_most() {
-        for (partitions, expected) in [(100, 20), (20_000, 20), (100_000, 4)] {
+        for (partitions, expected) in [(100, 20), (6_000, 20), (20_000, 6), (100_000, 2)] {
             let start = Instant::now();
             let mut pace = Pace::default();
             let mut listings = 0;
@@ -135,10 +143,23 @@ mod tests {
     }
 
     #[test]
+    fn transactions_in_many_partitions_list_them_less_often() {
+        for (tracked, millis) in [(100, 200), (20_000, 2_000)] {
+            let load = Load::Working {
+                partitions: 20_000,
+                entries: 0,
+                tracked,
+            };
+            assert_eq!(Pace::default().pause(load).unwrap().as_millis(), millis);
+        }
+    }
+
+    #[test]
     fn the_pause_grows_with_the_mirror_and_ends_with_a_backlog() {
         let working = |partitions| Load::Working {
             partitions,
             entries: 0,
+            tracked: 0,
         };
         let loads = [Load::Nothing, Load::Watching, working(10), working(20_000)];
         let millis = |pace: Pace| loads.map(|load| pace.pause(load).map(|pause| pause.as_millis()));

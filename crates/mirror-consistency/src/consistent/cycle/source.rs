@@ -87,6 +87,9 @@ impl Cycle<'_> {
                 .tracker()
                 .is_some_and(|it| it.is_started() && (has_news || it.needs_source()));
         if needs_ends && (listed >= scope || self.list_topics(scope).await) {
+            if scope == Scope::All && occasion == Occasion::Timer {
+                self.pace.lists_all(self.view.partitions, Instant::now());
+            }
             self.observe(scope).await;
         }
         self.read_timeout_max().await;
@@ -103,12 +106,16 @@ impl Cycle<'_> {
             && !self.tracker().is_some_and(is_urgent)
     }
 
+    /// Whether the point depends on news about every partition.
+    pub(super) fn tracks_all(&self) -> bool {
+        self.tracker()
+            .is_some_and(|it| it.topics_in_use().is_none())
+    }
+
     fn scope(&self, occasion: Occasion, has_offsets: bool) -> Scope {
         let needs_all = occasion != Occasion::Timer
             || has_offsets && self.pace.may_list_all(Instant::now())
-            || self
-                .tracker()
-                .is_some_and(|it| it.topics_in_use().is_none());
+            || self.tracks_all();
         match needs_all {
             true => Scope::All,
             false => Scope::Transactional,
@@ -319,10 +326,10 @@ impl Cycle<'_> {
             tracker.for_each(|it| it.start_at(|topic, partition| starts.of(topic, partition)));
         }
         let is_tracking = self.tracker().is_some_and(Tracker::is_started);
-        if scope == Scope::All {
-            self.pace.lists_all(self.view.partitions, Instant::now());
-        }
         let mut names = self.names(scope);
+        if scope < Scope::All {
+            self.pace.listed = names.iter().map(|it| self.logs.partition_count(it)).sum();
+        }
         let is_deleted = |name: &str| is_deleted(&self.logs, &self.view.image, name);
         names
             .retain(|it| !is_deleted(it) && (is_tracking || self.offsets.outputs.contains_key(it)));
