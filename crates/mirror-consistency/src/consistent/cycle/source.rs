@@ -68,6 +68,7 @@ impl Cycle<'_> {
             true => self.scope(occasion, has_offsets),
             false => Scope::Internal,
         };
+        let in_use = (listed == Scope::Transactional).then(|| self.names(listed));
         let is_due = self.follower.is_some() && Instant::now() >= self.leaders_due;
         if (listed > Scope::Internal || is_due || is_poll) && !self.list_topics(listed).await {
             return false;
@@ -86,7 +87,10 @@ impl Cycle<'_> {
             || self
                 .tracker()
                 .is_some_and(|it| it.is_started() && (has_news || it.needs_source()));
-        if needs_ends && (listed >= scope || self.list_topics(scope).await) {
+        // A topic that has just come into use may have been recreated since it was last listed.
+        let is_listed = listed == Scope::All
+            || listed == scope && in_use.is_some_and(|names| names == self.names(scope));
+        if needs_ends && (is_listed || self.list_topics(scope).await) {
             if scope == Scope::All && occasion == Occasion::Timer {
                 self.pace.lists_all(self.view.partitions, Instant::now());
             }
