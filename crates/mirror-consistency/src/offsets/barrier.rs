@@ -96,9 +96,7 @@ impl Barrier {
     pub(crate) fn set_topics(&mut self, topics: &HashMap<Str, Uuid>) {
         // The loop calls this at each poll and metadata change, which limits how old these are.
         self.settled.clear();
-        for partition in self.topics.values_mut().flat_map(|it| &mut it.partitions) {
-            partition.copied = None;
-        }
+        self.forget_copies();
         let left = self
             .topics
             .extract_if(|id, it| topics.get(&it.name) != Some(id));
@@ -113,6 +111,14 @@ impl Barrier {
                 partitions: Vec::new(),
                 absent: 0,
             });
+        }
+    }
+
+    /// Makes the next log ends wait for [`Barrier::copied`], even those that have not moved. An
+    /// election may have truncated a log that has since grown to the same end.
+    pub(crate) fn forget_copies(&mut self) {
+        for partition in self.topics.values_mut().flat_map(|it| &mut it.partitions) {
+            partition.copied = None;
         }
     }
 

@@ -346,6 +346,9 @@ impl Cycle<'_> {
             },
         };
         if scope == Scope::All {
+            if self.pace.is_full_scan_due(Instant::now()) {
+                self.offsets.barrier.forget_copies();
+            }
             self.offsets
                 .barrier
                 .observe(|topic| match is_deleted(topic) {

@@ -156,6 +156,21 @@ fn a_repeated_commit_is_settled_until_another_one_or_a_poll() {
 }
 
 #[test]
+fn an_unchanged_end_is_awaited_again_once_the_copies_are_forgotten() {
+    let mut barrier = barrier();
+    commit(&mut barrier, 10, 100);
+    barrier.copied(OUT, 100);
+    assert_eq!(release(&mut barrier, &[], Some(0)), Some(10));
+    barrier.forget_copies();
+    commit(&mut barrier, 20, 100);
+    // The copy has followed a truncation, and lacks what was written since.
+    barrier.copied(OUT, 90);
+    assert_eq!(release(&mut barrier, &[], Some(10)), None);
+    barrier.copied(OUT, 100);
+    assert_eq!(release(&mut barrier, &[], Some(10)), Some(20));
+}
+
+#[test]
 fn a_commit_needs_only_the_partitions_that_have_changed() {
     let out = |partition| TopicIdPartition::new(OUT.topic_id, partition);
     let mut ends = vec![Some(100); 20_000];
