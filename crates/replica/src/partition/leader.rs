@@ -371,6 +371,7 @@ impl Partition {
             leading.leadership.forget_older_registrations(epoch_of);
             leading.leadership.drop_joining(is_eligible, &situation);
         }
+        self.follower_moved.notify_waiters();
         if self.advance_high_watermark() {
             self.signal_high_watermark();
         }
