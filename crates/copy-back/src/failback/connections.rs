@@ -21,11 +21,15 @@ const ROUND_TIME_MAX: Duration = Duration::from_secs(10);
 /// so many round trips is taken as that limit.
 const CONNECT_TIME: Duration = Duration::from_millis(800);
 const CONNECT_ROUND_TRIPS: u32 = 12;
+/// How long that limit holds. The handshake may only have been slow.
+const LIMIT_TIME: Duration = Duration::from_secs(300);
 
 /// How many connections the next round uses. Pure.
 struct Width {
     count: usize,
     max: usize,
+    /// A lower maximum that Kafka has caused, and for how much longer it holds.
+    limit: Option<(usize, Duration)>,
 }
 
 impl Width {
@@ -34,7 +38,16 @@ impl Width {
             true => CONNECTIONS_MAX,
             false => 1,
         };
-        Width { count: max, max }
+        Width {
+            count: max,
+            max,
+            limit: None,
+        }
+    }
+
+    fn limit_to(&mut self, count: usize) {
+        self.count = self.count.min(count);
+        self.limit = Some((count, LIMIT_TIME));
     }
 
     fn after_round(&mut self, is_ok: bool, time: Duration) {
@@ -42,7 +55,10 @@ impl Width {
             true => self.count + 1,
             false => self.count / 2,
         };
-        self.count = count.clamp(1, self.max);
+        self.count = count.clamp(1, self.limit.map_or(self.max, |(max, _)| max));
+        self.limit = self
+            .limit
+            .and_then(|(max, left)| Some((max, left.checked_sub(time)?)));
     }
 }
 
@@ -137,8 +153,7 @@ impl<'a> Connections<'a> {
             self.open.retain(|_| accepted.next() == Some(true));
             // The other half is left to Kafka's other clients.
             self.open.truncate(self.open.len() / 2);
-            self.width.max = 1 + self.open.len();
-            self.width.count = self.width.count.min(self.width.max);
+            self.width.limit_to(1 + self.open.len());
         }
     }
 }
@@ -172,6 +187,18 @@ mod tests {
             near.after_round(is_ok, Duration::from_secs(seconds));
             far.after_round(is_ok, Duration::from_secs(seconds));
             assert_eq!((near.count, far.count), (1, count));
+        }
+    }
+
+    #[test]
+    fn a_limit_of_kafka_is_tried_again_after_five_minutes() {
+        let mut width = Width::new(DISTANT);
+        width.limit_to(3);
+        for (rounds, count) in [(30, 3), (10, 10)] {
+            for _ in 0..rounds {
+                width.after_round(true, ROUND_TIME_MAX);
+            }
+            assert_eq!(width.count, count);
         }
     }
 
