@@ -79,20 +79,26 @@ impl PartitionLog {
             || self.log_start_is_unkept()
     }
 
-    /// Lets the epoch checkpoint and the segments follow a raised offset.
+    /// Lets the epoch checkpoint and the segments follow a raised offset. After an error, the next
+    /// pass tries again.
     fn remove_old_files(&self) -> Result<(), LogError> {
         let _no_replacement = self.removing.read();
         let gone = {
             let mut w = self.lock_writer();
-            let raised = &self.flush_state.raised_start;
-            if !raised.has_old_files.swap(false, Ordering::AcqRel) || w.closed {
+            let has_old_files = &self.flush_state.raised_start.has_old_files;
+            if w.closed {
+                has_old_files.store(false, Ordering::Release);
+            }
+            if !has_old_files.load(Ordering::Acquire) {
                 return Ok(());
             }
             self.state.check_online()?;
             if w.epochs_unsynced {
                 self.write_changed_epochs(&mut w)?;
             }
-            self.detach_below_start(&mut w)?
+            let gone = self.detach_below_start(&mut w)?;
+            has_old_files.store(false, Ordering::Release);
+            gone
         };
         super::maintain::remove_all(&gone)
     }

@@ -105,3 +105,22 @@ fn a_raise_stays_unstored_on_a_full_disk_and_does_not_outlive_a_restart_of_the_l
     let log = Broker::start(&home).log(0);
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (1, 2));
 }
+
+#[test]
+fn a_removal_that_a_full_disk_has_prevented_is_tried_again() {
+    let home = Home::new();
+    let mut broker = Broker::start(&home);
+    broker.config.segment_bytes = 300;
+    broker.config.write_buffer_min_rate = 0;
+    let log = broker.log(0);
+    // The journal names the first segment, and its release has to write the second one's buffer.
+    broker.write(&log, 200);
+    append(&log, 200);
+    assert_eq!(log.raise_log_start(1).unwrap(), 1);
+    *broker.dir.state().faults.space.lock() = Some(0);
+    assert!(broker.dir.store_log_starts().is_err());
+    assert_eq!(log.segment_count(), 2);
+    *broker.dir.state().faults.space.lock() = None;
+    broker.dir.store_log_starts().unwrap();
+    assert_eq!((starts(&log), log.segment_count()), ((1, 1), 1));
+}
