@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
-use tarn_tests::{pki, segments};
+use tarn_tests::{pki, segments, wait};
 
 use super::source::Source;
 use super::wire::{self, Topic};
@@ -21,6 +21,8 @@ const LOOK: Duration = Duration::from_millis(20);
 const LOOK_MANY: Duration = Duration::from_millis(100);
 /// From this number of partitions on, asking for all log ends is a cost that shows.
 const MANY_PARTITIONS: i32 = 256;
+/// The last batches stay in write buffers until their log is idle.
+const WRITTEN_WITHIN: Duration = Duration::from_secs(30);
 
 /// What receives the copy.
 #[derive(Debug)]
@@ -195,7 +197,10 @@ impl Destination {
     /// makes batches of its own, has as many records.
     ///
     /// # Errors
-    /// The first difference.
+    /// MirrorMaker 2 has another number of records, or a file cannot be read.
+    ///
+    /// # Panics
+    /// If Tarn's batches differ.
     pub fn prove(&mut self, source: &Source, topics: &[Topic]) -> Result<()> {
         match self {
             Self::Tarn(tarn) => {
@@ -208,9 +213,10 @@ impl Destination {
                         if !ours.exists() && segments::batches(&theirs)?.is_empty() {
                             continue;
                         }
-                        segments::same(&theirs, &ours).with_context(|| {
-                            format!("{}-{partition} is no exact copy", topic.name)
-                        })?;
+                        let what = format!("{}-{partition} is an exact copy", topic.name);
+                        wait::until(WRITTEN_WITHIN, &what, || {
+                            segments::same(&theirs, &ours).map_err(|e| format!("{e:#}"))
+                        });
                     }
                 }
                 tarn.check_healthy();
