@@ -106,7 +106,7 @@ impl Partition {
     /// for them.
     fn replica_bounds(&self, epoch: LeaderEpoch) -> MirrorBounds {
         // Records of a mirror have the epochs of their source.
-        if self.state.lock().guard != MirrorGuard::Writable {
+        if self.is_guarded() {
             return MirrorBounds::NONE;
         }
         if !self.internal {

@@ -137,6 +137,7 @@ async fn a_follower_far_behind_the_leaders_log_start_starts_over_there() {
     let deleted = timeout(Duration::from_secs(20), leader.wait_deleted(end - 2));
     deleted.await.expect("in time").expect("still the leader");
     assert_eq!(follower.log().log_start_offset(), end - 2);
+    assert_eq!(follower.log().stored_start_offset(), end - 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
