@@ -29,6 +29,9 @@ pub(crate) struct Addition {
     pub(crate) record_bytes: i64,
     /// The part of `record_bytes` that is known to be sent with each codec, by the codec's bits.
     pub(crate) codec_bytes: [i64; 5],
+    /// What the records can need beyond `record_bytes` if the copy merges other batches than the
+    /// measurement, or the target converts them.
+    pub(crate) margin_bytes: i64,
     /// The markers that pad the log.
     pub(crate) marker_bytes: i64,
     /// The markers and aborted records of the source, which are not copied.
@@ -71,6 +74,7 @@ impl Addition {
                 addition.add_timestamp(record?.timestamp);
             }
         }
+        addition.margin_bytes = (bound(batches, from, rules)? - addition.record_bytes).max(0);
         Ok(addition)
     }
 
@@ -86,22 +90,20 @@ impl Addition {
         addition
     }
 
-    /// The most that batches need in a topic that stores all of them with `codec`. A batch with
-    /// another codec counts as uncompressed.
+    /// The most that the copy of batches needs, if any of them can be rebuilt. A batch that the
+    /// target converts counts as uncompressed.
     pub(crate) fn converted(
         batches: &[Batch],
-        codec: Option<Compression>,
+        rules: &TopicRules,
     ) -> std::result::Result<Addition, RecordsError> {
         let mut addition = Addition::stored(batches);
         for batch in batches.iter().filter(|batch| batch.is_visible) {
-            let own = batch.header.compression()?;
-            if codec.is_some_and(|codec| codec != own) {
-                let view = BatchView::first(&batch.bytes)?;
-                let payload = own.decompress(view.payload(), DECOMPRESSED_BYTES_MAX_DEFAULT)?;
-                let growth = (HEADER_BYTES + payload.len()).saturating_sub(batch.bytes.len());
-                addition.record_bytes += growth as i64;
-                addition.grows |= growth > 0;
-            }
+            let codec = batch.header.compression()?;
+            let bytes = batch.copy_bytes_max(rules)? as i64;
+            let growth = bytes - batch.bytes.len() as i64;
+            addition.record_bytes += growth;
+            addition.largest_batch_bytes = addition.largest_batch_bytes.max(bytes);
+            addition.grows |= growth > 0 && codec != Compression::None && rules.converts(codec);
         }
         Ok(addition)
     }
@@ -128,7 +130,8 @@ impl Addition {
             true => self.record_bytes.saturating_mul(ESTIMATE_FACTOR),
             false => self.record_bytes.saturating_add(self.record_bytes / 100),
         };
-        record_bytes.saturating_add(self.marker_bytes)
+        let bounded = self.record_bytes.saturating_add(self.margin_bytes);
+        record_bytes.max(bounded).saturating_add(self.marker_bytes)
     }
 
     pub(crate) fn include(&mut self, other: &Addition) {
@@ -137,6 +140,7 @@ impl Addition {
         for (bytes, more) in self.codec_bytes.iter_mut().zip(other.codec_bytes) {
             *bytes = bytes.saturating_add(more);
         }
+        self.margin_bytes = self.margin_bytes.saturating_add(other.margin_bytes);
         self.marker_bytes = self.marker_bytes.saturating_add(other.marker_bytes);
         self.skipped_bytes = self.skipped_bytes.saturating_add(other.skipped_bytes);
         self.largest_batch_bytes = self.largest_batch_bytes.max(other.largest_batch_bytes);
@@ -164,11 +168,34 @@ impl Addition {
             records: scale(self.records),
             record_bytes: scale(self.record_bytes),
             codec_bytes: self.codec_bytes.map(scale),
+            margin_bytes: scale(self.margin_bytes),
             skipped_bytes: scale(self.skipped_bytes),
             is_estimate: true,
             ..self
         }
     }
+}
+
+/// The most that [`pack`] makes of the batches, however they are fetched. It is 0 if none of them
+/// is compressed, because their size then hardly depends on the fetches.
+fn bound(
+    batches: &[Batch],
+    from: i64,
+    rules: &TopicRules,
+) -> std::result::Result<i64, RecordsError> {
+    let is_copied = |batch: &&Batch| batch.is_visible && batch.header.last_offset() >= from;
+    let is_plain = |batch: &Batch| matches!(batch.header.compression(), Ok(Compression::None));
+    if batches.iter().filter(is_copied).all(is_plain) {
+        return Ok(0);
+    }
+    let mut bytes = 0;
+    for batch in batches.iter().filter(is_copied) {
+        bytes += match batch.is_forwarded(from, rules)? {
+            true => batch.bytes.len(),
+            false => batch.copy_bytes_max(rules)?,
+        };
+    }
+    Ok(bytes as i64)
 }
 
 /// How much of a log is read.
@@ -238,9 +265,13 @@ pub(crate) async fn measure(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+
     use tarn_records::BatchBuilder;
 
     use super::*;
+    use crate::copy::batches::tests::{CODECS, Random, random_log, rules};
+    use crate::copy::batches::{Outgoing, pack_selected, parse};
     use crate::copy::configs::TopicConfigs;
     use crate::copy::{batches, target};
 
@@ -325,9 +356,109 @@ mod tests {
             (Some(Compression::None), true, 3_000..3_200),
             (Some(Compression::Snappy), true, 3_000..3_200),
         ] {
-            let found = Addition::converted(&batches, codec).unwrap();
+            let rules = TopicRules {
+                stored_codec: codec,
+                ..rules(1 << 20)
+            };
+            let found = Addition::converted(&batches, &rules).unwrap();
             assert_eq!(found.grows, grows, "{codec:?}");
             assert!(expected.contains(&found.bytes()), "{codec:?} {found:?}");
+        }
+    }
+
+    /// A batch for each codec and number of records, whose values have this size.
+    fn log_of(shapes: &[(Compression, usize, usize)]) -> Vec<Batch> {
+        let mut log = Vec::new();
+        let mut end = 0;
+        for &(codec, records, value_bytes) in shapes {
+            let value = vec![b'x'; value_bytes];
+            let mut builder = BatchBuilder::new().base_offset(end).compression(codec);
+            for _ in 0..records {
+                builder.add(end, None, Some(value.as_slice()), &[]);
+            }
+            end += records as i64;
+            log.extend(builder.build().unwrap());
+        }
+        parse(&log.into(), &[]).unwrap()
+    }
+
+    /// The size on a target that gains nothing by converting a batch.
+    fn stored_bytes(packed: &VecDeque<Outgoing>, target: Option<Compression>) -> i64 {
+        let mut total = 0;
+        for batch in packed {
+            let view = BatchView::first(&batch.bytes).unwrap();
+            let codec = view.header.compression().unwrap();
+            total += match target.is_none_or(|target| target == codec) {
+                true => batch.bytes.len(),
+                false => HEADER_BYTES + codec.decompress(view.payload(), 1 << 24).unwrap().len(),
+            };
+        }
+        total as i64
+    }
+
+    #[test]
+    fn alternating_codecs_are_merged_and_do_not_grow() {
+        for (small, large) in [
+            (Compression::None, Compression::Zstd),
+            (Compression::None, Compression::Gzip),
+            (Compression::Snappy, Compression::Zstd),
+            (Compression::Lz4, Compression::Gzip),
+        ] {
+            let log = log_of(&[(small, 1, 2), (large, 10, 10_000)].repeat(8));
+            let packed = pack(&log, 0, (9, 0), &rules(1 << 20)).unwrap();
+            assert_eq!(packed.len(), 1, "{small:?} {large:?}");
+            let header = BatchView::first(&packed[0].bytes).unwrap().header;
+            assert_eq!(header.compression().unwrap(), large);
+            let original = Addition::stored(&log).bytes();
+            assert!(
+                stored_bytes(&packed, None) <= original,
+                "{small:?} {large:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn larger_deltas_do_not_prevent_a_merge() {
+        let log = log_of(&[(Compression::None, 150, 100); 40]);
+        assert_eq!(pack(&log, 0, (9, 0), &rules(1 << 20)).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn a_copy_needs_at_most_the_predicted_bytes_however_it_is_fetched() {
+        for seed in 0..100 {
+            let random = &mut Random(seed);
+            let (log, aborted, _) = random_log(random);
+            let mut log = parse(&log, &aborted).unwrap();
+            if seed % 2 == 0 {
+                let shape = |_| {
+                    (
+                        CODECS[random.below(5)],
+                        1 + random.below(9),
+                        random.below(900),
+                    )
+                };
+                log = log_of(&Vec::from_iter((0..12).map(shape)));
+            }
+            let target = CODECS.get(random.below(10)).copied();
+            let rules = TopicRules {
+                keeps_compression: target.is_none(),
+                stored_codec: target,
+                keeps_offsets: seed % 3 == 0,
+                ..rules(1000 << random.below(8))
+            };
+            let mut as_log = 0;
+            let mut as_table = 0;
+            for fetch in log.chunks(1 + random.below(12)) {
+                as_log += stored_bytes(&pack(fetch, 0, (9, 0), &rules).unwrap(), target);
+                let selected = pack_selected(fetch, Some, (9, 0), &rules).unwrap();
+                as_table += stored_bytes(&selected, target);
+            }
+            let undo = Addition::converted(&log, &rules).unwrap().bytes();
+            assert!(as_log <= undo, "seed {seed}");
+            assert!(rules.keeps_offsets || as_table <= undo, "seed {seed}");
+            let decompresses = target == Some(Compression::None);
+            let failback = Addition::packed(&log, 0, &rules, decompresses).unwrap();
+            assert!(as_log <= failback.bytes_max(), "seed {seed}");
         }
     }
 

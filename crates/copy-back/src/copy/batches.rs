@@ -1,11 +1,15 @@
 //! Turns the committed records of fetched batches into batches to produce. Pure.
+//!
+//! The copy of whole batches needs at most the sum of their [`Batch::copy_bytes_max`] on the
+//! target, however they are divided into fetches. The checks of `retention.bytes` rely on that.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::slice;
 
 use bytes::Bytes;
 use tarn_records::{
-    BatchBuilder, BatchHeader, Compression, Crc32c, DECOMPRESSED_BYTES_MAX_DEFAULT, Record,
-    RecordIter, RecordsError, crc32c,
+    BatchBuilder, BatchHeader, Compression, Crc32c, DECOMPRESSED_BYTES_MAX_DEFAULT, HEADER_BYTES,
+    Record, RecordIter, RecordsError, crc32c,
 };
 
 use super::intent::{Intent, Position};
@@ -18,6 +22,8 @@ const FORWARD_BYTES: usize = 64 << 10;
 const FORWARD_GZIP_BYTES: usize = 4 << 10;
 /// An upper bound of what a record or a header needs besides its keys and values.
 const FIELD_OVERHEAD: usize = 32;
+/// What the deltas of a record's offset and timestamp may grow by in a merged batch.
+const DELTA_GROWTH: usize = 4;
 
 pub(crate) struct Batch {
     pub(crate) header: BatchHeader,
@@ -43,6 +49,29 @@ impl Batch {
             .records()?
             .map(|it| Ok(i64::from(it?.offset >= offset)));
         counts.sum()
+    }
+
+    /// The most that the copy of this batch needs on the target. A rebuilt batch can be larger than
+    /// the original, whose producer may have used a higher compression level.
+    pub(crate) fn copy_bytes_max(&self, rules: &TopicRules) -> Result<usize, RecordsError> {
+        let alone = merge_all(slice::from_ref(self), Selection::Rebuilt, (0, 0), rules)?;
+        Ok(self.with_growth(alone.target_bytes.max(self.bytes.len())))
+    }
+
+    /// Whether [`pack`] sends the batch as it is.
+    pub(crate) fn is_forwarded(&self, from: i64, rules: &TopicRules) -> Result<bool, RecordsError> {
+        let codec = self.header.compression()?;
+        Ok(self.header.base_offset >= from && rules.forwards(&self.header, codec))
+    }
+
+    /// Adds room for larger deltas. The header that a merge saves pays for the first of them.
+    fn with_growth(&self, bytes: usize) -> usize {
+        let records = usize::try_from(self.header.record_count).unwrap_or(0);
+        let growth = (records * DELTA_GROWTH).saturating_sub(HEADER_BYTES / 2);
+        match self.header.compression() {
+            Ok(Compression::None) => bytes + growth,
+            _ => bytes + growth.min(bytes / 8),
+        }
     }
 
     pub(crate) fn end(&self) -> Position {
@@ -98,6 +127,8 @@ pub(crate) struct TopicRules {
     pub(crate) keeps_timestamps: bool,
     /// False if Kafka converts batches to a codec of its own, which changes their size.
     pub(crate) keeps_compression: bool,
+    /// The codec to which Kafka converts batches, if it is known to have one.
+    pub(crate) stored_codec: Option<Compression>,
     /// On either cluster.
     pub(crate) is_compacted: bool,
     /// It is compacted on Tarn, so applications read it as the latest value of each key.
@@ -116,6 +147,23 @@ impl TopicRules {
     /// A fetch size whose uncompressed records fit one merged batch.
     pub(crate) fn fetch_bytes(&self) -> i32 {
         (self.merged_bytes() / 16 * 15).max(FORWARD_BYTES) as i32
+    }
+
+    pub(crate) fn converts(&self, codec: Compression) -> bool {
+        self.stored_codec.is_some_and(|stored| stored != codec)
+    }
+
+    /// A merged batch gets the codec with the highest rank among its records. So it never gets a
+    /// codec that the log does not have, which a broker or a consumer may not support.
+    fn rank(&self, codec: Compression) -> u8 {
+        match codec {
+            _ if self.stored_codec == Some(codec) => 5,
+            Compression::Zstd => 4,
+            Compression::Gzip => 3,
+            Compression::Lz4 => 2,
+            Compression::Snappy => 1,
+            Compression::None => 0,
+        }
     }
 
     fn forwards(&self, header: &BatchHeader, codec: Compression) -> bool {
@@ -194,12 +242,47 @@ pub(crate) struct Outgoing {
 /// The producer ID and the next sequence number.
 pub(crate) type Producer = (i64, i32);
 
+/// The records to pack.
+#[derive(Clone, Copy)]
+enum Selection<'a> {
+    /// Those from this offset on. Large batches are forwarded.
+    From(i64),
+    /// All of them. No batch is forwarded.
+    Rebuilt,
+    /// What the function makes of them.
+    Mapped(&'a dyn Fn(Record) -> Option<Record>),
+}
+
+impl Selection<'_> {
+    fn apply(self, record: Record) -> Option<Record> {
+        match self {
+            Selection::From(from) => (record.offset >= from).then_some(record),
+            Selection::Rebuilt => Some(record),
+            Selection::Mapped(select) => select(record),
+        }
+    }
+}
+
+/// The batch that is being merged.
+struct Merged {
+    builder: BatchBuilder,
+    codec: Compression,
+    digest: Digest,
+    /// The position after its last record.
+    end: Position,
+}
+
 struct Packer<'a> {
     rules: &'a TopicRules,
     producer: Producer,
-    /// The batch that is being merged, and the position after its last record.
-    merged: Option<(BatchBuilder, Digest, Position)>,
+    merged: Option<Merged>,
     packed: VecDeque<Outgoing>,
+    /// The size of `packed` on the target. A batch that the target converts counts as uncompressed.
+    target_bytes: usize,
+    /// The batches whose records were merged.
+    sources: Vec<&'a Batch>,
+    /// The size of the other batches of `packed`.
+    forwarded_bytes: usize,
 }
 
 /// Packs the visible records from offset `from` on.
@@ -209,33 +292,7 @@ pub(crate) fn pack(
     producer: Producer,
     rules: &TopicRules,
 ) -> Result<VecDeque<Outgoing>, RecordsError> {
-    let mut packer = Packer::new(rules, producer);
-    for batch in batches.iter().filter(|it| it.is_visible) {
-        let (header, codec) = (&batch.header, batch.header.compression()?);
-        if header.base_offset >= from && rules.forwards(header, codec) {
-            packer.flush()?;
-            let bytes = with_producer(batch, codec, packer.producer);
-            packer.push(
-                bytes,
-                batch.bytes.len(),
-                header.record_count,
-                batch.digest(rules)?,
-                batch.end(),
-            );
-            continue;
-        }
-        for record in batch.records()? {
-            let record = record?;
-            if record.offset >= from {
-                if rules.keeps_offsets && !packer.ends_at(record.offset) {
-                    packer.flush()?;
-                }
-                packer.merge(&record, codec, header.leader_epoch)?;
-            }
-        }
-    }
-    packer.flush()?;
-    Ok(packer.packed)
+    pack_bounded(batches, Selection::From(from), producer, rules)
 }
 
 /// Packs what `select` makes of the visible records.
@@ -245,17 +302,70 @@ pub(crate) fn pack_selected(
     producer: Producer,
     rules: &TopicRules,
 ) -> Result<VecDeque<Outgoing>, RecordsError> {
+    pack_bounded(batches, Selection::Mapped(&select), producer, rules)
+}
+
+/// Packs each half on its own if the merged batches would need more than the checks predict.
+fn pack_bounded(
+    batches: &[Batch],
+    selection: Selection<'_>,
+    producer: Producer,
+    rules: &TopicRules,
+) -> Result<VecDeque<Outgoing>, RecordsError> {
+    let packer = merge_all(batches, selection, producer, rules)?;
+    if batches.len() <= 1 || packer.is_within_bound()? {
+        return Ok(packer.packed);
+    }
+    drop(packer);
+    let (first, second) = batches.split_at(batches.len() / 2);
+    let mut packed = pack_bounded(first, selection, producer, rules)?;
+    let mut sequence = producer.1;
+    for batch in &packed {
+        sequence = batch.intent.next_sequence(sequence);
+    }
+    packed.extend(pack_bounded(
+        second,
+        selection,
+        (producer.0, sequence),
+        rules,
+    )?);
+    Ok(packed)
+}
+
+/// Packs the selected records into as few batches as the rules allow.
+fn merge_all<'a>(
+    batches: &'a [Batch],
+    selection: Selection<'_>,
+    producer: Producer,
+    rules: &'a TopicRules,
+) -> Result<Packer<'a>, RecordsError> {
     let mut packer = Packer::new(rules, producer);
+    let splits_at_holes = rules.keeps_offsets && !matches!(selection, Selection::Mapped(_));
     for batch in batches.iter().filter(|batch| batch.is_visible) {
         let codec = batch.header.compression()?;
+        if let Selection::From(from) = selection
+            && batch.is_forwarded(from, rules)?
+        {
+            packer.forward(batch, codec)?;
+            continue;
+        }
+        let mut is_source = false;
         for record in batch.records()? {
-            if let Some(record) = select(record?) {
-                packer.merge(&record, codec, batch.header.leader_epoch)?;
+            let Some(record) = selection.apply(record?) else {
+                continue;
+            };
+            if splits_at_holes && !packer.ends_at(record.offset) {
+                packer.flush()?;
             }
+            packer.merge(&record, codec, batch.header.leader_epoch)?;
+            is_source = true;
+        }
+        if is_source {
+            packer.sources.push(batch);
         }
     }
     packer.flush()?;
-    Ok(packer.packed)
+    Ok(packer)
 }
 
 impl Packer<'_> {
@@ -265,11 +375,39 @@ impl Packer<'_> {
             producer,
             merged: None,
             packed: VecDeque::new(),
+            target_bytes: 0,
+            sources: Vec::new(),
+            forwarded_bytes: 0,
         }
     }
 
+    /// Compresses the sources a second time only if their stored sizes are not enough.
+    fn is_within_bound(&self) -> Result<bool, RecordsError> {
+        let merged_bytes = self.target_bytes - self.forwarded_bytes;
+        let stored = |batch: &&Batch| batch.with_growth(batch.bytes.len());
+        let mut bound: usize = self.sources.iter().map(stored).sum();
+        for batch in &self.sources {
+            if merged_bytes <= bound {
+                break;
+            }
+            bound += batch.copy_bytes_max(self.rules)? - stored(batch);
+        }
+        Ok(merged_bytes <= bound)
+    }
+
+    fn forward(&mut self, batch: &Batch, codec: Compression) -> Result<(), RecordsError> {
+        self.flush()?;
+        let bytes = with_producer(batch, codec, self.producer);
+        let size = bytes.len();
+        let digest = batch.digest(self.rules)?;
+        self.target_bytes += size;
+        self.forwarded_bytes += size;
+        self.push(bytes, size, batch.header.record_count, digest, batch.end());
+        Ok(())
+    }
+
     fn ends_at(&self, offset: i64) -> bool {
-        matches!(&self.merged, Some((_, _, end)) if end.offset == offset)
+        matches!(&self.merged, Some(merged) if merged.end.offset == offset)
     }
 
     fn merge(&mut self, it: &Record, codec: Compression, epoch: i32) -> Result<(), RecordsError> {
@@ -279,30 +417,43 @@ impl Packer<'_> {
         for header in &it.headers {
             size += FIELD_OVERHEAD + header.key.len() + len(header.value.as_deref());
         }
-        if matches!(&self.merged, Some(it) if it.0.size() + size > self.rules.merged_bytes()) {
+        if matches!(&self.merged, Some(it) if it.builder.size() + size > self.rules.merged_bytes())
+        {
             self.flush()?;
         }
         let offset = it.offset + 1;
-        let (builder, digest, end) = self.merged.get_or_insert_with(|| {
-            let builder = BatchBuilder::new().compression(codec);
-            let builder = builder.producer(self.producer.0, 0, self.producer.1);
-            (builder, Digest::new(self.rules), Position { offset, epoch })
+        let end = Position { offset, epoch };
+        let merged = self.merged.get_or_insert_with(|| Merged {
+            builder: BatchBuilder::new().producer(self.producer.0, 0, self.producer.1),
+            codec,
+            digest: Digest::new(self.rules),
+            end,
         });
-        builder.add(it.timestamp, key, value, &it.headers);
-        digest.add(it);
-        *end = Position { offset, epoch };
+        if self.rules.rank(codec) > self.rules.rank(merged.codec) {
+            merged.codec = codec;
+        }
+        merged.builder.add(it.timestamp, key, value, &it.headers);
+        merged.digest.add(it);
+        merged.end = Position { offset, epoch };
         Ok(())
     }
 
     fn flush(&mut self) -> Result<(), RecordsError> {
-        if let Some((builder, digest, end)) = self.merged.take() {
+        if let Some(merged) = self.merged.take() {
+            let builder = merged.builder.compression(merged.codec);
             let bytes = builder.build()?;
+            let converted_bytes = bytes.len().max(builder.size());
             let stored_bytes = match self.rules.keeps_compression {
                 true => bytes.len(),
-                false => bytes.len().max(builder.size()),
+                false => converted_bytes,
+            };
+            self.target_bytes += match self.rules.converts(merged.codec) {
+                true => converted_bytes,
+                false => bytes.len(),
             };
             let records = builder.len() as i32;
-            self.push(bytes, stored_bytes, records, digest.finish(), end);
+            let digest = merged.digest.finish();
+            self.push(bytes, stored_bytes, records, digest, merged.end);
         }
         Ok(())
     }
@@ -356,12 +507,12 @@ impl Batch {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use tarn_records::{BatchView, Header, end_transaction_marker};
 
     use super::*;
 
-    const CODECS: [Compression; 5] = [
+    pub(crate) const CODECS: [Compression; 5] = [
         Compression::None,
         Compression::Gzip,
         Compression::Snappy,
@@ -369,10 +520,10 @@ mod tests {
         Compression::Zstd,
     ];
 
-    struct Random(u64);
+    pub(crate) struct Random(pub(crate) u64);
 
     impl Random {
-        fn below(&mut self, bound: usize) -> usize {
+        pub(crate) fn below(&mut self, bound: usize) -> usize {
             self.0 = self
                 .0
                 .wrapping_mul(6_364_136_223_846_793_005)
@@ -417,7 +568,7 @@ mod tests {
     }
 
     /// A log of plain batches and transactions, its aborted transactions and its visible records.
-    fn random_log(random: &mut Random) -> (Bytes, Vec<(i64, i64)>, Vec<Record>) {
+    pub(crate) fn random_log(random: &mut Random) -> (Bytes, Vec<(i64, i64)>, Vec<Record>) {
         let (mut log, mut aborted, mut visible, mut end) = (Vec::new(), Vec::new(), Vec::new(), 0);
         for _ in 0..12 {
             let outcome = [None, Some(true), Some(false)][random.below(3)];
@@ -442,7 +593,7 @@ mod tests {
         (log.into(), aborted, visible)
     }
 
-    fn rules(max_batch_bytes: usize) -> TopicRules {
+    pub(crate) fn rules(max_batch_bytes: usize) -> TopicRules {
         TopicRules {
             max_batch_bytes,
             merged_bytes_max: None,
@@ -450,6 +601,7 @@ mod tests {
             keeps_offsets: false,
             keeps_timestamps: true,
             keeps_compression: true,
+            stored_codec: None,
             is_compacted: false,
         }
     }

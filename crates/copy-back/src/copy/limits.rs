@@ -163,6 +163,7 @@ impl Limits {
         TopicRules {
             max_batch_bytes: usize::try_from(self.batch_bytes_max()).unwrap_or(usize::MAX),
             keeps_compression: rules.keeps_compression && !self.decompresses,
+            stored_codec: self.stored_codec(),
             ..rules
         }
     }

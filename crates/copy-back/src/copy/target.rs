@@ -434,6 +434,7 @@ pub(crate) fn rules(
         merged_bytes_max,
         keeps_timestamps: kafka.get("message.timestamp.type") != Some("LogAppendTime"),
         keeps_compression: kafka.get("compression.type") == Some("producer"),
+        stored_codec: Limits::of(kafka).stored_codec(),
         is_compacted: compacts(tarn) || compacts(kafka),
         is_table: tarn.has_policy("compact"),
         keeps_offsets: false,

@@ -154,6 +154,7 @@ mod tests {
         merged_bytes_max: None,
         keeps_timestamps: true,
         keeps_compression: true,
+        stored_codec: None,
         is_compacted: false,
         is_table: false,
         keeps_offsets: false,

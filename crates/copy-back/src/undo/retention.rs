@@ -19,7 +19,6 @@ use tarn_mirror_model::undo::{
     self, Cause, Decision, Displacement, Facts, Keeping, Loss, Partition, Removal, Selected,
 };
 use tarn_mirror_model::words::count;
-use tarn_records::Compression;
 use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
@@ -30,10 +29,10 @@ use super::losses::Density;
 use super::report::UndoReport;
 use super::target;
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
-use crate::copy::batches::Batch;
+use crate::copy::batch_limit::BatchLimit;
+use crate::copy::batches::{Batch, TopicRules};
 use crate::copy::configs::TopicConfigs;
-use crate::copy::limits::Limits;
-use crate::copy::target::{TargetTopics, Topic};
+use crate::copy::target::{TargetTopics, Topic, rules};
 
 /// Kafka's default of `log.retention.check.interval.ms`.
 const CHECK_INTERVAL_MS: u64 = 300_000;
@@ -72,8 +71,8 @@ struct Log<'a> {
     /// The offsets from here on are behind an open transaction, and cannot be read.
     stable_end: i64,
     retention_bytes: Option<i64>,
-    /// The target converts all batches to it.
-    codec: Option<Compression>,
+    /// Those of the copy.
+    rules: TopicRules,
 }
 
 /// What a partition has on the target, and what it gets.
@@ -171,10 +170,14 @@ impl RetentionCheck<'_> {
         }
         let on_target = self.target_offsets(&limited).await?;
         let depth = Depth::Sample(READ_BYTES / limited_partitions.max(1));
+        let merged_bytes_max = match limited.is_empty() {
+            true => None,
+            false => Some(BatchLimit::choose(&self.context.target, None).await.bytes),
+        };
         let mut jobs = Vec::new();
         for (topic, configs) in topics {
             let retention_bytes = configs.keeping().retention_bytes;
-            let codec = Limits::of(configs).stored_codec();
+            let rules = rules(configs, configs, merged_bytes_max);
             for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
                 let (offsets, stable_end) = on_target.get(&key).cloned().unwrap_or_default();
                 let log = Log {
@@ -184,7 +187,7 @@ impl RetentionCheck<'_> {
                     on_target: offsets,
                     stable_end,
                     retention_bytes,
-                    codec,
+                    rules,
                 };
                 jobs.push(self.partition(log, depth));
             }
@@ -300,20 +303,22 @@ impl RetentionCheck<'_> {
             total.record_bytes = density.bytes_of(offsets.min(all));
         } else {
             let source = log.topic.source_of(&log.key);
-            let weigh = |batches: &mut [Batch], _: i64| Addition::converted(batches, log.codec);
+            let weigh = |batches: &mut [Batch], _: i64| Addition::converted(batches, &log.rules);
             let tarn = &self.context.tarn;
             for lost in &log.state.lost {
                 let part = addition::measure(tarn, &source, lost.clone(), depth, &weigh).await?;
                 total.include(&part);
             }
         }
-        // A rollback appends only the keys that have changed.
+        // A rollback appends only the keys that have changed, which can have the largest values.
         if let Some(keys) = log.topic.task.changed_keys {
             let density = Density {
                 bytes: total.record_bytes,
                 offsets,
             };
-            total.record_bytes = density.bytes_of(keys.min(offsets));
+            let average = density.bytes_of(keys.min(offsets));
+            let largest = total.largest_batch_bytes.saturating_mul(keys);
+            total.record_bytes = largest.min(total.record_bytes).max(average);
         }
         Ok(total)
     }

@@ -18,7 +18,7 @@ use tarn_wire::Str;
 use super::{Log, RetentionCheck};
 use crate::copy::addition::{Depth, READ_BYTES};
 use crate::copy::configs::TopicConfigs;
-use crate::copy::target::{TargetTopics, Topic};
+use crate::copy::target::{TargetTopics, Topic, rules};
 use crate::undo::checkpoint::CopyState;
 use crate::undo::context::{Context, TopicUndo};
 use crate::undo::report::UndoReport;
@@ -142,7 +142,7 @@ async fn decide(
                 on_target: offsets.clone(),
                 stable_end: *stable_end,
                 retention_bytes: change.wanted.retention_bytes,
-                codec: limits.stored_codec(),
+                rules: limits.applied_to(rules(&lost.configs, &lost.configs, None)),
             };
             jobs.push(held_log(check, log, depth));
         }
