@@ -13,10 +13,10 @@ use tarn_client::{
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::task::join_all;
 use tarn_mirror_source::source::{SourceClient, is_denial};
-use tarn_types::NodeId;
 use tarn_types::topics::is_internal;
+use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::messages::metadata_response::MetadataResponseTopic;
-use tarn_wire::messages::{MetadataRequest, MetadataResponse};
+use tarn_wire::messages::{ListOffsetsRequest, MetadataRequest, MetadataResponse};
 use tarn_wire::{ErrorCode, Str, Uuid, VersionRange};
 use tokio::time::{Instant, timeout};
 
@@ -27,6 +27,8 @@ const ABSENCE_MIN: Duration = Duration::from_secs(5);
 /// Metadata of Kafka 2.8 and later. Earlier brokers create an internal topic that is requested by
 /// name, whatever the request and their config say.
 const READ_ONLY_METADATA: VersionRange = VersionRange::new(10..=i16::MAX);
+/// A broker rejects these versions of ListOffsets unless they have its leader epoch.
+const FENCED_LIST_OFFSETS: VersionRange = VersionRange::new(4..=i16::MAX);
 /// A list of all topics is reused for this time per partition in it, up to the maximum.
 const LISTING_VALID_PER_PARTITION: Duration = Duration::from_millis(1);
 const LISTING_VALID_MAX: Duration = Duration::from_secs(30);
@@ -74,6 +76,8 @@ pub(super) struct SourceEnds {
     pub high_watermarks: Ends,
     /// These cover `acks=1` writes too. The high watermark stands in for one that is not revealed.
     pub log_ends: Ends,
+    /// The epochs with which the requests were fenced.
+    pub leader_epochs: HashMap<PartitionKey, LeaderEpoch>,
 }
 
 impl SourceEnds {
@@ -357,14 +361,19 @@ impl SourceLogs {
                 let epochs = outputs.map(|key| (key.clone(), broker.leader_epoch(&key.0, key.1).0));
                 let epochs = Vec::from_iter(epochs);
                 let high_watermarks = broker.list_offsets(&keys, Bound::HighWatermark);
-                tokio::try_join!(biased; broker.log_ends(&epochs), high_watermarks)
+                let listed = tokio::try_join!(biased; broker.log_ends(&epochs), high_watermarks);
+                listed.map(|listed| (listed, fenced_epochs(&broker, &epochs)))
             })
         }));
         let mut ends = SourceEnds {
             high_watermarks: unknown.clone(),
             log_ends: unknown,
+            leader_epochs: HashMap::new(),
         };
-        for (log_ends, high_watermarks) in join_all(calls).await.into_iter().flatten() {
+        for ((log_ends, high_watermarks), epochs) in join_all(calls).await.into_iter().flatten() {
+            let is_listed = |key: &PartitionKey| matches!(high_watermarks.get(key), Some(Ok(_)));
+            let confirmed = epochs.into_iter().filter(|(key, _)| is_listed(key));
+            ends.leader_epochs.extend(confirmed);
             ends.add(&log_ends, high_watermarks);
         }
         ends
@@ -418,6 +427,23 @@ impl SourceLogs {
     }
 }
 
+/// The epochs from `before` a ListOffsets request that the request must have had.
+fn fenced_epochs(
+    broker: &Handle,
+    before: &[(PartitionKey, i32)],
+) -> Vec<(PartitionKey, LeaderEpoch)> {
+    let version = broker
+        .versions()
+        .common::<ListOffsetsRequest>(FENCED_LIST_OFFSETS);
+    if version.is_none() {
+        return Vec::new();
+    }
+    let unchanged = before
+        .iter()
+        .filter(|(key, epoch)| broker.leader_epoch(&key.0, key.1).0 == *epoch);
+    Vec::from_iter(unchanged.map(|(key, epoch)| (key.clone(), LeaderEpoch(*epoch))))
+}
+
 fn valid_until(all: &[MetadataResponseTopic]) -> Instant {
     let partitions: usize = all.iter().map(|topic| topic.partitions.len()).sum();
     Instant::now() + LISTING_VALID_MAX.min(LISTING_VALID_PER_PARTITION * partitions as u32)
@@ -466,6 +492,7 @@ mod tests {
             let mut ends = SourceEnds {
                 high_watermarks: unknown.clone(),
                 log_ends: unknown,
+                leader_epochs: HashMap::new(),
             };
             ends.add(&response(log_end), response(high_watermark));
             assert_eq!(ends.log_ends.of("t", 0), expected);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tarn_mirror_model::config::output_rules::OutputRules;
 use tarn_mirror_source::seam::groups::GroupOffset;
-use tarn_types::TopicIdPartition;
+use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::messages::read_group_offsets_response::StoredOffset;
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
@@ -43,8 +43,10 @@ fn push_bounded<T>(queue: &mut VecDeque<T>, entry: T, len_max: usize) {
 struct LogEnds {
     reached: Round,
     ahead: VecDeque<(Round, i64)>,
-    /// The last offset of [`Barrier::copied`]. A log that still ends there has no new output.
-    copied: Option<i64>,
+    /// The source's leader epoch in which the last of them was listed.
+    listed_in: Option<LeaderEpoch>,
+    /// See [`Barrier::remember_copy`].
+    copy: Option<(i64, LeaderEpoch)>,
 }
 
 #[derive(Clone, Debug)]
@@ -114,11 +116,10 @@ impl Barrier {
         }
     }
 
-    /// Makes the next log ends wait for [`Barrier::copied`], even those that have not moved. An
-    /// election may have truncated a log that has since grown to the same end.
+    /// Makes all log ends wait for [`Barrier::copied`], even those that have not moved.
     pub(crate) fn forget_copies(&mut self) {
         for partition in self.topics.values_mut().flat_map(|it| &mut it.partitions) {
-            partition.copied = None;
+            partition.copy = None;
         }
     }
 
@@ -244,12 +245,10 @@ impl Barrier {
             let count = ends.len().max(topic.partitions.len());
             topic.partitions.resize(count, new);
             for (partition, end) in topic.partitions.iter_mut().zip(ends) {
+                partition.listed_in = None;
                 match (*end, partition.ahead.back_mut()) {
                     (None, _) => {}
                     (Some(0), _) => (partition.reached, partition.ahead) = (self.round, [].into()),
-                    (Some(end), None) if partition.copied == Some(end) => {
-                        partition.reached = self.round;
-                    }
                     (Some(end), Some(last)) if last.1 == end => last.0 = self.round,
                     (Some(end), _) => {
                         // The source may have lost records in an election.
@@ -261,14 +260,52 @@ impl Barrier {
         }
     }
 
+    /// Takes the leader epochs that the source has confirmed for the last [`Barrier::observe`].
+    pub(crate) fn observe_epochs(&mut self, epoch: impl Fn(&Str, i32) -> Option<LeaderEpoch>) {
+        for topic in self.topics.values_mut() {
+            for (index, partition) in (0..).zip(&mut topic.partitions) {
+                partition.listed_in = epoch(&topic.name, index).filter(|it| it.0 >= 0);
+            }
+        }
+    }
+
+    fn partition_mut(&mut self, key: TopicIdPartition) -> Option<&mut LogEnds> {
+        let topic = self.topics.get_mut(&key.topic_id)?;
+        topic.partitions.get_mut(key.partition as usize)
+    }
+
+    /// Keeps an offset of [`Barrier::copied`], with the leader epoch of the copy's last record.
+    /// `None` forgets them.
+    pub(crate) fn remember_copy(
+        &mut self,
+        key: TopicIdPartition,
+        copy: Option<(i64, LeaderEpoch)>,
+    ) {
+        if let Some(partition) = self.partition_mut(key) {
+            partition.copy = copy;
+        }
+    }
+
+    /// Stops waiting for the logs that end where their remembered copies do, if the source's leader
+    /// has itself written the last copied record. A leader never truncates its log, so such a copy
+    /// has the same records. After an election, equal ends prove nothing.
+    pub(crate) fn pass_unchanged(&mut self) {
+        for partition in self.topics.values_mut().flat_map(|it| &mut it.partitions) {
+            if let Some(&(round, end)) = partition.ahead.back()
+                && let Some(epoch) = partition.listed_in
+                && partition.copy == Some((end, epoch))
+            {
+                partition.reached = round;
+                partition.ahead.clear();
+            }
+        }
+    }
+
     /// Everything below `offset` is copied, and is in no transaction that a failover could abort.
     pub(crate) fn copied(&mut self, key: TopicIdPartition, offset: i64) {
-        let topic = self.topics.get_mut(&key.topic_id);
-        let Some(partition) = topic.and_then(|it| it.partitions.get_mut(key.partition as usize))
-        else {
+        let Some(partition) = self.partition_mut(key) else {
             return;
         };
-        partition.copied = Some(offset);
         while let Some((round, _)) = partition.ahead.pop_front_if(|it| it.1 <= offset) {
             partition.reached = round;
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
-use tarn_types::TopicIdPartition;
+use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::Uuid;
 use tarn_wire::messages::read_mirror_bounds_request::{PartitionHold, RequestedScan};
 use tarn_wire::messages::read_mirror_bounds_response::ScannedLog;
@@ -161,19 +161,24 @@ impl Cycle<'_> {
     }
 
     /// The partitions that an offset or a transaction of this step depends on. `None` selects all.
-    fn selection_to_scan(&self, step: &Step) -> Option<BTreeSet<TopicIdPartition>> {
+    fn selection_to_scan(&mut self, step: &Step) -> Option<BTreeSet<TopicIdPartition>> {
+        // A copy can have got a new leader while the source was read.
+        let is_view_outdated = self.round.broker.image().offset() != self.view.image.offset();
         if step.is_poll
+            || is_view_outdated
             || self.pace.is_full_scan_due(Instant::now())
             || !self.view.image.allows_format(WAY_BACK_FORMAT)
         {
             return None;
         }
-        let mut selection = self.offsets.barrier.partitions_in_use();
+        let mut selection = BTreeSet::new();
         if let Some(tracker) = self.tracker() {
             for (id, partition) in tracker.partitions_in_use()? {
                 selection.insert(TopicIdPartition::new(Uuid(id), partition));
             }
         }
+        self.offsets.barrier.pass_unchanged();
+        selection.extend(self.offsets.barrier.partitions_in_use());
         for group in step.here.iter().flat_map(|it| it.groups.values()) {
             let held_back = group
                 .offsets
@@ -238,10 +243,15 @@ impl Cycle<'_> {
         let mut failures = BTreeSet::new();
         let (bounds, scans) = bounds::with_extras(sync, mirror, &ids, extras, &mut failures).await;
         self.pace.scanned = bounds.len();
+        // Only the partitions that this scan finds to be copies are remembered again.
         if let Some(selection) = selection {
+            for key in &selection {
+                self.offsets.barrier.remember_copy(*key, None);
+            }
             self.bounds.retain(|key, _| !selection.contains(key));
             self.bounds.extend(bounds);
         } else {
+            self.offsets.barrier.forget_copies();
             self.bounds = bounds;
             self.pace.scanned_all(self.view.partitions, Instant::now());
         }
@@ -413,7 +423,10 @@ impl Cycle<'_> {
             let copied = tracker
                 .as_mut()
                 .map(|it| it.copied_to(&topic.name, key.partition, stable));
-            self.offsets.barrier.copied(*key, copied.unwrap_or(stable));
+            let copied = copied.unwrap_or(stable);
+            self.offsets.barrier.copied(*key, copied);
+            let copy = (copied, LeaderEpoch(log.last_epoch));
+            self.offsets.barrier.remember_copy(*key, Some(copy));
         }
         let mut released =
             self.offsets

@@ -19,6 +19,7 @@ const PAUSE_PER_CHECKPOINT_BYTE: Duration = Duration::from_nanos(500);
 const LISTING_PAUSE_PER_PARTITION: Duration = Duration::from_micros(100);
 /// Until this time has passed, a step scans only the partitions that it depends on.
 const FULL_SCAN_PAUSE_PER_PARTITION: Duration = Duration::from_micros(200);
+const FULL_SCAN_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Why a step runs. Only the timer's steps leave out what can wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +81,8 @@ impl Pace {
     }
 
     pub(super) fn scanned_all(&mut self, partitions: usize, now: Instant) {
-        self.full_scan_due = Some(now + FULL_SCAN_PAUSE_PER_PARTITION * partitions as u32);
+        let pause = FULL_SCAN_PAUSE_MIN.max(FULL_SCAN_PAUSE_PER_PARTITION * partitions as u32);
+        self.full_scan_due = Some(now + pause);
     }
 
     pub(super) fn may_list_all(self, now: Instant) -> bool {
@@ -139,6 +141,19 @@ mod tests {
                 }
             }
             assert_eq!(listings, expected, "{partitions}");
+        }
+    }
+
+    #[test]
+    fn a_mirror_of_any_size_has_selective_scans_between_its_full_ones() {
+        for (partitions, seconds) in [(1, 1), (20_000, 4)] {
+            let start = Instant::now();
+            let due = start + Duration::from_secs(seconds);
+            let mut pace = Pace::default();
+            pace.scanned_all(partitions, start);
+            assert!(!pace.is_full_scan_due(due - STEP_PAUSE) && pace.is_full_scan_due(due));
+            pace.metadata_changed();
+            assert!(pace.is_full_scan_due(start));
         }
     }
 

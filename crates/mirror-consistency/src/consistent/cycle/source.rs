@@ -1,6 +1,6 @@
 //! The first half of a step: what is read from the source, in the order that makes it evidence.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -343,18 +343,17 @@ impl Cycle<'_> {
             Scope::Internal | Scope::Transactional => SourceEnds {
                 high_watermarks: self.logs.bounds(&names, Bound::HighWatermark).await,
                 log_ends: Ends::default(),
+                leader_epochs: HashMap::new(),
             },
         };
         if scope == Scope::All {
-            if self.pace.is_full_scan_due(Instant::now()) {
-                self.offsets.barrier.forget_copies();
-            }
-            self.offsets
-                .barrier
-                .observe(|topic| match is_deleted(topic) {
-                    true => Some(&[]),
-                    false => ends.log_ends.of_topic(topic),
-                });
+            let barrier = &mut self.offsets.barrier;
+            barrier.observe(|topic| match is_deleted(topic) {
+                true => Some(&[]),
+                false => ends.log_ends.of_topic(topic),
+            });
+            let epochs = &ends.leader_epochs;
+            barrier.observe_epochs(|topic, index| epochs.get(&(topic.clone(), index)).copied());
         }
         let Some(follower) = self.follower.as_mut().filter(|_| is_tracking) else {
             return;

@@ -155,19 +155,58 @@ fn a_repeated_commit_is_settled_until_another_one_or_a_poll() {
     assert!(!is_settled(&barrier, ""), "it would now be a reset");
 }
 
-#[test]
-fn an_unchanged_end_is_awaited_again_once_the_copies_are_forgotten() {
+/// A barrier that remembers a copy of `out` up to offset 100, with this last leader epoch.
+fn with_copy(last_epoch: i32) -> Barrier {
     let mut barrier = barrier();
     commit(&mut barrier, 10, 100);
     barrier.copied(OUT, 100);
+    barrier.remember_copy(OUT, Some((100, LeaderEpoch(last_epoch))));
     assert_eq!(release(&mut barrier, &[], Some(0)), Some(10));
-    barrier.forget_copies();
-    commit(&mut barrier, 20, 100);
-    // The copy has followed a truncation, and lacks what was written since.
-    barrier.copied(OUT, 90);
-    assert_eq!(release(&mut barrier, &[], Some(10)), None);
-    barrier.copied(OUT, 100);
-    assert_eq!(release(&mut barrier, &[], Some(10)), Some(20));
+    barrier
+}
+
+#[test]
+fn an_unchanged_end_needs_no_scan_only_in_the_leader_epoch_of_the_last_copied_record() {
+    for (last_epoch, end, listed_in, released) in [
+        (5, 100, Some(5), Some(20)),
+        (5, 101, Some(5), None),
+        (5, 99, Some(5), None),
+        // An election has truncated the log, which has grown to the same end.
+        (5, 100, Some(6), None),
+        (5, 100, Some(4), None),
+        (5, 100, None, None),
+        (-1, 100, Some(-1), None),
+    ] {
+        let mut barrier = with_copy(last_epoch);
+        commit(&mut barrier, 20, end);
+        barrier.observe_epochs(|_, _| listed_in.map(LeaderEpoch));
+        barrier.pass_unchanged();
+        let found = release(&mut barrier, &[], Some(10));
+        assert_eq!(found, released, "{last_epoch}, {end}, {listed_in:?}");
+    }
+}
+
+#[test]
+fn an_unchanged_end_is_awaited_again_once_the_copies_are_forgotten() {
+    let events: [fn(&mut Barrier); 4] = [
+        Barrier::forget_copies,
+        |it| it.remember_copy(OUT, None),
+        |it| it.set_topics(&[("in".into(), IN.topic_id), ("out".into(), OUT.topic_id)].into()),
+        // This listing has no epochs.
+        |it| it.observe(|_| Some(&[Some(100)])),
+    ];
+    for event in events {
+        let mut barrier = with_copy(5);
+        commit(&mut barrier, 20, 100);
+        barrier.observe_epochs(|_, _| Some(LeaderEpoch(5)));
+        event(&mut barrier);
+        barrier.pass_unchanged();
+        // The copy has a new leader, which lacks records.
+        barrier.copied(OUT, 90);
+        assert_eq!(release(&mut barrier, &[], Some(10)), None);
+        barrier.copied(OUT, 100);
+        assert_eq!(release(&mut barrier, &[], Some(10)), Some(20));
+    }
 }
 
 #[test]
@@ -177,7 +216,10 @@ fn a_commit_needs_only_the_partitions_that_have_changed() {
     let mut barrier = barrier();
     barrier.observe(|topic| (topic == "out").then_some(&ends[..]));
     assert_eq!(barrier.partitions_in_use().len(), 20_000);
-    (0..20_000).for_each(|partition| barrier.copied(out(partition), 100));
+    for partition in 0..20_000 {
+        barrier.copied(out(partition), 100);
+        barrier.remember_copy(out(partition), Some((100, LeaderEpoch(0))));
+    }
     let offset = GroupOffset {
         offset: 10,
         leader_epoch: 0,
@@ -188,6 +230,8 @@ fn a_commit_needs_only_the_partitions_that_have_changed() {
     ends[7] = Some(101);
     ends[9] = Some(99);
     barrier.observe(|topic| (topic == "out").then_some(&ends[..]));
+    barrier.observe_epochs(|_, partition| Some(LeaderEpoch(i32::from(partition == 9))));
+    barrier.pass_unchanged();
     assert_eq!(barrier.partitions_in_use(), [IN, out(7), out(9)].into());
     barrier.copied(out(9), 99);
     assert_eq!(release(&mut barrier, &[], Some(0)), None);
