@@ -249,6 +249,10 @@ impl DataPlane for FetchPlane {
         Box::pin(async move { asked.await == Some(true) })
     }
 
+    fn is_throttled(&self, mirror: &Str) -> bool {
+        self.throttles.load().settings.limits(mirror)
+    }
+
     fn pool(&self, mirror: &Str, node: tarn_types::NodeId) -> Option<tarn_fetch::ConnectionPool> {
         let mirror = self.mirror(mirror)?;
         Some(mirror.source().pool(node, &mirror.settings()))

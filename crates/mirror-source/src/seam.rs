@@ -658,6 +658,10 @@ pub trait DataPlane: Send + Sync + 'static {
     ) -> BoxFuture<'a, bool> {
         Box::pin(std::future::ready(false))
     }
+    /// Whether a rate applies to the mirror or to one of its topics.
+    fn is_throttled(&self, _mirror: &Str) -> bool {
+        false
+    }
     /// A mirror's extra connections to a broker of its source.
     fn pool(&self, _mirror: &Str, _node: NodeId) -> Option<tarn_fetch::ConnectionPool> {
         None

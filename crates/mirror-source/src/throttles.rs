@@ -45,6 +45,14 @@ impl ThrottleSettings {
             mirrors: image.mirrors().map(|(name, _)| limits(name)).collect(),
         }
     }
+
+    /// Whether a rate applies to the mirror or to one of its topics.
+    pub(crate) fn limits(&self, mirror: &Str) -> bool {
+        self.mirrors.get(mirror).is_some_and(|limits| {
+            let has_broker_rate = self.broker_rate.is_some() && !limits.listed.is_empty();
+            limits.rate.is_some() || !limits.topic_rates.is_empty() || has_broker_rate
+        })
+    }
 }
 
 impl MirrorLimits {

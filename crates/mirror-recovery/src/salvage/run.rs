@@ -289,7 +289,10 @@ impl Run<'_> {
         let may_have_written = job.failback_phase >= FailbackPhase::Copying;
         let failback = CurrentFailback::of(checkpoint, &job.local.recorded, may_have_written);
         let mut reader = Reader::open(self.source.cluster()?, key, source_end.leader).await?;
-        reader.pool = self.describer.data.pool(&name.mirror, source_end.leader);
+        // Ranges could fill the link that a throttle protects.
+        if !self.describer.data.is_throttled(&name.mirror) {
+            reader.pool = self.describer.data.pool(&name.mirror, source_end.leader);
+        }
         let mut salvage = Salvage {
             local: &job.local,
             target: &job.target,

@@ -155,6 +155,12 @@ impl Backlogs {
 
     /// Starts to read from each broker that is distant and has much left.
     pub(super) async fn start(&mut self, logs: &SourceLogs) {
+        // Ranges could fill the link that a throttle protects.
+        if self.data.is_throttled(&self.mirror) {
+            self.readers.clear();
+            self.reading.clear();
+            return;
+        }
         if self.paused_until > Some(Instant::now()) {
             return;
         }
