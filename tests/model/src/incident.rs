@@ -5,6 +5,7 @@
 
 mod advice;
 mod audit;
+mod backlogs;
 mod claims;
 mod commands;
 mod consumers;

@@ -299,6 +299,10 @@ impl Faults for Simulator {
         network().fetched_bytes.remove(node).unwrap_or(0)
     }
 
+    fn take_fetching_connections(&self, node: &str) -> usize {
+        network().fetching_connections.remove(node).unwrap_or(0)
+    }
+
     fn skip(&self, time: Duration) {
         system::skip_time_of_day(time.as_millis() as i64);
     }

@@ -186,6 +186,8 @@ pub(crate) struct Network {
     late: Option<LateRequest>,
     /// What each server has sent on the connections that fetch from it.
     pub(crate) fetched_bytes: BTreeMap<String, u64>,
+    /// The number of those connections.
+    pub(crate) fetching_connections: BTreeMap<String, usize>,
 }
 
 impl Network {
@@ -334,6 +336,8 @@ impl Network {
             };
             if api_key == Some(FETCH) && !connection.has_sent_fetch {
                 connection.has_sent_fetch = true;
+                let server = connection.ends[SERVER].process.clone();
+                *self.fetching_connections.entry(server).or_default() += 1;
                 self.links.apply_to(connection);
             }
             if let Packet::Data(bytes) = &packet

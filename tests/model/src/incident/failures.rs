@@ -112,7 +112,7 @@ impl World<'_> {
         }
     }
 
-    fn set_links_between(
+    pub(super) fn set_links_between(
         &self,
         source: Nodes,
         destination: Nodes,

@@ -78,6 +78,8 @@ pub trait Faults: Host {
     fn skip(&self, time: Duration);
     /// What a node has sent since the last call, on the connections that fetch from it.
     fn take_fetched_bytes(&self, node: &str) -> u64;
+    /// The connections that have sent their first Fetch to a node since the last call.
+    fn take_fetching_connections(&self, node: &str) -> usize;
     /// Counts and interrupts only the requests of this API from now on.
     fn count_only(&self, api_key: i16);
     /// Interrupts the next command at the request with this index. Returns how many requests

@@ -159,6 +159,7 @@ impl World<'_> {
                 self.host.set_link(first, second, Link::Blocked);
                 self.host.set_link(second, first, Link::Blocked);
             }
+            ["backlog", ref request @ ..] => self.run_backlog_line(request)?,
             [cluster @ ("A" | "B"), ref request @ ..] => self.send(side(cluster), request)?,
             _ => return Err("the line is unknown".into()),
         }
