@@ -216,11 +216,14 @@ async fn fetch_for_consumer(params: &FetchParams, reads: &[FetchRead]) -> Vec<Fe
     if params.max_wait_ms <= 0 || reads.is_empty() || is_enough(params, &answer) {
         return answer;
     }
-    let mut waiting = Waiting::new(params, reads);
     let watch = Watch::new(reads);
     for read in reads {
         read.partition.sync_for_readers();
     }
+    if params.min_bytes == 1 {
+        return await_any_records(params, reads, &watch.waiter, answer).await;
+    }
+    let mut waiting = Waiting::new(params, reads);
     // What is there after registering: from here on nothing is missed.
     for index in 0..reads.len() {
         let_others_run(index).await;
@@ -243,6 +246,42 @@ async fn fetch_for_consumer(params: &FetchParams, reads: &[FetchRead]) -> Vec<Fe
     read_all(params, reads).await
 }
 
+/// The wait of a fetch that any record ends. `answer` has no records, so the partitions that moved
+/// are read straight into it, and the others are not read again.
+async fn await_any_records(
+    params: &FetchParams,
+    reads: &[FetchRead],
+    waiter: &Waiter,
+    mut answer: Vec<FetchData>,
+) -> Vec<FetchData> {
+    let deadline = wait_deadline(params);
+    // Any partition may have moved before the waiter was registered.
+    let mut moved: Vec<u32> = (0..reads.len() as u32).collect();
+    loop {
+        let mut limits = Limits::new(params);
+        let mut is_over = false;
+        for (at, &index) in moved.iter().enumerate() {
+            let_others_run(at).await;
+            let data = limits.read(params, &reads[index as usize]);
+            is_over |= data.is_urgent() || !data.is_empty();
+            answer[index as usize] = data;
+        }
+        if is_over {
+            return answer;
+        }
+        let moves = waiter.moved(&mut moved);
+        if tokio::time::timeout_at(deadline, moves).await.is_err() {
+            return read_all(params, reads).await;
+        }
+        // The limits apply in the order of the request (KIP-74).
+        moved.sort_unstable();
+    }
+}
+
+fn wait_deadline(params: &FetchParams) -> Instant {
+    Instant::now() + Duration::from_millis(u64::try_from(params.max_wait_ms).unwrap_or(0))
+}
+
 /// What a waiting fetch knows of its partitions.
 struct Waiting<'a> {
     params: &'a FetchParams,
@@ -256,11 +295,10 @@ struct Waiting<'a> {
 
 impl<'a> Waiting<'a> {
     fn new(params: &'a FetchParams, reads: &'a [FetchRead]) -> Self {
-        let wait = Duration::from_millis(u64::try_from(params.max_wait_ms).unwrap_or(0));
         Waiting {
             params,
             reads,
-            deadline: Instant::now() + wait,
+            deadline: wait_deadline(params),
             available: vec![0; reads.len()],
             total: 0,
             is_urgent: false,

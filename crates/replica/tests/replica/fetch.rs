@@ -117,6 +117,32 @@ async fn a_fetch_over_a_thousand_partitions_is_woken_by_one_of_them() {
 }
 
 #[tokio::test]
+async fn a_woken_fetch_applies_its_limit_in_the_order_of_the_request() {
+    let mut world = World::new().await;
+    world.apply(&topic_records("t", 3)).await;
+    let all: Vec<_> = (0..3)
+        .map(|index| world.replicas.partition("t", index).expect("open"))
+        .collect();
+    produce(&all[0], batch(2));
+    let reads = [read(&all[0], 2), read(&all[1], 0), read(&all[2], 0)];
+    let tiny = FetchParams {
+        max_bytes: 1,
+        ..params(10_000, 1)
+    };
+    let waiting = tokio::spawn(async move { fetch(&tiny, &reads).await });
+    until_waiting(&all[2]).await;
+    // The runtime has one thread, so the fetch wakes after both appends.
+    produce(&all[2], batch(3));
+    produce(&all[1], batch(1));
+    let answers = waiting.await.expect("no panic");
+    let found: Vec<(i64, bool)> = answers
+        .iter()
+        .map(|data| (data.high_watermark, !data.is_empty()))
+        .collect();
+    assert_eq!(found, [(2, false), (1, true), (3, false)]);
+}
+
+#[tokio::test]
 async fn a_fetch_from_the_middle_of_a_batch_gets_that_batch() {
     let mut world = World::new().await;
     let partition = world.topic("t").await;
