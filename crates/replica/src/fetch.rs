@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tarn_log::{AbortedTxn, LogError, Responsiveness, Slice, TailBytes};
 use tarn_metadata::DesiredState;
+use tarn_records::batches;
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::{ErrorCode, FileRange, Records, Str};
 use tokio::time::Instant;
@@ -544,6 +545,11 @@ fn read_for_consumer(
         Isolation::ReadUncommitted => high_watermark,
         Isolation::ReadCommitted => last_stable_offset,
     };
+    if isolation == Isolation::ReadUncommitted
+        && let Some(records) = copy_visible_tail(read, upper, room)
+    {
+        return Ok(FetchData { records, ..data });
+    }
     let found = find(read, upper, room);
     if matches!(
         found,
@@ -565,6 +571,21 @@ fn read_for_consumer(
     }
     data.records = records(slice);
     Ok(data)
+}
+
+/// The records for a consumer near the log end, if they are in the write buffer and all of them are
+/// below `upper`. Records in the file are left to a search, which detects damaged batch headers.
+fn copy_visible_tail(read: &FetchRead, upper: i64, room: Room) -> Option<Records> {
+    if read.fetch_offset >= upper || upper != read.partition.log().log_end_offset() {
+        return None;
+    }
+    let Records::Bytes(copy) = read_tail(read, room)? else {
+        return None;
+    };
+    // An append may have moved the log end since the comparison above.
+    let last = batches(&copy).map_while(Result::ok).last()?;
+    let is_visible = last.header.next_offset() <= upper;
+    is_visible.then_some(Records::Bytes(copy))
 }
 
 /// Where the log of a consumer that sends its last fetched epoch leaves this one, if it does.
@@ -638,7 +659,7 @@ fn read_for_replica(
     Ok(data)
 }
 
-/// The records for a follower at or near the log end. `None` if the log must be searched.
+/// The records for a reader at or near the log end. `None` if the log must be searched.
 fn read_tail(read: &FetchRead, room: Room) -> Option<Records> {
     let log = read.partition.log();
     // A search reports a stalled disk.

@@ -1,12 +1,16 @@
 //! What readers see in durability mode `disk`, and of a mirror with `mirror.visible.after`.
 
+use tarn_log::PRODUCED_BYTES_MAX;
 use tarn_metadata::{Record, ResourceType};
+use tarn_records::{Unpaced, batches};
 use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, Partition, fetch};
 use tarn_types::LeaderEpoch;
 use tarn_wire::Str;
 use tarn_wire::messages::{ConfigRecord, FeatureLevelRecord};
 
-use crate::world::{World, batch, fetch_now, mirror, params, produce, read, source_batch};
+use crate::world::{
+    NOW, World, batch, bytes_of, fetch_now, mirror, params, produce, read, source_batch,
+};
 
 fn visible_is_durable(partition: &Partition) -> bool {
     // The watermark first: the recovery point only rises.
@@ -66,7 +70,7 @@ async fn a_waiting_reader_is_a_reason_to_sync() {
             LATEST_TIMESTAMP,
             Isolation::ReadUncommitted,
             LeaderEpoch::NONE,
-            &mut tarn_records::Unpaced,
+            &mut Unpaced,
         )
         .expect("lists");
     assert_eq!(latest.offset, 12);
@@ -97,10 +101,8 @@ async fn a_mirror_shows_what_it_copied_at_once_unless_its_key_says_durable() {
     assert!(!answers[0].is_empty() && visible_is_durable(&partition));
 }
 
-/// A busy broker without followers buffers what it copies. The commit that makes it visible needs
-/// no reader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn buffered_copies_become_visible_through_the_journal() {
+/// A broker that buffers appends at any rate.
+async fn buffering_world() -> World {
     let mut world = World::with(Durability::Disk).await;
     let journal = FeatureLevelRecord {
         name: Str::from("tarn.format.version"),
@@ -116,6 +118,46 @@ async fn buffered_copies_become_visible_through_the_journal() {
     };
     let records = [Record::from(journal), Record::Config(always_buffer)];
     world.apply(&records).await;
+    world
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_near_the_log_end_gets_only_the_durable_part_of_a_write_buffer() {
+    let mut world = buffering_world().await;
+    let partition = world.topic("t").await;
+    let check_fetch = async |offset: i64| {
+        let data = fetch_now(&partition, offset).await;
+        assert!(data.error.is_none());
+        assert!(data.high_watermark <= partition.log().durable_end());
+        let bytes = bytes_of(&data);
+        let found: Vec<i64> = batches(&bytes)
+            .map(|it| it.expect("a batch").header.base_offset)
+            .collect();
+        // Each batch has two records.
+        let first = offset - offset % 2;
+        let visible: Vec<i64> = (first..data.high_watermark).step_by(2).collect();
+        assert_eq!(found, visible, "fetch at {offset}");
+    };
+    for end in [2, 4, 6] {
+        let mut bytes = batch(2);
+        let checked = partition.check_produced(&bytes, NOW, PRODUCED_BYTES_MAX, &mut Unpaced);
+        let checked = checked.expect("is valid").awaited();
+        let appended = partition.append_produced(&mut bytes, &checked, NOW);
+        appended.expect("appends");
+        check_fetch(0).await;
+        partition.wait_committed(end, -1).await.expect("syncs");
+        assert_eq!(partition.high_watermark(), end);
+        for offset in 0..=end {
+            check_fetch(offset).await;
+        }
+    }
+}
+
+/// A busy broker without followers buffers what it copies. The commit that makes it visible needs
+/// no reader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn buffered_copies_become_visible_through_the_journal() {
+    let mut world = buffering_world().await;
     let partition = world.topic("t").await;
     world.join_mirror("t", false, 10).await;
     mirror(&partition, &source_batch(0, 0, 3));
