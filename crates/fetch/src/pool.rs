@@ -39,6 +39,8 @@ const ENLARGED_FACTOR: usize = 24;
 const ENLARGED_BYTES_MAX: usize = 16 << 20;
 /// For so long after a response for a live partition, backlogs leave some connections idle.
 const RESERVED_FOR: Duration = Duration::from_secs(5);
+/// A sample is wasteful if more than one byte in so many was discarded.
+const WASTEFUL_SHARE: u64 = 4;
 /// A longer throttle time closes the pool.
 const THROTTLE_MAX: Duration = Duration::from_secs(2);
 /// How long a pool stays closed after a failed request, and after it met a limit of the broker.
@@ -386,6 +388,7 @@ impl Generation {
             let bytes = sample.bytes as f64 * period.div_duration_f64(sample.busy);
             state.request_bytes = (bytes as usize).min(REQUEST_BYTES_MAX);
         }
+        sample.is_wasteful = discarded > sample.bytes / WASTEFUL_SHARE;
         sample.bytes = sample.bytes.saturating_sub(discarded);
         width.sampled(sample, state.max);
         drop(state);

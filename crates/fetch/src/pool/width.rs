@@ -62,6 +62,8 @@ pub(super) struct Sample {
     pub(super) is_throttled: bool,
     /// There were full requests for all connections, so producers did not limit the rate.
     pub(super) has_backlog: bool,
+    /// Much was discarded, so a higher maximum is no remedy for a low rate.
+    pub(super) is_wasteful: bool,
 }
 
 /// The pool before it last grew.
@@ -172,7 +174,8 @@ impl Width {
         if let Some((_, why)) = self.hold {
             self.limit = Some(why);
         } else if self.connections == max {
-            self.limit = sample.has_backlog.then_some(PoolLimit::Configured);
+            let needs_more = sample.has_backlog && !sample.is_wasteful;
+            self.limit = needs_more.then_some(PoolLimit::Configured);
         } else if bytes_per_second > 0.0 {
             self.narrower = Some(Narrower {
                 connections: self.connections,
@@ -218,6 +221,7 @@ mod tests {
             peak: busy,
             is_throttled: false,
             has_backlog: true,
+            is_wasteful: false,
         }
     }
 
@@ -283,6 +287,19 @@ mod tests {
         };
         (0..60).for_each(|_| width.sampled(following, 64));
         assert_eq!((width.connections, width.limit), (32, None));
+    }
+
+    #[test]
+    fn the_maximum_is_not_the_limit_of_a_pool_that_discards_much() {
+        let mut width = Width::new(16);
+        for (is_wasteful, limit) in [(false, Some(PoolLimit::Configured)), (true, None)] {
+            let sample = Sample {
+                is_wasteful,
+                ..sample(16, 999)
+            };
+            width.sampled(sample, 16);
+            assert_eq!(width.limit, limit);
+        }
     }
 
     #[test]
