@@ -4,6 +4,10 @@
 //! and responses overlap or leave holes. Estimates affect only the speed: a response is used only
 //! if it was requested at or below the next offset, or begins there, and [`Plan::judge`] finds it
 //! to be of the same log (M-31).
+//!
+//! In an even log, each range begins where the one before it is expected to end. In an uneven log,
+//! each hole is a *lane*: it has one request at a time, which begins where the last response has
+//! ended. So only the last range of a lane overlaps. A small range divides a long lane into two.
 
 use std::ops::Range;
 
@@ -12,7 +16,7 @@ use tarn_records::{BatchHeader, batches};
 use tarn_types::LeaderEpoch;
 
 use super::memory::AHEAD_BYTES_MAX;
-use super::waste::{Observed, RangeSize, Risk, Waste};
+use super::waste::{Observed, RangeSize, Waste};
 
 /// A range requests one part in this many more than its estimate, and a batch if that is small.
 const MARGIN_SHARE: f64 = 32.0;
@@ -29,6 +33,16 @@ const RETRY_FACTOR: usize = 4;
 const PROBES: i64 = 2;
 const PROBE_BYTES: usize = 256 << 10;
 const PROBED_BACKLOG_BYTES_MIN: usize = 32 << 20;
+/// One range of each lane ahead must fit into this, which limits their overlaps.
+const LANES_BYTES: usize = 16 << 20;
+/// A lane is divided if its rest is estimated at so many ranges.
+const DIVIDED_RANGES_MIN: f64 = 6.0;
+/// It is divided in the middle, but within this estimated distance, by a range of this size.
+const DIVIDED_AT_BYTES_MAX: f64 = 25_165_824.0;
+const DIVIDING_BYTES: usize = 32 << 10;
+/// The end of a lane shortens a range by at most this factor, since the estimate may be too low.
+const SHORTENED_MAX: usize = 8;
+const SHORTENED_REPEATING_MAX: usize = 2;
 
 /// What is known of the batch before the first offset of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +118,7 @@ struct Slot<T> {
     response: Option<Response<T>>,
 }
 
-/// The first offsets that are neither requested nor received.
+/// Offsets that are neither requested nor received.
 struct Hole {
     offsets: Range<i64>,
     /// Of the last response before it.
@@ -160,10 +174,87 @@ impl<T> Plan<T> {
 
     /// The range to request next, of about this size at most.
     pub(super) fn wanted(&self, size: RangeSize, guess: Density) -> Option<Wanted> {
-        let range = self.range_in(self.hole(guess), size);
-        range.or_else(|| self.probe(size, guess))
+        if let Some(density) = self.density
+            && self.waste.is_uneven()
+        {
+            return self.in_lanes(size, density);
+        }
+        let hole = self.hole(guess);
+        let may_read_ahead = hole.depth < self.depth_max
+            && self.distance(hole.offsets.start) < AHEAD_BYTES_MAX
+            && !self.waste.is_excessive();
+        let is_next = hole.offsets.start == self.remaining.start;
+        if hole.offsets.is_empty() || !(is_next || may_read_ahead) {
+            return self.probe(size, guess);
+        }
+        Some(self.range_in(hole, self.waste.range_bytes(size, self.repeats_batch)))
     }
 
+    /// Continues the first lane without a request, or else divides the first long one.
+    fn in_lanes(&self, size: RangeSize, density: Density) -> Option<Wanted> {
+        let lane_bytes = self.waste.lane_bytes(size, self.repeats_batch);
+        let lanes_max = self.depth_max.min(LANES_BYTES / lane_bytes);
+        let mut start = self.remaining.start;
+        // Of the lane's last response. A new lane has had none.
+        let mut before = Some(density);
+        let mut is_idle = true;
+        let (mut lanes, mut distance) = (0, 0.0);
+        let mut division = None;
+        for (depth, slot) in self.slots.iter().map(Some).chain([None]).enumerate() {
+            let offsets = start..slot.map_or(self.remaining.end, |it| it.offsets.start);
+            let after = slot.and_then(|it| Some(it.response.as_ref()?.density));
+            lanes += usize::from(!offsets.is_empty() && start > self.remaining.start);
+            if lanes > lanes_max {
+                return None;
+            }
+            if let Some(density) = before.take_if(|_| !offsets.is_empty()) {
+                let missing = offsets.end.abs_diff(start) as f64;
+                let offset_bytes = density.offset_bytes();
+                let least = missing * offset_bytes.min(after.unwrap_or(density).offset_bytes());
+                if is_idle {
+                    let hole = Hole {
+                        offsets,
+                        density,
+                        depth,
+                    };
+                    return Some(self.continue_lane(hole, size, least as usize));
+                }
+                let is_long = missing * offset_bytes >= DIVIDED_RANGES_MIN * lane_bytes as f64;
+                let knows_end = after.is_some() || slot.is_none();
+                if division.is_none() && is_long && knows_end && missing >= 2.0 {
+                    let step = (missing / 2.0).min(DIVIDED_AT_BYTES_MAX / offset_bytes);
+                    let bytes = DIVIDING_BYTES.min(size.bytes).max(self.bytes_min);
+                    division = Some(self.sample(start + (step as i64).max(1), bytes));
+                }
+                distance += least;
+            }
+            let Some(slot) = slot else { break };
+            if slot.offsets.end > start || after.is_none() {
+                is_idle = after.is_some();
+                before = after.or(before);
+            }
+            start = start.max(slot.offsets.end);
+            distance += slot.bytes as f64;
+            if distance > AHEAD_BYTES_MAX as f64 {
+                break;
+            }
+        }
+        division.filter(|_| lanes < lanes_max)
+    }
+
+    fn continue_lane(&self, hole: Hole, size: RangeSize, estimated_bytes: usize) -> Wanted {
+        let mut bytes = self.waste.lane_bytes(size, self.repeats_batch);
+        if hole.offsets.end < self.remaining.end {
+            let factor = match self.repeats_batch {
+                true => SHORTENED_REPEATING_MAX,
+                false => SHORTENED_MAX,
+            };
+            bytes = estimated_bytes.clamp(bytes / factor, bytes);
+        }
+        self.range_in(hole, bytes)
+    }
+
+    /// The first hole.
     fn hole(&self, guess: Density) -> Hole {
         let mut density = self.density.unwrap_or(guess);
         let mut hole = self.remaining.clone();
@@ -187,32 +278,17 @@ impl<T> Plan<T> {
         }
     }
 
-    fn range_in(&self, hole: Hole, size: RangeSize) -> Option<Wanted> {
+    fn range_in(&self, hole: Hole, bytes: usize) -> Wanted {
         let Hole {
             offsets: hole,
             density,
             depth,
         } = hole;
         let is_next = hole.start == self.remaining.start;
-        let may_read_ahead = depth < self.depth_max && self.distance(hole.start) < AHEAD_BYTES_MAX;
-        if hole.is_empty() || !(is_next || may_read_ahead) {
-            return None;
-        }
-        let bytes = self.waste.range_bytes(size, self.repeats_batch);
-        let spread = self.waste.spread(&Risk {
-            offset_bytes: density.offset_bytes(),
-            pending_bytes: bytes + self.slots.iter().map(|it| it.bytes).sum::<usize>(),
-            is_next,
-        })?;
         let fitting = (bytes as f64 / density.batch_bytes).floor();
         let missing = (hole.end.abs_diff(hole.start) as f64 / density.batch_offsets).ceil();
-        let mut count = fitting.min(missing);
-        // A smaller request overlaps the following range less, but might repeat one more batch.
-        if hole.end < self.remaining.end && !self.repeats_batch {
-            count = count.min((missing / spread).ceil().max((fitting / 2.0).floor()));
-        }
-        let count = count.max(1.0);
-        let span = (count * density.batch_offsets * spread).round() as i64;
+        let count = fitting.min(missing).max(1.0);
+        let span = (count * density.batch_offsets).round() as i64;
         let estimate = (count + f64::from(self.repeats_batch && !is_next)) * density.batch_bytes;
         let margin = estimate / MARGIN_SHARE + density.batch_bytes.min(MARGIN_BATCH_BYTES_MAX);
         let mut wanted = Wanted {
@@ -229,7 +305,7 @@ impl<T> Plan<T> {
         } else if is_next {
             wanted.last_fetched_epoch = self.last_epoch;
         }
-        Some(wanted)
+        wanted
     }
 
     /// A small range far ahead. Dense parts have most of the offsets, so it is likely to find one
@@ -241,14 +317,19 @@ impl<T> Plan<T> {
         }
         let step = self.remaining.end.saturating_sub(self.remaining.start) / (PROBES + 1);
         let start = self.remaining.start + step * (self.probes + 1);
-        (step > 0).then(|| Wanted {
+        (step > 0).then(|| self.sample(start, size.bytes.min(PROBE_BYTES)))
+    }
+
+    /// A range ahead, of which no size is known.
+    fn sample(&self, start: i64, bytes: usize) -> Wanted {
+        Wanted {
             offsets: start..start + 1,
             fetch_offset: start - i64::from(self.repeats_batch),
             last_fetched_epoch: LeaderEpoch::NONE,
-            bytes: size.bytes.min(PROBE_BYTES),
+            bytes,
             depth: self.slots.len(),
             is_next: false,
-        })
+        }
     }
 
     /// The estimated bytes up to this offset. Without a response, nothing is near.
@@ -293,6 +374,7 @@ impl<T> Plan<T> {
         self.waste.observe(&Observed {
             bytes,
             offset_bytes: density.offset_bytes(),
+            cut_bytes: records.len() - bytes,
             large_batch_bytes: large_batch_bytes(records.split_at(bytes)),
         });
         let only_repeats = self.repeats_batch && wanted.is_next && end <= wanted.offsets.start;

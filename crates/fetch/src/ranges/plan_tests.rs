@@ -113,7 +113,8 @@ proptest! {
         log in logs(),
         segment_batches in 1..200usize,
         repeats in any::<bool>(),
-        bytes in 1..30_000usize,
+        // Only the larger responses can show that a log is uneven.
+        bytes in prop_oneof![1..30_000usize, 30_000..100_000usize],
         delays in vec(any::<bool>(), 0..500),
     ) {
         let run = copy(&log, segment_batches, repeats, bytes, &delays);

@@ -1,8 +1,5 @@
-//! Compares the bytes that the ranges of one partition delivered with those that were discarded,
-//! and decides how much the next range may risk. Pure.
-//!
-//! A hole between ranges costs a request, but an overlap costs its bytes. So in an uneven log,
-//! ranges are spaced by its densest part, unless earlier ranges have saved enough for an overlap.
+//! Learns from the responses for one partition how even its log is, and how large a range must be
+//! so that little of it is discarded. Pure.
 
 /// One byte may be discarded for so many that are delivered.
 const DELIVERED_PER_WASTED: f64 = 8.0;
@@ -18,9 +15,13 @@ const LARGE_BATCH_DECAY: f64 = 0.875;
 const SAMPLE_BYTES_MIN: usize = 32 << 10;
 /// A log is even if its records are at most so many times as large as in its densest part.
 const EVEN_SPREAD_MAX: f64 = 2.0;
-/// Above this spread, all ranges of a partition together must fit into the savings.
-const RISKY_SPREAD: f64 = 4.0;
-/// The counts are halved at this many delivered bytes, so that old savings expire.
+/// Each response moves the extremes together by this factor, so a log can become even again.
+const SPREAD_DECAY: f64 = 1.001;
+/// A range of a lane is so many times as large as what it loses to cut and repeated batches.
+const LANE_BYTES_PER_LOST: f64 = 16.0;
+/// The cut bytes are averaged over about so many responses.
+const CUT_RESPONSES: f64 = 8.0;
+/// The counts are halved at this many delivered bytes, so that they follow the log.
 const HISTORY_BYTES: f64 = 2e9;
 
 /// The size of a range.
@@ -45,17 +46,10 @@ pub(super) struct Observed {
     /// Of its whole batches.
     pub(super) bytes: usize,
     pub(super) offset_bytes: f64,
+    /// Of the partial batch at its end.
+    pub(super) cut_bytes: usize,
     /// The size of the batch that a limit is expected to cut.
     pub(super) large_batch_bytes: f64,
-}
-
-/// A range that is about to be requested.
-pub(super) struct Risk {
-    /// The expected bytes of each of its offsets.
-    pub(super) offset_bytes: f64,
-    /// Its bytes, and those of all other ranges that are not delivered yet.
-    pub(super) pending_bytes: usize,
-    pub(super) is_next: bool,
 }
 
 #[derive(Debug, Default)]
@@ -63,17 +57,21 @@ pub(super) struct Waste {
     delivered: f64,
     discarded: f64,
     unreported: usize,
-    /// The fewest bytes for each offset in any response.
+    /// The fewest and the most bytes for each offset in recent responses.
     pub(super) densest: Option<f64>,
+    sparsest: f64,
+    cut_bytes: f64,
     large_batch_bytes: f64,
 }
 
 impl Waste {
     pub(super) fn observe(&mut self, observed: &Observed) {
         if observed.bytes >= SAMPLE_BYTES_MIN {
-            let densest = self.densest.unwrap_or(f64::MAX);
+            let densest = self.densest.map_or(f64::MAX, |it| it * SPREAD_DECAY);
             self.densest = Some(densest.min(observed.offset_bytes));
+            self.sparsest = (self.sparsest / SPREAD_DECAY).max(observed.offset_bytes);
         }
+        self.cut_bytes += (observed.cut_bytes as f64 - self.cut_bytes) / CUT_RESPONSES;
         let earlier = self.large_batch_bytes * LARGE_BATCH_DECAY;
         self.large_batch_bytes = earlier.max(observed.large_batch_bytes);
     }
@@ -96,7 +94,7 @@ impl Waste {
         std::mem::take(&mut self.unreported)
     }
 
-    /// The size of the next range, which may have to repeat a batch.
+    /// The size of a range in an even log, which may have to repeat a batch.
     pub(super) fn range_bytes(&self, size: RangeSize, repeats_batch: bool) -> usize {
         if !repeats_batch && self.discarded * ENLARGE_BELOW <= self.delivered {
             return size.bytes;
@@ -105,15 +103,19 @@ impl Waste {
         enlarged.min(size.bytes_max).max(size.bytes)
     }
 
-    /// The factor by which a range must allow for more offsets than expected. `None` if it has to
-    /// wait, which never applies to the next range in order.
-    pub(super) fn spread(&self, risk: &Risk) -> Option<f64> {
-        let savings = self.delivered / DELIVERED_PER_WASTED - self.discarded;
-        let pending = risk.pending_bytes as f64;
-        let spread = self.densest.map_or(1.0, |it| risk.offset_bytes / it);
-        let is_covered = spread < EVEN_SPREAD_MAX || pending <= savings;
-        let spread = if is_covered { 1.0 } else { spread };
-        let at_risk = if spread > RISKY_SPREAD { pending } else { 0.0 };
-        (risk.is_next || at_risk <= savings + ALLOWANCE_BYTES).then_some(spread)
+    /// The size of a range in a lane. It is small, because the last one overlaps the next lane.
+    pub(super) fn lane_bytes(&self, size: RangeSize, repeats_batch: bool) -> usize {
+        let repeated_bytes = self.large_batch_bytes * f64::from(repeats_batch);
+        let enlarged = ((self.cut_bytes + repeated_bytes) * LANE_BYTES_PER_LOST) as usize;
+        enlarged.min(size.bytes_max).max(size.bytes / 2).max(1)
+    }
+
+    pub(super) fn is_uneven(&self) -> bool {
+        self.densest
+            .is_some_and(|it| self.sparsest > it * EVEN_SPREAD_MAX)
+    }
+
+    pub(super) fn is_excessive(&self) -> bool {
+        self.discarded > self.delivered / DELIVERED_PER_WASTED + ALLOWANCE_BYTES
     }
 }
