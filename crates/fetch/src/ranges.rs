@@ -48,6 +48,9 @@ pub trait RangeKey {
 
     /// Counts bytes when they are requested, and any excess when it arrives.
     fn count(&self, _bytes: usize) {}
+
+    /// So many received bytes were of no use.
+    fn discarded(&self, _bytes: usize) {}
 }
 
 impl RangeKey for usize {}
@@ -59,6 +62,10 @@ impl<K: RangeKey> RangeKey for Arc<K> {
 
     fn count(&self, bytes: usize) {
         K::count(self, bytes);
+    }
+
+    fn discarded(&self, bytes: usize) {
+        K::discarded(self, bytes);
     }
 }
 
@@ -267,7 +274,9 @@ impl<K: RangeKey + Clone> RangeReader<K> {
                 continue;
             };
             let popped = active.plan.pop();
-            self.pool.discarded(active.plan.waste.take_discarded());
+            let discarded = active.plan.waste.take_discarded();
+            self.pool.discarded(discarded);
+            active.key.discarded(discarded);
             match popped {
                 Ok(None) => {}
                 Err(Discontinuous) => self.end(id, RangeEnd::Discontinuous),

@@ -38,6 +38,8 @@ pub struct FetchCounters {
     pub errors: Counter,
     /// Bytes appended.
     pub bytes: Counter,
+    /// Bytes that parallel ranges received twice or as partial batches.
+    pub discarded_bytes: Counter,
     /// Offsets appended.
     pub offsets: Counter,
     /// Times that a partition was found behind, got an error, or stopped being fetched.

@@ -86,6 +86,10 @@ impl RangeKey for Handover {
             throttle.count(bytes as u64, Instant::now());
         }
     }
+
+    fn discarded(&self, bytes: usize) {
+        self.mirror.counters.discarded_bytes.add(bytes as u64);
+    }
 }
 
 impl Handover {

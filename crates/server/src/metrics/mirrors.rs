@@ -63,6 +63,8 @@ const MIRRORS: &[Metric<MirrorMetrics>] = &[
         "Times that a fetcher failed to connect or lost its connection."),
     counter("tarn_mirror_copied_bytes_total", |m| m.fetch.bytes.get().into(),
         "Bytes of record batches mirrored from the source."),
+    counter("tarn_mirror_discarded_bytes_total", |m| m.fetch.discarded_bytes.get().into(),
+        "Bytes that extra connections received twice or as partial batches."),
     counter("tarn_mirror_skipped_offsets_total", |m| m.fetch.skipped.offsets.get().into(),
         "Offsets that the source deleted before they were mirrored."),
     gauge("tarn_mirror_last_skip_timestamp_seconds",
