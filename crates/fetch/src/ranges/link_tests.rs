@@ -177,7 +177,7 @@ fn a_backlog_of_any_shape_is_sent_little_more_than_once() {
     let cases = [
         ("even", vec![(16, 16_000); 12_000], [1_900, 1_900]),
         ("large batches", vec![(100, 1_000_000); 200], [1_900, 400]),
-        ("documents", documents(), [900, 800]),
+        ("documents", documents(), [800, 800]),
         ("alternating", alternating(), [900, 900]),
         ("random runs", random_runs(2), [600, 80]),
         ("other random runs", random_runs(5), [600, 80]),

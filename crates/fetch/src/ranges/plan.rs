@@ -16,7 +16,7 @@ use tarn_records::{BatchHeader, batches};
 use tarn_types::LeaderEpoch;
 
 use super::memory::AHEAD_BYTES_MAX;
-use super::waste::{Observed, RangeSize, Waste};
+use super::waste::{Observed, RangeSize, SAMPLE_BYTES_MIN, Waste};
 
 /// A range requests one part in this many more than its estimate, and a batch if that is small.
 const MARGIN_SHARE: f64 = 32.0;
@@ -374,6 +374,7 @@ impl<T> Plan<T> {
         self.waste.observe(&Observed {
             bytes,
             offset_bytes: density.offset_bytes(),
+            batch_offset_bytes: batch_offset_bytes(records.split_at(bytes)),
             cut_bytes: records.len() - bytes,
             large_batch_bytes: large_batch_bytes(records.split_at(bytes)),
         });
@@ -498,6 +499,17 @@ fn large_batch_bytes((whole, cut): (&[u8], &[u8])) -> f64 {
     let squares: f64 = sizes.map(|it| (it.bytes.len() as f64).powi(2)).sum();
     let cut_bytes = BatchHeader::parse(cut).map_or(0, |it| it.size());
     (squares / whole.len() as f64).max(cut_bytes as f64)
+}
+
+/// The most bytes for each offset in one large batch. The averages of a few responses can agree by
+/// chance in an uneven log.
+fn batch_offset_bytes((whole, cut): (&[u8], &[u8])) -> f64 {
+    let headers = batches(whole).map_while(Result::ok).map(|it| it.header);
+    headers
+        .chain(BatchHeader::parse(cut).ok())
+        .filter(|it| it.size() >= SAMPLE_BYTES_MIN)
+        .map(|it| it.size() as f64 / (f64::from(it.last_offset_delta) + 1.0).max(1.0))
+        .fold(0.0, f64::max)
 }
 
 #[cfg(test)]

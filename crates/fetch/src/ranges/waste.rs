@@ -12,7 +12,7 @@ const LARGE_BATCHES_PER_RANGE: f64 = 32.0;
 /// What each response leaves of the size of earlier large batches.
 const LARGE_BATCH_DECAY: f64 = 0.875;
 /// The density of a smaller response, such as one transaction marker, says little about the log.
-const SAMPLE_BYTES_MIN: usize = 32 << 10;
+pub(super) const SAMPLE_BYTES_MIN: usize = 32 << 10;
 /// A log is even if its records are at most so many times as large as in its densest part.
 const EVEN_SPREAD_MAX: f64 = 2.0;
 /// Each response moves the extremes together by this factor, so a log can become even again.
@@ -46,6 +46,8 @@ pub(super) struct Observed {
     /// Of its whole batches.
     pub(super) bytes: usize,
     pub(super) offset_bytes: f64,
+    /// Of its sparsest batch that is large enough for a sample, or zero.
+    pub(super) batch_offset_bytes: f64,
     /// Of the partial batch at its end.
     pub(super) cut_bytes: usize,
     /// The size of the batch that a limit is expected to cut.
@@ -71,6 +73,7 @@ impl Waste {
             self.densest = Some(densest.min(observed.offset_bytes));
             self.sparsest = (self.sparsest / SPREAD_DECAY).max(observed.offset_bytes);
         }
+        self.sparsest = self.sparsest.max(observed.batch_offset_bytes);
         self.cut_bytes += (observed.cut_bytes as f64 - self.cut_bytes) / CUT_RESPONSES;
         let earlier = self.large_batch_bytes * LARGE_BATCH_DECAY;
         self.large_batch_bytes = earlier.max(observed.large_batch_bytes);
