@@ -17,7 +17,7 @@ use tarn_security::ClientSecurity;
 use tarn_security::sasl::Mechanism;
 use tarn_transport::Transport;
 use tarn_types::BoxFuture;
-use tarn_wire::fetch_stream::{FetchEvent, FetchLimits, FetchStream};
+use tarn_wire::fetch_stream::{FetchEvent, FetchLimits, FetchPartitionStart, FetchStream};
 use tarn_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, FetchRequest};
 use tarn_wire::{
     ApiKey, ErrorCode, Frame, Request, Segment, Str, Writer, decode_exact, decode_response_header,
@@ -500,6 +500,16 @@ impl Connection {
             self.fetch = None;
         }
         Ok(event)
+    }
+
+    /// The next partition of the Fetch response with its records, if that takes no waiting. See
+    /// [`FetchStream::next_plain_partition`].
+    #[inline]
+    pub fn next_plain_partition(&mut self) -> Option<(FetchPartitionStart, Bytes)> {
+        if self.torn {
+            return None;
+        }
+        self.fetch.as_mut()?.parser.next_plain_partition()
     }
 
     /// Bytes of the Fetch answer that is being received which are still to come; 0 when none is.

@@ -6,6 +6,8 @@
 //! not the frame, not the batches. The sender is not trusted: counts from the wire allocate
 //! nothing, every list is capped by what was asked for, and no input makes it panic.
 
+mod partition;
+
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::{Str, Uuid};
@@ -503,32 +505,12 @@ impl FetchStream {
     }
 
     fn partition(&mut self, c: &mut Cursor<'_>) -> Unit<Step> {
-        let mut start = FetchPartitionStart {
-            topic: self.topic.clone(),
-            topic_id: self.topic_id,
-            partition_index: c.i32("partition index")?,
-            error_code: c.i16("partition error")?,
-            high_watermark: c.i64("high watermark")?,
-            last_stable_offset: c.i64("last stable offset")?,
-            log_start_offset: -1,
-            aborted_transactions: None,
-            preferred_read_replica: -1,
-            records_len: None,
-        };
-        if self.version >= 5 {
-            start.log_start_offset = c.i64("log start offset")?;
-        }
-        let aborted = c.count(
-            "aborted transactions",
-            self.flexible(),
-            self.limits.aborted_max,
-        )?;
-        start.aborted_transactions = aborted.map(|_| Vec::new());
+        let (start, aborted) = self.partition_head(c)?;
         self.partitions_left -= 1;
         self.partition = start;
         self.state = match aborted {
-            None | Some(0) => State::RecordsLen,
-            Some(left) => State::Aborted { left },
+            0 => State::RecordsLen,
+            left => State::Aborted { left },
         };
         Ok(Step::Silent)
     }
@@ -554,12 +536,7 @@ impl FetchStream {
     }
 
     fn records_len(&mut self, c: &mut Cursor<'_>) -> Unit<Step> {
-        let preferred = if self.version >= 11 {
-            c.i32("preferred read replica")?
-        } else {
-            -1
-        };
-        let len = c.bytes_len("records", self.flexible())?;
+        let (preferred, len) = self.records_head(c)?;
         self.partition.preferred_read_replica = preferred;
         self.partition.records_len = len;
         self.state = State::Records {
@@ -710,6 +687,7 @@ impl<'a> Cursor<'a> {
         self.array(what).map(Uuid)
     }
 
+    #[inline]
     fn varint(&mut self, what: &'static str) -> Unit<u32> {
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
@@ -727,6 +705,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// A list length, `None` when the list is null.
+    #[inline]
     fn count(&mut self, what: &'static str, compact: bool, max: usize) -> Unit<Option<usize>> {
         let count = if compact {
             i64::from(self.varint(what)?) - 1

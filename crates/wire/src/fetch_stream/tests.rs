@@ -6,11 +6,24 @@ use proptest::prelude::*;
 
 use super::*;
 
+/// Parses with and without the one-step parse of plain partitions, which must give the same.
 fn all_events(
     version: i16,
     body: &[u8],
     cuts: &[usize],
     limits: FetchLimits,
+) -> Result<Vec<FetchEvent>> {
+    let by_event = parse(version, body, cuts, limits, false);
+    assert_eq!(parse(version, body, cuts, limits, true), by_event);
+    by_event
+}
+
+fn parse(
+    version: i16,
+    body: &[u8],
+    cuts: &[usize],
+    limits: FetchLimits,
+    takes_plain: bool,
 ) -> Result<Vec<FetchEvent>> {
     let mut parser = FetchStream::new(version, body.len() as u64, limits)?;
     let mut events = Vec::new();
@@ -20,8 +33,18 @@ fn all_events(
     let mut from = 0;
     for to in points {
         parser.push(Bytes::copy_from_slice(&body[from..to]))?;
-        while let Some(event) = parser.next_event()? {
-            events.push(event);
+        loop {
+            if takes_plain && let Some((start, records)) = parser.next_plain_partition() {
+                events.push(FetchEvent::PartitionStart(start));
+                if !records.is_empty() {
+                    events.push(FetchEvent::Records(records));
+                }
+                events.push(FetchEvent::PartitionEnd(FetchPartitionEnd::default()));
+            } else if let Some(event) = parser.next_event()? {
+                events.push(event);
+            } else {
+                break;
+            }
         }
         from = to;
     }
@@ -101,6 +124,22 @@ fn a_response_is_told_in_wire_order() {
             node_endpoints: vec![]
         }
     );
+}
+
+#[test]
+fn a_plain_partition_is_taken_in_one_step_only_when_it_is_whole() {
+    let body = response_12(&[0], b"abc");
+    let (partition_start, partition_end) = (14, body.len() - 2);
+    for cut in partition_start..=body.len() {
+        let mut parser = FetchStream::new(12, body.len() as u64, FetchLimits::default()).unwrap();
+        parser.push(Bytes::copy_from_slice(&body[..cut])).unwrap();
+        let _header = parser.next_event().unwrap();
+        let _topic = parser.next_event().unwrap();
+        let records = parser.next_plain_partition().map(|(_, records)| records);
+        let expected = (cut >= partition_end).then_some(Bytes::from_static(b"abc"));
+        assert_eq!(records, expected, "{cut}");
+        all_events(12, &body, &[cut], FetchLimits::default()).unwrap();
+    }
 }
 
 #[test]
