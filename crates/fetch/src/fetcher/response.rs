@@ -25,6 +25,8 @@ pub(super) struct ResponseState {
     /// When its Fetch went out.
     sent: Instant,
     begun: Instant,
+    /// [`SLOW_RESPONSE`] after it began.
+    slow_after: Instant,
     /// When its latest piece arrived, and how many bytes were still to come then.
     received: Moment,
     bytes_to_come: u64,
@@ -40,6 +42,7 @@ impl ResponseState {
         ResponseState {
             sent: now,
             begun: now,
+            slow_after: now,
             received: Moment::now(),
             bytes_to_come: 0,
             number: 0,
@@ -68,6 +71,7 @@ impl ResponseState {
         self.sent = sent;
         self.received = Moment::now();
         self.begun = self.received.instant;
+        self.slow_after = self.begun + SLOW_RESPONSE;
         self.bytes_to_come = bytes_to_come;
         self.number += 1;
     }
@@ -130,18 +134,14 @@ impl<P: FetchPolicy> Fetcher<P> {
                 }
                 FetchEvent::Records(piece) => {
                     bytes += piece.len() as u64;
-                    if let Some(current) = &mut current
-                        && let Some(response) = &mut current.response
-                    {
-                        self.policy.push(response, &piece);
-                        if self.response.received.instant - begun > SLOW_RESPONSE {
-                            self.policy.busy();
-                        }
+                    if let Some(current) = &mut current {
+                        self.push(current, &piece);
                     }
                 }
                 FetchEvent::PartitionEnd(tags) => {
-                    if let Some(current) = current.take() {
-                        self.finish(current, &tags).await;
+                    let backlog = current.take().and_then(|it| self.finish(it, &tags));
+                    if let Some(index) = backlog {
+                        self.pace(index).await;
                     }
                 }
                 FetchEvent::End { node_endpoints } => {
@@ -159,9 +159,37 @@ impl<P: FetchPolicy> Fetcher<P> {
                     return Ok(());
                 }
             }
+            while let Some(index) = self.take_plain_partitions(connection, topic, &mut bytes) {
+                self.pace(index).await;
+            }
             event = connection.next_fetch_event(limits).await?;
             self.response
                 .note_progress(connection.fetch_bytes_to_come());
+        }
+    }
+
+    /// Takes the partitions of `topic` that have arrived whole, and adds the size of their records
+    /// to `bytes`. Stops after a partition that needs [`Self::pace`], and returns its index.
+    fn take_plain_partitions(
+        &mut self,
+        connection: &mut Connection,
+        topic: Option<&TopicIndices>,
+        bytes: &mut u64,
+    ) -> Option<usize> {
+        let tags = FetchPartitionEnd::default();
+        loop {
+            let (start, records) = connection.next_plain_partition()?;
+            *bytes += records.len() as u64;
+            let index = topic.and_then(|it| it.find(start.partition_index));
+            let Some(mut current) = index.and_then(|index| self.begin(index, start)) else {
+                continue;
+            };
+            if !records.is_empty() {
+                self.push(&mut current, &records);
+            }
+            if let Some(backlog) = self.finish(current, &tags) {
+                return Some(backlog);
+            }
         }
     }
 
@@ -246,6 +274,7 @@ impl<P: FetchPolicy> Fetcher<P> {
     }
 
     /// A partition's part of the response begins; `None` when it is nothing we asked for.
+    #[inline]
     fn begin(
         &mut self,
         index: usize,
@@ -286,11 +315,23 @@ impl<P: FetchPolicy> Fetcher<P> {
         })
     }
 
-    async fn finish(
+    fn push(&self, current: &mut CurrentPartition<P::PartitionResponse>, piece: &[u8]) {
+        let Some(response) = &mut current.response else {
+            return;
+        };
+        self.policy.push(response, piece);
+        if self.response.received.instant > self.response.slow_after {
+            self.policy.busy();
+        }
+    }
+
+    /// Returns the partition's index if it received a backlog, which needs [`Self::pace`].
+    #[inline]
+    fn finish(
         &mut self,
         current: CurrentPartition<P::PartitionResponse>,
         tags: &FetchPartitionEnd,
-    ) {
+    ) -> Option<usize> {
         let index = current.index;
         let partition = self.assignment.partitions[index].clone();
         let Some(response) = current.response else {
@@ -301,14 +342,14 @@ impl<P: FetchPolicy> Fetcher<P> {
             if after == AfterError::AskBounds {
                 self.bounds.out_of_range.push(index);
             }
-            return;
+            return None;
         };
         if let Some(diverging) = tags.diverging_epoch {
             self.held_back.moved();
             self.name_again(index);
             self.policy
                 .diverged(&partition, diverging, current.requested);
-            return;
+            return None;
         }
         match self.policy.finish(&partition, response) {
             Finished::Good {
@@ -328,15 +369,21 @@ impl<P: FetchPolicy> Fetcher<P> {
                 self.own.short.served(served, is_live);
                 self.progress.push((partition, progress));
                 if is_backlog {
-                    // The partitions before it must not wait for the end of a long response.
-                    self.record_progress();
-                    self.policy.pace(&self.assignment.partitions[index]).await;
-                    self.response.received = Moment::now();
+                    return Some(index);
                 }
             }
             Finished::Unused => self.own.throttling.measure(current.bytes, 0),
             Finished::Failed => self.name_again(index),
         }
+        None
+    }
+
+    /// Lets the policy slow down a partition that received a backlog.
+    async fn pace(&mut self, index: usize) {
+        // The partitions before it must not wait for the end of a long response.
+        self.record_progress();
+        self.policy.pace(&self.assignment.partitions[index]).await;
+        self.response.received = Moment::now();
     }
 
     fn name_again(&mut self, index: usize) {
