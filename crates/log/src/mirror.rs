@@ -130,7 +130,10 @@ struct Run {
     position: u64,
     /// Range of the pushed piece that is not written yet.
     unwritten: Range<usize>,
-    done: Vec<(Incoming, u64)>,
+    /// The checked batches before the last one, with their positions.
+    earlier: Vec<(Incoming, u64)>,
+    /// Kept apart, so that a run of one batch allocates nothing.
+    last: Option<(Incoming, u64)>,
     next_offset: i64,
     latest_epoch: LeaderEpoch,
 }
@@ -281,7 +284,7 @@ impl MirrorAppend {
                     Ok(used) => at += used,
                     Err(e) => {
                         // The good batches in front of a bad one stay.
-                        self.write(w, run, piece)?;
+                        self.write(w, run.as_mut(), piece)?;
                         return Err(e);
                     }
                 }
@@ -303,11 +306,11 @@ impl MirrorAppend {
             let batch_start = batch.position;
             if let Err(e) = self.end_batch(current) {
                 current.drop_from(batch_start);
-                self.write(w, run, piece)?;
+                self.write(w, run.as_mut(), piece)?;
                 return Err(e);
             }
         }
-        self.write(w, run, piece)
+        self.write(w, run.as_mut(), piece)
     }
 
     /// The batch at `piece[at..]`, if all of it is there, its header is valid, and its offsets are
@@ -441,7 +444,7 @@ impl MirrorAppend {
             None => false,
         };
         if full {
-            self.write(w, run.take(), piece)?;
+            self.write(w, run.take().as_mut(), piece)?;
         }
         let log = &*self.log;
         if run.is_none() {
@@ -454,7 +457,8 @@ impl MirrorAppend {
                 segment,
                 position,
                 unwritten: 0..0,
-                done: Vec::new(),
+                earlier: Vec::new(),
+                last: None,
                 next_offset: log.log_end_offset(),
                 latest_epoch: latest,
             });
@@ -496,8 +500,13 @@ impl MirrorAppend {
     }
 
     /// Writes a run and takes its whole batches into the log; the log end moves.
-    fn write(&mut self, w: &mut Writer, run: Option<Run>, piece: &[u8]) -> Result<(), LogError> {
-        let Some(mut run) = run else { return Ok(()) };
+    fn write(
+        &mut self,
+        w: &mut Writer,
+        run: Option<&mut Run>,
+        piece: &[u8],
+    ) -> Result<(), LogError> {
+        let Some(run) = run else { return Ok(()) };
         let is_buffered = run.is_whole() && self.should_buffer(run.unwritten.len() as u64);
         if is_buffered {
             self.log.mark_unpublished(w, &run.segment, run.end());
@@ -505,7 +514,7 @@ impl MirrorAppend {
         } else {
             run.write_out(&self.log, w, piece)?;
         }
-        let Some((last, position)) = run.done.last() else {
+        let Some((last, position)) = &run.last else {
             return Ok(());
         };
         let (end_position, end_offset) = (
@@ -513,7 +522,7 @@ impl MirrorAppend {
             last.header.next_offset(),
         );
         let mut bytes = 0;
-        for (incoming, position) in &run.done {
+        for (incoming, position) in run.earlier.iter().chain(&run.last) {
             self.log.take_in(w, &run.segment, incoming, *position)?;
             bytes += incoming.header.size() as u64;
             self.count(&incoming.header);
@@ -619,7 +628,8 @@ impl Run {
             segment,
             position: batch.position + (batch.header.size() - batch.missing) as u64,
             unwritten: 0..0,
-            done: Vec::new(),
+            earlier: Vec::new(),
+            last: None,
             next_offset: log.log_end_offset(),
             latest_epoch: log.latest_epoch().unwrap_or_default(),
         })
@@ -630,7 +640,10 @@ impl Run {
         self.latest_epoch = self
             .latest_epoch
             .max(LeaderEpoch(batch.header.leader_epoch));
-        self.done.push((batch, position));
+        if let Some(before) = self.last.take() {
+            self.earlier.push(before);
+        }
+        self.last = Some((batch, position));
     }
     /// Where the run ends in the file once everything is written.
     fn end(&self) -> u64 {
@@ -638,7 +651,7 @@ impl Run {
     }
     /// Whether the unwritten bytes are whole batches that follow the published ones.
     fn is_whole(&self) -> bool {
-        let last = self.done.last();
+        let last = self.last.as_ref();
         let end = last.map(|(batch, position)| position + batch.header.size() as u64);
         self.position == self.segment.size() && end == Some(self.end())
     }
