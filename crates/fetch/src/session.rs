@@ -116,7 +116,8 @@ impl FetchSession {
         if !sessions || self.id == 0 {
             return self.plan_all(requests, sessions);
         }
-        let (mut named, mut forgotten) = (Vec::new(), Vec::new());
+        let mut named = Vec::with_capacity(requests.changed.len());
+        let mut forgotten = Vec::new();
         for index in requests.changed.drain(..) {
             let (wanted, known) = (requests.by_index[index], &mut self.known[index]);
             if wanted == *known {

@@ -12,8 +12,8 @@ use super::handover::RETURN_WAIT;
 use super::{FETCH_FENCED_FROM, FETCH_SESSIONS_FROM, Fetcher, Result};
 use crate::size_limits::Scope;
 use crate::{
-    FetchOptions, FetchPolicy, FetchedPartition, NextRequest, Plan, RequestLimits, fetch_name,
-    push_partition,
+    FetchOptions, FetchPolicy, FetchedPartition, NextRequest, PartitionRequest, Plan,
+    RequestLimits, fetch_name,
 };
 
 /// First version in which a replica names itself with its epoch.
@@ -57,7 +57,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         self.told
             .touched
             .extend(std::mem::take(&mut self.handed_over));
-        for index in std::mem::take(&mut self.told.touched) {
+        for index in self.told.touched.drain(..) {
             if self.own.catch_up.is_waiting(index) {
                 self.told.requests.set(index, None);
                 continue;
@@ -97,19 +97,12 @@ impl<P: FetchPolicy> Fetcher<P> {
 
     fn request(&self, plan: &Plan, version: i16) -> FetchRequest {
         let options = self.policy.options();
-        let mut topics: Vec<FetchTopic> = Vec::new();
-        for &(index, request) in &plan.named {
-            let partition = FetchPartition {
-                partition: self.assignment.partitions[index].partition(),
-                current_leader_epoch: request.current_leader_epoch.0,
-                fetch_offset: request.fetch_offset,
-                last_fetched_epoch: request.last_fetched_epoch.0,
-                log_start_offset: request.log_start_offset,
-                partition_max_bytes: request.bytes_max,
-                ..Default::default()
-            };
-            push_partition(&mut topics, self.fetch_name(index), partition);
-        }
+        let by_topic = plan.named.chunk_by(|(a, _), (b, _)| {
+            let partitions = &self.assignment.partitions;
+            let (a, b) = (&partitions[*a], &partitions[*b]);
+            a.topic_id() == b.topic_id() && a.topic() == b.topic()
+        });
+        let topics = by_topic.map(|named| self.fetch_topic(named)).collect();
         let forget = |&index: &usize| {
             let (topic, topic_id) = self.fetch_name(index);
             ForgottenTopic {
@@ -146,6 +139,26 @@ impl<P: FetchPolicy> Fetcher<P> {
             };
         }
         request
+    }
+
+    /// The entry for partitions of one topic. `named` is not empty.
+    fn fetch_topic(&self, named: &[(usize, PartitionRequest)]) -> FetchTopic {
+        let (topic, topic_id) = self.fetch_name(named[0].0);
+        let partitions = named.iter().map(|&(index, request)| FetchPartition {
+            partition: self.assignment.partitions[index].partition(),
+            current_leader_epoch: request.current_leader_epoch.0,
+            fetch_offset: request.fetch_offset,
+            last_fetched_epoch: request.last_fetched_epoch.0,
+            log_start_offset: request.log_start_offset,
+            partition_max_bytes: request.bytes_max,
+            ..Default::default()
+        });
+        FetchTopic {
+            topic,
+            topic_id,
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
     }
 
     fn wait_ms(&self, options: FetchOptions) -> i32 {
