@@ -240,7 +240,12 @@ pub trait FetchPolicy: Send + Sync + 'static {
     ) -> Option<Self::PartitionResponse>;
 
     /// The next piece of its records.
-    fn push(&self, response: &mut Self::PartitionResponse, piece: &[u8]);
+    fn push(
+        &self,
+        partition: &Arc<Self::Partition>,
+        response: &mut Self::PartitionResponse,
+        piece: &[u8],
+    );
 
     /// All its records came, without an error.
     fn finish(

@@ -319,7 +319,8 @@ impl<P: FetchPolicy> Fetcher<P> {
         let Some(response) = &mut current.response else {
             return;
         };
-        self.policy.push(response, piece);
+        let partition = &self.assignment.partitions[current.index];
+        self.policy.push(partition, response, piece);
         if self.response.received.instant > self.response.slow_after {
             self.policy.busy();
         }

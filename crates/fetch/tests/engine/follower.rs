@@ -249,7 +249,7 @@ impl FetchPolicy for Follower {
         })
     }
 
-    fn push(&self, response: &mut Arrived, piece: &[u8]) {
+    fn push(&self, _: &Arc<Replica>, response: &mut Arrived, piece: &[u8]) {
         response.bytes.extend_from_slice(piece);
     }
 

@@ -389,7 +389,7 @@ impl FetchPolicy for MirrorPolicy {
         ))
     }
 
-    fn push(&self, response: &mut PartitionResponse, piece: &[u8]) {
+    fn push(&self, _: &Arc<PartitionFetchState>, response: &mut PartitionResponse, piece: &[u8]) {
         response.push(piece);
         if let Some(offsets) = response.skipped.take() {
             self.mirror.count_skipped(&response.partition, offsets);

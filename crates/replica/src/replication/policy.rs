@@ -66,11 +66,34 @@ pub struct LeaderResponse {
     received: TimeMs,
     /// The size of its records.
     records_bytes: usize,
-    /// The append of records that arrive in several pieces.
-    append: Option<ReplicaAppend>,
-    /// The result of records that arrived in one piece.
-    appended: Option<MirrorAppendInfo>,
-    error: Option<ReplicaError>,
+    append: AppendState,
+}
+
+/// How far the records of a response have been appended. Large states are boxed, because most
+/// responses hold a few small batches or only a high watermark.
+enum AppendState {
+    NotStarted,
+    /// The records arrive in several pieces.
+    Open(Box<ReplicaAppend>),
+    /// The records arrived in one piece.
+    Done(Appended),
+    Failed(Box<ReplicaError>),
+}
+
+/// What a finished append means for the next Fetch.
+#[derive(Default)]
+struct Appended {
+    has_batches: bool,
+    is_cut_off: bool,
+}
+
+impl From<MirrorAppendInfo> for Appended {
+    fn from(info: MirrorAppendInfo) -> Appended {
+        Appended {
+            has_batches: info.batches > 0,
+            is_cut_off: info.partial_tail_bytes > 0,
+        }
+    }
 }
 
 impl FetchedPartition for Partition {
@@ -132,26 +155,32 @@ impl FollowerPolicy {
 
 impl LeaderResponse {
     fn push(&mut self, partition: &Arc<Partition>, piece: &[u8]) -> Result<(), ReplicaError> {
-        if piece.len() == self.records_bytes {
-            let info =
-                partition.replica_append_whole(self.epoch, self.offset, piece, self.received)?;
-            self.appended = Some(info);
-            return Ok(());
-        }
-        let append = match &mut self.append {
-            Some(append) => append,
-            None => {
-                let new = partition.replica_append(self.epoch, self.offset, self.received)?;
-                self.append.insert(new)
+        match &mut self.append {
+            AppendState::NotStarted if piece.len() == self.records_bytes => {
+                let info = partition.replica_append_whole(
+                    self.epoch,
+                    self.offset,
+                    piece,
+                    self.received,
+                )?;
+                self.append = AppendState::Done(info.into());
             }
-        };
-        append.push(piece)
+            AppendState::NotStarted => {
+                let mut append =
+                    partition.replica_append(self.epoch, self.offset, self.received)?;
+                append.push(piece)?;
+                self.append = AppendState::Open(Box::new(append));
+            }
+            AppendState::Open(append) => append.push(piece)?,
+            AppendState::Done(_) | AppendState::Failed(_) => {}
+        }
+        Ok(())
     }
 }
 
 impl FetchPolicy for FollowerPolicy {
     type Partition = Partition;
-    type PartitionResponse = (Arc<Partition>, LeaderResponse);
+    type PartitionResponse = LeaderResponse;
     type Progress = ();
     type Error = FetcherError;
 
@@ -313,11 +342,11 @@ impl FetchPolicy for FollowerPolicy {
 
     fn begin(
         &self,
-        partition: &Arc<Partition>,
+        _: &Arc<Partition>,
         start: FetchPartitionStart,
         requested: Requested,
     ) -> Option<Self::PartitionResponse> {
-        let response = LeaderResponse {
+        Some(LeaderResponse {
             epoch: requested.fenced_with?,
             offset: requested.offset,
             leader: LeaderBounds {
@@ -326,28 +355,22 @@ impl FetchPolicy for FollowerPolicy {
             },
             received: requested.received.time,
             records_bytes: start.records_len.unwrap_or(0) as usize,
-            append: None,
-            appended: None,
-            error: None,
-        };
-        Some((partition.clone(), response))
+            append: AppendState::NotStarted,
+        })
     }
 
-    fn push(&self, (partition, response): &mut Self::PartitionResponse, piece: &[u8]) {
-        if response.error.is_none() {
-            response.error = response.push(partition, piece).err();
+    fn push(&self, partition: &Arc<Partition>, response: &mut LeaderResponse, piece: &[u8]) {
+        if let Err(error) = response.push(partition, piece) {
+            response.append = AppendState::Failed(Box::new(error));
         }
     }
 
-    fn finish(
-        &self,
-        partition: &Arc<Partition>,
-        (_, response): Self::PartitionResponse,
-    ) -> Finished<()> {
-        let appended = match (response.error, response.append) {
-            (Some(error), _) => Err(error),
-            (None, Some(append)) => append.finish().map(Some),
-            (None, None) => Ok(response.appended),
+    fn finish(&self, partition: &Arc<Partition>, response: LeaderResponse) -> Finished<()> {
+        let appended = match response.append {
+            AppendState::NotStarted => Ok(Appended::default()),
+            AppendState::Open(append) => append.finish().map(Appended::from),
+            AppendState::Done(appended) => Ok(appended),
+            AppendState::Failed(error) => Err(*error),
         };
         let appended = match appended {
             Ok(appended) => appended,
@@ -360,11 +383,11 @@ impl FetchPolicy for FollowerPolicy {
             }
         };
         let is_news = partition.follow_bounds(response.epoch, response.leader);
-        let cut_off = appended.as_ref().is_some_and(|a| a.partial_tail_bytes > 0);
+        let is_behind = response.leader.high_watermark > partition.log().log_end_offset();
         Finished::Good {
             progress: (),
-            appended: is_news || appended.is_some_and(|appended| appended.batches > 0),
-            lagging: cut_off || response.leader.high_watermark > partition.log().log_end_offset(),
+            appended: is_news || appended.has_batches,
+            lagging: appended.is_cut_off || is_behind,
         }
     }
 
