@@ -434,8 +434,10 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// What is left to do after responses that nothing waits for.
     fn record_progress(&mut self) {
         if !self.progress.is_empty() {
-            self.policy
-                .record_progress(std::mem::take(&mut self.progress));
+            // The next response is likely to be as large.
+            let next = Vec::with_capacity(self.progress.len());
+            let progress = std::mem::replace(&mut self.progress, next);
+            self.policy.record_progress(progress);
         }
     }
 

@@ -164,6 +164,9 @@ pub trait FetchPolicy: Send + Sync + 'static {
     /// Why a fetcher ended.
     type Error: From<ClientError> + std::fmt::Debug + Send + 'static;
 
+    /// Whether the policy implements [`FetchPolicy::record_progress`].
+    const RECORDS_PROGRESS: bool = true;
+
     /// Options of the Fetches.
     fn options(&self) -> FetchOptions;
 

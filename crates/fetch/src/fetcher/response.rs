@@ -139,7 +139,9 @@ impl<P: FetchPolicy> Fetcher<P> {
                     }
                 }
                 FetchEvent::PartitionEnd(tags) => {
-                    let backlog = current.take().and_then(|it| self.finish(it, &tags));
+                    let backlog = current
+                        .take()
+                        .and_then(|mut it| self.finish(&mut it, &tags));
                     if let Some(index) = backlog {
                         self.pace(index).await;
                     }
@@ -187,7 +189,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             if !records.is_empty() {
                 self.push(&mut current, &records);
             }
-            if let Some(backlog) = self.finish(current, &tags) {
+            if let Some(backlog) = self.finish(&mut current, &tags) {
                 return Some(backlog);
             }
         }
@@ -330,16 +332,16 @@ impl<P: FetchPolicy> Fetcher<P> {
     #[inline]
     fn finish(
         &mut self,
-        current: CurrentPartition<P::PartitionResponse>,
+        current: &mut CurrentPartition<P::PartitionResponse>,
         tags: &FetchPartitionEnd,
     ) -> Option<usize> {
         let index = current.index;
-        let partition = self.assignment.partitions[index].clone();
-        let Some(response) = current.response else {
+        let Some(response) = current.response.take() else {
             self.held_back.moved();
             self.name_again(index);
             let (code, requested) = (current.code, current.requested);
-            let after = self.policy.error(&partition, code, tags, requested);
+            let partition = &self.assignment.partitions[index];
+            let after = self.policy.error(partition, code, tags, requested);
             if after == AfterError::AskBounds {
                 self.bounds.out_of_range.push(index);
             }
@@ -348,11 +350,13 @@ impl<P: FetchPolicy> Fetcher<P> {
         if let Some(diverging) = tags.diverging_epoch {
             self.held_back.moved();
             self.name_again(index);
+            let partition = &self.assignment.partitions[index];
             self.policy
-                .diverged(&partition, diverging, current.requested);
+                .diverged(partition, diverging, current.requested);
             return None;
         }
-        match self.policy.finish(&partition, response) {
+        let partition = &self.assignment.partitions[index];
+        match self.policy.finish(partition, response) {
             Finished::Good {
                 progress,
                 appended,
@@ -362,13 +366,15 @@ impl<P: FetchPolicy> Fetcher<P> {
                     self.held_back.moved();
                 }
                 self.lagging.set(index, lagging);
-                let served = self.policy.served(&partition, &progress);
+                let served = self.policy.served(partition, &progress);
                 self.own.throttling.measure(current.bytes, served.batches);
                 let is_backlog = self.own.catch_up.is_backlog(index, served);
                 self.own.catch_up.served(index, served);
                 let is_live = served.offsets > 0 && self.own.catch_up.is_live(index);
                 self.own.short.served(served, is_live);
-                self.progress.push((partition, progress));
+                if P::RECORDS_PROGRESS {
+                    self.progress.push((partition.clone(), progress));
+                }
                 if is_backlog {
                     return Some(index);
                 }

@@ -184,6 +184,8 @@ impl FetchPolicy for FollowerPolicy {
     type Progress = ();
     type Error = FetcherError;
 
+    const RECORDS_PROGRESS: bool = false;
+
     fn options(&self) -> FetchOptions {
         let quiet_max = self.shared.lag_max / QUIET_PART_OF_LAG_MAX;
         FetchOptions {
