@@ -10,6 +10,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use tarn_records::crc32c;
 
@@ -26,6 +27,9 @@ pub(super) const GROWTH_MIN: u64 = 128 << 10;
 const GROWTH_MAX: u64 = 1 << 20;
 /// Appends leave this much allocated space, so that logs can be released on a full disk.
 pub(super) const SPARE_BYTES: u64 = 64 << 10;
+
+/// What every file grows by.
+static ZEROS: LazyLock<Aligned> = LazyLock::new(|| Aligned::zeroed(GROWTH_MAX as usize));
 
 pub(super) fn data_file(dir: &Path, generation: u64) -> PathBuf {
     dir.join(format!("journal.{}", generation % 2))
@@ -123,8 +127,8 @@ impl DataFile {
     fn grow_to(&mut self, len: u64) -> io::Result<()> {
         while self.len < len {
             let step = self.len.clamp(GROWTH_MIN, GROWTH_MAX);
-            let mut zeros = Aligned::zeroed(step as usize);
-            self.file.write_all_at(zeros.bytes(), self.len)?;
+            let zeros = &ZEROS.as_slice()[..step as usize];
+            self.file.write_all_at(zeros, self.len)?;
             // A replay relies on the length to detect a truncated file.
             self.sync()?;
             self.len += step;

@@ -132,6 +132,10 @@ impl Aligned {
         Aligned { memory, start }
     }
 
+    pub(super) fn as_slice(&self) -> &[u8] {
+        &self.memory[self.start..]
+    }
+
     pub(super) fn bytes(&mut self) -> &mut [u8] {
         &mut self.memory[self.start..]
     }
