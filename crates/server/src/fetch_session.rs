@@ -4,7 +4,7 @@
 //! Not here: reading partitions (`tarn_replica`), the wire form (`handlers::fetch`). Public for the
 //! regression gates (`tarn-gates`).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use tarn_types::LeaderEpoch;
 use tarn_wire::{ErrorCode, Str, Uuid};
@@ -56,7 +56,8 @@ struct Entry {
     key: PartitionKey,
     wanted: Wanted,
     last_sent: Option<LastSent>,
-    /// Its key in [`Session::order`].
+    /// Partitions are read by ascending position. Those that gave data move to the end, so that
+    /// none starves.
     position: u64,
 }
 
@@ -69,9 +70,8 @@ pub(crate) struct Session {
     /// By slot.
     entries: Vec<Entry>,
     slots: HashMap<PartitionKey, usize>,
-    /// Slots in the order in which they are read; those that gave data move to the end, so that
-    /// none starves.
-    order: BTreeMap<u64, usize>,
+    /// The slots as [`Session::in_order`] last sorted them. Empty after a slot has changed.
+    order: Vec<usize>,
     next_position: u64,
 }
 
@@ -84,7 +84,6 @@ impl Session {
         }
         let slot = self.entries.len();
         self.slots.insert(key.clone(), slot);
-        self.order.insert(self.next_position, slot);
         self.entries.push(Entry {
             key,
             wanted,
@@ -99,11 +98,20 @@ impl Session {
         let Some(slot) = self.slots.remove(key) else {
             return;
         };
-        self.order.remove(&self.entries.swap_remove(slot).position);
+        self.entries.swap_remove(slot);
+        self.order.clear();
         if let Some(moved) = self.entries.get(slot) {
             self.slots.insert(moved.key.clone(), slot);
-            self.order.insert(moved.position, slot);
         }
+    }
+
+    /// The partitions in reading order. Most requests of a follower never ask for it.
+    fn in_order(&mut self) -> impl Iterator<Item = &Entry> {
+        let entries = &self.entries;
+        self.order.extend(self.order.len()..entries.len());
+        self.order
+            .sort_unstable_by_key(|&slot| entries[slot].position);
+        self.order.iter().map(move |&slot| &entries[slot])
     }
 
     /// The slots of `keys`. `None` unless they are as many as the session has, and it has each.
@@ -133,9 +141,7 @@ impl Session {
         // After an error the next good answer is news, whatever the offsets are.
         entry.last_sent = if urgent { None } else { Some(sent) };
         if has_data {
-            self.order.remove(&entry.position);
             entry.position = self.next_position;
-            self.order.insert(entry.position, slot);
             self.next_position += 1;
         }
         changed
@@ -250,11 +256,11 @@ impl SessionCache {
     }
 
     /// All partitions of a session, for an incremental request that was applied to it.
-    pub(crate) fn plan(&self, session_id: i32) -> Result<Plan, ErrorCode> {
-        let Some(session) = self.sessions.get(&session_id) else {
+    pub(crate) fn plan(&mut self, session_id: i32) -> Result<Plan, ErrorCode> {
+        let Some(session) = self.sessions.get_mut(&session_id) else {
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         };
-        let entries = session.order.values().map(|&slot| &session.entries[slot]);
+        let entries = session.in_order();
         let partitions = entries.map(|it| (it.key.clone(), it.wanted)).collect();
         Ok(Plan {
             session_id,
@@ -324,7 +330,7 @@ impl SessionCache {
             epoch: 1,
             by_id: asked.by_id,
             used_ms: now_ms,
-            order: BTreeMap::new(),
+            order: Vec::new(),
             entries: Vec::new(),
             slots: HashMap::new(),
             next_position: 0,
