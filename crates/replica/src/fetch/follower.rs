@@ -77,6 +77,8 @@ struct Entries {
 
 impl Entries {
     fn add_changed(&mut self) {
+        let new_min = self.changed.len().saturating_sub(self.list.len());
+        self.list.reserve(new_min);
         for index in self.changed.drain(..) {
             let index = index as usize;
             let place = *self.places[index].get_or_insert(self.list.len() as u32);
@@ -230,6 +232,8 @@ impl FollowerReads {
     fn respond(&mut self, entries: Entries) -> Vec<(usize, FetchData)> {
         let list = entries.list;
         self.places = entries.places;
+        self.due = entries.changed;
+        self.due.clear();
         for Entry { index, data, .. } in &list {
             self.places[*index] = None;
             let read = &self.reads[*index];

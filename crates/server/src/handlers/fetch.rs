@@ -405,17 +405,11 @@ fn failed(error: ErrorCode) -> FetchData {
     }
 }
 
-fn respond(node: &Node, call: &Call, session_id: i32, pieces: Vec<Piece>) -> FetchResponse {
-    let mut responses: Vec<FetchableTopicResponse> = Vec::new();
-    let mut last: Option<TopicKey> = None;
+fn respond(node: &Node, call: &Call, session_id: i32, mut pieces: Vec<Piece>) -> FetchResponse {
+    let is_legacy = down_conversion::format_for(call.version).is_some();
     let mut leaders: Vec<NodeId> = Vec::new();
-    for Piece {
-        key: (topic, index),
-        mut data,
-        ..
-    } in pieces
-    {
-        if down_conversion::format_for(call.version).is_some() {
+    for Piece { data, .. } in &mut pieces {
+        if is_legacy {
             data.error = for_legacy_client(data.error);
         }
         if let Some((leader, _)) = data
@@ -423,21 +417,6 @@ fn respond(node: &Node, call: &Call, session_id: i32, pieces: Vec<Piece>) -> Fet
             .filter(|(leader, _)| leader.is_known() && !leaders.contains(leader))
         {
             leaders.push(leader);
-        }
-        if last.as_ref() != Some(&topic) {
-            let (name, topic_id) = match &topic {
-                TopicKey::Name(name) => (name.clone(), Uuid::ZERO),
-                TopicKey::Id(id) => (Str::default(), *id),
-            };
-            responses.push(FetchableTopicResponse {
-                topic: name,
-                topic_id,
-                ..FetchableTopicResponse::default()
-            });
-            last = Some(topic);
-        }
-        if let Some(response) = responses.last_mut() {
-            response.partitions.push(partition_data(index, data));
         }
     }
     let endpoint = |id: NodeId| {
@@ -456,10 +435,32 @@ fn respond(node: &Node, call: &Call, session_id: i32, pieces: Vec<Piece>) -> Fet
     };
     FetchResponse {
         session_id,
-        responses,
+        responses: by_topic(pieces),
         node_endpoints,
         ..FetchResponse::default()
     }
+}
+
+/// One response for each run of partitions of the same topic.
+fn by_topic(pieces: Vec<Piece>) -> Vec<FetchableTopicResponse> {
+    let mut responses = Vec::new();
+    let mut pieces = pieces.into_iter();
+    while let [first, rest @ ..] = pieces.as_slice() {
+        let (topic, topic_id) = match &first.key.0 {
+            TopicKey::Name(name) => (name.clone(), Uuid::ZERO),
+            TopicKey::Id(id) => (Str::default(), *id),
+        };
+        let count = 1 + rest.iter().take_while(|it| it.key.0 == first.key.0).count();
+        let of_topic = pieces.by_ref().take(count);
+        let partitions = of_topic.map(|it| partition_data(it.key.1, it.data));
+        responses.push(FetchableTopicResponse {
+            topic,
+            topic_id,
+            partitions: partitions.collect(),
+            ..FetchableTopicResponse::default()
+        });
+    }
+    responses
 }
 
 fn partition_data(index: i32, data: FetchData) -> PartitionData {
