@@ -1,6 +1,7 @@
 //! Which partitions this broker hosts, found by topic id or name without waiting for anybody.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
@@ -25,7 +26,7 @@ pub(crate) struct HostedPartitions {
 
 #[derive(Debug, Default)]
 struct Maps {
-    by_id: HashMap<Uuid, Topic>,
+    by_id: IdMap<Uuid, Topic>,
     id_by_name: HashMap<Str, Uuid>,
     insertions: u64,
 }
@@ -33,7 +34,41 @@ struct Maps {
 #[derive(Debug)]
 struct Topic {
     name: Str,
-    partitions: HashMap<i32, Hosted>,
+    partitions: IdMap<i32, Hosted>,
+}
+
+type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
+
+/// A cheap hash without a secret, for topic ids and partition indexes. Clients cannot choose the
+/// stored keys, so they cannot make them collide.
+#[derive(Default)]
+struct IdHasher(u64);
+
+impl Hasher for IdHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        let (words, rest) = bytes.as_chunks::<8>();
+        for word in words {
+            self.write_u64(u64::from_le_bytes(*word));
+        }
+        for byte in rest {
+            self.write_u64(u64::from(*byte));
+        }
+    }
+
+    fn write_u32(&mut self, value: u32) {
+        self.write_u64(u64::from(value));
+    }
+
+    fn write_u64(&mut self, value: u64) {
+        /// 2^64 divided by the golden ratio.
+        const FACTOR: u128 = 0x9e37_79b9_7f4a_7c15;
+        let product = u128::from(self.0 ^ value) * FACTOR;
+        self.0 = product as u64 ^ (product >> 64) as u64;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 impl HostedPartitions {
@@ -72,7 +107,7 @@ impl HostedPartitions {
         maps.id_by_name.insert(topic.clone(), id);
         let entry = maps.by_id.entry(id).or_insert_with(|| Topic {
             name: topic.clone(),
-            partitions: HashMap::new(),
+            partitions: IdMap::default(),
         });
         entry.partitions.insert(partition, hosted);
         maps.insertions += 1;
