@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::frame::{Frame, Segment};
 use crate::{Records, WireError};
@@ -14,7 +14,7 @@ const SPLICE_BYTES_MIN: usize = 4096;
 /// Writes values one after another and ends as a [`Frame`].
 #[derive(Debug, Default)]
 pub struct Writer {
-    buffer: BytesMut,
+    buffer: Vec<u8>,
     /// Foreign pieces and the position in `buffer` they belong in front of, ascending.
     splices: Vec<(usize, Segment)>,
     spliced_len: u64,
@@ -31,7 +31,7 @@ impl Writer {
     /// An empty writer with a capacity of `capacity` bytes that are not record sets.
     pub fn with_capacity(capacity: usize) -> Writer {
         Writer {
-            buffer: BytesMut::with_capacity(capacity),
+            buffer: Vec::with_capacity(capacity),
             ..Writer::default()
         }
     }
@@ -49,7 +49,7 @@ impl Writer {
     /// Ends the writing without a length in front.
     pub fn finish(self) -> Frame {
         let len = self.len();
-        let inline = self.buffer.freeze();
+        let inline = Bytes::from(self.buffer);
         let mut segments = Vec::with_capacity(self.splices.len() * 2 + 1);
         let mut from = 0;
         for (at, segment) in self.splices {
@@ -63,6 +63,14 @@ impl Writer {
             segments.push(Segment::Bytes(inline.slice(from..)));
         }
         Frame { segments, len }
+    }
+
+    /// Ends the writing as contiguous bytes. `None` if a file range was written.
+    pub fn into_bytes(self) -> Option<Bytes> {
+        if self.splices.is_empty() {
+            return Some(Bytes::from(self.buffer));
+        }
+        self.finish().to_bytes()
     }
 
     /// Starts a frame: leaves room for the length that [`Writer::finish_frame`] fills in.
@@ -81,52 +89,53 @@ impl Writer {
     }
 
     /// Bytes as they are.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
-        self.buffer.put_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// One signed byte.
     pub fn i8(&mut self, value: i8) {
-        self.buffer.put_i8(value);
+        self.raw(&value.to_be_bytes());
     }
 
     /// Two bytes, signed.
     pub fn i16(&mut self, value: i16) {
-        self.buffer.put_i16(value);
+        self.raw(&value.to_be_bytes());
     }
 
     /// Two bytes.
     pub fn u16(&mut self, value: u16) {
-        self.buffer.put_u16(value);
+        self.raw(&value.to_be_bytes());
     }
 
     /// Four bytes, signed.
     pub fn i32(&mut self, value: i32) {
-        self.buffer.put_i32(value);
+        self.raw(&value.to_be_bytes());
     }
 
     /// Four bytes.
     pub fn u32(&mut self, value: u32) {
-        self.buffer.put_u32(value);
+        self.raw(&value.to_be_bytes());
     }
 
     /// Eight bytes, signed.
     pub fn i64(&mut self, value: i64) {
-        self.buffer.put_i64(value);
+        self.raw(&value.to_be_bytes());
     }
 
     /// Eight bytes, IEEE 754.
     pub fn f64(&mut self, value: f64) {
-        self.buffer.put_f64(value);
+        self.raw(&value.to_be_bytes());
     }
 
     /// An unsigned variable length integer.
     pub fn uvarint(&mut self, mut value: u32) {
         while value >= 0x80 {
-            self.buffer.put_u8(value as u8 | 0x80);
+            self.buffer.push(value as u8 | 0x80);
             value >>= 7;
         }
-        self.buffer.put_u8(value as u8);
+        self.buffer.push(value as u8);
     }
 
     fn compact_len(&mut self, len: Option<u64>) -> Result<(), WireError> {
@@ -224,16 +233,25 @@ impl Writer {
         content: impl FnOnce(&mut Writer) -> Result<(), WireError>,
     ) -> Result<(), WireError> {
         self.uvarint(tag);
-        let start = self.buffer.len();
+        // The size is not known yet. It nearly always takes one byte.
+        let size_at = self.buffer.len();
+        self.buffer.push(0);
         self.tag_depth += 1;
         let written = content(self);
         self.tag_depth -= 1;
         written?;
-        // The size is only known now: write it behind the content and rotate it to the front.
-        let size = self.buffer.len() - start;
-        self.uvarint(u32::try_from(size).map_err(|_| WireError::TooLong(size))?);
-        let prefix = self.buffer.len() - start - size;
-        self.buffer[start..].rotate_right(prefix);
+        let end = self.buffer.len();
+        let size = end - size_at - 1;
+        if size < 0x80 {
+            self.buffer[size_at] = size as u8;
+            return Ok(());
+        }
+        // The first byte of a longer size has its place. The others are rotated in behind it.
+        let size = u32::try_from(size).map_err(|_| WireError::TooLong(size))?;
+        self.buffer[size_at] = size as u8 | 0x80;
+        self.uvarint(size >> 7);
+        let added = self.buffer.len() - end;
+        self.buffer[size_at + 1..].rotate_right(added);
         Ok(())
     }
 
@@ -244,11 +262,47 @@ impl Writer {
     }
 
     /// The tagged fields of `unknown` with these numbers.
+    #[inline]
     pub fn raw_tags(&mut self, unknown: &[(u32, Bytes)], numbers: Range<u32>) {
+        if !unknown.is_empty() {
+            self.copy_tags(unknown, numbers);
+        }
+    }
+
+    #[cold]
+    fn copy_tags(&mut self, unknown: &[(u32, Bytes)], numbers: Range<u32>) {
         for (tag, content) in unknown.iter().filter(|(tag, _)| numbers.contains(tag)) {
             self.uvarint(*tag);
             self.uvarint(content.len() as u32);
             self.raw(content);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tagged_field_has_its_size_in_front_whatever_the_length_of_the_size() {
+        let sizes: [(usize, &[u8]); 6] = [
+            (0, &[0]),
+            (127, &[0x7f]),
+            (128, &[0x80, 1]),
+            (300, &[0xac, 2]),
+            (16_383, &[0xff, 0x7f]),
+            (16_384, &[0x80, 0x80, 1]),
+        ];
+        for (size, encoded) in sizes {
+            let content: Vec<u8> = (0..size).map(|at| at as u8).collect();
+            let mut writer = Writer::new();
+            let written = writer.tag(5, |writer| {
+                writer.raw(&content);
+                Ok(())
+            });
+            written.unwrap();
+            let expected = [&[5][..], encoded, &content[..]].concat();
+            assert_eq!(writer.into_bytes().unwrap(), expected, "{size}");
         }
     }
 }
