@@ -15,12 +15,15 @@ use tarn_types::NodeId;
 use tarn_types::topics::{MIRROR_CHECKPOINTS, MIRROR_HISTORY, MIRROR_SOURCE_ENDS, MIRROR_TIMELINE};
 use tarn_wire::messages::WriteMirrorRecordsRequest;
 use tarn_wire::messages::write_mirror_records_request::WrittenMirrorRecord;
-use tarn_wire::{Message, Str, decode_exact, encode_body};
+use tarn_wire::{Message, Str, Writer, decode_exact};
 
 /// The one partition of each topic.
 pub const PARTITION: i32 = 0;
 /// How long a read or a write may take.
 const WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// Most keys and values fit in this many bytes.
+const RECORD_CAPACITY: usize = 128;
 
 /// 90 days or 256 MiB. Retention deletes whole segments, so they are small.
 const HISTORY_CONFIGS: &[(&str, &str)] = &[
@@ -97,9 +100,9 @@ pub(crate) fn naming_leader(image: &Image, topic: &str, mut error: MirrorError) 
 
 /// The bytes of a stored key or value.
 pub fn encode(message: &impl Message) -> Result<Bytes, MirrorError> {
-    let bytes = encode_body(message, 0)
-        .ok()
-        .and_then(|frame| frame.to_bytes());
+    let mut writer = Writer::with_capacity(RECORD_CAPACITY);
+    let written = message.encode(&mut writer, 0);
+    let bytes = written.ok().and_then(|()| writer.into_bytes());
     bytes.ok_or_else(|| MirrorError::InvalidRequest("a record cannot be encoded".into()))
 }
 
