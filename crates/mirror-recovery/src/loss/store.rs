@@ -30,12 +30,16 @@ pub(crate) struct SourceEnds(BTreeMap<Bytes, Bytes>);
 
 impl Shard for SourceEnds {
     fn replay(&mut self, record: LoadedRecord) -> Result<(), ReplayError> {
-        // Copies: a slice would keep the whole read alive.
-        let key = Bytes::copy_from_slice(&record.key);
-        match record.value {
-            Some(value) => self.0.insert(key, Bytes::copy_from_slice(&value)),
-            None => self.0.remove(&key),
+        let Some(value) = record.value else {
+            self.0.remove(&record.key);
+            return Ok(());
         };
+        // Copies: a slice would keep the whole read alive.
+        let value = Bytes::copy_from_slice(&value);
+        match self.0.get_mut(&record.key) {
+            Some(stored) => *stored = value,
+            None => _ = self.0.insert(Bytes::copy_from_slice(&record.key), value),
+        }
         Ok(())
     }
 }
@@ -104,7 +108,15 @@ pub(super) async fn write(
     losses: &Losses,
     partitions: &[(MirrorPartition, Known)],
 ) -> Result<(), MirrorError> {
-    let mut records = Vec::new();
+    let leader = losses.topics.leader(MIRROR_SOURCE_ENDS);
+    if leader.is_ok_and(|node| node == losses.broker.id()) {
+        let mut news = Vec::with_capacity(partitions.len());
+        for (partition, known) in partitions {
+            news.push((key(partition)?, known.clone()));
+        }
+        return losses.merge_decoded(news).await;
+    }
+    let mut records = Vec::with_capacity(partitions.len());
     for (partition, known) in partitions {
         records.push((key(partition)?, encode(known)?));
     }
@@ -122,16 +134,24 @@ impl Losses {
         &self,
         written: Vec<WrittenMirrorRecord>,
     ) -> Result<(), MirrorError> {
+        let mut news = Vec::with_capacity(written.len());
+        for WrittenMirrorRecord { key, value, .. } in written {
+            let (Some(_), Some(new)) = (decode::<MirrorSourceEndKey>(&key), decode(&value)) else {
+                return Err(MirrorError::InvalidRequest(
+                    "cannot decode a source end offset".into(),
+                ));
+            };
+            news.push((key, new));
+        }
+        self.merge_decoded(news).await
+    }
+
+    /// As [`Self::merge_source_ends`], for valid keys and their decoded values.
+    async fn merge_decoded(&self, news: Vec<(Bytes, Known)>) -> Result<(), MirrorError> {
         let stores_all = self.broker.image().allows_format(PARTIAL_FAILURE_FORMAT);
         let decide = move |ends: &mut SourceEnds, now_ms| {
-            let mut records = Vec::new();
-            for WrittenMirrorRecord { key, value, .. } in written {
-                let (Some(_), Some(new)) = (decode::<MirrorSourceEndKey>(&key), decode(&value))
-                else {
-                    return Err(MirrorError::InvalidRequest(
-                        "cannot decode a source end offset".into(),
-                    ));
-                };
+            let mut records = Vec::with_capacity(news.len());
+            for (key, new) in news {
                 let mut known: Known = ends.0.get(&key).and_then(decode).unwrap_or_default();
                 merge(&mut known, &new, now_ms);
                 if !stores_all {
