@@ -89,6 +89,8 @@ use crate::types::{ActiveProducer, EpochEndOffset, EpochEntry, OpenTransaction};
 #[derive(Debug)]
 pub struct PartitionLog {
     dir: PathBuf,
+    /// The last component of `dir`, by which the journal knows the log.
+    name: Box<str>,
     topic: String,
     partition: i32,
     topic_id: Option<String>,

@@ -58,11 +58,6 @@ struct Tail<'a> {
 type DirJournal = Journal<Weak<dyn Member>>;
 
 impl PartitionLog {
-    fn name(&self) -> &str {
-        let name = self.dir.file_name().and_then(|name| name.to_str());
-        name.unwrap_or_default()
-    }
-
     /// Everything before `mark` is durable. The writer lock keeps a release from intervening.
     pub(super) fn mark_durable(&self, _: &mut Writer, mark: Mark) {
         let mut durable = self.flush_state.durable.lock();
@@ -129,7 +124,7 @@ impl PartitionLog {
 
     /// [`Self::release_journal`] before closed segments up to `last` are replaced or removed.
     pub(super) fn release_segments(&self, w: &mut Writer, last: &Segment) -> Result<(), LogError> {
-        let held = self.wait_for(&self.state.journal).held(self.name());
+        let held = self.wait_for(&self.state.journal).held(&self.name);
         match held {
             Some(held) if held.first_segment <= last.base_offset => self.release_journal(w),
             _ => Ok(()),
@@ -147,7 +142,7 @@ impl PartitionLog {
         let Some(Err(error)) = released else {
             return Ok(oldest.len());
         };
-        let held = self.wait_for(&self.state.journal).held(self.name());
+        let held = self.wait_for(&self.state.journal).held(&self.name);
         let first = held.map_or(i64::MIN, |held| held.first_segment);
         match oldest.partition_point(|segment| segment.base_offset < first) {
             count if count > 0 && matches!(error, LogError::NoSpace { .. }) => Ok(count),
@@ -160,7 +155,7 @@ impl PartitionLog {
     pub(super) fn release_journal(&self, _: &mut Writer) -> Result<(), LogError> {
         self.active().map_or(Ok(()), |it| it.log.write_buffer())?;
         self.stop_commits();
-        let Some(held) = self.wait_for(&self.state.journal).held(self.name()) else {
+        let Some(held) = self.wait_for(&self.state.journal).held(&self.name) else {
             return Ok(());
         };
         let segments = self.segments.load_full();
@@ -174,14 +169,14 @@ impl PartitionLog {
             self.state.sync_dir(&self.dir)?;
             self.state.sync_dir(self.state.path())?;
         }
-        cancel_entries(&self.state, self.name())
+        cancel_entries(&self.state, &self.name)
     }
 
     /// Cancels the entries of a log that is closed for good. Its files need no sync.
     pub(super) fn discard_journal(&self) -> Result<(), LogError> {
         self.active().inspect(|it| it.log.discard_buffer());
         self.stop_commits();
-        discard_entries(&self.state, |journal| journal.discard(self.name()))
+        discard_entries(&self.state, |journal| journal.discard(&self.name))
     }
 
     fn stop_commits(&self) {
@@ -254,7 +249,7 @@ impl Tail<'_> {
         let (Some(segment), Some(me)) = (segment, log.me.get()) else {
             return false;
         };
-        let names = (log.name(), log.topic_id.as_deref().unwrap_or_default());
+        let names = (&*log.name, log.topic_id.as_deref().unwrap_or_default());
         journal.add(names, me, extent, |out| {
             let read = segment.log.read_at(out, extent.position);
             read.is_ok_and(|bytes| bytes == out.len())

@@ -75,6 +75,7 @@ impl PartitionLog {
         };
         let log = PartitionLog {
             dir: dir.to_path_buf(),
+            name: name.into(),
             topic: topic.to_owned(),
             partition,
             topic_id: options.topic_id.clone(),
