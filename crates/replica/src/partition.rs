@@ -125,6 +125,8 @@ pub struct Partition {
     follower_moved: Notify,
     /// The number of live [`crate::DeferredWakeup`]s.
     deferred_wakeups: AtomicU32,
+    /// `mirror.fetch.linger.ms` of the mirror that last fetched into this replica.
+    mirror_linger_ms: AtomicU32,
     verifications: transactional::Verifications,
     pub(crate) mirror_hold: Mutex<Option<MirrorHold>>,
     pub(crate) recent_transactions: Mutex<RecentTransactions>,
@@ -200,6 +202,7 @@ impl Partition {
             follower_watchers: WatchList::new(directory),
             follower_moved: Notify::new(),
             deferred_wakeups: AtomicU32::new(0),
+            mirror_linger_ms: AtomicU32::new(0),
             verifications: Default::default(),
             mirror_hold: Mutex::new(mirror_hold),
             recent_transactions: Mutex::default(),

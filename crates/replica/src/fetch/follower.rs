@@ -18,8 +18,10 @@ use crate::role::LeaderBounds;
 /// A follower that waits for records is told of a higher high watermark or log start after this
 /// time: records that come meanwhile bring it along.
 const BOUNDS_NEWS_AFTER: Duration = Duration::from_millis(20);
-/// The same for a mirror partition, whose records arrive after pauses of `mirror.fetch.linger.ms`.
+/// The shortest such time for a mirror partition.
 const MIRROR_BOUNDS_NEWS_AFTER: Duration = Duration::from_millis(100);
+/// How long a mirror's next records may take after its pause of `mirror.fetch.linger.ms`.
+const MIRROR_FETCH_TIME: Duration = Duration::from_millis(75);
 
 /// Reading all partitions again costs more with each one, so it then happens less often.
 const LIFETIME_PER_PARTITION: Duration = Duration::from_millis(5);
@@ -27,6 +29,24 @@ const LIFETIME_MIN: Duration = Duration::from_millis(250);
 const LIFETIME_MAX: Duration = Duration::from_secs(2);
 /// How many lifetimes must fit in `replica.lag.time.max.ms`.
 const LIFETIMES_PER_LAG_MAX: u32 = 10;
+
+/// Waits for the mirror's next records, unless consumers are sent to followers.
+fn mirror_bounds_news_after(linger: Duration, selects_by_rack: bool) -> Duration {
+    match selects_by_rack {
+        true => MIRROR_BOUNDS_NEWS_AFTER,
+        false => MIRROR_BOUNDS_NEWS_AFTER.max(linger + MIRROR_FETCH_TIME),
+    }
+}
+
+fn bounds_news_after(partition: &Partition) -> Duration {
+    if !partition.is_guarded() {
+        return BOUNDS_NEWS_AFTER;
+    }
+    mirror_bounds_news_after(
+        partition.mirror_linger(),
+        partition.shared().selects_by_rack,
+    )
+}
 
 fn lifetime(partitions: usize, lag_max: Duration) -> Duration {
     let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
@@ -216,11 +236,7 @@ impl FollowerReads {
                 continue;
             }
             is_urgent = goes_on_elsewhere(params.reader, &entry.data, read);
-            let delay = match read.partition.is_guarded() {
-                true => MIRROR_BOUNDS_NEWS_AFTER,
-                false => BOUNDS_NEWS_AFTER,
-            };
-            let news_at = now + delay;
+            let news_at = now + bounds_news_after(&read.partition);
             if news_at < *deadline && read.partition.has_news_for(self.replica.id) {
                 *deadline = news_at;
             }
@@ -270,6 +286,19 @@ impl Drop for FollowerReads {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_high_watermark_waits_for_the_linger_unless_consumers_read_from_followers() {
+        for (linger_ms, selects_by_rack, expected_ms) in [
+            (0, false, 100),
+            (25, false, 100),
+            (250, false, 325),
+            (250, true, 100),
+        ] {
+            let found = mirror_bounds_news_after(Duration::from_millis(linger_ms), selects_by_rack);
+            assert_eq!(found, Duration::from_millis(expected_ms));
+        }
+    }
 
     #[test]
     fn many_partitions_are_read_again_less_often_unless_the_lag_limit_is_short() {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use tarn_metadata::Failover;
 use tarn_types::{LeaderEpoch, NodeId};
@@ -53,6 +54,16 @@ impl Partition {
     /// Whether a mirror guards this partition. Unlike [`Self::guard`], it copies nothing.
     pub(crate) fn is_guarded(&self) -> bool {
         self.state.lock().guard != MirrorGuard::Writable
+    }
+
+    /// Notes how long the mirror pauses between its fetches.
+    pub fn set_mirror_linger_ms(&self, linger_ms: u32) {
+        self.mirror_linger_ms.store(linger_ms, Ordering::Relaxed);
+    }
+
+    /// How long the mirror pauses between its fetches.
+    pub(crate) fn mirror_linger(&self) -> Duration {
+        Duration::from_millis(self.mirror_linger_ms.load(Ordering::Relaxed).into())
     }
 
     /// The latest failover of this partition that the metadata records.
