@@ -72,6 +72,8 @@ pub(crate) struct Session {
     slots: HashMap<PartitionKey, usize>,
     /// The slots as [`Session::in_order`] last sorted them. Empty after a slot has changed.
     order: Vec<usize>,
+    /// The slots with a position below this one have not moved since they were sorted.
+    sorted_below: u64,
     next_position: u64,
 }
 
@@ -100,6 +102,7 @@ impl Session {
         };
         self.entries.swap_remove(slot);
         self.order.clear();
+        self.sorted_below = 0;
         if let Some(moved) = self.entries.get(slot) {
             self.slots.insert(moved.key.clone(), slot);
         }
@@ -109,8 +112,15 @@ impl Session {
     fn in_order(&mut self) -> impl Iterator<Item = &Entry> {
         let entries = &self.entries;
         self.order.extend(self.order.len()..entries.len());
-        self.order
-            .sort_unstable_by_key(|&slot| entries[slot].position);
+        let mut unmoved = 0;
+        for at in 0..self.order.len() {
+            if entries[self.order[at]].position < self.sorted_below {
+                self.order.swap(unmoved, at);
+                unmoved += 1;
+            }
+        }
+        self.order[unmoved..].sort_unstable_by_key(|&slot| entries[slot].position);
+        self.sorted_below = self.next_position;
         self.order.iter().map(move |&slot| &entries[slot])
     }
 
@@ -331,6 +341,7 @@ impl SessionCache {
             by_id: asked.by_id,
             used_ms: now_ms,
             order: Vec::new(),
+            sorted_below: 0,
             entries: Vec::new(),
             slots: HashMap::new(),
             next_position: 0,
@@ -502,6 +513,24 @@ mod tests {
         assert_eq!(cache.begin(forget, 0, ids()).unwrap().partitions.len(), 1);
         let last = cache.begin(ask(1, -1, &["a"]), 0, ids()).unwrap();
         assert_eq!((last.session_id, cache.len()), (0, 0));
+    }
+
+    #[test]
+    fn partitions_with_data_move_to_the_end_between_two_plans() {
+        let mut cache = SessionCache::new(limits(10));
+        let names = ["a", "b", "c", "d"];
+        cache.begin(ask(0, 0, &names), 0, ids()).unwrap();
+        for (served, expected) in [
+            (["c", "a"], ["b", "d", "c", "a"]),
+            (["c", "b"], ["d", "a", "c", "b"]),
+            (["d", "d"], ["a", "c", "b", "d"]),
+        ] {
+            for name in served {
+                cache.note_sent(1, &key(name), LastSent::default(), false, true);
+            }
+            let expected = expected.map(|name| (key(name), wanted(0)));
+            assert_eq!(cache.plan(1).unwrap().partitions, expected);
+        }
     }
 
     #[test]
