@@ -164,12 +164,12 @@ impl Partition {
         shared: Arc<Shared>,
     ) -> Arc<Self> {
         let guard = guard::effective(membership.as_deref(), None);
-        let mirror_hold = MirrorHold::provisional(&log);
         let directory = disk::Directory::of(&log);
         let partition = Arc::new(Partition {
             internal: topics::is_internal(&topic),
             recovered_end: AtomicI64::new(log.log_end_offset()),
             elected_at: AtomicI64::new(log.log_end_offset()),
+            mirror_hold: Mutex::new(MirrorHold::provisional(&log)),
             topic,
             topic_id,
             index,
@@ -204,7 +204,6 @@ impl Partition {
             deferred_wakeups: AtomicU32::new(0),
             mirror_linger_ms: AtomicU32::new(0),
             verifications: Default::default(),
-            mirror_hold: Mutex::new(mirror_hold),
             recent_transactions: Mutex::default(),
             archive_baseline: Mutex::default(),
         });

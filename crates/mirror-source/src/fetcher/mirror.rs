@@ -18,7 +18,6 @@ use tarn_log::LogError;
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::counters::FetchCounters;
 use tarn_mirror_model::partition::FailureKind;
-use tarn_mirror_model::task::blocking;
 use tarn_replica::{ReplicaError, ReplicaManager};
 use tarn_types::{BoxFuture, LeaderEpoch, TopicIdPartition, now_ms};
 use tarn_wire::Str;
@@ -33,7 +32,7 @@ use super::gap;
 use super::lag::Exchange;
 use super::partition_response::{AppendError, PartitionProgress};
 use super::partition_state::{
-    LogEnds, PartitionFetchState, ProgressTracker, SourceLeader, last_epoch,
+    LogEnds, PartitionFetchState, ProgressTracker, SourceLeader, close, last_epoch,
 };
 use super::throttles::Throttles;
 use crate::seam::{FetchEvents, FetchFailure, FetchProgress, PartitionAssignment, SourceTopic};
@@ -97,19 +96,6 @@ pub(super) struct MirrorPlane {
     pub(super) events: Arc<dyn FetchEvents>,
     pub(super) cancel: CancellationToken,
     pub(super) tasks: TaskTracker,
-}
-
-/// Closes partitions at once where nothing is being appended, and the others on a thread that may
-/// block.
-fn close(partitions: Vec<Arc<PartitionFetchState>>) -> BoxFuture<'static, ()> {
-    let busy: Vec<Arc<PartitionFetchState>> =
-        partitions.into_iter().filter(|s| !s.close_soon()).collect();
-    if busy.is_empty() {
-        return Box::pin(std::future::ready(()));
-    }
-    Box::pin(blocking(move || {
-        busy.iter().for_each(|partition| partition.close())
-    }))
 }
 
 impl MirrorPlane {

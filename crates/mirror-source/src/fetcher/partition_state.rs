@@ -19,8 +19,9 @@ use tarn_client::Backoff;
 use tarn_fetch::{FetchedPartition, Patience, StallCounter};
 use tarn_log::{LogError, MirrorAppendInfo, MirrorBounds};
 use tarn_mirror_model::partition::MirrorPartition;
+use tarn_mirror_model::task::blocking;
 use tarn_replica::{Partition, PartitionMirrorAppend, ReplicaError};
-use tarn_types::{LeaderEpoch, NodeId, TimeMs, TopicIdPartition};
+use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TimeMs, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
@@ -597,6 +598,19 @@ pub(super) fn last_epoch(local: &Partition) -> LeaderEpoch {
     } else {
         local.log().epoch_for_offset(end - 1).unwrap_or_default()
     }
+}
+
+/// Closes partitions at once where nothing is being appended, and the others on a thread that may
+/// block.
+pub(super) fn close(partitions: Vec<Arc<PartitionFetchState>>) -> BoxFuture<'static, ()> {
+    let busy: Vec<Arc<PartitionFetchState>> =
+        partitions.into_iter().filter(|s| !s.close_soon()).collect();
+    if busy.is_empty() {
+        return Box::pin(std::future::ready(()));
+    }
+    Box::pin(blocking(move || {
+        busy.iter().for_each(|partition| partition.close())
+    }))
 }
 
 #[cfg(test)]
