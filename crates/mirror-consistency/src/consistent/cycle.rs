@@ -134,6 +134,8 @@ struct Cycle<'a> {
     blocked: [Option<Blocked>; 2],
     stored: StoredPoint,
     bounds: Bounds,
+    /// Whether one of the `bounds` has an open transaction. Only a scan changes either.
+    has_open_transaction: bool,
     holds: Holds,
     /// Since when [`Tracker::awaits_failed_over_topic`].
     deadlocked_since: Option<Instant>,
@@ -249,6 +251,7 @@ impl<'a> Cycle<'a> {
             blocked: [None; 2],
             stored: StoredPoint::new(view.image.topic(MIRROR_CHECKPOINTS).is_some(), now),
             bounds: Bounds::new(),
+            has_open_transaction: false,
             holds: Holds::default(),
             deadlocked_since: None,
             reported: BTreeSet::new(),

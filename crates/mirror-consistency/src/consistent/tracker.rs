@@ -17,6 +17,7 @@ pub(crate) mod handover;
 pub(crate) mod ids;
 mod in_use;
 mod log;
+mod logs;
 mod open;
 mod owners;
 pub(crate) mod point;
@@ -35,6 +36,7 @@ use self::coverage::Coverage;
 use self::ids::Ids;
 pub(crate) use self::log::Marker;
 use self::log::{Commit, Log, Owner, Phase};
+use self::logs::Logs;
 use self::point::Wait;
 use self::ties::LastCommits;
 
@@ -212,7 +214,7 @@ pub(crate) struct Tracker {
     topics: BTreeMap<u32, TrackedTopic>,
     /// The topics that have had a plain failover, tracked or not.
     stopped: BTreeSet<u32>,
-    logs: BTreeMap<LogId, Log>,
+    logs: Logs,
     /// By sequence number, which orders the commits of one transactional id.
     transactions: BTreeMap<u64, Transaction>,
     next_sequence: u64,
@@ -262,7 +264,7 @@ impl Default for Tracker {
             indexes: [(CONSUMER_OFFSETS.to_owned(), LogId::OFFSETS_TOPIC)].into(),
             topics: BTreeMap::new(),
             stopped: BTreeSet::new(),
-            logs: BTreeMap::new(),
+            logs: Logs::default(),
             transactions: BTreeMap::new(),
             next_sequence: 0,
             incomplete: BTreeMap::new(),
@@ -425,7 +427,7 @@ impl Tracker {
         self.limit_gaps();
         self.limit_coverage(now_ms.saturating_sub(wait_ms_max));
         let mut ambiguous = None;
-        for (id, log) in &mut self.logs {
+        for (id, log) in self.logs.iter_mut() {
             if log.ambiguous_for(now_ms) > AMBIGUOUS_MS_MAX {
                 ambiguous = log.first_unmatched().map(|it| (it.producer.id, *id));
             }
@@ -518,7 +520,7 @@ impl Tracker {
         let joining = listings.filter(|it| it.state == Match::Joining);
         let joining = BTreeSet::from_iter(joining.map(|it| it.log));
         let mut has_changed = false;
-        for (id, log) in &mut self.logs {
+        for (id, log) in self.logs.iter_mut() {
             if log.phase == Phase::CatchingUp
                 && log.before_gap.is_none()
                 && log.cut() >= log.floor

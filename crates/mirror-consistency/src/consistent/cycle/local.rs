@@ -255,6 +255,8 @@ impl Cycle<'_> {
             self.bounds = bounds;
             self.pace.scanned_all(self.view.partitions, Instant::now());
         }
+        self.has_open_transaction =
+            (self.bounds.values()).any(|it| (0..it.high_watermark).contains(&it.stable_offset));
         if failures.is_empty() {
             self.holds.delivered();
         }

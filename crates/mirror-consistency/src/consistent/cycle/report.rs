@@ -150,7 +150,7 @@ impl Cycle<'_> {
         let is_mirrored = |it: &Str| self.view.active.contains_key(it);
         let has_transactions = tracker.is_some_and(Tracker::has_markers)
             || tied_topics.iter().flatten().any(is_mirrored)
-            || (self.bounds.values()).any(|it| (0..it.high_watermark).contains(&it.stable_offset));
+            || self.has_open_transaction;
         tied_topics.retain(|it| it.len() > 1);
         self.shared.lock().status = Some(SyncStatus {
             point: self.check(&|_| true).map(|it| ago(it.waited_ms(now_ms))),

@@ -93,7 +93,7 @@ impl Tracker {
                 });
             }
         }
-        for (id, log) in &self.logs {
+        for (id, log) in self.logs.iter() {
             let commits = log.commits.iter().enumerate();
             for (index, it) in commits.filter(|it| it.1.owner == Owner::Unmatched) {
                 let lane = lanes.entry((*id, it.producer)).or_default();

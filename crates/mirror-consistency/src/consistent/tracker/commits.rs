@@ -87,7 +87,7 @@ impl Tracker {
             copied: i64::MAX,
             ..Log::default()
         };
-        let log = self.logs.entry(LogId::offsets(partition));
+        let log = self.logs.offsets_entry(partition);
         log.or_insert_with(new)
     }
 
@@ -103,7 +103,7 @@ impl Tracker {
             return;
         }
         self.group_partitions.insert(group.to_owned(), partition);
-        let others = self.logs.iter_mut().take_while(|(id, _)| id.is_offsets());
+        let others = self.logs.offsets_mut();
         let others = others.filter(|(id, _)| id.partition != partition);
         let mut has_moved = false;
         for pending in others.flat_map(|(_, log)| log.pending_offsets_mut()) {
@@ -185,7 +185,7 @@ impl Tracker {
             (Some(kept), Some(_)) => replace(&mut kept.committed),
             _ => _ = kept.remove(&input),
         }
-        let offsets_logs = self.logs.iter_mut().take_while(|(id, _)| id.is_offsets());
+        let offsets_logs = self.logs.offsets_mut();
         let pending = offsets_logs.flat_map(|(_, log)| log.pending_offsets_mut());
         for it in pending.filter(|it| it.input == input && it.group == group) {
             replace(&mut it.committed);
@@ -223,6 +223,10 @@ impl Tracker {
 
     /// All of `__consumer_offsets` has been read since the last scan.
     pub(crate) fn offsets_caught_up(&mut self) {
+        let is_current = |(_, log): (&LogId, &Log)| log.deletable_to == log.source_start;
+        if self.logs.busy().all(is_current) {
+            return;
+        }
         for log in self.logs.values_mut() {
             log.deletable_to = log.source_start;
         }

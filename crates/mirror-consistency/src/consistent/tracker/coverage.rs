@@ -141,7 +141,8 @@ impl Tracker {
         high_watermark: impl Fn(&str, i32) -> Option<i64>,
     ) -> Vec<(LogId, i64)> {
         let listed = &self.applications.coverage.listed_offsets;
-        let logs = self.logs.iter();
+        let topics = self.applications.coverage.offsets_topics.iter();
+        let logs = topics.flat_map(|topic| self.logs.of_topic(*topic));
         let logs = logs.filter(|(id, log)| self.has_plain_offsets(**id, log));
         let end = |id: LogId| Some((id, high_watermark(self.topic_of(id), id.partition)?));
         let ends = logs.filter_map(|(id, _)| end(*id));
@@ -236,7 +237,7 @@ impl Tracker {
             return None;
         }
         let mut ends = Vec::new();
-        for (id, log) in &self.logs {
+        for (id, log) in self.logs.iter() {
             if self.is_needed_in_snapshot(*id) && !self.has_plain_offsets(*id, log) {
                 let next = LogId {
                     partition: id.partition + 1,

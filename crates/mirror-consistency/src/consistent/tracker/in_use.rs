@@ -12,7 +12,7 @@ impl Tracker {
             return None;
         }
         let mut in_use = BTreeSet::new();
-        for (id, log) in &self.logs {
+        for (id, log) in self.logs.busy().chain(self.stopped_logs()) {
             if log.phase != Phase::Established {
                 return None;
             }

@@ -274,6 +274,14 @@ impl Log {
         is_unscanned || is_held || !self.commits.is_empty()
     }
 
+    /// Whether it has a point, has never had a transaction, and has nothing left to process.
+    pub(super) fn is_quiet(&self) -> bool {
+        let is_established =
+            self.phase == Phase::Established && self.floor != i64::MAX && self.before_gap.is_none();
+        let is_plain = !self.has_transactions && self.open.is_empty() && self.commits.is_empty();
+        is_established && is_plain && !self.is_behind() && self.deletable_to == self.source_start
+    }
+
     /// The end of what is both copied and scanned.
     pub(super) fn known_end(&self) -> i64 {
         self.scanned.min(self.copied)

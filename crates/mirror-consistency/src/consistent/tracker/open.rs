@@ -58,7 +58,7 @@ impl Tracker {
             let partitions = transaction.partitions.iter();
             coordinated.extend(partitions.map(|log| (*log, transaction.producer.id)));
         }
-        for (id, log) in &mut self.logs {
+        for (id, log) in self.logs.iter_mut() {
             let is_tracked = log.has_point() && !ids.is_incomplete;
             for (producer_id, open) in &mut log.open {
                 let is_state_read = is_tracked && open.records.start < log.horizon;
@@ -73,7 +73,7 @@ impl Tracker {
 
     /// Whether [`Tracker::limit_open`] needs the source's limit.
     pub(crate) fn has_orphans(&self) -> bool {
-        let mut open = self.logs.values().flat_map(|log| log.open.values());
+        let mut open = self.logs.busy().flat_map(|(_, log)| log.open.values());
         open.any(|open| open.orphaned_at.is_some())
     }
 
@@ -122,7 +122,7 @@ impl Tracker {
             self.logs.contains_key(&offset.input) && !self.excluded.contains(&offset.group)
         };
         let mut hanging = BTreeSet::new();
-        for (id, log) in &self.logs {
+        for (id, log) in self.logs.busy() {
             let is_mirrored = |open: &Open| match id.is_offsets() {
                 true => open.offsets.iter().any(is_synced),
                 false => !self.is_stopped(*id) && !self.is_deleted(*id),

@@ -111,7 +111,7 @@ impl Tracker {
             self.topics.contains_key(&id.topic) && !self.is_stopped(id) && !self.is_deleted(id)
         };
         let is_selected = |id: LogId| is_active(id) && selected(self.topic_of(id));
-        let mut needed = self.logs.iter().rev();
+        let mut needed = self.logs.busy().rev();
         if let Some((id, log)) =
             needed.find(|(id, log)| !log.has_point() && (id.is_offsets() || is_selected(**id)))
         {
@@ -140,7 +140,13 @@ impl Tracker {
             }
         }
         let resume_offsets = self.resume_offsets();
-        for (id, log) in self.data_logs().filter(|it| is_selected(it.0)) {
+        let busy = self.logs.busy();
+        let compacted = busy.filter(|(_, log)| log.is_compacted_beyond_point());
+        let mut at_risk = BTreeSet::from_iter(compacted.map(|(id, _)| *id));
+        at_risk.extend(resume_offsets.keys().copied());
+        at_risk.retain(|id| !id.is_offsets() && is_selected(*id));
+        for id in at_risk {
+            let log = &self.logs[&id];
             if log.is_compacted_beyond_point() {
                 return Err(Unproven::Compacted(self.name_of(id)));
             }
@@ -192,7 +198,7 @@ impl Tracker {
     /// For each input of an unkept transaction, the lowest offset at which a group resumes.
     fn resume_offsets(&self) -> BTreeMap<LogId, Resume> {
         let mut lowest = BTreeMap::new();
-        for log in self.logs.values() {
+        for (_, log) in self.logs.busy() {
             let open = log.open.iter().filter(|(_, open)| !open.is_hanging);
             let open = open.map(|(producer_id, open)| (*producer_id, &open.offsets));
             let commits = log.commits.iter().map(|it| (it.producer.id, &it.offsets));
@@ -348,7 +354,7 @@ impl Tracker {
     /// For each group with a commit that is not kept: the log that it waits for, and since when.
     pub(crate) fn blocked_groups(&self) -> BTreeMap<&str, (LogId, i64)> {
         let mut groups = BTreeMap::new();
-        for commit in self.logs.values().flat_map(|it| &it.commits) {
+        for commit in self.logs.busy().flat_map(|(_, log)| &log.commits) {
             let Owner::Transaction(sequence) = commit.owner else {
                 continue;
             };
@@ -388,6 +394,7 @@ impl Tracker {
 
     /// Whether a marker or a transactional record has been seen in a mirrored partition.
     pub(crate) fn has_markers(&self) -> bool {
-        self.data_logs().any(|it| it.1.has_transactions)
+        let mut logs = self.logs.busy();
+        logs.any(|(id, log)| !id.is_offsets() && log.has_transactions)
     }
 }

@@ -33,7 +33,7 @@ impl Tracker {
         let names = &self.names;
         let end = |id: LogId| high_watermark(names.get(id.topic as usize)?, id.partition);
         let oldest_incomplete = self.incomplete.values().min().copied();
-        for (id, log) in &mut self.logs {
+        for (id, log) in self.logs.iter_mut() {
             for it in log.commits.iter_mut().flat_map(|it| &mut it.offsets) {
                 it.read_to = it.read_to.min(end(it.input).unwrap_or(i64::MAX));
             }
@@ -56,7 +56,7 @@ impl Tracker {
     /// The number of entries that wait to be kept.
     pub(crate) fn window_len(&self) -> usize {
         let transactions = self.transactions.values().map(|it| 1 + it.listings.len());
-        let commits = self.logs.values().flat_map(|it| &it.commits);
+        let commits = self.logs.busy().flat_map(|(_, log)| &log.commits);
         transactions
             .chain(commits.map(|it| 1 + it.offsets.len()))
             .sum()
@@ -142,6 +142,12 @@ impl Tracker {
         self.topics.get(&log.topic).is_some_and(|it| it.is_stopped)
     }
 
+    /// The partitions that have failed over. They can matter although they are quiet.
+    pub(super) fn stopped_logs(&self) -> impl Iterator<Item = (&LogId, &Log)> {
+        let stopped = self.topics.iter().filter(|(_, topic)| topic.is_stopped);
+        stopped.flat_map(move |(index, _)| self.logs.of_topic(*index))
+    }
+
     /// The offset below which output counts as copied, given the copy's last stable offset. A later
     /// point is never below it.
     pub(crate) fn copied_to(&mut self, topic: &str, partition: i32, stable_offset: i64) -> i64 {
@@ -174,7 +180,7 @@ impl Tracker {
                 && !self.is_deleted(it.log)
         };
         let complete = self.transactions.values().filter(|it| it.is_complete);
-        self.logs.iter().any(needs_end)
+        self.logs.busy().any(needs_end)
             || complete.flat_map(|it| &it.listings).any(is_unbounded)
             || self.awaited_topics().next().is_some()
             || self.needs_snapshot()
@@ -196,6 +202,7 @@ impl Tracker {
         };
         let is_waiting =
             !self.transactions.is_empty() || !self.applications.coverage.pending.is_empty();
-        self.is_started && (is_waiting || self.logs.iter().any(is_busy))
+        let mut logs = self.logs.busy().chain(self.stopped_logs());
+        self.is_started && (is_waiting || logs.any(is_busy))
     }
 }
