@@ -186,6 +186,13 @@ impl PartitionLog {
     pub fn local_start_offset(&self) -> i64 {
         self.log_start.load(Ordering::Acquire)
     }
+    /// The only way to change the offset, so that [`LogDirState::start_moves`] misses no change.
+    /// The caller holds the writer's lock, or is opening the log.
+    fn publish_start(&self, offset: i64) {
+        if self.log_start.swap(offset, Ordering::AcqRel) != offset {
+            self.state.note_start_move();
+        }
+    }
     /// The high watermark.
     pub fn high_watermark(&self) -> i64 {
         self.high_watermark.load(Ordering::Acquire)

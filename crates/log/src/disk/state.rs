@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -108,6 +108,7 @@ pub struct LogDirState {
     /// Held during a syncfs, because the kernel reports each failure to only one call.
     syncing_file_system: Mutex<()>,
     removals: Removals,
+    start_moves: AtomicU64,
     /// Whether recovery has dropped data that may have been acknowledged.
     pub dropped_data: DroppedData,
     #[cfg(test)]
@@ -174,6 +175,14 @@ impl LogDirState {
     pub(crate) fn with_open_files(dir: &Path, files: Arc<OpenFiles>) -> Arc<LogDirState> {
         Arc::new(LogDirState::new(dir, None, Health::unwatched(), files))
     }
+    /// Grows after the local start offset of one of its logs has changed.
+    pub fn start_moves(&self) -> u64 {
+        self.start_moves.load(Ordering::Acquire)
+    }
+    /// Call it after the new offset is visible.
+    pub(crate) fn note_start_move(&self) {
+        self.start_moves.fetch_add(1, Ordering::Release);
+    }
     pub(crate) fn attached(
         dir: &Path,
         recovery_points: BTreeMap<(String, i32), i64>,
@@ -224,6 +233,7 @@ impl LogDirState {
             syncing_file_system: Mutex::default(),
             dropped_data: DroppedData::default(),
             removals: Removals::new(dir),
+            start_moves: AtomicU64::new(0),
             #[cfg(test)]
             faults: Faults::default(),
         }

@@ -228,9 +228,10 @@ impl PartitionLog {
         Ok(self.local_start_offset())
     }
     fn start_at_least(&self, w: &mut Writer, offset: i64) -> Result<(), LogError> {
-        if self.log_start.fetch_max(offset, Ordering::AcqRel) >= offset {
+        if self.local_start_offset() >= offset {
             return Ok(());
         }
+        self.publish_start(offset);
         self.change_epochs(w, |c| c.truncate_from_start(offset))
     }
     /// Takes segments wholly below the log start out of the list; the active one always stays.

@@ -413,7 +413,7 @@ impl PartitionLog {
         self.publish_end(last, last.size(), end);
         let claim = options.log_start_offset;
         let start = self.judge_log_start(first.base_offset..end, claim, epochs_from);
-        self.log_start.store(start, Ordering::Release);
+        self.publish_start(start);
         if start > end {
             tracing::warn!(
                 log = names::partition_dir(&self.topic, self.partition),

@@ -246,7 +246,7 @@ impl Replacement {
         let stray = || names::stray_dir(&live.topic, live.partition);
         let kept = keep_old.then(|| live.dir.with_file_name(stray()));
         self.exchange(&mut w, kept.as_deref())?;
-        live.log_start.store(start, Ordering::Release);
+        live.publish_start(start);
         let mut tracking = live.tracking.lock();
         tracking.stored = content.compaction;
         tracking.generation.0 += 1;

@@ -6,7 +6,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use tarn_types::LeaderEpoch;
 
@@ -150,7 +149,7 @@ impl PartitionLog {
                 done => done?,
             }
         }
-        self.log_start.store(offset, Ordering::Release);
+        self.publish_start(offset);
         Ok(())
     }
     /// The file of a log whose first segment is about to be made: all segments to come will be

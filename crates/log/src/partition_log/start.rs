@@ -49,7 +49,7 @@ impl PartitionLog {
         raised.stored.store(stored, Ordering::Release);
         raised.is_unstored.store(true, Ordering::Release);
         raised.has_old_files.store(true, Ordering::Release);
-        self.log_start.store(target, Ordering::Release);
+        self.publish_start(target);
         w.epochs_unsynced |= self.epochs.write().truncate_from_start(target);
         Ok(target)
     }

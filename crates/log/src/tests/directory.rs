@@ -322,7 +322,9 @@ fn retention_goes_by_time_size_and_log_start() {
         "nothing above the high watermark"
     );
     log.set_high_watermark(10);
+    assert_eq!(log.dir_state().start_moves(), 0);
     let outcome = log.retention(NOW + 1301).unwrap();
+    assert_ne!(log.dir_state().start_moves(), 0);
     assert_eq!((outcome.segments, log.log_start_offset()), (4, 4));
     assert!(!home.segment(3, "log").exists() && home.segment(4, "log").exists());
     assert!(matches!(
