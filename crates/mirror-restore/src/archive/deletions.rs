@@ -280,7 +280,7 @@ impl Watched {
         TopicIdPartition::new(self.partition.topic_id(), self.partition.index())
     }
 
-    /// Runs for every replica in every round, so it reads one number unless the log is tiered.
+    /// Runs for every replica in a round, so it reads one number unless the log is tiered.
     fn is_due(&self) -> bool {
         let start_offset = match self.has_remote_part {
             true => self.partition.log().log_start_offset(),
@@ -288,16 +288,37 @@ impl Watched {
         };
         self.settled_at != Some(start_offset)
     }
+
+    /// Whether all that a sample takes from the metadata is as it was in the last sample.
+    fn has_same_metadata(&self, image: &Image) -> bool {
+        let Some(Sampled {
+            sample,
+            config: Some(config),
+            ..
+        }) = &self.last
+        else {
+            return false;
+        };
+        let partition = &self.partition;
+        Arc::ptr_eq(config, &partition.log().config())
+            && sample.is_leader == partition.is_leader()
+            && sample.is_mirrored == is_mirrored(partition)
+            && self.has_remote_part == partition.log().has_remote_part()
+            && knows_retention(image, partition)
+    }
 }
 
 /// What is known of the archived partitions on this broker. A partition is sampled when its log
-/// start has moved, when the metadata has changed, and while a judgement waits for the source.
+/// start has moved, when its metadata has changed, and while a judgement waits for the source.
 #[derive(Default)]
 pub(super) struct Watch {
     watched: Vec<Watched>,
     /// The metadata offset and the revision of the replicas when they were listed.
     listed_at: Option<(i64, Revision)>,
     checked_ms: i64,
+    /// The moves of local log starts before a round that found no partition due or tiered. Until
+    /// another move or new metadata, each further round would find the same.
+    quiet_at: Option<u64>,
 }
 
 impl Watch {
@@ -307,11 +328,21 @@ impl Watch {
         let checked_ms = std::mem::replace(&mut self.checked_ms, now_ms);
         let current = (broker.image().offset(), broker.replicas.revision());
         if self.listed_at.replace(current) != Some(current) {
-            self.list(broker.replicas.partitions());
+            self.quiet_at = None;
+            self.list(&broker.image(), broker.replicas.partitions());
         }
+        // Read before the offsets, so that a move during this round causes another round.
+        let dirs = broker.replicas.log_dirs();
+        let start_moves: u64 = dirs.iter().map(|dir| dir.state().start_moves()).sum();
+        if self.quiet_at == Some(start_moves) {
+            return;
+        }
+        let mut is_quiet = true;
         let mut points = EarlierPoints::default();
         for watched in &mut self.watched {
-            if !watched.is_due() {
+            let is_due = watched.is_due();
+            is_quiet &= !is_due && !watched.has_remote_part;
+            if !is_due {
                 continue;
             }
             let partition = &watched.partition;
@@ -321,13 +352,23 @@ impl Watch {
             watched.settled_at = sampled.is_settled().then_some(sampled.sample.start_offset);
             watched.last = Some(sampled);
         }
+        self.quiet_at = is_quiet.then_some(start_moves);
     }
 
-    /// Makes all archived partitions due.
-    fn list(&mut self, mut partitions: Vec<Arc<Partition>>) {
+    /// Makes the partitions due whose metadata has changed, or all if the list has changed.
+    fn list(&mut self, image: &Image, mut partitions: Vec<Arc<Partition>>) {
+        partitions.retain(|partition| partition.log().config().archive.is_some());
+        let listed = self.watched.iter().map(|it| Arc::as_ptr(&it.partition));
+        if listed.eq(partitions.iter().map(Arc::as_ptr)) {
+            for watched in &mut self.watched {
+                if !watched.has_same_metadata(image) {
+                    watched.settled_at = None;
+                }
+            }
+            return;
+        }
         let known = self.watched.drain(..);
         let mut known = BTreeMap::from_iter(known.map(|it| (it.key(), it.last)));
-        partitions.retain(|partition| partition.log().config().archive.is_some());
         for partition in partitions {
             let mut watched = Watched {
                 partition,
@@ -339,6 +380,17 @@ impl Watch {
             self.watched.push(watched);
         }
     }
+}
+
+/// An unknown retention is unlimited here, so the real one would pass for a lowered one.
+fn knows_retention(image: &Image, partition: &Partition) -> bool {
+    partition
+        .membership()
+        .is_none_or(|member| !retention::is_unknown(image, &member.mirror, partition.topic()))
+}
+
+fn is_mirrored(partition: &Partition) -> bool {
+    matches!(partition.guard(), MirrorGuard::ReadOnly { .. })
 }
 
 /// Samples a partition, and judges what has been deleted since the `previous` sample.
@@ -365,10 +417,7 @@ async fn inspect(
         is_leader: sample.is_leader,
         ..previous
     };
-    // An unknown retention is unlimited here, so the real one would pass for a lowered one.
-    let is_retention_known = !partition.membership().is_some_and(|member| {
-        retention::is_unknown(&archive.broker.image(), &member.mirror, partition.topic())
-    });
+    let is_retention_known = knows_retention(&archive.broker.image(), partition);
     if is_retention_known {
         if is_first_sample {
             let earlier = points.limits(archive, partition, now_ms).await;
@@ -494,7 +543,7 @@ impl Archive {
             now_ms,
             start_offset,
             is_leader: partition.is_leader(),
-            is_mirrored: matches!(partition.guard(), MirrorGuard::ReadOnly { .. }),
+            is_mirrored: is_mirrored(partition),
             fetched: fetched.map(|(at_ms, start_offset)| Fetched {
                 at_ms,
                 start_offset,

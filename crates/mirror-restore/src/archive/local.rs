@@ -99,6 +99,48 @@ fn oldest(dir: &LogDirState) -> Option<(LogKey, Removal)> {
     oldest
 }
 
+/// Whether a removal is purged or outside the windows of its own mirror.
+fn is_beyond_horizon(
+    removal: &Removal,
+    retentions: &BTreeMap<Str, Retention>,
+    purged_ms: i64,
+    expiry: TimeMs,
+) -> bool {
+    let horizon_ms = match retentions.get(&*removal.mirror) {
+        Some(retention) => retention.horizon_ms(purged_ms, expiry),
+        None => purged_ms,
+    };
+    removal.time_ms <= horizon_ms
+}
+
+/// The logs that may have needless removals. Removals are discarded from the oldest on, and only if
+/// they are beyond the horizon or in the bucket.
+fn logs_to_tidy(
+    image: &Image,
+    retentions: &BTreeMap<Str, Retention>,
+    dir: &LogDirState,
+    expiry: TimeMs,
+) -> Vec<LogKey> {
+    let mut names = Vec::new();
+    let mut topic = String::new();
+    let mut purged_ms = 0;
+    let mut is_uploaded = false;
+    dir.removals().for_each(|name, all| {
+        // The logs of a topic follow each other.
+        if topic != name.0 {
+            topic.clone_from(&name.0);
+            let topic_id = parse_key(name).topic_id;
+            purged_ms = image.purged_ms(topic_id);
+            is_uploaded = image.archives_of(topic_id).next().is_some();
+        }
+        let is_old = |oldest: &Removal| is_beyond_horizon(oldest, retentions, purged_ms, expiry);
+        if is_uploaded || all.first().is_some_and(is_old) {
+            names.push(name.clone());
+        }
+    });
+    names
+}
+
 fn lacks_space(dir: &LogDirState, bounds: Bounds) -> bool {
     let limit = bounds.free_percent_min as f64;
     dir.free_percent().is_some_and(|free| free < limit)
@@ -200,9 +242,7 @@ impl Archive {
             retentions.insert(mirror, retention);
         }
         for dir in self.online_dirs() {
-            let mut names = Vec::new();
-            dir.removals().for_each(|name, _| names.push(name.clone()));
-            for name in names {
+            for name in logs_to_tidy(&image, &retentions, dir, TimeMs(expiry_ms)) {
                 if let Some(time_ms) = self.needless_until(&image, &retentions, dir, &name) {
                     result = result.and(dir.removals().discard(&name, time_ms));
                 }
@@ -225,11 +265,8 @@ impl Archive {
         let former_ms = image.former_horizon_ms(key.topic_id, now_ms);
         let expiry_ms = image.expiry_ms(now_ms);
         let has_expired = |removal: &Removal| {
-            let horizon_ms = match retentions.get(&*removal.mirror) {
-                Some(retention) => retention.horizon_ms(purged_ms, TimeMs(expiry_ms)),
-                None => purged_ms,
-            };
-            removal.time_ms <= horizon_ms.min(former_ms.unwrap_or(i64::MAX))
+            is_beyond_horizon(removal, retentions, purged_ms, TimeMs(expiry_ms))
+                && removal.time_ms <= former_ms.unwrap_or(i64::MAX)
         };
         let log = self.live_log(key);
         let assigned = image.partition_by_id(&key.topic_id, key.partition);
