@@ -1,5 +1,5 @@
 //! What the fetching and the refresh of one mirror count on this broker. Unlike the progress of a
-//! partition it stays when a leadership moves. No decision reads it. Not here: names of metrics.
+//! partition it stays when a leadership moves. Not here: names of metrics.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -46,7 +46,7 @@ pub struct FetchCounters {
     pub changes: Counter,
     /// Gone at the source before they were copied.
     pub skipped: Incidents,
-    /// Cut from logs here.
+    /// Cut from logs here. It grows before the progress of the partition shows the truncation.
     pub truncated: Incidents,
     /// Cuts that left nothing of a log.
     pub full_copies: Counter,

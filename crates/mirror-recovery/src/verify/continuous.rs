@@ -246,6 +246,11 @@ impl Rounds {
     fn truncations(&self) -> Truncations {
         let image = self.verifier.broker.image();
         let mut truncations = Truncations::new();
+        // The mirror's count includes that of each partition.
+        let counters = self.verifier.data.counters(&self.mirror);
+        if counters.is_some_and(|counters| counters.truncated.offsets.get() == 0) {
+            return truncations;
+        }
         for (name, member) in image.members_of(&self.mirror) {
             let Some(topic) = image.topic_by_id(&member.topic_id) else {
                 continue;
