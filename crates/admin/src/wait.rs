@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tarn_mirror_model::state::MirrorState;
+use tarn_types::pace;
 
 use crate::action::TopicChange;
 use crate::client::Admin;
@@ -126,7 +127,7 @@ impl Admin {
                     waiting.join(", ")
                 )));
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL.max(pace::after_change(rows.len()))).await;
         }
     }
 }
