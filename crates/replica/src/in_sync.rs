@@ -6,8 +6,10 @@
 //! (the controller may have taken it in before we hear of it) until the metadata says that it is
 //! not in it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tarn_types::{LeaderEpoch, NodeId};
 use tokio::time::Instant;
 
@@ -30,17 +32,44 @@ pub(crate) struct FollowerFetch {
     pub(crate) log_start: i64,
 }
 
+/// The time of the latest Fetch of a follower's session. It stands for a Fetch of each partition in
+/// which the follower was at the log end, so it may advance only after every partition that changed
+/// before that time has been noted.
+#[derive(Clone, Debug)]
+pub(crate) struct SessionClock(Arc<Mutex<Instant>>);
+
+impl SessionClock {
+    pub(crate) fn new(now: Instant) -> SessionClock {
+        SessionClock(Arc::new(Mutex::new(now)))
+    }
+
+    pub(crate) fn advance(&self, to: Instant) {
+        *self.0.lock() = to;
+    }
+
+    fn time(&self) -> Instant {
+        *self.0.lock()
+    }
+
+    fn is(&self, other: &SessionClock) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
 /// What is known of a follower since this leadership began.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Follower {
     pub(crate) id: NodeId,
     pub(crate) broker_epoch: i64,
     /// `None` = it has not fetched yet.
     pub(crate) log_end: Option<i64>,
     pub(crate) log_start: i64,
-    pub(crate) fetched_at: Option<Instant>,
-    /// When it last had everything that the leader had.
-    pub(crate) caught_up_at: Option<Instant>,
+    /// Without the time since then in which it was idle: see [`Self::last_fetch`].
+    fetched_at: Option<Instant>,
+    /// The same for [`Self::last_caught_up`].
+    caught_up_at: Option<Instant>,
+    /// The session of its last Fetch.
+    session: Option<SessionClock>,
     /// What it was told last.
     pub(crate) told: LeaderBounds,
     /// The leader's log end at its last Fetch.
@@ -110,6 +139,7 @@ impl Follower {
             log_start: -1,
             fetched_at: None,
             caught_up_at,
+            session: None,
             told: LeaderBounds {
                 high_watermark: -1,
                 log_start: -1,
@@ -119,7 +149,41 @@ impl Follower {
         }
     }
 
-    fn fetched(&mut self, fetch: FollowerFetch, leader_end: i64, now: Instant) {
+    /// The latest Fetch of its session, if its last noted Fetch was at the log end.
+    fn idle_until(&self) -> Option<Instant> {
+        let had_all = self.log_end.is_some_and(|end| end >= self.leader_end_then);
+        let session = self.session.as_ref().filter(|_| had_all);
+        session.map(SessionClock::time)
+    }
+
+    /// When it last fetched.
+    pub(crate) fn last_fetch(&self) -> Option<Instant> {
+        self.fetched_at.max(self.idle_until())
+    }
+
+    /// When it last had everything that the leader had.
+    pub(crate) fn last_caught_up(&self) -> Option<Instant> {
+        self.caught_up_at.max(self.idle_until())
+    }
+
+    /// Keeps the time in which it was idle. Must precede each change of `log_end` or `session`.
+    fn keep_idle_time(&mut self) {
+        let idle_until = self.idle_until();
+        self.fetched_at = self.fetched_at.max(idle_until);
+        self.caught_up_at = self.caught_up_at.max(idle_until);
+    }
+
+    fn forget_log_end(&mut self) {
+        self.keep_idle_time();
+        self.log_end = None;
+    }
+
+    fn fetched(&mut self, fetch: FollowerFetch, session: &SessionClock, situation: &Situation) {
+        let (leader_end, now) = (situation.leader_end, situation.now);
+        self.keep_idle_time();
+        if !self.session.as_ref().is_some_and(|known| known.is(session)) {
+            self.session = Some(session.clone());
+        }
         let caught_up_at = if fetch.log_end >= leader_end {
             Some(now)
         } else if fetch.log_end >= self.leader_end_then {
@@ -151,8 +215,8 @@ impl Follower {
             at.is_some_and(|at| situation.now.saturating_duration_since(at) <= max)
         };
         let has_all = self.log_end.is_some_and(|end| end >= situation.leader_end);
-        is_within(self.caught_up_at, situation.lag_max)
-            || has_all && is_within(self.fetched_at, situation.lag_max + IDLE_MAX)
+        is_within(self.last_caught_up(), situation.lag_max)
+            || has_all && is_within(self.last_fetch(), situation.lag_max + IDLE_MAX)
     }
 }
 
@@ -261,6 +325,7 @@ impl Leadership {
     pub(crate) fn fetched(
         &mut self,
         fetch: FollowerFetch,
+        session: &SessionClock,
         is_eligible: bool,
         situation: &Situation,
     ) -> bool {
@@ -269,7 +334,7 @@ impl Leadership {
             return false;
         };
         let before = follower.position();
-        follower.fetched(fetch, situation.leader_end, situation.now);
+        follower.fetched(fetch, session, situation);
         follower.is_joining = !in_sync && is_eligible && follower.is_caught_up(situation);
         before != follower.position()
     }
@@ -289,7 +354,7 @@ impl Leadership {
     pub(crate) fn forget_older_registrations(&mut self, epoch_of: impl Fn(NodeId) -> i64) {
         for follower in &mut self.followers {
             if follower.broker_epoch != epoch_of(follower.id) {
-                follower.log_end = None;
+                follower.forget_log_end();
             }
         }
     }
@@ -297,7 +362,7 @@ impl Leadership {
     /// Nothing is known of the followers' log ends any more: the leader's log was cut.
     pub(crate) fn forget_log_ends(&mut self) {
         for follower in &mut self.followers {
-            follower.log_end = None;
+            follower.forget_log_end();
         }
     }
 

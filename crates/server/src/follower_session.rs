@@ -106,6 +106,10 @@ impl FollowerSession {
         if !self.reads.is_expired() {
             return Some(self);
         }
+        if !self.reads.needs_full_renewal() {
+            self.reads.renew_moved_starts();
+            return Some(self);
+        }
         let mut turn = Turn::default();
         for (index, key) in self.keys.iter().enumerate() {
             turn.spend(1).await;

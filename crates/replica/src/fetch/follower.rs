@@ -11,6 +11,7 @@ use super::{
     FetchData, FetchParams, FetchRead, Limits, PARTITIONS_PER_TURN, ReplicaReader,
     goes_on_elsewhere, let_others_run,
 };
+use crate::in_sync::SessionClock;
 use crate::partition::Partition;
 use crate::purgatory::Waiter;
 use crate::role::LeaderBounds;
@@ -23,12 +24,14 @@ const MIRROR_BOUNDS_NEWS_AFTER: Duration = Duration::from_millis(100);
 /// How long a mirror's next records may take after its pause of `mirror.fetch.linger.ms`.
 const MIRROR_FETCH_TIME: Duration = Duration::from_millis(75);
 
-/// Reading all partitions again costs more with each one, so it then happens less often.
+/// Looking at all partitions again costs more with each one, so it then happens less often.
 const LIFETIME_PER_PARTITION: Duration = Duration::from_millis(5);
 const LIFETIME_MIN: Duration = Duration::from_millis(250);
 const LIFETIME_MAX: Duration = Duration::from_secs(2);
 /// How many lifetimes must fit in `replica.lag.time.max.ms`.
 const LIFETIMES_PER_LAG_MAX: u32 = 10;
+/// The longest time between two reads of all partitions while the metadata stays the same.
+const RENEW_EVERY_MAX: Duration = Duration::from_secs(30);
 
 /// Waits for the mirror's next records, unless consumers are sent to followers.
 fn mirror_bounds_news_after(linger: Duration, selects_by_rack: bool) -> Duration {
@@ -60,8 +63,23 @@ fn expiry(reads: &[FetchRead]) -> Instant {
     Instant::now() + lifetime(reads.len(), lag_max.unwrap_or_default())
 }
 
-/// The partitions that one follower fetches. The leader learns that the follower is alive only for
-/// those that changed, so the caller must renew this when it has expired.
+fn renew_every(partitions: usize) -> Duration {
+    let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
+    RENEW_EVERY_MAX.min(LIFETIME_PER_PARTITION * partitions)
+}
+
+fn image_offset(reads: &[FetchRead]) -> Option<i64> {
+    let shared = reads.first()?.partition.shared();
+    Some(shared.image.load().offset())
+}
+
+fn log_start(read: &FetchRead) -> i64 {
+    read.partition.log().local_start_offset()
+}
+
+/// The partitions that one follower fetches. A request reads only those that signalled a change.
+/// New metadata and moved log starts may not signal, so the caller must renew this when it has
+/// expired. After an error or a divergence in a response, the caller must drop it.
 #[derive(Debug)]
 pub struct FollowerReads {
     replica: ReplicaReader,
@@ -76,7 +94,15 @@ pub struct FollowerReads {
     places: Vec<Option<u32>>,
     /// The key of each partition's watch list entry.
     watch_keys: Vec<u32>,
+    /// Keeps the follower in sync in the partitions that have not changed.
+    clock: SessionClock,
+    /// The log start of each partition at the last search for those that moved.
+    log_starts: Vec<i64>,
     expires_at: Instant,
+    /// When all partitions are read again at the latest.
+    renew_at: Instant,
+    /// The offset of the metadata when they were last read.
+    image_offset: Option<i64>,
 }
 
 /// One partition of the response that is being built.
@@ -128,7 +154,11 @@ impl FollowerReads {
         };
         FollowerReads {
             replica,
+            clock: SessionClock::new(Instant::now()),
+            log_starts: reads.iter().map(log_start).collect(),
             expires_at: expiry(&reads),
+            renew_at: Instant::now() + renew_every(reads.len()),
+            image_offset: image_offset(&reads),
             due: (0..reads.len() as u32).collect(),
             left_out: 0,
             places: Vec::new(),
@@ -138,9 +168,25 @@ impl FollowerReads {
         }
     }
 
-    /// Whether all partitions must be read again, which keeps the idle ones in sync.
+    /// Whether [`Self::renew`] or [`Self::renew_moved_starts`] is due.
     pub fn is_expired(&self) -> bool {
         Instant::now() >= self.expires_at
+    }
+
+    /// Whether only [`Self::renew`] will do. New metadata may let the follower join an ISR.
+    pub fn needs_full_renewal(&self) -> bool {
+        Instant::now() >= self.renew_at || image_offset(&self.reads) != self.image_offset
+    }
+
+    /// Makes the next request read the partitions whose log start has moved.
+    pub fn renew_moved_starts(&mut self) {
+        for (index, read) in self.reads.iter().enumerate() {
+            let start = log_start(read);
+            if std::mem::replace(&mut self.log_starts[index], start) != start {
+                self.due.push(index as u32);
+            }
+        }
+        self.expires_at = expiry(&self.reads);
     }
 
     /// Makes the next request read all partitions. Those that the last response left out stay
@@ -154,6 +200,8 @@ impl FollowerReads {
         let served = self.due.split_off(self.left_out);
         self.due.extend(idle);
         self.due.extend(served);
+        self.renew_at = Instant::now() + renew_every(self.reads.len());
+        self.image_offset = image_offset(&self.reads);
         self.expires_at = expiry(&self.reads);
     }
 
@@ -180,6 +228,7 @@ impl FollowerReads {
         params: &FetchParams,
         stop: impl Future<Output = ()>,
     ) -> Vec<(usize, FetchData)> {
+        let received = Instant::now();
         let mut entries = Entries {
             list: Vec::new(),
             places: std::mem::take(&mut self.places),
@@ -195,6 +244,7 @@ impl FollowerReads {
             self.note_fetches(turn);
             let_others_run(turn.len() - 1).await;
         }
+        self.clock.advance(received);
         entries.take_from(&self.waiter);
 
         let wait = Duration::from_millis(u64::try_from(params.max_wait_ms).unwrap_or(0));
@@ -213,7 +263,7 @@ impl FollowerReads {
 
     fn note_fetches(&self, entries: &[Entry]) {
         let reads = entries.iter().rev().map(|entry| &self.reads[entry.index]);
-        Partition::note_fetches(self.replica, reads);
+        Partition::note_fetches(self.replica, &self.clock, reads);
     }
 
     /// Reads the stale entries, and returns whether the response is due. Brings `deadline` forward
@@ -298,6 +348,13 @@ mod tests {
             let found = mirror_bounds_news_after(Duration::from_millis(linger_ms), selects_by_rack);
             assert_eq!(found, Duration::from_millis(expected_ms));
         }
+    }
+
+    #[test]
+    fn only_a_large_session_skips_full_renewals() {
+        assert_eq!(renew_every(400), LIFETIME_MAX);
+        assert_eq!(renew_every(2_000), Duration::from_secs(10));
+        assert_eq!(renew_every(usize::MAX), RENEW_EVERY_MAX);
     }
 
     #[test]

@@ -48,8 +48,23 @@ impl Leader {
     }
 
     fn fetched(&mut self, id: i32, log_end: i64) {
-        let fetch = fetch(id, log_end);
-        self.leadership.fetched(fetch, true, &self.situation);
+        self.fetched_in(&SessionClock::new(self.situation.now), fetch(id, log_end));
+    }
+
+    fn fetched_in(&mut self, session: &SessionClock, fetch: FollowerFetch) {
+        self.leadership
+            .fetched(fetch, session, true, &self.situation);
+        session.advance(self.situation.now);
+    }
+
+    /// Follower 2 is at `log_end`, and its session then goes on for long without this partition.
+    fn after_long_silence(log_end: i64) -> (Leader, SessionClock) {
+        let mut leader = Leader::new(&[1, 2]);
+        let session = SessionClock::new(leader.situation.now);
+        leader.fetched_in(&session, fetch(2, log_end));
+        leader.pass(LAG_MAX * 100);
+        session.advance(leader.situation.now);
+        (leader, session)
     }
 
     fn pass(&mut self, time: Duration) {
@@ -63,6 +78,43 @@ impl Leader {
     fn wanted(&self) -> Option<Vec<i32>> {
         let wanted = self.leadership.wanted_isr(|_| true, &self.situation)?;
         Some(wanted.iter().map(|id| id.0).collect())
+    }
+}
+
+#[test]
+fn an_idle_follower_stays_in_sync_until_its_session_stops() {
+    let (mut leader, _) = Leader::after_long_silence(10);
+    leader.pass(LAG_MAX + IDLE_MAX);
+    assert_eq!(leader.wanted(), None);
+    leader.pass(Duration::from_millis(1));
+    assert_eq!(leader.wanted(), Some(vec![1]));
+}
+
+#[test]
+fn a_session_does_not_keep_a_follower_in_sync_that_is_behind() {
+    let (leader, _) = Leader::after_long_silence(9);
+    assert_eq!(leader.wanted(), Some(vec![1]));
+}
+
+#[test]
+fn an_idle_follower_has_the_whole_lag_limit_after_a_change_and_no_more() {
+    let changes: [fn(&mut Leader, &SessionClock); 4] = [
+        |leader, session| leader.fetched_in(session, fetch(2, 10)),
+        // In a new session.
+        |leader, _| leader.fetched(2, 10),
+        |leader, _| leader.leadership.forget_log_ends(),
+        |leader, _| leader.leadership.forget_older_registrations(|_| 8),
+    ];
+    for change in changes {
+        let (mut leader, session) = Leader::after_long_silence(10);
+        leader.situation.leader_end = 11;
+        assert_eq!(leader.wanted(), None);
+        change(&mut leader, &session);
+        leader.pass(LAG_MAX);
+        assert_eq!(leader.wanted(), None);
+        leader.pass(Duration::from_millis(1));
+        session.advance(leader.situation.now);
+        assert_eq!(leader.wanted(), Some(vec![1]));
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Partition;
 use crate::error::ReplicaError;
 use crate::fetch::{FetchRead, ReplicaReader};
-use crate::in_sync::{Answer, Follower, FollowerFetch, Leadership, Situation};
+use crate::in_sync::{Answer, Follower, FollowerFetch, Leadership, SessionClock, Situation};
 use crate::isr::IsrProposal;
 use crate::offsets::EpochEnd;
 use crate::purgatory::Wakeups;
@@ -90,6 +90,7 @@ impl Partition {
     /// refused when the read comes to it.
     pub(crate) fn note_fetches<'a>(
         reader: ReplicaReader,
+        session: &SessionClock,
         reads: impl Iterator<Item = &'a FetchRead>,
     ) {
         let mut reads = reads.peekable();
@@ -103,10 +104,10 @@ impl Partition {
         for read in reads {
             let partition = &read.partition;
             let acknowledged = match is_registered {
-                true => partition.note_acknowledgement(reader, read, now),
+                true => partition.note_acknowledgement(reader, session, read, now),
                 false => None,
             };
-            if !acknowledged.unwrap_or_else(|| partition.note_fetch(reader, read)) {
+            if !acknowledged.unwrap_or_else(|| partition.note_fetch(reader, session, read)) {
                 continue;
             }
             if partition.advance_high_watermark() {
@@ -122,6 +123,7 @@ impl Partition {
     fn note_acknowledgement(
         &self,
         reader: ReplicaReader,
+        session: &SessionClock,
         read: &FetchRead,
         now: Instant,
     ) -> Option<bool> {
@@ -138,12 +140,18 @@ impl Partition {
             && read.current_leader_epoch == leadership.epoch
             && leadership.is_known_in_sync(reader);
         // Whether it is eligible matters only outside the ISR.
-        continues.then(|| leadership.fetched(follower_fetch(reader, read), false, &situation))
+        let fetch = follower_fetch(reader, read);
+        continues.then(|| leadership.fetched(fetch, session, false, &situation))
     }
 
     /// Compares the follower's log with this one, and notes how far it is. Returns whether that
     /// changes anything for the others.
-    fn note_fetch(self: &Arc<Self>, reader: ReplicaReader, read: &FetchRead) -> bool {
+    fn note_fetch(
+        self: &Arc<Self>,
+        reader: ReplicaReader,
+        session: &SessionClock,
+        read: &FetchRead,
+    ) -> bool {
         let fetch = follower_fetch(reader, read);
         match self.check_replica(reader, read) {
             Err(_) => return false,
@@ -164,7 +172,7 @@ impl Partition {
                     // Our log was cut since it was compared.
                     return false;
                 }
-                let moved = leadership.fetched(fetch, is_eligible, &situation);
+                let moved = leadership.fetched(fetch, session, is_eligible, &situation);
                 let joins = is_eligible && !leadership.isr().contains(&reader.id);
                 (moved, joins && self.wanted_isr(leadership).is_some())
             }
@@ -303,7 +311,7 @@ impl Partition {
             leadership.isr().contains(&f.id) && log.contains(&offset) && is_near(f.id)
         };
         let near = leadership.followers().iter().filter(has_it);
-        near.max_by_key(|f| (f.log_end, f.caught_up_at))
+        near.max_by_key(|f| (f.log_end, f.last_caught_up()))
             .map(|f| f.id)
     }
 
@@ -438,8 +446,8 @@ impl Partition {
                     id: follower.id,
                     log_end: follower.log_end.unwrap_or(-1),
                     log_start: follower.log_start,
-                    fetched: ago(follower.fetched_at),
-                    caught_up: ago(follower.caught_up_at),
+                    fetched: ago(follower.last_fetch()),
+                    caught_up: ago(follower.last_caught_up()),
                     in_sync: leadership.isr().contains(&follower.id),
                 };
                 leadership.followers().iter().map(status).collect()

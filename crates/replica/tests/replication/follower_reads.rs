@@ -82,6 +82,19 @@ async fn an_append_between_two_requests_is_served_until_the_follower_has_it() {
 }
 
 #[tokio::test]
+async fn a_renewal_without_new_metadata_reads_only_the_moved_log_starts() {
+    let (_cluster, partitions, mut follower) = followed().await;
+    let end = produce(&partitions[1], 1, "x");
+    follower.update(1, |read| read.fetch_offset = end);
+    assert_eq!(fetch(&mut follower, 0, 1 << 20).await, [(1, 0)]);
+    assert_eq!(partitions[1].log().raise_local_start(end).unwrap(), end);
+    follower.renew_moved_starts();
+    assert_eq!(fetch(&mut follower, 0, 1 << 20).await, [(1, 0)]);
+    follower.renew_moved_starts();
+    assert_eq!(fetch(&mut follower, 0, 1 << 20).await, []);
+}
+
+#[tokio::test]
 async fn partitions_that_do_not_fit_come_first_in_the_next_response() {
     let (_cluster, partitions, mut follower) = followed().await;
     for partition in &partitions {
