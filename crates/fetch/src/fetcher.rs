@@ -3,7 +3,7 @@
 //! Every round: build a Fetch for the partitions, send it, hand the records on while they arrive,
 //! then send the next one before the progress of the last is recorded. A round never holds more
 //! than one piece of records, and its work grows with the partitions that changed: all are scanned
-//! every few seconds only ([`SCAN_EVERY`]), and a mirror's scan keeps the requests of idle ones.
+//! every few seconds only ([`SCAN_EVERY`]), and a scan keeps the requests of idle ones.
 
 mod bounds;
 mod handover;
@@ -387,14 +387,15 @@ impl<P: FetchPolicy> Fetcher<P> {
             return Ok(());
         }
         let count = self.assignment.partitions.len();
-        // A follower's request also carries its log start offset, which moves without a nudge.
-        let renews_all = self.policy.options().acknowledges
-            || nudges != self.scan.nudges_seen
-            || now >= self.scan.renew_all_at;
+        let renews_all = nudges != self.scan.nudges_seen || now >= self.scan.renew_all_at;
         if renews_all {
             self.scan.renew_all_at = now + RENEW_ALL_EVERY;
         }
-        let due = (0..count).filter(|&index| renews_all || !self.is_idle(index));
+        // A follower's request also carries its log start offset, which moves without a nudge.
+        let acknowledges = self.policy.options().acknowledges;
+        let is_kept =
+            |index: usize| self.is_idle(index) && !(acknowledges && self.is_outdated(index));
+        let due = (0..count).filter(|&index| renews_all || !is_kept(index));
         let due: Vec<usize> = due.collect();
         self.scan.at = now + scan_every(count);
         self.scan.nudges_seen = nudges;
@@ -429,6 +430,12 @@ impl<P: FetchPolicy> Fetcher<P> {
             && asked.is_some()
             && asked == self.told.requests.get(index)
             && self.response.answered_in(index) < self.scan.response_seen
+    }
+
+    fn is_outdated(&self, index: usize) -> bool {
+        let partition = &self.assignment.partitions[index];
+        let request = self.told.requests.get(index);
+        request.is_none_or(|request| self.policy.is_outdated(partition, request))
     }
 
     /// What is left to do after responses that nothing waits for.

@@ -117,7 +117,7 @@ impl<P: FetchPolicy> FetcherManager<P> {
         }
         let mut next: Option<Instant> = None;
         for (key, mut group) in groups {
-            group.sort_by_key(|p| p.key());
+            group.sort_by_cached_key(|p| p.key());
             match self.fetchers.get(&key) {
                 Some(shared) if shared.assignment().is(&group) => shared.nudge(),
                 Some(shared) => shared.replace(Assignment::new(group)),

@@ -57,7 +57,10 @@ impl Placement {
         let dir = partition.directory();
         let ordinal = self.directories.iter().position(|d| d == dir);
         let ordinal = ordinal.and_then(|at| i32::try_from(at).ok()).unwrap_or(0);
-        let index = partition_hash(partition.topic(), partition.partition()) % self.used;
+        let index = match self.used {
+            1 => 0,
+            used => partition_hash(partition.topic(), partition.partition()) % used,
+        };
         FetcherKey {
             broker,
             index: index + self.fetchers * ordinal,

@@ -202,8 +202,15 @@ pub trait FetchPolicy: Send + Sync + 'static {
         now: Instant,
     ) -> NextRequest;
 
+    /// Whether a scan must renew this request of an idle partition, which may have changed without
+    /// a response or a nudge. Only for a policy that [acknowledges](FetchOptions::acknowledges).
+    fn is_outdated(&self, partition: &Self::Partition, request: PartitionRequest) -> bool {
+        let _ = (partition, request);
+        true
+    }
+
     /// When the next request has to be made again, even if no response mentions the partition. Only
-    /// for a policy that [acknowledges](FetchOptions::acknowledges): its scans renew every request.
+    /// for a policy that [acknowledges](FetchOptions::acknowledges): see [`Self::is_outdated`].
     fn renew_at(&self, partition: &Self::Partition, now: Instant) -> Option<Instant> {
         let _ = (partition, now);
         None

@@ -114,8 +114,7 @@ impl FetchedPartition for Partition {
     }
 
     fn directory(&self) -> &std::path::Path {
-        let folder = self.log().dir();
-        folder.parent().unwrap_or(folder)
+        self.log().dir_state().path()
     }
 }
 
@@ -301,6 +300,17 @@ impl FetchPolicy for FollowerPolicy {
                 self.block(partition, &error);
             }
         }
+    }
+
+    fn is_outdated(&self, partition: &Partition, request: PartitionRequest) -> bool {
+        let log = partition.log();
+        // The flag first: once it is clear, the local start offset is the stored one.
+        log.has_unstored_start()
+            || log.local_start_offset() != request.log_start_offset
+            || log.log_end_offset() != request.fetch_offset
+            || partition.leader_epoch() != request.current_leader_epoch
+            || partition.fault().is_some()
+            || log.dir_state().offline_reason().is_some()
     }
 
     fn renew_at(&self, partition: &Partition, now: Instant) -> Option<Instant> {
