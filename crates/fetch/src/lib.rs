@@ -46,7 +46,7 @@ pub use held_back::HeldBackReason;
 pub use manager::{Ended, FetcherManager, Outcome, Pause};
 pub use placement::{FetcherKey, Placement};
 pub use policy::{
-    AfterError, FetchOptions, FetchPolicy, FetchedPartition, Finished, Moment, NextRequest,
+    AfterError, Behind, FetchOptions, FetchPolicy, FetchedPartition, Finished, Moment, NextRequest,
     RequestLimits, Requested,
 };
 pub use pool::{ConnectionPool, PoolLimit};

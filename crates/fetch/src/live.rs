@@ -38,6 +38,11 @@ impl ShortResponses {
         }
     }
 
+    /// Whether the current response had records of a live partition.
+    pub(crate) fn has_served_live(&self) -> bool {
+        self.live_for == QUIET_RESPONSES
+    }
+
     pub(crate) fn answered(&mut self, answer: Answer) {
         self.live_for = self.live_for.saturating_sub(1);
         let batch_bytes = std::mem::take(&mut self.batch_bytes);

@@ -144,6 +144,17 @@ pub enum AfterError {
     AskBounds,
 }
 
+/// A partition that a response has left behind.
+#[derive(Debug)]
+pub struct Behind<'a, T> {
+    /// Its place in the assignment.
+    pub index: usize,
+    /// The partition.
+    pub partition: &'a Arc<T>,
+    /// It lacks only recent records, and goes before backlogs.
+    pub is_live: bool,
+}
+
 /// See the module. Calls come from the task of a fetcher, are short, and wait for nothing unless
 /// they give a future. Which connection serves which partition is told to
 /// [`FetcherManager::assign`](crate::FetcherManager::assign).
@@ -330,12 +341,17 @@ pub trait FetchPolicy: Send + Sync + 'static {
         false
     }
 
+    /// A response had records of a live partition, of about this age.
+    fn served_live(&self, key: FetcherKey, lag: Duration) {
+        let _ = (key, lag);
+    }
+
     /// A response has left these partitions behind. Its Fetch was `sent` then, and `waited` for the
     /// first byte. Returns the indices of those that the policy reads itself from now on.
     fn hand_over<'a>(
         &self,
         key: FetcherKey,
-        behind: impl Iterator<Item = (usize, &'a Arc<Self::Partition>)>,
+        behind: impl Iterator<Item = Behind<'a, Self::Partition>>,
         sent: Instant,
         waited: Duration,
     ) -> Vec<usize> {

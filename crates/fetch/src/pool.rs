@@ -3,6 +3,7 @@
 //! All connections of a pool lead to the same process: new ones are used only after an older one
 //! has responded again, and any failure closes them all.
 
+mod headroom;
 mod opening;
 mod width;
 
@@ -18,6 +19,7 @@ use tokio::sync::futures::Notified;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use headroom::Headroom;
 pub use width::PoolLimit;
 use width::{Sample, Width, reserved_for_live};
 
@@ -37,8 +39,6 @@ const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Large batches can make a request so many times as large, up to `ENLARGED_BYTES_MAX`.
 const ENLARGED_FACTOR: usize = 24;
 const ENLARGED_BYTES_MAX: usize = 16 << 20;
-/// For so long after a response for a live partition, backlogs leave some connections idle.
-const RESERVED_FOR: Duration = Duration::from_secs(5);
 /// A sample is wasteful if more than one byte in so many was discarded.
 const WASTEFUL_SHARE: u64 = 4;
 /// A longer throttle time closes the pool.
@@ -82,7 +82,8 @@ struct State {
     is_confirming: bool,
     /// No connection is opened or used before.
     paused_until: Option<Instant>,
-    reserved_until: Option<Instant>,
+    /// Present while there are live partitions.
+    headroom: Option<Headroom>,
     limit: Option<PoolLimit>,
     request_bytes: usize,
     sample: Sample,
@@ -275,16 +276,24 @@ impl ConnectionPool {
         !state.idle.is_empty() && !state.is_confirming && !state.is_paused()
     }
 
-    /// A reader has had a response for a live partition.
-    pub(crate) fn observe_live(&self) {
-        self.shared.state.lock().reserved_until = Some(Instant::now() + RESERVED_FOR);
+    /// A live partition has received records of about this age, on any connection.
+    pub fn observe_live(&self, lag: Duration) {
+        let now = Instant::now();
+        let state = &mut *self.shared.state.lock();
+        state.headroom.take_if(|it| it.has_expired(now));
+        let new = || Headroom::new(state.busy, now);
+        let headroom = state.headroom.get_or_insert_with(new);
+        headroom.observe(lag, state.round_trip, now);
     }
 
-    /// Backlogs wait until the reserve is idle again, so they get only what live partitions leave.
+    /// Backlogs get only the connections and the bandwidth that live partitions leave.
     pub(crate) fn has_idle_for_backlogs(&self) -> bool {
-        let state = self.shared.state.lock();
-        let has_reserve = state.reserved_until > Some(Instant::now());
-        !has_reserve || state.idle.len() > reserved_for_live(state.open())
+        let now = Instant::now();
+        let state = &mut *self.shared.state.lock();
+        let has_spare = state.idle.len() > reserved_for_live(state.open());
+        state.headroom.take_if(|it| it.has_expired(now));
+        let headroom = state.headroom.as_mut();
+        headroom.is_none_or(|it| it.admits(state.busy, now) && has_spare)
     }
 
     /// An idle connection, if the pool has been open since this time.
@@ -429,9 +438,9 @@ impl Generation {
     async fn grow(&self, count: usize, width: &mut Width) -> Option<()> {
         let room = self.state()?.max.saturating_sub(width.connections);
         let attempts = count + room.min(SPARE_CONNECTIONS);
-        let mut opened = opening::open(attempts, || (self.shared.connect)()).await;
+        let (mut opened, end) = opening::open(attempts, || (self.shared.connect)()).await;
         let existing = self.state()?.open();
-        if opened.len() < attempts {
+        if end == opening::End::Limited {
             width.rejected(existing + opened.len());
         }
         if width.connections == 0 {

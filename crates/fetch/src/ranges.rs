@@ -86,6 +86,8 @@ pub struct RangeRead {
     pub predecessor: Predecessor,
     /// The end moves with the broker's, and the read is complete when little is left.
     pub follows: bool,
+    /// It lacks only recent records, as far as is known before the first response.
+    pub is_live: bool,
     /// The broker was known to have the right log at this time. The read ends unless the pool has
     /// been open since.
     pub confirmed_at: Instant,
@@ -107,6 +109,7 @@ impl RangeRead {
             offsets,
             predecessor: Predecessor::Epoch(LeaderEpoch::NONE),
             follows: false,
+            is_live: false,
             confirmed_at: Instant::now(),
         }
     }
@@ -213,7 +216,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             plan: Plan::new(read.offsets.clone(), read.predecessor),
             served_at: Instant::now(),
             high_watermark: -1,
-            is_live: false,
+            is_live: read.is_live,
             sent: read.confirmed_at,
             read,
         };
@@ -315,10 +318,11 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             }
             let is_next = part.wanted.is_next;
             let received = active.receive(part, exchange.sent, self.options.read_committed);
-            active.is_live =
-                self.options.order == CatchUpOrder::SmallLagFirst && active.writes().is_live();
-            if active.is_live {
-                self.pool.observe_live();
+            let is_preferred = self.options.order == CatchUpOrder::SmallLagFirst;
+            let lag = active.writes().live_lag().filter(|_| is_preferred);
+            active.is_live = lag.is_some();
+            if let Some(lag) = lag {
+                self.pool.observe_live(lag + exchange.sent.elapsed());
             }
             match received {
                 Ok(()) => self.arrived.extend([id]),
@@ -378,15 +382,13 @@ impl<K: RangeKey + Clone> RangeReader<K> {
         let serves_backlogs = turn.is_for_oldest || self.pool.has_idle_for_backlogs();
         let mut candidates: Vec<(u64, &ActiveRead<K>, Wanted)> = Vec::new();
         for (&id, active) in &self.reads {
-            // Until its first response, any partition that is followed may be live.
-            let may_be_live = active.read.follows && active.high_watermark < 0;
             let wanted = if active.is_live {
                 active
                     .plan
                     .wanted(RangeSize::fixed(size.bytes), self.density)
             } else {
                 let wanted = active.plan.wanted(size, self.density);
-                wanted.filter(|it| serves_backlogs || (may_be_live && it.is_next))
+                wanted.filter(|_| serves_backlogs)
             };
             candidates.extend(wanted.map(|wanted| (id, active, wanted)));
         }

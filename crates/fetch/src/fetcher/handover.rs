@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 use super::{Fetcher, Result};
 use crate::pool::ping;
-use crate::{FetchPolicy, Served};
+use crate::sizing::Answer;
+use crate::{Behind, CatchUpOrder, FetchPolicy, Served};
 
 /// While partitions are handed over, no wait is longer than this, because they may return.
 pub(super) const RETURN_WAIT: Duration = Duration::from_millis(50);
@@ -19,17 +20,27 @@ const OVERLAPPING_RESPONSE_BYTES: i32 = 4 << 20;
 const PING_EVERY: Duration = Duration::from_secs(5);
 
 impl<P: FetchPolicy> Fetcher<P> {
+    /// Tells the policy how old the records of live partitions are after a complete response.
+    pub(super) fn report_live(&self, answer: Answer) {
+        let is_preferred = self.own.catch_up.order == CatchUpOrder::SmallLagFirst;
+        if is_preferred && self.own.short.has_served_live() {
+            // The oldest were written while the response before it was received.
+            self.policy.served_live(self.key, answer.receiving * 2);
+        }
+    }
+
     /// Follows a complete response, which began so long after its request.
     pub(super) fn hand_over(&mut self, waited: Duration) {
         if !self.own.catch_up.is_behind() {
             return;
         }
-        let partitions = &self.assignment.partitions;
-        let behind = self
-            .own
-            .catch_up
-            .all_behind()
-            .map(|it| (it, &partitions[it]));
+        let catch_up = &self.own.catch_up;
+        let is_preferred = catch_up.order == CatchUpOrder::SmallLagFirst;
+        let behind = catch_up.all_behind().map(|index| Behind {
+            index,
+            partition: &self.assignment.partitions[index],
+            is_live: is_preferred && catch_up.is_live(index),
+        });
         let taken = self
             .policy
             .hand_over(self.key, behind, self.sent.at, waited);

@@ -156,6 +156,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                         receiving: begun.elapsed(),
                         bytes,
                     };
+                    self.report_live(answer);
                     self.hand_over(waited);
                     self.learn(answer);
                     return Ok(());

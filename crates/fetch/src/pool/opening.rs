@@ -16,18 +16,28 @@ const FIRST_WAIT: Duration = Duration::from_secs(5);
 /// Slow attempts are repeated, since a lost packet also delays one.
 const WAVES_MAX: usize = 4;
 
-/// Returns fewer than `count` connections if the broker has reached a limit.
+/// Why no more connections were opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Complete,
+    /// The broker has rejected a connection, or accepts none any more.
+    Limited,
+    /// Every wave opened some, as on a link that loses packets.
+    Slow,
+}
+
+/// Opens at most `count` connections.
 pub(super) async fn open<C: Send + 'static>(
     count: usize,
     connect: impl Fn() -> BoxFuture<'static, Option<C>>,
-) -> Vec<C> {
+) -> (Vec<C>, End) {
     let mut opened = Vec::new();
     let mut first_wait = FIRST_WAIT;
     for _ in 0..WAVES_MAX {
         let mut attempts: JoinSet<Option<C>> = (opened.len()..count).map(|_| connect()).collect();
         let began = Instant::now();
         let Ok(Some(first)) = timeout(first_wait, attempts.join_next()).await else {
-            break;
+            return (opened, End::Limited);
         };
         first_wait = began.elapsed() * 3 / 2 + GAP_MAX;
         let mut outcomes = vec![first.ok().flatten()];
@@ -36,11 +46,14 @@ pub(super) async fn open<C: Send + 'static>(
         }
         let is_rejected = outcomes.iter().any(Option::is_none);
         opened.extend(outcomes.into_iter().flatten());
-        if is_rejected || opened.len() == count {
-            break;
+        if is_rejected {
+            return (opened, End::Limited);
+        }
+        if opened.len() == count {
+            return (opened, End::Complete);
         }
     }
-    opened
+    (opened, End::Slow)
 }
 
 #[cfg(test)]
@@ -55,8 +68,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_broker_that_stops_accepting_is_noticed_in_a_second_and_a_lost_packet_is_no_limit() {
         type Stalls = fn(usize) -> bool;
-        let cases: [(Stalls, usize); 3] = [(|_| false, 32), (|n| n >= 30, 30), (|n| n == 7, 32)];
-        for (stalls, expected) in cases {
+        let cases: [(Stalls, usize, End, u64); 4] = [
+            (|_| false, 32, End::Complete, 1),
+            (|n| n >= 30, 30, End::Limited, 1),
+            (|n| n == 7, 32, End::Complete, 1),
+            (|n| n % 2 == 1, 30, End::Slow, 2),
+        ];
+        for (stalls, count, end, seconds_max) in cases {
             let attempts = Cell::new(0);
             let connect = || -> BoxFuture<'static, Option<()>> {
                 let is_stalled = stalls(attempts.replace(attempts.get() + 1));
@@ -65,8 +83,9 @@ mod tests {
                     Some(())
                 })
             };
-            let opened = timeout(Duration::from_secs(1), open(32, connect)).await;
-            assert_eq!(opened.unwrap().len(), expected);
+            let limit = Duration::from_secs(seconds_max);
+            let (opened, found) = timeout(limit, open(32, connect)).await.unwrap();
+            assert_eq!((opened.len(), found), (count, end));
         }
     }
 }

@@ -19,9 +19,11 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    pub(super) fn is_live(&self) -> bool {
-        let lag_max = self.written as f64 * LIVE_LAG_MAX.as_secs_f64();
-        self.written > 0 && self.missing as f64 * self.elapsed.as_secs_f64() <= lag_max
+    /// The time in which the missing offsets were written, if the partition is live.
+    pub(super) fn live_lag(&self) -> Option<Duration> {
+        let seconds = self.missing as f64 * self.elapsed.as_secs_f64() / self.written as f64;
+        let lag = Duration::try_from_secs_f64(seconds).ok()?;
+        (self.written > 0 && lag <= LIVE_LAG_MAX).then_some(lag)
     }
 }
 
@@ -78,7 +80,8 @@ mod tests {
                 written,
                 missing,
             };
-            assert_eq!(writes.is_live(), expected, "{seconds} {written} {missing}");
+            let is_live = writes.live_lag().is_some();
+            assert_eq!(is_live, expected, "{seconds} {written} {missing}");
         }
     }
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tarn_client::{BrokerNode, Connection, HostPort};
 use tarn_fetch::{
-    AfterError, CatchUpOrder, ConnectionPool, FetchOptions, FetchPolicy, FetcherKey, Finished,
-    HeldBackReason, LogBounds, Moment, NextRequest, NoOffset, PartitionRequest, RequestLimits,
-    Requested, Served, Throttle,
+    AfterError, Behind, CatchUpOrder, ConnectionPool, FetchOptions, FetchPolicy, FetcherKey,
+    Finished, HeldBackReason, LogBounds, Moment, NextRequest, NoOffset, PartitionRequest,
+    RequestLimits, Requested, Served, Throttle,
 };
 use tarn_mirror_model::config::Isolation;
 use tarn_replica::DeferredWakeup;
@@ -188,10 +188,14 @@ impl FetchPolicy for MirrorPolicy {
         self.pool(key).is_available() && *self.unsuitable_until.lock() < Some(Instant::now())
     }
 
+    fn served_live(&self, key: FetcherKey, lag: Duration) {
+        self.pool(key).observe_live(lag);
+    }
+
     fn hand_over<'a>(
         &self,
         key: FetcherKey,
-        behind: impl Iterator<Item = (usize, &'a Arc<PartitionFetchState>)>,
+        behind: impl Iterator<Item = Behind<'a, PartitionFetchState>>,
         sent: Instant,
         waited: Duration,
     ) -> Vec<usize> {
@@ -200,17 +204,17 @@ impl FetchPolicy for MirrorPolicy {
         if pool.is_disabled() {
             return Vec::new();
         }
-        let behind = Vec::from_iter(behind.filter(|(_, it)| Job::is_useful(&self.mirror, it)));
+        let behind = Vec::from_iter(behind.filter(|it| Job::is_useful(&self.mirror, it.partition)));
         // A response to a later Fetch proves that the pool has reached the fetcher's process.
         if behind.is_empty() || pool.try_open(behind.len()).is_none_or(|since| since > sent) {
             return Vec::new();
         }
         let mut taken = Vec::new();
         let mut jobs = Vec::new();
-        for (index, partition) in behind {
-            match Job::take(&self.mirror, partition, key.broker, sent) {
+        for candidate in behind {
+            match Job::take(&self.mirror, &candidate, key.broker, sent) {
                 Ok(job) => {
-                    taken.push(index);
+                    taken.push(candidate.index);
                     jobs.push(job);
                 }
                 Err(Declined::Briefly) => {}

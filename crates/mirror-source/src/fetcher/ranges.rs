@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tarn_client::REMOTE_READ_WAIT_MS;
 use tarn_fetch::{
-    Chunk, ConnectionPool, FetchedPartition, PoolLimit, Predecessor, RangeEnd, RangeKey,
+    Behind, Chunk, ConnectionPool, FetchedPartition, PoolLimit, Predecessor, RangeEnd, RangeKey,
     RangeOptions, RangeRead, RangeReader, Requested,
 };
 use tarn_mirror_model::config::Isolation;
@@ -207,10 +207,11 @@ impl Job {
     /// Takes a partition from its fetcher, which got a response from `node` to a Fetch `sent` then.
     pub(super) fn take(
         mirror: &Arc<MirrorPlane>,
-        partition: &Arc<PartitionFetchState>,
+        behind: &Behind<'_, PartitionFetchState>,
         node: NodeId,
         sent: Instant,
     ) -> Result<Job, Declined> {
+        let partition = behind.partition;
         let now = Instant::now();
         let leader = partition.with(|s| s.leader).ok_or(Declined::Briefly)?;
         let end = partition.local.log().log_end_offset();
@@ -240,6 +241,7 @@ impl Job {
                 offsets: backlog.clone(),
                 predecessor,
                 follows: true,
+                is_live: behind.is_live,
                 confirmed_at: sent,
             };
             let handover = Arc::new(Handover {
