@@ -51,6 +51,10 @@ pub(crate) async fn name_cluster_of(broker: &Handle, bootstrap: &str) {
 pub(crate) struct Console {
     pub(crate) json: bool,
     pub(crate) layout: Layout,
+    /// Whether a person reads the output and has not asked for `--full`. The commands of a disaster
+    /// then aim at 25 lines, with the lists of [`tarn_mirror_model::brief`]. A script gets the
+    /// released text.
+    pub(crate) is_brief: bool,
     document: Arc<Mutex<Map<String, Value>>>,
     /// Those that are not reported yet.
     effects: Arc<Mutex<BTreeSet<Effect>>>,
@@ -63,6 +67,7 @@ impl Console {
         Console {
             json,
             layout,
+            is_brief: false,
             document: Arc::default(),
             effects: Arc::default(),
             arguments: Vec::new(),
@@ -70,14 +75,15 @@ impl Console {
     }
 
     pub(crate) fn of(common: &Common) -> Console {
-        Console::new(
-            common.json,
-            if common.full {
-                Layout::Full
-            } else {
-                Layout::Summary
-            },
-        )
+        let layout = match common.full {
+            true => Layout::Full,
+            false => Layout::Summary,
+        };
+        let is_terminal = io::stdout().is_terminal() && io::stderr().is_terminal();
+        Console {
+            is_brief: is_terminal && !common.full && !common.json,
+            ..Console::new(common.json, layout)
+        }
     }
 
     pub(crate) fn with_arguments(mut self, arguments: Vec<String>) -> Console {

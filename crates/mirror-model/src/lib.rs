@@ -4,6 +4,7 @@
 
 pub mod accepted;
 pub mod archive;
+pub mod brief;
 pub mod check;
 pub mod compaction_pause;
 pub mod config;
