@@ -1,6 +1,7 @@
 //! Drills: a failover test on snapshots while mirroring continues. `drill/snapshots.rs` creates the
 //! topics, and `drill/groups.rs` their consumer groups.
 
+mod grants;
 mod group_configs;
 mod groups;
 mod snapshots;
@@ -103,6 +104,7 @@ impl Admin {
         }
         drop(progress);
         retry_for(STEP_LIMIT, || group_configs::copy(self, prefix, &copied)).await?;
+        grants::warn_of_missing(self, prefix, &copied).await;
         Ok(Phase::GroupsCopied {
             groups: copied.len(),
             refused: found.len() - copied.len(),

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::IpAddr;
 
 use tarn_wire::messages::create_acls_request::AclCreation;
 use tarn_wire::messages::delete_acls_request::DeleteAclsFilter;
@@ -20,6 +21,8 @@ use crate::Record;
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// As a literal name it matches every resource of its type, as a host every host.
 pub const WILDCARD: &str = "*";
+/// The principal of an ACL that is about everybody.
+pub const EVERYBODY: &str = "User:*";
 /// Longest name, principal or host of a new ACL, in bytes.
 pub const ACL_TEXT_BYTES_MAX: usize = 4096;
 
@@ -321,6 +324,17 @@ impl Acl {
         }
         let first = topics.range(self.resource_name.clone()..).next();
         first.is_some_and(|topic| self.covers(topic))
+    }
+
+    /// Whether one client can match the principals and the hosts of both ACLs.
+    pub fn shares_clients(&self, other: &Acl) -> bool {
+        let address = |acl: &Acl| acl.host.parse().ok().map(|it: IpAddr| it.to_canonical());
+        let shares_principal = self.principal == other.principal
+            || self.principal == EVERYBODY
+            || other.principal == EVERYBODY;
+        let shares_host =
+            self.host == WILDCARD || other.host == WILDCARD || address(self) == address(other);
+        shares_principal && shares_host
     }
 
     /// Whether the pattern covers the resource of its type that has this name.

@@ -185,6 +185,11 @@ impl Command {
             .line()
     }
 
+    /// The line that creates an ACL on the destination. `None` if it cannot be printed.
+    pub fn create_acl_line(acl: &Acl) -> Option<String> {
+        Command::new(Subcommand::CreateAcl).acl(acl)?.line()
+    }
+
     fn operand(mut self, value: &str) -> Command {
         self.operands.push(value.into());
         self

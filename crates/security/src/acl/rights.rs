@@ -7,14 +7,12 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tarn_metadata::acl::{CLUSTER_NAME, WILDCARD};
+use tarn_metadata::acl::{CLUSTER_NAME, EVERYBODY, WILDCARD};
 use tarn_metadata::{Acls, PatternAcls};
 
 use super::{Acl, AclResourceType, Operation, PatternType, Permission};
 use crate::{InvalidKey, Principal};
 
-/// The principal of an ACL that is about everybody.
-const EVERYBODY: &str = "User:*";
 /// How much of a resource's name a text shows. The caller chose the name.
 const NAME_SHOWN_CHARS_MAX: usize = 256;
 

@@ -24,6 +24,12 @@ fn a_user_who_cannot_read_a_topic_cannot_read_its_drill_copy() {
     };
     node.grant("alice", &["allow read topic secret"]);
     drill();
+    // As the ACL of the mirror's own user, once it is synced.
+    node.grant("ops", &["allow read topic *"]);
+    run(&node.tarn, "--drill", 0, &[]);
+    assert_eq!(node.fetch_error("alice", "drill.secret"), 0);
+    assert_eq!(node.fetch_error("bob", "drill.secret"), DENIED);
+    run(&node.tarn, "--drill delete", 0, &[]);
     node.grant("*", &["allow read topic *"]);
     node.grant("bob", &["deny read topic sec*"]);
     drill();
@@ -48,7 +54,12 @@ fn a_drill_with_the_documented_permissions_has_all_offsets_or_fails() {
             "allow delete group drill.*",
         ],
     );
-    node.run_as("ops", "--drill --topic t", 0, &["1 group(s)"]);
+    node.grant("alice", &["allow read group g"]);
+    let grant = "tarn acl create --group drill.g --principal User:alice --operation read";
+    run(tarn, "--drill --topic t", 0, &[grant]);
+    run(tarn, "--drill delete", 0, &[]);
+    let printed = ["1 group(s)", "Check that the applications have READ"];
+    node.run_as("ops", "--drill --topic t", 0, &printed);
     let mut copies = Groups::at(tarn.port(), "drill.t");
     assert_eq!(copies.offset("drill.g"), 40);
     // A consumer that crashes stays a member until its session expires.
