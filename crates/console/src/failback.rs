@@ -1,7 +1,7 @@
 //! Previews and runs a failback on this node.
 //!
-//! It connects only to the mirror's own source, and its client properties cannot name files or
-//! providers, because a user of the console must not get the node's credentials or network.
+//! It connects only to the mirror's own source, and its client properties can name no file but an
+//! allowed truststore, because a user must not get the node's credentials or network.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use tarn_copy_back::failback::{
     self, DELETION_IS_DEPRECATED, FailbackOptions, FailbackReport, PartitionFailback,
     RESTART_CLIENTS, StateItem, StateKind,
 };
-use tarn_security::Credentials;
+use tarn_security::{Credentials, RemoteRules};
+use tarn_server::ConsoleSettings;
 use tokio::sync::Semaphore;
 
 use crate::action::{ActionRequest, FailbackOption};
@@ -32,6 +33,7 @@ const DELETION_NOTES_MAX: usize = 7;
 pub(crate) struct Failbacks {
     /// `mirror.source.allowed.addresses`.
     source_addresses: Vec<String>,
+    source_rules: Arc<RemoteRules>,
     running: Arc<Semaphore>,
 }
 
@@ -48,10 +50,11 @@ pub(crate) struct FailbackPlan {
 }
 
 impl Failbacks {
-    pub(crate) fn new(source_addresses: Vec<String>) -> Failbacks {
+    pub(crate) fn new(settings: &ConsoleSettings) -> Failbacks {
         let running = Arc::new(Semaphore::new(RUNNING_MAX));
         Failbacks {
-            source_addresses,
+            source_addresses: settings.source_addresses.clone(),
+            source_rules: settings.source_rules.clone(),
             running,
         }
     }
@@ -102,10 +105,9 @@ impl Failbacks {
         request: &ActionRequest,
     ) -> Result<FailbackOptions, ApiError> {
         let written = request.properties()?.into_iter().collect();
-        let credentials = Credentials::new(written, Arc::default());
-        let security = credentials.current().await.map_err(|error| {
-            ApiError::usage(format!("{error}. The console accepts only inline values"))
-        })?;
+        let credentials = Credentials::new(written, self.source_rules.clone());
+        let security = credentials.current().await;
+        let security = security.map_err(|error| ApiError::usage(error.to_string()))?;
         Ok(FailbackOptions {
             security,
             allowed_addresses: self.source_addresses.clone(),

@@ -96,7 +96,7 @@ impl App {
     pub(crate) fn new(settings: ConsoleSettings, cluster_id: String) -> App {
         App {
             sessions: Sessions::new(settings.clone()),
-            failbacks: Failbacks::new(settings.source_addresses.clone()),
+            failbacks: Failbacks::new(&settings),
             jobs: Jobs::new(),
             settings,
             cluster_id,

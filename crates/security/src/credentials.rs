@@ -15,8 +15,8 @@ use crate::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers};
 
 const JAAS: &str = "sasl.jaas.config";
 const MECHANISM: &str = "sasl.mechanism";
-/// Keys whose values are paths.
-const FILE_KEYS: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
+const KEYSTORE: &str = "ssl.keystore.location";
+const TRUSTSTORE: &str = "ssl.truststore.location";
 /// Keys that may hold references. The value of any other key may be quoted in an error.
 const SECRET_KEYS: [&str; 9] = [
     "sasl.jaas.config",
@@ -51,6 +51,16 @@ impl Default for RemoteRules {
 }
 
 impl RemoteRules {
+    /// What a user of the console may name. That user needs no permission on a mirror to enter
+    /// client properties, and so gets the allowed truststores, but no secret and no token endpoint.
+    #[must_use]
+    pub fn for_console(&self) -> RemoteRules {
+        RemoteRules {
+            providers: self.providers.for_console(),
+            login: LoginRules::of_console(),
+        }
+    }
+
     /// As [`RemoteRules::resolve`], with a mirror's default for `sasl.mechanism`: PLAIN, or GSSAPI
     /// for a Kerberos entry, whose users rely on Kafka's default.
     pub fn resolve_login(&self, written: &Properties) -> Result<Properties, InvalidKey> {
@@ -78,11 +88,13 @@ impl RemoteRules {
     }
 
     fn check_stores(&self, keys: &Properties) -> Result<(), InvalidKey> {
-        for key in FILE_KEYS {
-            if let Some(path) = keys.get(key) {
-                let allowed = self.providers.allowed_file(Path::new(path));
-                allowed.map_err(|reason| InvalidKey::new(key, reason))?;
-            }
+        if let Some(path) = keys.get(KEYSTORE) {
+            let allowed = self.providers.allowed_file(Path::new(path));
+            allowed.map_err(|reason| InvalidKey::new(KEYSTORE, reason))?;
+        }
+        if let Some(path) = keys.get(TRUSTSTORE) {
+            let allowed = self.providers.allowed_truststore(Path::new(path));
+            allowed.map_err(|reason| InvalidKey::new(TRUSTSTORE, reason))?;
         }
         Ok(())
     }
@@ -149,6 +161,10 @@ impl Credentials {
         self.rules.check_stores(&resolved)?;
         // The trust store for a token endpoint is an option of the JAAS entry.
         if let Ok(options) = jaas::options(&resolved, Mechanism::OAuthBearer) {
+            if options.get(KEYSTORE).is_some() {
+                let allowed = self.rules.providers.check_secrets();
+                allowed.map_err(|reason| InvalidKey::new(JAAS, reason))?;
+            }
             self.rules.check_stores(&options).map_err(|error| {
                 // Without the path, which is part of a secret value.
                 let reason = format!(
@@ -203,5 +219,40 @@ mod tests {
             .await
             .unwrap_err();
         assert!(error.reason.contains("within 10ms"), "{error}");
+    }
+
+    #[test]
+    fn the_console_may_name_an_allowed_truststore_and_no_secret() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = folder.path().to_str().unwrap();
+        let file = format!("{directory}/file");
+        std::fs::write(&file, "k=v").unwrap();
+        let broker = Properties::from_iter([
+            ("config.providers.remote.allowed.paths", directory),
+            ("config.providers.remote.allowed.variables", "PATH"),
+        ]);
+        let of_mirror = RemoteRules {
+            providers: Providers::of_requests(&broker, Vec::new()).unwrap(),
+            login: LoginRules::of(&broker),
+        };
+        let of_console = of_mirror.for_console();
+        let check = |rules: &RemoteRules, key: &str, value: &str| {
+            let resolved = rules.resolve(&Properties::from_iter([(key, value)]));
+            let checked = resolved.and_then(|keys| rules.check_stores(&keys));
+            checked.map_err(|error| error.reason)
+        };
+        assert_eq!(check(&of_console, TRUSTSTORE, &file), Ok(()));
+        let outside = check(&of_console, TRUSTSTORE, "/elsewhere/ca.pem").unwrap_err();
+        assert!(outside.contains("not in a directory listed"), "{outside}");
+        for (key, value) in [
+            (KEYSTORE, file.clone()),
+            (JAAS, format!("${{file:{file}:k}}")),
+            (JAAS, format!("${{directory:{directory}:file}}")),
+            (JAAS, "${env:PATH}".to_owned()),
+        ] {
+            assert_eq!(check(&of_mirror, key, &value), Ok(()), "{value}");
+            let reason = check(&of_console, key, &value).unwrap_err();
+            assert_eq!(reason, crate::providers::NOT_FOR_CONSOLE, "{value}");
+        }
     }
 }

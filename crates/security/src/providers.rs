@@ -22,6 +22,9 @@ const OWN_PATHS: &str = "config.providers.allowed.paths";
 const REMOTE_PATHS: &str = "config.providers.remote.allowed.paths";
 /// Variables that configuration from a request may name.
 const REMOTE_VARIABLES: &str = "config.providers.remote.allowed.variables";
+/// Why the console rejects a secret that the lists allow.
+pub(crate) const NOT_FOR_CONSOLE: &str = "the console cannot use the credentials of a broker, and \
+    accepts only inline values for them. Enter the value itself, or use the command line";
 /// Largest file that a reference reads.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Most references in one value.
@@ -79,6 +82,8 @@ pub struct Providers {
     reserved: Vec<PathBuf>,
     /// `None` allows all.
     variables: Option<Vec<String>>,
+    /// Only truststores may be named.
+    is_console: bool,
 }
 
 impl Default for Providers {
@@ -91,6 +96,7 @@ impl Default for Providers {
             directories: Vec::new(),
             reserved: Vec::new(),
             variables: Some(Vec::new()),
+            is_console: false,
         }
     }
 }
@@ -105,6 +111,7 @@ impl Providers {
             directories: directories(file, OWN_PATHS)?,
             reserved: Vec::new(),
             variables: None,
+            is_console: false,
         })
     }
 
@@ -127,6 +134,7 @@ impl Providers {
             directories: directories(file, REMOTE_PATHS)?,
             reserved,
             variables: Some(split_list(file.get(REMOTE_VARIABLES).unwrap_or_default())),
+            is_console: false,
         };
         for found in file.iter().flat_map(|(_, value)| candidates(value)) {
             if let Some(Reference::File(path, _)) = providers.reference(&found) {
@@ -134,6 +142,22 @@ impl Providers {
             }
         }
         Ok(providers)
+    }
+
+    /// The same directories for a user of the console, who may name only truststores in them.
+    pub(crate) fn for_console(&self) -> Providers {
+        Providers {
+            is_console: true,
+            ..self.clone()
+        }
+    }
+
+    /// Fails if no secret may be named, whatever the lists allow.
+    pub(crate) fn check_secrets(&self) -> Result<(), String> {
+        match self.is_console {
+            true => Err(NOT_FOR_CONSOLE.to_owned()),
+            false => Ok(()),
+        }
     }
 
     /// Whether a key declares a provider: `config.providers.NAME.class`, or a parameter.
@@ -186,6 +210,7 @@ impl Providers {
     }
 
     fn variable(&self, provider: &str, name: &str) -> Result<String, String> {
+        self.check_secrets()?;
         let pattern = self
             .declared
             .get(provider)
@@ -245,6 +270,12 @@ impl Providers {
 
     /// Where `path` leads, if that is an ordinary file that may be read.
     pub(crate) fn allowed_file(&self, path: &Path) -> Result<PathBuf, String> {
+        self.check_secrets()?;
+        self.allowed_truststore(path)
+    }
+
+    /// As [`Providers::allowed_file`], for a file of which only the certificates are used.
+    pub(crate) fn allowed_truststore(&self, path: &Path) -> Result<PathBuf, String> {
         self.file_below(path, &self.directories, self.paths_key)
     }
 

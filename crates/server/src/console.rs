@@ -2,10 +2,11 @@
 //! console has no access to the node itself, and no credentials of its own.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_security::sasl::Mechanism;
-use tarn_security::{ClientTls, Properties};
+use tarn_security::{ClientTls, Properties, RemoteRules};
 use tarn_types::NodeId;
 
 use crate::config::{CONSOLE_LISTENER_NAME, Config, ConsoleConfig, Listener, keys};
@@ -47,6 +48,8 @@ pub struct ConsoleSettings {
     pub mechanisms: Vec<Mechanism>,
     /// `mirror.source.allowed.addresses`.
     pub source_addresses: Vec<String>,
+    /// What the client properties for a source may name on this node.
+    pub source_rules: Arc<RemoteRules>,
 }
 
 impl ConsoleListener {
@@ -88,6 +91,7 @@ impl ConsoleListener {
             broker_tls,
             mechanisms: console.mechanisms.clone(),
             source_addresses: config.source_addresses(),
+            source_rules: Arc::new(config.remote_rules.for_console()),
         };
         let http = HttpListener {
             name: CONSOLE_LISTENER_NAME,

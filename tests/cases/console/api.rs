@@ -28,6 +28,7 @@ impl Console {
                 &format!("http://127.0.0.1:{}", console.0),
             ),
             ("console.allowed.hosts", "dr.example"),
+            ("config.providers.remote.allowed.paths", "/listed"),
             ("mirror.describe.configs.sensitive.values", "true"),
             ("mirror.state.topic.num.partitions", "1"),
             ("offsets.topic.num.partitions", "1"),
@@ -153,6 +154,23 @@ fn large_requests_are_bounded(console: &Console) {
     }
 }
 
+/// A failback and an undo read a truststore in an allowed directory, and no other file of the node.
+fn only_allowed_truststores_are_read(console: &Console) {
+    for (store, expected) in [
+        ("truststore.location=/ca.pem", "not in a directory listed"),
+        ("truststore.location=/listed/absent", "cannot read /listed/"),
+        ("keystore.location=/listed/key.pem", "only inline values"),
+    ] {
+        let config = format!("security.protocol=SSL\nssl.{store}");
+        for action in ["failback", "undo"] {
+            let request =
+                json!({"action": action, "mirror": "m", "topics": ["t"], "config": config});
+            let error = console.post("plans", request).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}
+
 #[test]
 fn requests_from_other_sites_and_bad_input_are_rejected() {
     let (_tarn, console) = Console::start();
@@ -216,15 +234,10 @@ fn requests_from_other_sites_and_bad_input_are_rejected() {
             r#""action":"configure","password":"secret""#,
             "both a user and a password",
         ),
-        // A failback neither reaches another address nor reads a file of the node.
+        // A failback reaches no other address.
         (
             r#""action":"failback","all":true,"source":"localhost:1""#,
             "does not take source",
-        ),
-        (
-            r#""action":"failback","all":true,
-                "config":"security.protocol=SSL\nssl.truststore.location=/server.pem""#,
-            "only inline values",
         ),
         (&" ".repeat(256 << 10), "413"),
     ] {
@@ -235,6 +248,7 @@ fn requests_from_other_sites_and_bad_input_are_rejected() {
             "{error}"
         );
     }
+    only_allowed_truststores_are_read(&console);
     let config = "sasl.mechanism=PLAIN\nsecurity.protocol=SASL_PLAINTEXT\nsasl.jaas.config=\
         org.apache.kafka.common.security.plain.PlainLoginModule required \
         username=a password=secret;";

@@ -19,6 +19,8 @@ pub struct LoginRules {
     pub(super) ticket_cache: bool,
     /// Nothing retries a login that fails.
     pub(super) is_tool: bool,
+    /// No config of the broker allows anything.
+    pub(super) is_console: bool,
 }
 
 impl LoginRules {
@@ -38,6 +40,15 @@ impl LoginRules {
             aws_environment: keys::flag(broker, AWS_ENVIRONMENT),
             ticket_cache: false,
             is_tool: false,
+            is_console: false,
+        }
+    }
+
+    /// For a user of the console, who reaches nothing of this machine.
+    pub(crate) fn of_console() -> LoginRules {
+        LoginRules {
+            is_console: true,
+            ..LoginRules::default()
         }
     }
 
@@ -57,6 +68,7 @@ impl LoginRules {
             aws_environment: true,
             ticket_cache: true,
             is_tool: false,
+            is_console: false,
         }
     }
 
@@ -64,6 +76,10 @@ impl LoginRules {
     pub(super) fn check_url(&self, key: &str, url: &str) -> Result<(), InvalidKey> {
         if self.any_url || self.urls.iter().any(|allowed| allowed == url) {
             return Ok(());
+        }
+        if self.is_console {
+            let reason = "the console requests no tokens; use the command line";
+            return Err(InvalidKey::new(key, reason));
         }
         let reason = format!(
             "the URL is not allowed; add it to {ALLOWED_URLS} in each broker's config file (a \

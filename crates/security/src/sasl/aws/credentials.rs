@@ -105,6 +105,12 @@ impl AwsCredentials {
             .as_flattened()
             .iter()
             .any(|name| options.get(name).is_some());
+        if given_keys(options).is_none() && rules.is_console {
+            return Err(jaas::invalid(
+                "the console cannot use the AWS credentials of a broker; set both awsAccessKeyId \
+                 and awsSecretAccessKey, or use the command line",
+            ));
+        }
         if given_keys(options).is_none() && (has_key_option || !rules.aws_environment) {
             return Err(jaas::invalid(format!(
                 "AWS_MSK_IAM has no credentials; set both awsAccessKeyId and awsSecretAccessKey, \
