@@ -19,7 +19,7 @@ use tarn_client::{
 use tarn_metadata::ResourceType;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::older_peers;
-use tarn_security::ClientSecurity;
+use tarn_security::{ClientSecurity, IdleLimit};
 use tarn_types::NodeId;
 use tarn_wire::messages as m;
 use tarn_wire::{Message, ProtocolRevision, Request, Str, decode_exact, encode_body};
@@ -101,16 +101,24 @@ fn addresses(text: &str) -> Result<Vec<HostPort>, AdminError> {
 
 /// A client of the cluster at `addresses`.
 pub(crate) fn cluster(addresses: Vec<HostPort>, security: &ClientSecurity) -> Cluster {
+    let properties = &security.connection;
     let connection = ConnectionOptions {
-        client_id: Str::from("tarn-mirrors"),
+        client_id: Str::from(properties.client_id.as_deref().unwrap_or("tarn-mirrors")),
         security: security.clone(),
-        connect_timeout: CONNECT_LIMIT,
+        connect_timeout: properties.connect_timeout.unwrap_or(CONNECT_LIMIT),
         request_timeout: RESPONSE_LIMIT,
         ..ConnectionOptions::default()
     };
+    let defaults = ClusterOptions::new(addresses);
+    let idle_max = match properties.idle_limit {
+        Some(IdleLimit::Never) => None,
+        Some(IdleLimit::After(limit)) => Some(limit),
+        None => defaults.idle_max,
+    };
     Cluster::new(ClusterOptions {
         connection,
-        ..ClusterOptions::new(addresses)
+        idle_max,
+        ..defaults
     })
 }
 
@@ -702,7 +710,29 @@ fn merge(rows: &mut BTreeMap<RowKey, PartitionRow>, more: Vec<PartitionRow>) {
 
 #[cfg(test)]
 mod tests {
+    use tarn_security::{LoginRules, Properties};
+
     use super::*;
+
+    #[test]
+    fn a_tool_obeys_the_connection_properties_of_its_file() {
+        let options = |keys: &[(&str, &str)]| {
+            let keys = Properties::from_iter(keys.iter().copied());
+            let security = ClientSecurity::new(&keys, &LoginRules::default()).unwrap();
+            let cluster = cluster_client("localhost:1", &security).unwrap();
+            cluster.options().clone()
+        };
+        assert_eq!(options(&[]).idle_max, Some(Duration::from_secs(180)));
+        assert_eq!(options(&[("connections.max.idle.ms", "-1")]).idle_max, None);
+        let set = options(&[
+            ("client.id", "site"),
+            ("connections.max.idle.ms", "10000"),
+            ("socket.connection.setup.timeout.ms", "40000"),
+        ]);
+        assert_eq!(set.connection.client_id.as_str(), "site");
+        assert_eq!(set.idle_max, Some(Duration::from_secs(10)));
+        assert_eq!(set.connection.connect_timeout, Duration::from_secs(40));
+    }
 
     #[test]
     fn rows_are_sorted_by_partition_number_not_by_text() {

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use tarn_client::Cluster;
+use tarn_mirror_model::config::tools::ignored_by_tools;
 use tarn_mirror_model::config::unknown::is_harmless;
 use tarn_security::properties_file::{self, SyntaxError};
 use tarn_security::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers};
@@ -67,12 +68,23 @@ pub(crate) fn command_config(path: Option<&Path>) -> Result<ClientSecurity, CliE
     client_config("--command-config", path)
 }
 
-/// The security settings in the file of `option`.
+/// The settings in the file of `option`. One warning names those that only a mirror obeys.
 pub(crate) fn client_config(option: &str, path: Option<&Path>) -> Result<ClientSecurity, CliError> {
     let Some(path) = path else {
         return Ok(ClientSecurity::default());
     };
-    security(read(path)?).map_err(|error| CliError::failed(format!("{option}: {error}")))
+    let invalid = |error: InvalidKey| CliError::failed(format!("{option}: {error}"));
+    let keys = resolved(read(path)?).map_err(invalid)?;
+    if let Some(warning) = ignored_by_tools(&keys) {
+        eprintln!("Warning: {}: {warning}", path.display());
+    }
+    ClientSecurity::new(&keys, &LoginRules::of_tool()).map_err(invalid)
+}
+
+/// The settings with which `setup` inspects the source. The file is the mirror's own, so the
+/// properties that only a mirror obeys draw no warning.
+pub(crate) fn mirror_security(path: &Path) -> Result<ClientSecurity, CliError> {
+    security(read(path)?).map_err(|error| CliError::failed(format!("--config-file: {error}")))
 }
 
 /// A client for `--bootstrap-server` and `--command-config`.

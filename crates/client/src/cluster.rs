@@ -87,7 +87,8 @@ impl ClusterOptions {
             allowed_addresses: Vec::new(),
             reconnect_backoff: Duration::from_millis(50),
             reconnect_backoff_max: Duration::from_secs(1),
-            idle_max: Some(Duration::from_secs(540)),
+            // Load balancers and NAT gateways forget a connection after as little as 240 s.
+            idle_max: Some(Duration::from_secs(180)),
             contact_check: None,
             cluster_id: None,
         }

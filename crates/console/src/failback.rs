@@ -12,7 +12,8 @@ use tarn_copy_back::failback::{
     self, DELETION_IS_DEPRECATED, FailbackOptions, FailbackReport, PartitionFailback,
     RESTART_CLIENTS, StateItem, StateKind,
 };
-use tarn_security::{Credentials, RemoteRules};
+use tarn_mirror_model::config::tools::ignored_by_tools;
+use tarn_security::{Credentials, Properties, RemoteRules};
 use tarn_server::ConsoleSettings;
 use tokio::sync::Semaphore;
 
@@ -71,7 +72,7 @@ impl Failbacks {
             client: client.clone(),
             mirror: request.mirror.clone(),
             topics: request.topics()?,
-            options: self.options(request).await?,
+            options: self.options(request, &events).await?,
             unselected: Vec::new(),
         };
         let own = plan.clone();
@@ -103,8 +104,12 @@ impl Failbacks {
     pub(crate) async fn options(
         &self,
         request: &ActionRequest,
+        events: &Events,
     ) -> Result<FailbackOptions, ApiError> {
-        let written = request.properties()?.into_iter().collect();
+        let written = Properties::from_iter(request.properties()?);
+        if let Some(warning) = ignored_by_tools(&written) {
+            events.warn(format!("Client properties: {warning}"));
+        }
         let credentials = Credentials::new(written, self.source_rules.clone());
         let security = credentials.current().await;
         let security = security.map_err(|error| ApiError::usage(error.to_string()))?;

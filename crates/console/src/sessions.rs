@@ -74,7 +74,11 @@ fn client(settings: &ConsoleSettings, login: Option<(&str, Login)>) -> Client {
     Client {
         user: user.map(String::from),
         bootstrap: settings.bootstrap.clone(),
-        security: ClientSecurity { tls, login },
+        security: ClientSecurity {
+            tls,
+            login,
+            ..ClientSecurity::default()
+        },
     }
 }
 

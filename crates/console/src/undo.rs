@@ -72,7 +72,7 @@ impl UndoPlan {
         request: &ActionRequest,
         events: Events,
     ) -> Result<(UndoPlan, Value), ApiError> {
-        let shared = node.options(request).await?;
+        let shared = node.options(request, &events).await?;
         let mut plan = UndoPlan {
             node: node.clone(),
             client: client.clone(),

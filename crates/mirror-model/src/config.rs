@@ -23,6 +23,7 @@ pub mod policy;
 mod security;
 mod source;
 pub mod start;
+pub mod tools;
 
 mod unicode;
 pub mod unknown;

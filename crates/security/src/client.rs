@@ -1,6 +1,8 @@
 //! How a client secures its connections. Not here: TLS and logins themselves.
 
-use crate::{ClientTls, InvalidKey, Login, LoginRules, Properties, SecurityProtocol};
+use crate::{
+    ClientTls, ConnectionProperties, InvalidKey, Login, LoginRules, Properties, SecurityProtocol,
+};
 
 /// The default is plain text.
 #[derive(Clone, Debug, Default)]
@@ -9,6 +11,8 @@ pub struct ClientSecurity {
     pub tls: Option<ClientTls>,
     /// Proves who calls.
     pub login: Option<Login>,
+    /// The other properties of the same client that the tools obey.
+    pub connection: ConnectionProperties,
 }
 
 impl ClientSecurity {
@@ -24,6 +28,7 @@ impl ClientSecurity {
         Ok(ClientSecurity {
             login: login.transpose()?,
             tls: tls.transpose()?,
+            connection: ConnectionProperties::of(keys),
         })
     }
 }

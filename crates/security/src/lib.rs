@@ -9,6 +9,7 @@
 
 pub mod acl;
 mod client;
+mod connection;
 mod credentials;
 mod java_regex;
 mod principal;
@@ -21,6 +22,7 @@ mod secret;
 pub mod tls;
 
 pub use client::ClientSecurity;
+pub use connection::{ConnectionProperties, IdleLimit};
 pub use credentials::{Credentials, RemoteRules};
 pub use principal::Principal;
 pub use properties::{InvalidKey, Properties};

@@ -80,7 +80,8 @@ impl ClusterAdmin {
         events: Events,
     ) -> Result<ClusterAdmin> {
         let mut options = cluster_client(bootstrap, security)?.options().clone();
-        options.connection.client_id = "tarn-admin".into();
+        let client_id = security.connection.client_id.as_deref();
+        options.connection.client_id = client_id.unwrap_or("tarn-admin").into();
         options.connection.request_timeout = limit;
         options.connection.connect_timeout = options.connection.connect_timeout.min(limit);
         options.contact_check = Some(contact_check(events.clone()));

@@ -78,7 +78,7 @@ impl Setup {
         };
         if let Some(file) = &self.config_file {
             request.configs = properties::mirror_config(file)?;
-            request.security = properties::client_config("--config-file", Some(file))?;
+            request.security = properties::mirror_security(file)?;
             request.user = properties::user_name(request.configs.clone());
             request.config_file = Some(reference(file, output)?);
         }

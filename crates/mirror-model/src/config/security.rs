@@ -14,7 +14,7 @@ const STORES: [&str; 4] = [
 ];
 
 /// Whether a key has a say in TLS or in the login.
-fn is_security_key(key: &str) -> bool {
+pub(super) fn is_security_key(key: &str) -> bool {
     let families = ["security.", "ssl.", "sasl."];
     families.iter().any(|family| key.starts_with(family))
 }

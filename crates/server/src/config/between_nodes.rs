@@ -127,7 +127,11 @@ fn client(
             mechanism.name()
         );
     }
-    Ok(ClientSecurity { tls, login })
+    Ok(ClientSecurity {
+        tls,
+        login,
+        ..ClientSecurity::default()
+    })
 }
 
 #[cfg(test)]

@@ -73,6 +73,9 @@ fn a_client_file_draws_one_warning_and_all_its_errors_are_reported_at_once() {
     }
     let explicit = tarn.mirrors(&["--alter", "--mirror", "m", "--add-config", "acks=1"]);
     assert_output(&explicit, 1, &["acks"]);
+    let of_tool = format!("{UNUSED}\nconnections.max.idle.ms=10000\nclient.rack=a");
+    let listed = list(&tarn.bootstrap(), &of_tool, &[]);
+    assert_output(&listed, 0, &["invalid: client.rack\n"]);
 }
 
 #[test]
