@@ -95,7 +95,7 @@ prepare() {
 }
 
 # Cases report a missing client language, Prometheus, KDC or S3 store themselves, as "could not run".
-install_clients() { tests/install.sh python node go prometheus dpkg-dev helm chromium kdc seaweedfs haproxy socat || true; }
+install_clients() { tests/install.sh python node go prometheus dpkg-dev helm chromium kdc seaweedfs haproxy socat burrow || true; }
 
 # Building the cases too gives the dependencies the features that all tests use. The cases run a
 # copy of the binary, so that another build does not replace it under them.

@@ -2,7 +2,7 @@
 # Installs the named test dependencies that are missing, if run as root with a known package manager.
 # Exits with 1 and names those that are still missing.
 #   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck
-#     dpkg-dev helm chromium kdc kube-apiserver seaweedfs haproxy socat mdbook cargo-deny rsync
+#     dpkg-dev helm chromium kdc kube-apiserver seaweedfs haproxy socat mdbook cargo-deny rsync burrow
 set -uo pipefail
 wanted=("$@")
 
@@ -17,6 +17,7 @@ is_installed() {
     node) command -v npm ;;
     kdc) PATH=$PATH:/usr/sbin command -v krb5kdc && PATH=$PATH:/usr/sbin command -v kadmin.local ;;
     haproxy) PATH=$PATH:/usr/sbin haproxy -v ;;
+    burrow) command -v Burrow ;;
     seaweedfs) command -v weed ;;
     dpkg-dev) command -v dpkg-shlibdeps ;;
     prometheus) command -v prometheus && command -v promtool ;;
@@ -46,6 +47,7 @@ packages() { # package manager, thing: names of its packages
     dnf:go) echo golang ;;
     apt-get:kdc) echo krb5-kdc krb5-admin-server ;;
     dnf:kdc) echo krb5-server krb5-workstation ;;
+    *:burrow) ;; # see unpack_burrow
     apt-get:prometheus) ;; # see unpack_prometheus
     apt-get:haproxy) apt-cache depends haproxy | awk '$1 == "Depends:" && $2 ~ /^lib/ { print $2 }' | xargs ;; # see unpack_haproxy
     apt-get:helm|apt-get:kube-apiserver|*:cargo-deny|*:seaweedfs|*:mdbook) ;; # see install_from_conda
@@ -73,6 +75,13 @@ unpack_haproxy() ( # the program alone, for the same reason
   apt-get download -qq haproxy && dpkg-deb -x haproxy_*.deb . && install usr/sbin/haproxy /usr/local/bin
 )
 
+unpack_burrow() ( # the program alone, for the same reason
+  dir=$(mktemp -d) && cd "$dir" || exit 1
+  trap 'rm -rf "$dir"' EXIT
+  chown _apt . 2>/dev/null
+  apt-get download -qq burrow && dpkg-deb -x burrow_*.deb . && install usr/bin/Burrow /usr/local/bin
+)
+
 install_from_conda() ( # package, program; for what Debian lacks or would start as a service
   dir=$(mktemp -d) || exit 1
   trap 'rm -rf "$dir"' EXIT
@@ -87,6 +96,7 @@ install_missing() {
   [ "$manager" != apt-get ] || apt-get update -qq
   if [[ $manager = apt-get && $(missing) == *prometheus* ]]; then unpack_prometheus; fi
   if [[ $manager = apt-get && $(missing) == *haproxy* ]]; then unpack_haproxy; fi
+  if [[ $manager = apt-get && $(missing) == *burrow* ]]; then unpack_burrow; fi
   if [[ $manager = apt-get && $(missing) == *helm* ]]; then install_from_conda kubernetes-helm helm; fi
   if [[ $(missing) == *cargo-deny* ]]; then install_from_conda cargo-deny cargo-deny; fi
   if [[ $(missing) == *seaweedfs* ]]; then install_from_conda seaweedfs weed; fi

@@ -6,6 +6,7 @@
 
 use bytes::{Buf, Bytes};
 use tarn_coordinator::{CoordinatorRecord, ReplayError};
+use tarn_metadata::{Image, WAY_BACK_FORMAT};
 use tarn_wire::messages::group_metadata_value::MemberMetadata;
 use tarn_wire::messages::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
@@ -15,11 +16,33 @@ use tarn_wire::{Message, Reader, RecordMessage, Str, WireError, Writer};
 use crate::classic::{Persisted, PersistedMember};
 use crate::offsets::{CommittedOffset, Origin};
 
-/// Versions that are written; those a Kafka 4.3 writes.
-const OFFSET_VALUE_VERSION: i16 = 4;
+/// Lag monitors read these records, so each has an old version that holds its value.
+const OFFSET_VALUE_VERSION: i16 = 3;
+const OFFSET_VALUE_VERSION_TAGGED: i16 = 4;
 /// Written when the client asked for an expiry of its own.
 const OFFSET_VALUE_VERSION_EXPIRING: i16 = 1;
-const GROUP_VALUE_VERSION: i16 = 3;
+/// The first version with the time of the last state change, from which offsets expire.
+const GROUP_VALUE_VERSION: i16 = 2;
+/// Written when a member has an instance ID.
+const GROUP_VALUE_VERSION_STATIC: i16 = 3;
+
+/// Where the record of an offset has its topic ID and its origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OffsetFormat {
+    /// In the tagged fields of version 4, the only place where earlier releases find them.
+    Tagged,
+    /// After the fields of an older version.
+    Suffix,
+}
+
+impl OffsetFormat {
+    pub(crate) fn of(image: &Image) -> OffsetFormat {
+        match image.allows_format(WAY_BACK_FORMAT) {
+            true => OffsetFormat::Suffix,
+            false => OffsetFormat::Tagged,
+        }
+    }
+}
 
 /// A record, understood.
 #[derive(Clone, Debug)]
@@ -67,7 +90,8 @@ pub(crate) fn parse(key: &Bytes, value: Option<&Bytes>) -> Result<GroupRecord, R
 
 fn parse_offset(value: &Bytes) -> Result<CommittedOffset, ReplayError> {
     let (version, body) = split(value)?;
-    let value = OffsetCommitValue::decode(&mut Reader::new(body), version).map_err(damaged)?;
+    let value = OffsetCommitValue::decode_with_suffix(&mut Reader::new(body), version);
+    let value = value.map_err(damaged)?;
     Ok(CommittedOffset {
         offset: value.offset,
         leader_epoch: value.leader_epoch,
@@ -148,7 +172,7 @@ pub(crate) fn offset(
     group: &Str,
     topic: &Str,
     partition: i32,
-    value: Option<&CommittedOffset>,
+    value: Option<(&CommittedOffset, OffsetFormat)>,
 ) -> Result<CoordinatorRecord, WireError> {
     let key = OffsetCommitKey {
         group: group.clone(),
@@ -156,11 +180,11 @@ pub(crate) fn offset(
         partition,
         ..Default::default()
     };
-    let value = value.map(|offset| {
-        let version = if offset.expire_ms.is_some() {
-            OFFSET_VALUE_VERSION_EXPIRING
-        } else {
-            OFFSET_VALUE_VERSION
+    let value = value.map(|(offset, format)| -> Result<Bytes, WireError> {
+        let version = match format {
+            _ if offset.expire_ms.is_some() => OFFSET_VALUE_VERSION_EXPIRING,
+            OffsetFormat::Tagged => OFFSET_VALUE_VERSION_TAGGED,
+            OffsetFormat::Suffix => OFFSET_VALUE_VERSION,
         };
         let value = OffsetCommitValue {
             offset: offset.offset,
@@ -179,7 +203,13 @@ pub(crate) fn offset(
             mirrored: offset.origin.mirrored,
             ..Default::default()
         };
-        join(version, &value, version)
+        let mut writer = Writer::new();
+        writer.i16(version);
+        value.encode(&mut writer, version)?;
+        if format == OffsetFormat::Suffix {
+            value.write_suffix(&mut writer);
+        }
+        writer.finish().to_bytes().ok_or(WireError::UnexpectedNull)
     });
     Ok(CoordinatorRecord {
         key: join(OffsetCommitKey::TYPE, &key, 0)?,
@@ -217,7 +247,11 @@ pub(crate) fn group(
             members: persisted.members.iter().map(member).collect(),
             ..Default::default()
         };
-        join(GROUP_VALUE_VERSION, &value, GROUP_VALUE_VERSION)
+        let version = match persisted.members.iter().any(|it| it.instance_id.is_some()) {
+            true => GROUP_VALUE_VERSION_STATIC,
+            false => GROUP_VALUE_VERSION,
+        };
+        join(version, &value, version)
     });
     Ok(CoordinatorRecord {
         key: join(GroupMetadataKey::TYPE, &key, 0)?,
@@ -239,63 +273,95 @@ pub(crate) fn join<M: Message>(prefix: i16, message: &M, version: i16) -> Result
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_offset_record_comes_back_as_it_was() {
-        let committed = CommittedOffset {
+    const SYNCED: Origin = Origin {
+        source_offset: 50,
+        source_leader_epoch: 8,
+        mirrored: true,
+    };
+
+    fn committed(origin: Origin) -> CommittedOffset {
+        CommittedOffset {
             offset: 42,
             leader_epoch: 7,
             metadata: Str::from("xyz"),
             commit_ms: 99,
             expire_ms: None,
             topic_id: tarn_wire::Uuid([7; 16]),
-            origin: Origin {
-                source_offset: 50,
-                source_leader_epoch: 8,
-                mirrored: true,
-            },
+            origin,
+        }
+    }
+
+    fn offset_value(committed: &CommittedOffset, format: OffsetFormat) -> Bytes {
+        let value = Some((committed, format));
+        let record = offset(&Str::from("g"), &Str::from("t"), 3, value).expect("fits");
+        assert_eq!(&record.key[..], b"\0\x01\0\x01g\0\x01t\0\0\0\x03");
+        record.value.expect("a value")
+    }
+
+    #[test]
+    fn an_offset_record_comes_back_as_it_was() {
+        let after_sync = Origin {
+            mirrored: false,
+            ..SYNCED
         };
-        let record = offset(&Str::from("g"), &Str::from("t"), 3, Some(&committed)).expect("fits");
-        assert_eq!(&record.key[..2], [0, 1]);
-        // Version 4 carries the topic id, as Kafka 4.3 writes it.
-        assert_eq!(&record.value.as_ref().expect("a value")[..2], [0, 4]);
-        match parse(&record.key, record.value.as_ref()) {
-            Ok(GroupRecord::Offset {
-                group,
-                topic,
-                partition,
-                value,
-            }) => {
-                assert_eq!(
-                    (&*group, &*topic, partition, value),
-                    ("g", "t", 3, Some(committed))
-                );
+        for (format, version) in [(OffsetFormat::Tagged, 4), (OffsetFormat::Suffix, 3)] {
+            for origin in [Origin::CLIENT, SYNCED, after_sync] {
+                let value = offset_value(&committed(origin), format);
+                assert_eq!(&value[..2], [0, version]);
+                assert_eq!(parse_offset(&value).expect("valid"), committed(origin));
             }
-            other => panic!("{other:?}"),
         }
     }
 
     #[test]
+    fn the_suffix_follows_an_unchanged_value_of_version_3() {
+        let plain = [
+            &3_i16.to_be_bytes()[..],
+            &42_i64.to_be_bytes()[..],
+            &7_i32.to_be_bytes()[..],
+            &b"\0\x03xyz"[..],
+            &99_i64.to_be_bytes()[..],
+        ]
+        .concat();
+        let value = offset_value(&committed(SYNCED), OffsetFormat::Suffix);
+        assert!(value.starts_with(&plain));
+        let without_suffix = parse_offset(&Bytes::from(plain)).expect("valid");
+        assert_eq!(without_suffix.origin, Origin::CLIENT);
+        assert!(without_suffix.topic_id.is_zero());
+        assert!(parse_offset(&value.slice(..value.len() - 1)).is_err());
+    }
+
+    #[test]
     fn an_offset_with_its_own_expiry_is_written_in_the_version_that_has_one() {
-        let committed = CommittedOffset {
-            offset: 42,
-            leader_epoch: 7,
-            metadata: Str::EMPTY,
-            commit_ms: 99,
+        let expiring = CommittedOffset {
             expire_ms: Some(1000),
-            topic_id: tarn_wire::Uuid([7; 16]),
-            origin: Origin {
-                source_offset: 50,
-                source_leader_epoch: 8,
-                mirrored: true,
-            },
+            ..committed(SYNCED)
         };
-        let record = offset(&Str::from("g"), &Str::from("t"), 3, Some(&committed)).expect("fits");
-        assert_eq!(&record.value.as_ref().expect("a value")[..2], [0, 1]);
-        match parse(&record.key, record.value.as_ref()) {
-            Ok(GroupRecord::Offset {
-                value: Some(value), ..
-            }) => assert_eq!((value.expire_ms, value.leader_epoch), (Some(1000), -1)),
-            other => panic!("{other:?}"),
+        for format in [OffsetFormat::Tagged, OffsetFormat::Suffix] {
+            let value = offset_value(&expiring, format);
+            assert_eq!(&value[..2], [0, 1]);
+            let read = parse_offset(&value).expect("valid");
+            assert_eq!((read.expire_ms, read.leader_epoch), (Some(1000), -1));
+        }
+    }
+
+    #[test]
+    fn only_a_static_member_needs_version_3_of_a_group() {
+        for (instance_id, version) in [(None, 2), (Some(Str::from("i")), 3)] {
+            let persisted = Persisted {
+                state_since_ms: 99,
+                members: vec![PersistedMember {
+                    instance_id: instance_id.clone(),
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let record = group(&Str::from("g"), Some(&persisted)).expect("fits");
+            let value = record.value.expect("a value");
+            assert_eq!(&value[..2], [0, version]);
+            let read = parse_group(&value).expect("valid");
+            assert_eq!(read.state_since_ms, 99);
+            assert_eq!(read.members[0].instance_id, instance_id);
         }
     }
 

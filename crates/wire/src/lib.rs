@@ -24,6 +24,7 @@ mod frame;
 mod header;
 mod message;
 pub mod messages;
+mod offset_value;
 mod outcome;
 mod protocol_revision;
 mod reader;

@@ -1,6 +1,7 @@
 //! Group offsets follow the source (docs/consumer-groups.md): the rules, the failover, the way
 //! back. Not here: clusters of several nodes, real consumers and the cost (`groups/consumers.rs`).
 
+mod burrow;
 pub(crate) mod client;
 mod consumers;
 mod members;

@@ -24,7 +24,7 @@ use crate::coordinator::{GroupCoordinator, PIECE_PARTITIONS, Refused};
 use crate::group::Group;
 use crate::managed::GroupType;
 use crate::offsets::{CommittedOffset, Origin};
-use crate::records;
+use crate::records::{self, OffsetFormat};
 use crate::shard::GroupShard;
 
 /// How often in its retention an offset that does not change is due to be written again.
@@ -246,6 +246,7 @@ fn record(
             mirrored: new.mirrored,
         },
     };
-    records::offset(id, &topic.name, new.partition, Some(&value))
+    let format = OffsetFormat::of(image);
+    records::offset(id, &topic.name, new.partition, Some((&value, format)))
         .map_err(|_| ErrorCode::INVALID_REQUEST)
 }

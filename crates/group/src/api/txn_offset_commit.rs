@@ -17,7 +17,7 @@ use super::offset_commit::{Item, commit_partitions, is_missing};
 use crate::coordinator::{GroupCoordinator, PIECE_PARTITIONS, Refused};
 use crate::managed::Committer;
 use crate::offsets::Origin;
-use crate::records;
+use crate::records::{self, OffsetFormat};
 use crate::shard::GroupShard;
 
 /// A version of OffsetCommit that identifies topics by name, as TxnOffsetCommit does.
@@ -175,12 +175,13 @@ fn pending_records(
     now_ms: i64,
 ) -> (Vec<CoordinatorRecord>, Vec<ErrorCode>) {
     let (group, mut records) = (shard.groups.get(id), Vec::new());
+    let format = OffsetFormat::of(&(shard.shared.image)());
     let add = |item: Item| -> Result<(), ErrorCode> {
         let mut value = item.value?;
         let before = group.and_then(|group| group.offsets.get(&item.topic, item.partition));
         value.commit_ms = now_ms;
         value.origin = Origin::of_commit(before);
-        let record = records::offset(id, &item.topic, item.partition, Some(&value));
+        let record = records::offset(id, &item.topic, item.partition, Some((&value, format)));
         records.push(record.map_err(|_| ErrorCode::INVALID_REQUEST)?);
         Ok(())
     };

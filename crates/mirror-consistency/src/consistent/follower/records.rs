@@ -69,14 +69,17 @@ fn prefixed(bytes: &Bytes) -> Result<(i16, tarn_wire::Reader), WireError> {
     Ok((reader.i16()?, reader))
 }
 
-fn decode_value<M: Message>(record: &Record) -> Result<Option<M>, Malformed> {
+fn decode_value<M: Message>(
+    record: &Record,
+    decode: impl FnOnce(&mut tarn_wire::Reader, i16) -> Result<M, WireError>,
+) -> Result<Option<M>, Malformed> {
     let Some((version, mut reader)) = record.value.as_ref().map(prefixed).transpose()? else {
         return Ok(None);
     };
     if !M::VERSIONS.contains(version) {
         return Err(Malformed::Version(version));
     }
-    Ok(Some(M::decode(&mut reader, version)?))
+    Ok(Some(decode(&mut reader, version)?))
 }
 
 fn transactional_id(record: &Record) -> Result<Option<Str>, WireError> {
@@ -192,7 +195,8 @@ impl Reader<'_> {
             return Ok(());
         };
         let key = OffsetCommitKey::decode(&mut key, 0)?;
-        let value = decode_value::<OffsetCommitValue>(record)?.filter(|it| it.offset >= 0);
+        let value = decode_value(record, OffsetCommitValue::decode_with_suffix)?;
+        let value = value.filter(|it| it.offset >= 0);
         if let (Some(producer), Some(value)) = (producer, &value) {
             let input = self.tracker.log_id(&key.topic, key.partition);
             // The history is read in no order, so the group may have later offsets elsewhere.
@@ -280,7 +284,7 @@ impl Reader<'_> {
             producer_id: -1,
             ..Default::default()
         };
-        let value = decode_value::<TransactionLogValue>(record)?.unwrap_or_else(tombstone);
+        let value = decode_value(record, TransactionLogValue::decode)?.unwrap_or_else(tombstone);
         let changed = self.id_record(&value);
         let change = match changed.status {
             Status::PrepareCommit => StateChange::PrepareCommit(Prepared {
