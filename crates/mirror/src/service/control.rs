@@ -105,9 +105,14 @@ impl MirrorService {
             MirrorRequest::Add(request) => {
                 let name = request.mirror.clone();
                 let verb = (!request.validate_only).then_some("add");
+                // Tarn's tools always send patterns.
+                let is_by_name = request.patterns.is_empty();
                 let result = self.add(rights, request).await;
                 command.of_topics(&name, verb, &result);
-                topics_reply(key, revision, &name, result)
+                match result {
+                    Ok(topics) if is_by_name => reply::added_by_name(revision, &name, &topics),
+                    result => topics_reply(key, revision, &name, result),
+                }
             }
             MirrorRequest::Change(mut request) => {
                 let name = request.mirror.clone();

@@ -299,8 +299,8 @@ struct With<'a> {
 }
 
 /// Answers with a result per topic: 95, 96, 102, 103. The top-level code is the error of the whole,
-/// or one of the topics' when none of them succeeded: a client that looks only there must not take
-/// a request that did something for a failed one.
+/// or one of the topics' when none of them succeeded. The prototype's tools look only there, and
+/// also name unrelated topics when they remove, pause or resume by a pattern.
 pub(super) fn topics(
     key: ApiKey,
     revision: ProtocolRevision,
@@ -316,7 +316,43 @@ pub(super) fn topics(
         top,
         results,
     };
-    if revision == ProtocolRevision::April2026 {
+    in_revision(with, mirror)
+}
+
+/// The response to an add of named topics. The prototype's tools send it, and read only the
+/// top-level error, so any rejected topic sets that error.
+pub(super) fn added_by_name(
+    revision: ProtocolRevision,
+    mirror: &Str,
+    results: &[TopicResult],
+) -> MirrorReply {
+    let key = ApiKey::ADD_TOPICS_TO_MIRROR;
+    let added = results.iter().filter(|it| it.error.is_none()).count();
+    let first_rejected = results
+        .iter()
+        .find_map(|it| Some((&it.name, it.error.as_ref()?)));
+    let Some((topic, error)) = first_rejected.filter(|_| added > 0) else {
+        return topics(key, revision, mirror, None, results);
+    };
+    let message = format!(
+        "Only {added} of {} topics were added. The first rejected topic is '{topic}': {error}",
+        results.len()
+    );
+    let top = Top {
+        code: error.code(revision),
+        message: Some(Str::from(message)),
+    };
+    let with = With {
+        key,
+        revision,
+        top,
+        results,
+    };
+    in_revision(with, mirror)
+}
+
+fn in_revision(with: With<'_>, mirror: &Str) -> MirrorReply {
+    if with.revision == ProtocolRevision::April2026 {
         april_topics(with, mirror)
     } else {
         july_topics(with)

@@ -66,10 +66,10 @@ async fn a_refused_start_changes_nothing() {
     let Body::StartMirrorTopicsResponse(response) = &answer else {
         panic!("{answer:?}")
     };
-    assert_eq!(
-        response.error_code, 0,
-        "one topic was started: {response:?}"
-    );
+    let (code, text) = top(&answer);
+    assert_eq!(code, 103, "the prototype's tool reads only this code");
+    let start_of_text = "Only 1 of 2 topics were added. The first rejected topic is 'wrong': ";
+    assert!(text.starts_with(start_of_text), "{text}");
     let codes: Vec<i16> = response.topics.iter().map(|t| t.error_code).collect();
     assert_eq!(codes, [103, 0]);
     assert_eq!(list(&world, INCLUDE).as_deref(), Some("fine"));
@@ -99,7 +99,7 @@ async fn a_large_start_stores_what_joined_and_nothing_else() {
         .collect();
     let request = start(&topics, &[], &[]);
     let answer = command(&world, A, ApiKey::ADD_TOPICS_TO_MIRROR, request).await;
-    assert_eq!(top(&answer).0, 0);
+    assert_eq!(top(&answer).0, 103);
     let include = list(&world, INCLUDE).unwrap();
     let stored: Vec<&str> = include.split(',').collect();
     assert_eq!(stored.len(), 500);
@@ -212,6 +212,7 @@ async fn a_topic_that_only_this_cluster_has_does_not_join() {
         .map(|t| (t.name.as_str(), t.error_code))
         .collect();
     assert_eq!(results, [("local", 3), ("wanted", 0)]);
+    assert_eq!(response.error_code, 3, "April's tool reads only this code");
     let text = response.topics[0].error_message.as_deref().unwrap();
     assert_eq!(text, "Topic 'local' does not exist at the source");
     assert!(world.image().membership("local").is_none());
