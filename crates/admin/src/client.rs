@@ -329,6 +329,9 @@ impl Admin {
         config: &[(String, String)],
         allow_unreachable: bool,
     ) -> Result<(), AdminError> {
+        for (name, value) in config {
+            self.warn_of_joined_rules(name, value);
+        }
         let config = config
             .iter()
             .map(|(name, value)| m::create_mirror_request::MirrorConfig {
@@ -375,6 +378,11 @@ impl Admin {
         changes: Vec<ConfigChange>,
         dry_run: bool,
     ) -> Result<(), AdminError> {
+        for change in changes.iter().filter(|_| !dry_run) {
+            if let ConfigChange::Set(name, value) = change {
+                self.warn_of_joined_rules(name, value);
+            }
+        }
         let configs = changes.into_iter().map(|change| match change {
             ConfigChange::Set(name, value) => {
                 let value = without_unit(&name, &value);

@@ -1,6 +1,7 @@
 //! Creates and deletes mirrors, and lists the fences that they have left.
 
 use serde::Serialize;
+use tarn_mirror_model::config::acl_rules::{ACL_INCLUDE, joined_rules_warning};
 use tarn_mirror_model::config::{self, start};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::promotion::manual_lift_command;
@@ -51,6 +52,16 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let config = prototype::complete_config(self, mirror, without_units(&config)).await?;
         self.create(mirror, &config, allow_unreachable).await
+    }
+
+    /// A prototype cluster may accept `||` between ACL rules, but Tarn does not.
+    pub(crate) fn warn_of_joined_rules(&self, key: &str, value: &str) {
+        if self.is_tarn()
+            && config::canonical(key) == ACL_INCLUDE
+            && let Some(warning) = joined_rules_warning(value)
+        {
+            self.events.warn(warning);
+        }
     }
 
     /// Checks that the name is free and each config is valid, without contacting the source.

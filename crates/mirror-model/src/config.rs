@@ -104,7 +104,7 @@ pub fn validate(key: &str, value: &str) -> Result<&'static str, InvalidConfig> {
 /// As [`definition`], with the refusal of an unknown key.
 pub fn known(key: &str) -> Result<&'static ConfigDef, InvalidConfig> {
     definition(key).ok_or_else(|| {
-        let hint = unknown::closest(key).map(|name| format!(" (did you mean {name}?)"));
+        let hint = unknown::hint(key).map(|hint| format!(" ({hint})"));
         let (key, hint) = (shown_key(key), hint.unwrap_or_default());
         InvalidConfig(format!("Unknown mirror configuration: {key}{hint}"))
     })
@@ -397,7 +397,7 @@ impl MirrorConfig {
 
     /// The rules by which ACLs are copied; `None` unless this mirror's own keys ask for that.
     pub fn acl_rules(&self) -> Option<Vec<String>> {
-        const INCLUDE: &str = "mirror.acl.include";
+        const INCLUDE: &str = acl_rules::ACL_INCLUDE;
         const ENABLE: &str = "mirror.acl.sync.enable";
         let is_on = match self.get(ENABLE) {
             Some(_) => self.flag(ENABLE),

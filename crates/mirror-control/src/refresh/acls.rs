@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::MirrorConfig;
-use tarn_mirror_model::config::acl_rules::AclRules;
+use tarn_mirror_model::config::acl_rules::{AclRules, joined_rules_warning};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::promotion::fence::drop_fences;
 use tarn_mirror_model::task::blocking;
@@ -53,6 +53,11 @@ impl Refresher {
         }
         if !follows_source(&self.broker.image(), mirror)? {
             return Ok(());
+        }
+        for rule in &rules {
+            if let Some(warning) = joined_rules_warning(rule) {
+                found.note(Cause::Acl, &format!("rule {rule}"), &warning);
+            }
         }
         let mut acls = source.acls().await?;
         drop_fences(&mut acls.valid, &own_denials(&self.broker.image(), mirror));

@@ -7,6 +7,9 @@ use tarn_metadata::acl::{Acl, AclResourceType, Operation, Permission};
 
 use super::patterns::Patterns;
 
+/// The config that has the rules.
+pub const ACL_INCLUDE: &str = "mirror.acl.include";
+
 /// Most rules of one mirror; each may have two expressions to compile.
 const RULES_MAX: usize = 64;
 
@@ -58,6 +61,17 @@ impl AclRules {
     }
 }
 
+/// The warning for rules that are joined by `||`, as in the newest revision of KIP-1279. Releases
+/// have accepted some of them, as one rule with a regular expression.
+pub fn joined_rules_warning(rules: &str) -> Option<String> {
+    rules.contains("||").then(|| {
+        format!(
+            "'||' does not separate the rules of {ACL_INCLUDE}, so a rule after it copies no ACL. \
+             Separate the rules with commas"
+        )
+    })
+}
+
 impl Rule {
     fn new(text: &str) -> Result<Rule, String> {
         let mut fields = text.splitn(5, ';').map(str::trim);
@@ -106,6 +120,18 @@ fn one_of<T: Copy + Display>(values: &[T], field: Option<&str>) -> Result<Option
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rules_that_are_joined_by_bars_are_accepted_with_a_warning() {
+        for (rule, is_joined) in [
+            ("TOPIC;a;*;*;User:app||GROUP;g", true),
+            ("TOPIC;a||GROUP", true),
+            ("TOPIC;a|b;*;*;User:app|User:other", false),
+        ] {
+            assert!(AclRules::new(&[rule.to_owned()]).is_ok(), "{rule}");
+            assert_eq!(joined_rules_warning(rule).is_some(), is_joined, "{rule}");
+        }
+    }
 
     #[test]
     fn a_rule_that_cannot_be_read_is_refused_with_what_is_allowed() {

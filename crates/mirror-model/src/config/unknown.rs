@@ -5,6 +5,7 @@
 
 use tarn_security::properties_file::shown_key;
 
+use super::acl_rules::ACL_INCLUDE;
 use super::keys::{ALIASES, KEYS};
 
 /// Prefixes of the settings of Kafka's clients and serializers, separated by spaces.
@@ -37,15 +38,50 @@ const LIBRDKAFKA_NAMES: [(&str, &str); 6] = [
 /// Maximum edit distance of a misspelling.
 const TYPOS_MAX: usize = 2;
 
+/// Words that are within that distance of each other, but have opposite meanings.
+const OPPOSITES: [(&str, &str); 4] = [
+    ("include", "exclude"),
+    ("exclude", "include"),
+    ("min", "max"),
+    ("max", "min"),
+];
+
 fn has_prefix(key: &str, prefixes: &str) -> bool {
     prefixes.split(' ').any(|prefix| key.starts_with(prefix))
 }
 
-/// The mirror config that `key` is, or was probably meant to be.
-pub(super) fn closest(key: &str) -> Option<&'static str> {
-    // Also the spelling of environment variables, and a missing `mirror.`.
-    let key = key.to_ascii_lowercase().replace(['_', '-'], ".");
+/// Turns the spelling of an environment variable into that of a config.
+fn dotted(key: &str) -> String {
+    key.to_ascii_lowercase().replace(['_', '-'], ".")
+}
+
+/// What to say about the unknown `key`. It never suggests a config with the opposite meaning.
+pub(super) fn hint(key: &str) -> Option<String> {
+    let name = closest(key)?;
+    match is_opposite(&dotted(key), name) {
+        false => Some(format!("did you mean {name}?")),
+        true if name == ACL_INCLUDE => Some("ACLs have no exclude list".to_owned()),
+        true => None,
+    }
+}
+
+/// Whether `key` has the opposite of a word of `name`, possibly with one typo.
+fn is_opposite(key: &str, name: &str) -> bool {
+    let name_has = |word: &str| name.split('.').any(|part| part == word);
+    OPPOSITES.iter().any(|&(word, opposite)| {
+        let means_opposite = |part: &str| {
+            let typos = strsim::osa_distance(part, opposite);
+            typos <= 1 && typos < strsim::osa_distance(part, word)
+        };
+        name_has(word) && !name_has(opposite) && key.split('.').any(means_opposite)
+    })
+}
+
+/// The mirror config whose name is `key`, or is spelt almost like it.
+fn closest(key: &str) -> Option<&'static str> {
+    let key = dotted(key);
     let names = KEYS.iter().map(|def| (def.name, def.name));
+    // The names without `mirror.`.
     let short = KEYS
         .iter()
         .filter_map(|def| Some((def.name.strip_prefix("mirror.")?, def.name)));
@@ -78,6 +114,26 @@ pub fn is_harmless(key: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hint_never_has_the_opposite_meaning() {
+        let no_list = Some("ACLs have no exclude list");
+        for (key, expected) in [
+            ("mirror.acl.exclude", no_list),
+            ("mirror.acls.exclude", no_list),
+            ("acls.exclude", no_list),
+            ("acl.exclude", no_list),
+            ("ACLS_EXCLUDE", no_list),
+            ("acls.xclude", no_list),
+            ("acls.inclde", Some("did you mean mirror.acl.include?")),
+            ("topic.exclude", Some("did you mean mirror.topics.exclude?")),
+            ("mirror.cut.min.bytes", None),
+            ("mirror.check.max.disk.free.percent", None),
+        ] {
+            assert_eq!(hint(key).as_deref(), expected, "{key}");
+            assert!(!is_harmless(key), "{key}");
+        }
+    }
 
     #[test]
     fn no_mirror_config_is_ignored_even_with_a_character_missing() {
