@@ -216,12 +216,8 @@ impl Admin {
             is_dry_run: true,
             ..request(mirror, ArchiveAction::Accept)
         };
-        let response = match self.call_own(&request).await {
-            Err(error) if error.is_unknown_action() => {
-                return Err(AdminError::Unsupported("accepting a deletion"));
-            }
-            outcome => outcome?,
-        };
+        let response = self.call_own(&request).await;
+        let response = response.map_err(|error| error.needed_by("tarn mirror accept"))?;
         let description = self.describe(Some(mirror)).await?;
         let accepted = self.acceptances(mirror).await?;
         let mut plan = AcceptPlan {

@@ -207,7 +207,8 @@ impl Admin {
         request.topics = topics.iter().map(Str::from).collect();
         let (began, progress) = (Instant::now(), self.events.progress("purged"));
         loop {
-            let response = self.call_own(&request).await?;
+            let response = self.call_own(&request).await;
+            let response = response.map_err(|error| error.needed_by("--before"))?;
             request.time_ms = response.point_times.first().copied().unwrap_or_default();
             let Some(first) = response.pending.first() else {
                 return Ok(request.time_ms);

@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 use tarn_client::ClientError;
-use tarn_mirror_model::older_peers::{Meaning, Text, interpret};
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 
@@ -26,6 +25,9 @@ pub enum AdminError {
     /// The cluster does not have this API.
     #[error("This command needs a Tarn broker that supports {0}")]
     Unsupported(&'static str),
+    /// A broker has the API, but not the action that this command or option needs.
+    #[error("A broker runs a release without {0}. Upgrade every broker first")]
+    UnknownAction(&'static str),
     /// A broker responded with an error code.
     #[error("{message}")]
     Rejected {
@@ -129,7 +131,9 @@ impl AdminError {
                 ErrorKind::Unavailable
             }
             Rejected { code, .. } if code.is_retriable() => ErrorKind::Unavailable,
-            Rejected { .. } | Precondition(_) | Unsupported(_) => ErrorKind::Rejected,
+            Rejected { .. } | Precondition(_) | Unsupported(_) | UnknownAction(_) => {
+                ErrorKind::Rejected
+            }
             UnknownMirror(_) | HiddenMirror(_) | UnknownTopics(_) | NotAtSource(_) | NoMatch(_)
             | NotFound(_) => ErrorKind::NotFound,
             InvalidArgument(_) => ErrorKind::Usage,
@@ -176,13 +180,17 @@ impl AdminError {
         AdminError::Failed(cause.to_string())
     }
 
-    /// Whether a broker of an earlier release rejected a promote or drill action that it does not
-    /// know. There is no error code for that.
+    /// Whether a broker of an earlier release rejected an action that it does not know.
     pub fn is_unknown_action(&self) -> bool {
-        let AdminError::Rejected { message, .. } = self else {
-            return false;
-        };
-        !self.is_retriable() && interpret(Text::Error(message)) == Some(Meaning::UnknownAction)
+        matches!(self, AdminError::UnknownAction(_))
+    }
+
+    /// Names the command or option that needed the action, if the broker does not know it.
+    pub(crate) fn needed_by(self, option: &'static str) -> AdminError {
+        match self {
+            AdminError::UnknownAction(_) => AdminError::UnknownAction(option),
+            other => other,
+        }
     }
 }
 

@@ -25,12 +25,21 @@ pub(crate) fn rejection(revision: ProtocolRevision, code: i16, text: Option<&Str
 pub(crate) fn accepted<T: Outcome>(response: T) -> Result<T, AdminError> {
     match response.error() {
         (0, _) => Ok(response),
+        (code, Some(text)) if is_unknown_action(ErrorCode(code), text) => Err(
+            AdminError::UnknownAction("this command or one of its options"),
+        ),
         (code, text) => Err(AdminError::Rejected {
             code: ErrorCode(code),
             message: topic_text(ProtocolRevision::April2026, code, text),
             exception: None,
         }),
     }
+}
+
+/// Released brokers have no error code for an action that they do not know.
+fn is_unknown_action(code: ErrorCode, text: &str) -> bool {
+    code == ErrorCode::INVALID_REQUEST
+        && interpret(Text::Error(text)) == Some(Meaning::UnknownAction)
 }
 
 /// The text of one topic's error: the broker's, or the meaning of the code.
@@ -188,7 +197,31 @@ fn exception(revision: ProtocolRevision, code: i16) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tarn_wire::messages::MirrorArchiveResponse;
+
     use super::*;
+    use crate::error::ErrorKind;
+
+    #[test]
+    fn an_unknown_action_names_what_the_release_lacks() {
+        let error = |text: &str| {
+            let response = MirrorArchiveResponse {
+                error_code: ErrorCode::INVALID_REQUEST.0,
+                error_message: Some(text.into()),
+                ..Default::default()
+            };
+            accepted(response).unwrap_err()
+        };
+        let unknown = error("unknown action 20");
+        assert!(unknown.is_unknown_action());
+        assert_eq!(unknown.kind(), ErrorKind::Rejected);
+        assert_eq!(
+            unknown.needed_by("--before").to_string(),
+            "A broker runs a release without --before. Upgrade every broker first"
+        );
+        let other = error("no such topic").needed_by("--before");
+        assert_eq!(other.to_string(), "no such topic");
+    }
 
     fn line(revision: ProtocolRevision, code: i16, text: Option<&Str>) -> String {
         match rejection(revision, code, text) {

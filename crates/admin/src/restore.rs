@@ -275,8 +275,19 @@ impl Admin {
         topics: &Topics,
         options: &RestoreOptions,
     ) -> Result<RestorePlan, AdminError> {
-        self.plan_logs(mirror, topics, options, LogEnd::ConsistentPoint)
-            .await
+        let plan = self.plan_logs(mirror, topics, options, LogEnd::ConsistentPoint);
+        let plan = plan.await;
+        // An earlier release ignores `since_ms`, and rejects the end time that comes with it. It
+        // also lacks this action, which changes nothing if it names no topic.
+        if options.since_ms.is_some() && matches!(plan, Err(AdminError::Rejected { .. })) {
+            let probe = request(mirror, ArchiveAction::Undone);
+            if let Err(error) = self.call_own(&probe).await
+                && error.is_unknown_action()
+            {
+                return Err(error.needed_by("--since"));
+            }
+        }
+        plan
     }
 
     /// As [`Admin::plan_restore`]. An undo needs the logs beyond the consistent point too.
@@ -312,7 +323,7 @@ impl Admin {
         };
         let response = self.call_own(&request).await?;
         if options.since_ms.is_some() && response.since_ms == 0 {
-            return Err(AdminError::Unsupported("--since"));
+            return Err(AdminError::UnknownAction("--since"));
         }
         RestorePlan::new(request, response, topics, options)?.checked()
     }

@@ -149,13 +149,8 @@ impl Promotion<'_> {
         let mut aborted_ids = BTreeSet::new();
         for _ in 0..ABORT_ROUNDS_MAX {
             let abort = || self.send(&self.admin.cluster, PromoteAction::AbortTransactions);
-            let response = match self.until(abort).await {
-                Err(error) if error.is_unknown_action() => {
-                    let text = "a broker runs a release without --abort-transactions";
-                    return Err(AdminError::Precondition(text.into()));
-                }
-                response => response?,
-            };
+            let response = self.until(abort).await;
+            let response = response.map_err(|error| error.needed_by("--abort-transactions"))?;
             if response.aborted_ids.is_empty() && response.findings.is_empty() {
                 break;
             }
