@@ -105,7 +105,6 @@ impl MirrorService {
             MirrorRequest::Add(request) => {
                 let name = request.mirror.clone();
                 let verb = (!request.validate_only).then_some("add");
-                // Tarn's tools always send patterns.
                 let is_by_name = request.patterns.is_empty();
                 let result = self.add(rights, request).await;
                 command.of_topics(&name, verb, &result);

@@ -320,7 +320,7 @@ pub(super) fn topics(
 }
 
 /// The response to an add of named topics. The prototype's tools send it, and read only the
-/// top-level error, so any rejected topic sets that error.
+/// top-level error, so any rejected topic sets that error. Tarn's tools send patterns instead.
 pub(super) fn added_by_name(
     revision: ProtocolRevision,
     mirror: &Str,
