@@ -1,0 +1,251 @@
+//! A new user follows `docs/tutorial.md` at a terminal, with only the `tarn` binary and Kafka's
+//! scripts. Only the ports differ from the page. `TARN_TEST_RUNBOOK=write` records the output.
+
+mod page;
+mod terminal;
+
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+use regex::Regex;
+use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
+use tarn_tests::ports::free_port;
+use tarn_tests::process::{Scratch, defect_in};
+use tarn_tests::tarn::program;
+
+use self::page::Step;
+use self::terminal::Terminal;
+use super::{CONSOLE_CONSUMER, LIMIT, steady};
+
+const PAGE: &str = "tutorial.md";
+const REGENERATE: &str = "TARN_TEST_RUNBOOK=write bin/test.sh runbook::tutorial";
+/// The scripts of a Kafka download, with their classes and log levels.
+const KAFKA_SCRIPTS: [(&str, &str, &str); 4] = [
+    ("kafka-storage.sh", "kafka.tools.StorageTool", "ERROR"),
+    ("kafka-server-start.sh", "kafka.Kafka", "WARN"),
+    (
+        "kafka-console-producer.sh",
+        "org.apache.kafka.tools.ConsoleProducer",
+        "ERROR",
+    ),
+    ("kafka-console-consumer.sh", CONSOLE_CONSUMER, "ERROR"),
+];
+const ADDRESSES: [&str; 4] = [
+    "localhost:9092",
+    "localhost:9093",
+    "localhost:9094",
+    "localhost:9095",
+];
+/// Each cluster's data directory, and the ID that the page shows for the cluster.
+const CLUSTER_IDS: [(&str, &str); 2] = [
+    ("kafka-data", "AOPaZtEATgurio84wr4otg"),
+    ("tarn-data", "M-eSBfnGRumrpaN9XfJvXg"),
+];
+const SHOWN_DIR: &str = "/home/you/tutorial";
+const PASSWORDS: [&str; 4] = [
+    "kafka-secret",
+    "tarn-secret",
+    "shop-secret",
+    "mirror-secret",
+];
+/// The orders that each consumer of the page receives: on Kafka, in the drill, after the failover,
+/// after the replay, and on Kafka again. A new recording cannot change them.
+const RECEIVED: [&[u32]; 5] = [&[1, 2, 3], &[4, 5], &[4, 5, 8], &[6, 7], &[9]];
+const REPEAT_PAUSE: Duration = Duration::from_millis(500);
+
+fn doc_path(name: &str) -> PathBuf {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    docs.join(name)
+}
+
+fn read_doc(name: &str) -> String {
+    fs::read_to_string(doc_path(name)).unwrap()
+}
+
+/// Puts the one file that `cargo install` installs, and Kafka's scripts, into `dir`.
+fn install(dir: &Path) {
+    fs::create_dir(dir).unwrap();
+    symlink(program().canonicalize().unwrap(), dir.join("tarn")).unwrap();
+    for (name, class, level) in KAFKA_SCRIPTS {
+        let configs = dir.join(class);
+        fs::create_dir(&configs).unwrap();
+        let java = jars::java(KAFKA_CURRENT, 512, &Logging::write(&configs, level));
+        let words = [java.get_program()].into_iter().chain(java.get_args());
+        let java: String = words.map(|word| format!("'{}' ", word.display())).collect();
+        let script = dir.join(name);
+        fs::write(&script, format!("#!/bin/sh\nexec {java}{class} \"$@\"\n")).unwrap();
+        fs::set_permissions(script, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+}
+
+/// The machine of the reader.
+struct Machine {
+    terminal: Terminal,
+    /// Each address of the page, and the one that it has here.
+    addresses: [(&'static str, String); 4],
+    /// The directory that the page creates.
+    dir: PathBuf,
+    _scratch: Scratch,
+}
+
+impl Machine {
+    fn new() -> Machine {
+        let scratch = Scratch::new("tutorial");
+        let home = scratch.path().canonicalize().unwrap();
+        let programs = home.join("programs");
+        install(&programs);
+        Machine {
+            terminal: Terminal::open(&home, &programs),
+            addresses: ADDRESSES.map(|shown| (shown, format!("localhost:{}", free_port()))),
+            dir: home.join("tutorial"),
+            _scratch: scratch,
+        }
+    }
+
+    /// A file of the tutorial, which is empty until a step has written it.
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.dir.join(file)).unwrap_or_default()
+    }
+
+    /// The output with the addresses, the directory and the cluster IDs of the page.
+    fn as_shown(&self, output: &str) -> String {
+        let mut text = output.replace(self.dir.to_str().unwrap(), SHOWN_DIR);
+        for (shown, actual) in &self.addresses {
+            text = text.replace(actual, shown);
+        }
+        for (data, shown) in CLUSTER_IDS {
+            let meta = self.read(&format!("{data}/meta.properties"));
+            if let Some(id) = meta.lines().find_map(|it| it.strip_prefix("cluster.id=")) {
+                text = text.replace(id, shown);
+            }
+        }
+        text
+    }
+
+    fn run_once(&mut self, step: &Step) -> String {
+        let mut commands = step.commands.clone();
+        for (shown, actual) in &self.addresses {
+            commands = commands.replace(shown, actual);
+        }
+        match self.terminal.run(&commands) {
+            Ok(output) => self.as_shown(&output),
+            Err(output) => panic!("{}", describe(step, "fails", &output)),
+        }
+    }
+
+    /// Returns the output of a step. A step that the reader repeats runs until its output has the
+    /// step's pattern, and equals the `expected` text if there is one.
+    fn run(&mut self, step: &Step, expected: Option<&str>) -> String {
+        let deadline = Instant::now() + LIMIT;
+        loop {
+            let output = self.run_once(step);
+            let Some(until) = &step.until else {
+                return output;
+            };
+            let is_reached = until.is_match(&output);
+            let is_expected = expected.is_none_or(|it| is_same(it, &output));
+            let is_late = Instant::now() > deadline;
+            if is_reached && (is_expected || is_late) {
+                return output;
+            }
+            if is_late {
+                let problem = format!("never prints {until}");
+                panic!("{}", describe(step, &problem, &output));
+            }
+            thread::sleep(REPEAT_PAUSE);
+        }
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        if !thread::panicking() {
+            return;
+        }
+        for log in ["kafka.log", "tarn.log"] {
+            let text = self.read(log);
+            let lines = Vec::from_iter(text.lines());
+            let tail = lines[lines.len().saturating_sub(25)..].join("\n");
+            eprintln!("--- end of {log} ---\n{tail}");
+        }
+    }
+}
+
+fn describe(step: &Step, problem: &str, output: &str) -> String {
+    let Step { line, commands, .. } = step;
+    format!("docs/{PAGE}:{line}: this step {problem}\n{commands}--- It printed:\n{output}")
+}
+
+/// Whether two outputs are equal except for times, sizes and IDs.
+fn is_same(shown: &str, printed: &str) -> bool {
+    static VARYING: LazyLock<Regex> = LazyLock::new(|| {
+        let kinds = [
+            r"\b\d[\d.,]* ?([kKMGT]?i?B|bytes?|seconds?)\b",
+            // A killed Kafka first resets its connections, and then refuses new ones.
+            r"(?i:connection (refused|reset|closed)).*",
+        ];
+        Regex::new(&kinds.join("|")).unwrap()
+    });
+    steady(&VARYING.replace_all(shown, "#")) == steady(&VARYING.replace_all(printed, "#"))
+}
+
+fn orders_in(output: &str) -> Vec<u32> {
+    let number = |line: &str| line.strip_prefix("order-")?.parse().ok();
+    output.lines().filter_map(number).collect()
+}
+
+#[test(Long)]
+fn the_tutorial_works_as_printed() {
+    let writes = env::var("TARN_TEST_RUNBOOK").is_ok_and(|it| it == "write");
+    let text = read_doc(PAGE);
+    let mut machine = Machine::new();
+    let mut outputs = Vec::new();
+    let mut differences = Vec::new();
+    for step in page::steps(&text) {
+        print!("--- docs/{PAGE}:{}\n{}", step.line, step.commands);
+        let shown = step.output.clone().map(|range| &text[range]);
+        let output = machine.run(&step, shown.filter(|_| !writes));
+        print!("--- It printed:\n{output}");
+        if let Some(shown) = shown.filter(|it| !is_same(it, &output)) {
+            let difference = describe(&step, "prints other text than the page shows", &output);
+            differences.push(format!("{difference}--- The page shows:\n{shown}"));
+        }
+        outputs.push(output);
+    }
+    // All blocks come from one run, so that their times fit together.
+    if writes && !differences.is_empty() {
+        fs::write(doc_path(PAGE), page::with_outputs(&text, &outputs)).unwrap();
+        differences.clear();
+    }
+    let mut received = Vec::from_iter(outputs.iter().map(|it| orders_in(it)));
+    received.retain(|orders| !orders.is_empty());
+    assert_eq!(received, RECEIVED);
+    let tarn_log = machine.read("tarn.log");
+    assert_eq!(defect_in(&tarn_log), None);
+    let published = outputs.concat() + &tarn_log + &machine.read("prod.html");
+    for password in PASSWORDS {
+        assert!(!published.contains(password), "{password} was printed");
+    }
+    assert!(
+        differences.is_empty(),
+        "{}\nIf that is intended, run: {REGENERATE}",
+        differences.join("\n")
+    );
+}
+
+#[test]
+fn the_tutorial_runs_the_commands_of_the_setup_guide() {
+    let guide = read_doc("setup.md")
+        .replace("kafka:9093", "localhost:9092")
+        .replace("dr:9094", "localhost:9094");
+    let wanted = page::commands(&guide);
+    assert!(!wanted.is_empty());
+    let mut run = page::commands(&read_doc(PAGE)).into_iter();
+    for command in wanted {
+        let is_run = run.any(|it| it == command);
+        assert!(is_run, "{PAGE} lacks this command of setup.md: {command}");
+    }
+}
