@@ -52,7 +52,7 @@ pub(crate) fn fails(tarn: &Tarn, line: &str, (code, kind): (i32, &str)) -> Value
 
 /// Runs a command on a pseudo-terminal. The shell command `reply` starts when the question has been
 /// asked, and its output is typed. Standard output has all that the terminal showed.
-fn on_terminal(tarn: &Tarn, line: &str, reply: &str) -> Output {
+pub(crate) fn on_terminal(tarn: &Tarn, line: &str, reply: &str) -> Output {
     let asked = "for _ in {1..600}; do grep -qF '[y/N]' screen && break; sleep 0.1; done";
     let run = format!("script -qfec \"tarn mirror {line}\" screen");
     shell(

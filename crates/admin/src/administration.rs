@@ -8,6 +8,7 @@ mod connection;
 mod groups;
 mod layout;
 mod listeners;
+mod members;
 mod planner;
 mod quorum;
 mod reassign;
@@ -21,8 +22,9 @@ mod transactions;
 mod users;
 
 pub use self::connection::ClusterAdmin;
-pub use self::groups::{GroupDescription, GroupRow, Member, Position};
+pub use self::groups::{GroupDescription, GroupRow, Position};
 pub use self::layout::{Broker, Layout, Partition};
+pub use self::members::Member;
 pub use self::planner::Move;
 pub use self::quorum::{Quorum, QuorumReplica};
 pub use self::reassign::{Goal, Reassignment};

@@ -3,10 +3,15 @@
 //! Each such command fills this one type, so all front ends and the JSON state the same effects.
 //! Every number of records or keys is an upper bound.
 
+mod brief;
 mod fence;
 mod text;
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
+
+pub use self::brief::{ShortForm, amount, grouped};
 
 /// What a command will do to a cluster.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -48,6 +53,9 @@ pub struct ClusterPlan {
     /// Whether the text is a single line, because it accompanies a larger report.
     #[serde(skip)]
     pub is_brief: bool,
+    /// What [`ClusterPlan::brief_text`] has instead of a sentence.
+    #[serde(skip)]
+    pub short_forms: BTreeMap<String, ShortForm>,
 }
 
 /// What is appended to a topic.

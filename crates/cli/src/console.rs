@@ -47,6 +47,16 @@ pub(crate) async fn name_cluster_of(broker: &Handle, bootstrap: &str) {
     Console::new(false, Layout::Full).name_cluster(ClusterRole::Connected, &cluster);
 }
 
+/// Asks a question at the terminal. The default answer is no.
+pub(crate) fn is_confirmed(question: &str) -> Result<bool, CliError> {
+    eprint!("{question} [y/N] ");
+    let mut reply = String::new();
+    io::stdin()
+        .read_line(&mut reply)
+        .map_err(CliError::failed)?;
+    Ok(matches!(reply.trim().to_lowercase().as_str(), "y" | "yes"))
+}
+
 #[derive(Clone)]
 pub(crate) struct Console {
     pub(crate) json: bool,
@@ -203,12 +213,7 @@ impl Console {
         eprint!("{plan}");
         self.report_effects();
         let reason = if io::stdin().is_terminal() && io::stderr().is_terminal() {
-            eprint!("{question} [y/N] ");
-            let mut reply = String::new();
-            io::stdin()
-                .read_line(&mut reply)
-                .map_err(CliError::failed)?;
-            if matches!(reply.trim().to_lowercase().as_str(), "y" | "yes") {
+            if is_confirmed(question)? {
                 return Ok(true);
             }
             "Not confirmed. Nothing was changed."
@@ -244,6 +249,9 @@ impl Console {
     pub(crate) fn events(&self) -> Events {
         let console = self.clone();
         terminal::events(move |phase| {
+            if console.is_brief && render::failback::is_in_brief_result(&phase.figures) {
+                return;
+            }
             eprint!(
                 "{}\n{}",
                 render::phase(&phase, console.layout),

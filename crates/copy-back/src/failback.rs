@@ -42,6 +42,7 @@ mod alignment;
 mod announcement;
 mod boundary;
 mod bounds;
+mod brief;
 mod checkpoint;
 mod connections;
 mod copier;
@@ -58,6 +59,7 @@ mod key_table;
 mod lanes;
 mod limits;
 mod markers;
+mod members;
 mod newer_values;
 mod outcomes;
 mod padding;
@@ -100,6 +102,7 @@ use tarn_security::ClientSecurity;
 
 pub use self::advice::RESTART_CLIENTS;
 pub use self::limits::{LimitsPlan, Removal, Removed, TopicAddition};
+pub use self::members::MemberOnKafka;
 use self::phase::Activity;
 use self::plan::{Context, Leftover, Transfer};
 pub use self::plan::{Failback, plan};
@@ -203,6 +206,15 @@ impl Failback<'_> {
             Some(copy) => self.context.report_with(copy).await,
             None => self.context.report.clone(),
         }
+    }
+
+    /// For a dry run: fails if Tarn would deny a request that only the run sends.
+    pub async fn check_rights_on_tarn(&self) -> Result<()> {
+        if self.copy.is_none() {
+            return Ok(());
+        }
+        let resumes = self.context.options.resume_mirroring;
+        self.context.fence.check_rights(resumes).await
     }
 
     /// Runs the failback. After any error it can be planned and run again.

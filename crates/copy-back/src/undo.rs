@@ -38,6 +38,7 @@
 
 mod abandon;
 mod announcement;
+mod brief;
 mod checkpoint;
 mod claim;
 mod compaction;
@@ -229,11 +230,13 @@ impl Undo<'_> {
                 .get(&topic.name)
                 .or(lacking.get(&topic.name).map(|new| &new.rules));
             if rules.is_some_and(|rules| !rules.keeps_timestamps) {
-                report.warnings.push(format!(
+                let warning = format!(
                     "{} has message.timestamp.type=LogAppendTime, so the records get new \
                      timestamps",
                     topic.name
-                ));
+                );
+                let lead = "Because of LogAppendTime, the records get new timestamps in";
+                report.warn_about(&topic.name, lead, warning);
             }
         }
         definition::announce(report, context, &self.topics, &lacking);

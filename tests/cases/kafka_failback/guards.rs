@@ -15,6 +15,7 @@ use super::*;
 use crate::archive::undo::{self, DAY_MS};
 use crate::fixture::{leave_open, mirrored, sample_topic};
 use crate::security::acls::{PASSWORD, grant, guarded};
+use crate::subcommands::{on_terminal, shell};
 
 /// A topic with 10 mirrored records, and 10 more on Tarn.
 pub(super) fn failed_over(kafka: &Kafka) -> (Tarn, String) {
@@ -101,6 +102,35 @@ fn another_writer_on_kafka_stops_the_copy_until_it_is_gone() {
     assert_same_content(&content(&there, before), &content(&here, 10), &topic);
 }
 
+/// The error of `report` names the member of `group`. Only an answer at a terminal removes it.
+fn remove_named_member(tarn: &Tarn, kafka: &Kafka, group: &str, report: &Value) {
+    let message = report["error"]["message"].as_str().unwrap();
+    let (_, listed) = message.split_once("Kafka lists ").expect(message);
+    let host = format!(" of group {group} on host 127.");
+    let (id, _) = listed.split_once(&host).expect(message);
+    let is_member = || {
+        let address = kafka.bootstrap();
+        let script = format!("$TARN group describe {group} --bootstrap-server {address} --json");
+        let output = shell(tarn, &script);
+        assert_eq!(output.code, 0, "{output:?}");
+        output.stdout.contains(id)
+    };
+    assert!(is_member());
+
+    // The consumer on Tarn keeps the run from ending.
+    let line = "failback m --all --quiet-period 0s --deadline 1s";
+    let output = on_terminal(tarn, line, "echo y; echo y");
+    assert_eq!(output.code, 2, "{output:?}");
+    assert!(!is_member(), "{output:?}");
+    let screen = &output.stdout;
+    let (plan, rest) = screen.split_once("[y/N]").expect(screen);
+    assert!(rest.contains(&format!("Kafka lists member {id}")), "{rest}");
+    let (_, result) = rest.split_once("The failback is incomplete").expect(rest);
+    assert!(plan.contains("Append up to "), "{plan}");
+    let lines = plan.lines().count() + result.lines().count();
+    assert!(lines <= 25 && !screen.contains("PARTITION"), "{screen}");
+}
+
 #[test]
 fn the_command_follows_producers_and_waits_for_consumers() {
     let kafka = Kafka::shared();
@@ -122,8 +152,9 @@ fn the_command_follows_producers_and_waits_for_consumers() {
     let plan = failback(&tarn, "--all --dry-run");
     assert_eq!(plan["activeOnKafka"], json!([topic]));
     let end = target.end_offset(&topic, 0);
-    rejected(&tarn, "--all --timeout 3s", 2, "have members on Kafka");
+    let report = rejected(&tarn, "--all --timeout 3s", 2, "have members on Kafka");
     assert_eq!(target.end_offset(&topic, 0), end);
+    remove_named_member(&tarn, kafka, &topic, &report);
     drop(on_kafka);
 
     dr.call(
@@ -299,14 +330,15 @@ fn the_documented_permissions_are_enough() {
         tarn.port(),
         &["describe mirror m", "describe_configs mirror m"],
     );
-    allow(
-        tarn.port(),
-        &["read group tarn-failback-m", "describe group *"],
-    );
+    allow(tarn.port(), &["describe group *"]);
     allow(kafka.port(), &on_topics);
     allow(kafka.port(), &["read group app"]);
     await_output(&line, 1, "on Kafka: TOPIC_AUTHORIZATION_FAILED");
     allow(kafka.port(), &["write topic t*"]);
+    await_output(&format!("{line} --dry-run"), 1, "tarn-failback-m");
+    allow(tarn.port(), &["read group tarn-failback-m"]);
+    let resuming = format!("{line} --resume-mirroring --dry-run");
+    await_output(&resuming, 1, "--resume-mirroring needs ALTER");
     await_output(&line, 0, "Copied and verified 10 records");
     assert_eq!(committed(&kafka.cluster(), "app", (&topic, 0)), 15);
     allow(tarn.port(), &["alter mirror m", "alter_configs mirror m"]);

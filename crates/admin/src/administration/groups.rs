@@ -7,6 +7,7 @@ use tarn_client::Bound;
 use tarn_wire::{Str, messages as m};
 
 use super::connection::{ClusterAdmin, check};
+use super::members::Member;
 use crate::brokers::{Key, Offsets, Result};
 use crate::effects::{CopyState, Effect, EffectKind, listed};
 use crate::error::AdminError;
@@ -22,15 +23,6 @@ pub struct GroupRow {
     pub state: String,
     #[serde(skip)]
     pub has_members: bool,
-}
-
-/// A member of a group.
-#[derive(Debug, Serialize)]
-#[expect(missing_docs)]
-pub struct Member {
-    pub member: String,
-    pub client: String,
-    pub host: String,
 }
 
 /// The committed offset of a partition, or its start offset in a share group.
@@ -73,7 +65,7 @@ impl ClusterAdmin {
     /// The end offset of a partition without a leader is unknown.
     pub async fn describe_group(&self, group: &GroupRow) -> Result<GroupDescription> {
         let id = Str::from(&group.group);
-        let members = async || self.members(&id, &group.kind).await;
+        let members = async || self.brokers.describe_members(&id, &group.kind).await;
         let members = self.retry(members).await?;
         let committed = self.offsets_of(group).await?;
         let keys = Vec::from_iter(committed.keys().cloned());
@@ -128,35 +120,6 @@ impl ClusterAdmin {
             )));
         }
         effects
-    }
-
-    async fn members(&self, id: &Str, kind: &str) -> Result<Vec<Member>> {
-        let coordinator = self.brokers.coordinator(id).await?;
-        let mut members = Vec::new();
-        // The four responses have these fields in common, but no type.
-        macro_rules! describe {
-            ($request:ident, $ids:ident) => {{
-                let request = m::$request {
-                    $ids: vec![id.clone()],
-                    ..Default::default()
-                };
-                for group in coordinator.call(&request).await?.groups {
-                    check(group.error_code, &group.error_message, "describe the group")?;
-                    members.extend(group.members.into_iter().map(|it| Member {
-                        member: it.member_id.into(),
-                        client: it.client_id.into(),
-                        host: it.client_host.into(),
-                    }));
-                }
-            }};
-        }
-        match kind {
-            "consumer" => describe!(ConsumerGroupDescribeRequest, group_ids),
-            "share" => describe!(ShareGroupDescribeRequest, group_ids),
-            "streams" => describe!(StreamsGroupDescribeRequest, group_ids),
-            _ => describe!(DescribeGroupsRequest, groups),
-        }
-        Ok(members)
     }
 
     /// As [`Self::delete_group`], for many groups.

@@ -192,7 +192,7 @@ fn by_topic(rows: &[TopicRecords], rows_max: usize) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use serde_json::json;
 
     use super::super::{StaleKeys, TimeEstimate};
@@ -215,7 +215,7 @@ mod tests {
         }
     }
 
-    fn whole_plan() -> ClusterPlan {
+    pub(crate) fn whole_plan() -> ClusterPlan {
         let mut plan = ClusterPlan {
             appends: vec![Append {
                 topic: "orders".into(),

@@ -4,15 +4,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
-use tarn_copy_back::failback::{self, DELETION_IS_DEPRECATED, FailbackOptions};
+use tarn_copy_back::failback::{self, DELETION_IS_DEPRECATED, FailbackOptions, FailbackReport};
 
 use super::arguments::Target;
 use super::session::Session;
+use crate::console::is_confirmed;
 use crate::error::CliError;
 use crate::options::Confirm;
+use crate::render::Layout;
 use crate::terminal::Interrupts;
 use crate::values::DURATION;
 use crate::{properties, render};
+
+const REMOVE_MEMBERS: &str = "\
+Kafka can list a crashed consumer for minutes. Remove these members only if they no longer run.
+Remove them from their groups on Kafka, instead of waiting?";
 
 const COPY_OPTIONS: [&str; 14] = [
     "to_bootstrap_server",
@@ -104,9 +110,16 @@ pub(super) struct Failback {
     confirm: Confirm,
 }
 
+/// The line about the source does not name a cluster at another address.
+fn other_cluster(arguments: &Failback, plan: &FailbackReport) -> String {
+    let id = plan.target_cluster_id.as_ref();
+    let id = id.filter(|_| arguments.to_bootstrap_server.is_some());
+    Layout::Full.lines("Target: ", id.map(|id| format!("{id} at {}", plan.target)))
+}
+
 impl Session<'_> {
     pub(super) async fn failback(&self, it: &Failback) -> Result<(), CliError> {
-        let (mirror, layout) = (&it.target.mirror, self.console.layout);
+        let mirror = &it.target.mirror;
         self.begin_change(mirror, it.confirm.dry_run);
         if it.release {
             return self.release_failback(it).await;
@@ -140,29 +153,63 @@ impl Session<'_> {
         if it.delete_lost_records {
             self.admin.events().warn(DELETION_IS_DEPRECATED);
         }
-        let mut failback = planned?;
+        Box::pin(self.approve_and_run(it, planned?)).await
+    }
+
+    async fn approve_and_run(
+        &self,
+        it: &Failback,
+        mut failback: failback::Failback<'_>,
+    ) -> Result<(), CliError> {
+        let (mirror, layout) = (&it.target.mirror, self.console.layout);
         let mut plan = failback.report().await;
         if it.confirm.dry_run {
+            failback.check_rights_on_tarn().await?;
             plan.plan.command = self.console.command_without_dry_run();
         }
         let verdict = self.step(self.admin.verdict(mirror)).await.ok();
         self.console.record(json!({"verdict": verdict}));
-        let text = render::failover::verdict(verdict.as_ref())
-            + &render::failback::plan(&plan, verdict.as_ref(), it.resume_mirroring, layout);
+        let is_brief = self.console.is_brief && !plan.topics.is_empty();
+        let text = if is_brief {
+            let is_salvaged = verdict.as_ref().is_some_and(|verdict| verdict.is_salvaged);
+            other_cluster(it, &plan) + plan.brief_plan(it.resume_mirroring, is_salvaged).as_str()
+        } else {
+            render::failover::verdict(verdict.as_ref())
+                + &render::failback::plan(&plan, verdict.as_ref(), it.resume_mirroring, layout)
+        };
         let asks = it.confirm.dry_run || !plan.topics.is_empty();
         if asks && !self.console.approve(&it.confirm, &plan, &text)? {
             return Ok(());
         }
-        if it.confirm.yes && !plan.topics.is_empty() {
+        if !it.confirm.yes {
+            self.offer_to_remove_members(&failback).await;
+        } else if is_brief {
+            eprint!("{text}");
+        } else if !plan.topics.is_empty() {
             eprint!("{}", layout.plan(&plan.plan));
         }
         let outcome = failback
             .run(&Interrupts::listen_with_hangup()?.cancellation)
             .await;
         let report = failback.report().await;
-        let text = render::failback::result(&report, mirror, outcome.is_ok(), layout);
+        let text = match is_brief {
+            true => report.brief_result(&plan, outcome.is_ok()),
+            false => render::failback::result(&report, mirror, outcome.is_ok(), layout),
+        };
         self.console.report(&report, &text);
         Ok(outcome?)
+    }
+
+    /// Only an answer at a terminal removes a member. `--yes` never does.
+    async fn offer_to_remove_members(&self, failback: &failback::Failback<'_>) {
+        let members = failback.members_on_kafka().await;
+        if members.is_empty() {
+            return;
+        }
+        eprint!("{}", Layout::Full.lines("Kafka lists member ", &members));
+        if is_confirmed(REMOVE_MEMBERS).unwrap_or(false) {
+            failback.remove_members(&members).await;
+        }
     }
 
     async fn release_failback(&self, arguments: &Failback) -> Result<(), CliError> {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tarn_copy_back::undo::{self, Abandonment, UndoOptions, UndoScope};
+use tarn_copy_back::undo::{self, Abandonment, UndoOptions, UndoReport, UndoScope};
 
 use super::arguments::Target;
 use super::session::Session;
@@ -87,7 +87,6 @@ impl Session<'_> {
     }
 
     pub(super) async fn undo(&self, arguments: &Undo) -> Result<(), CliError> {
-        let console = self.console;
         let mirror = &arguments.target.mirror;
         self.begin_change(mirror, arguments.confirm.dry_run);
         let options = UndoOptions {
@@ -116,35 +115,58 @@ impl Session<'_> {
                 .abandon(Box::pin(plan).await?, &arguments.confirm)
                 .await;
         }
-        let mut undo = undo::plan(&self.admin, mirror, &topics, options).await?;
+        let undo = undo::plan(&self.admin, mirror, &topics, options).await?;
+        Box::pin(self.approve_and_undo(arguments, undo)).await
+    }
+
+    async fn approve_and_undo(
+        &self,
+        arguments: &Undo,
+        mut undo: undo::Undo<'_>,
+    ) -> Result<(), CliError> {
+        let console = self.console;
         let mut plan = undo.report();
         if arguments.confirm.dry_run {
             plan.plan.command = console.command_without_dry_run();
         }
-        for warning in &plan.warnings {
-            self.admin.events().warn(warning);
-        }
-        let text = render::undo::plan(&plan, console.layout);
+        self.warn_of_undo(&plan, &[]);
+        let is_brief = console.is_brief && !plan.topics.is_empty();
+        let text = match is_brief {
+            true => plan.brief_plan(),
+            false => render::undo::plan(&plan, console.layout),
+        };
         let asks = arguments.confirm.dry_run || !plan.topics.is_empty();
         if asks && !console.ask("Append these records?", &arguments.confirm, &plan, &text)? {
             return Ok(());
         }
         let has_changes = !plan.topics.is_empty() || !plan.plan.reconfigures.is_empty();
-        if has_changes && (arguments.confirm.yes || !asks) {
+        if is_brief && arguments.confirm.yes {
+            eprint!("{text}");
+        } else if has_changes && (arguments.confirm.yes || !asks) {
             eprint!("{}", console.layout.plan(&plan.plan));
         }
         let outcome = undo
             .run(&Interrupts::listen_with_hangup()?.cancellation)
             .await;
         let report = undo.report();
-        for warning in report
-            .warnings
-            .iter()
-            .filter(|warning| !plan.warnings.contains(warning))
-        {
+        self.warn_of_undo(&report, &plan.warnings);
+        let text = match is_brief {
+            true => report.brief_result(&plan),
+            false => render::undo::result(&report, console.layout),
+        };
+        console.report(&report, &text);
+        Ok(outcome?)
+    }
+
+    /// Prints the warnings that are not among those that are `known`.
+    fn warn_of_undo(&self, report: &UndoReport, known: &[String]) {
+        let mut warnings = report.warnings.clone();
+        warnings.retain(|warning| !known.contains(warning));
+        if self.console.is_brief {
+            warnings = report.plan.abridged(&warnings);
+        }
+        for warning in &warnings {
             self.admin.events().warn(warning);
         }
-        console.report(&report, &render::undo::result(&report, console.layout));
-        Ok(outcome?)
     }
 }

@@ -1,6 +1,6 @@
 //! The report of `failback` as text.
 
-use tarn_admin::{MirrorVerdict, some_of};
+use tarn_admin::{MirrorVerdict, Phase, some_of};
 use tarn_copy_back::failback::{
     FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, RESTART_CLIENTS, StateItem,
     StateKind,
@@ -89,6 +89,14 @@ fn items(title: &str, items: &[StateItem], layout: Layout) -> String {
         true => lines,
         false => format!("\n{title}:\n{lines}"),
     }
+}
+
+/// Whether the brief result of a failback has the figures of this phase.
+pub(crate) fn is_in_brief_result(phase: &Phase) -> bool {
+    matches!(
+        phase,
+        Phase::Copied { .. } | Phase::GroupsTranslated { .. } | Phase::Resumed { .. }
+    )
 }
 
 /// What a failback has done.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_admin::cluster_plan::ClusterPlan;
+use tarn_admin::cluster_plan::{ClusterPlan, ShortForm};
 use tarn_admin::{some_of, span, table_choice};
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
@@ -80,6 +80,16 @@ impl FailbackReport {
         notes
     }
 
+    /// Chooses the short forms of [`FailbackReport::plan_notes`].
+    pub(super) fn abridge_notes(&self, plan: &mut ClusterPlan, resumes: bool) {
+        // The plan has the skipped records, and the result has the choices.
+        let skipped = format!("{SKIPPED_RESULTS} {}", self.skip_choices());
+        plan.abridge(&skipped, ShortForm::Omitted);
+        if let Some(resumption) = &self.resumption {
+            resumption.abridge_notes(plan, resumes);
+        }
+    }
+
     /// The first next step if groups have skipped records.
     pub fn skip_remedy(&self) -> Option<String> {
         let has_skipped = self.groups.iter().any(|row| row.passes_kafka_only);
@@ -117,7 +127,7 @@ impl FailbackReport {
         lines
     }
 
-    fn deletion_summary(&self) -> Vec<String> {
+    pub(super) fn deletion_summary(&self) -> Vec<String> {
         let mut deleted = 0;
         let mut bytes = 0;
         let mut pending: usize = 0;

@@ -4,9 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_admin::brokers::{Result, label};
-use tarn_admin::cluster_plan::{Append, ClusterPlan, ResourceKind, TimeEstimate, TopicRecords};
+use tarn_admin::cluster_plan::{
+    Append, ClusterPlan, ResourceKind, ShortForm, TimeEstimate, TopicRecords,
+};
 use tarn_admin::some_of;
 use tarn_metadata::failback::FailbackPhase;
+use tarn_mirror_model::brief;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
@@ -63,6 +66,8 @@ impl Context<'_> {
         }
         if plan.appends.iter().any(|append| append.records > 0) {
             plan.unchecked.push(REPEATED_ON_TARN.to_owned());
+            let short = "further duplicates from groups whose synced offsets lagged";
+            plan.abridge(REPEATED_ON_TARN, ShortForm::Sentence(short.to_owned()));
         }
         plan.unchecked.extend(report.unresolved_warning());
         if let Err(error) = unmirrored {
@@ -75,13 +80,17 @@ impl Context<'_> {
         }
         partitions.retain(|it| self.progress(it) != Progress::Finished && !it.has_returned());
         plan.unchecked.extend(uncounted_records(&partitions));
-        plan.notes = [offset_notes(&partitions), report.plan_notes(&plan)].concat();
+        plan.notes = report.plan_notes(&plan);
+        report.abridge_notes(&mut plan, self.options.resume_mirroring);
+        add_offset_notes(&mut plan, &partitions);
         plan.notes.extend(self.unknown_definitions(copy));
         let weaker = report.weaker_topics.iter();
         plan.notes
             .extend(weaker.map(|it| format!("Warning: {it}.")));
         if !partitions.is_empty() {
             plan.notes.insert(0, LATER_RECORDS.to_owned());
+            let short = "The copy also takes later records, until the applications on Tarn stop.";
+            plan.abridge(LATER_RECORDS, ShortForm::Sentence(short.to_owned()));
             plan.give_up = Some(way_out(&report));
         }
         self.report.plan = plan;
@@ -283,8 +292,8 @@ fn add_findings(plan: &mut ClusterPlan, limits: &LimitsPlan) {
 }
 
 /// What the copy does to stored offsets. It is irreversible, so the result would be too late.
-/// `unfinished` is sorted.
-fn offset_notes(unfinished: &[&Partition]) -> Vec<String> {
+/// These notes come first. `unfinished` is sorted.
+fn add_offset_notes(plan: &mut ClusterPlan, unfinished: &[&Partition]) {
     let mut topics = Vec::new();
     let mut has_begun = false;
     let mut gap = 0;
@@ -296,7 +305,7 @@ fn offset_notes(unfinished: &[&Partition]) -> Vec<String> {
     }
     topics.dedup();
     if topics.is_empty() {
-        return Vec::new();
+        return;
     }
     let mut note = format!(
         "The copied records can get other offsets on Kafka, in: {}. Kafka Streams state \
@@ -304,9 +313,15 @@ fn offset_notes(unfinished: &[&Partition]) -> Vec<String> {
          invalid.",
         some_of(&topics)
     );
+    let mut short = format!(
+        "Offsets can change in {}, which invalidates Kafka Streams state and stored offsets.",
+        brief::names(&topics)
+    );
     if !has_begun {
         note = format!("{note} {KEEP_OFFSETS}");
+        short += " --keep-offsets prevents that, but only from the first run on.";
     }
+    plan.abridge(&note, ShortForm::Sentence(short));
     let mut notes = vec![note];
     if gap > 0 {
         notes.push(format!(
@@ -315,7 +330,8 @@ fn offset_notes(unfinished: &[&Partition]) -> Vec<String> {
              records in each partition."
         ));
     }
-    notes
+    notes.append(&mut plan.notes);
+    plan.notes = notes;
 }
 
 fn way_out(report: &FailbackReport) -> String {

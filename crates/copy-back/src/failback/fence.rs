@@ -37,6 +37,7 @@ pub(super) struct Fence {
     retry_limit: Duration,
     /// `None` if the broker does not support FailbackMirrorTopics.
     planned_at_offset: Option<i64>,
+    lacks_alter: bool,
     /// As they were when the run was planned.
     candidates: BTreeMap<Str, Candidate>,
 }
@@ -56,6 +57,7 @@ impl Fence {
             keep_offsets,
             retry_limit: tarn.retry_limit,
             planned_at_offset: None,
+            lacks_alter: false,
             candidates: BTreeMap::new(),
         };
         let request = fence.request(FailbackAction::Describe, &[]);
@@ -70,6 +72,7 @@ impl Fence {
                  open. To record it, repeat the command with that permission"
             ));
         }
+        fence.lacks_alter = response.lacks_alter;
         fence.planned_at_offset = Some(response.metadata_offset);
         for topic in response.topics {
             let unknown = || AdminError::failed("The failback is in a phase of a later release");
@@ -82,6 +85,21 @@ impl Fence {
             fence.candidates.insert(topic.name.detach(), candidate);
         }
         Ok(fence)
+    }
+
+    /// Fails if Tarn would deny the registration, or the resumption of mirroring. Changes nothing.
+    pub(super) async fn check_rights(&self, resumes: bool) -> Result<()> {
+        if resumes && self.lacks_alter {
+            return Err(AdminError::Precondition(format!(
+                "--resume-mirroring needs ALTER on mirror {}",
+                self.mirror
+            )));
+        }
+        let confirmation = self.send(FailbackAction::Confirm, &[], FailbackMarks::default());
+        match tokio::time::timeout(EXPLANATION_LIMIT, confirmation).await {
+            Ok(Err(error)) if error.is_denial() => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Whether the brokers store the state of failbacks.

@@ -24,8 +24,8 @@ use tarn_wire::Str;
 use super::fence::Fence;
 use super::lanes::Lanes;
 use super::phase::{Activity, Wait};
-use super::returned;
 use super::size_guard::{Budgets, SizeGuard};
+use super::{members, returned};
 use crate::copy::groups::Groups;
 use crate::copy::lanes::Meter;
 
@@ -238,14 +238,17 @@ impl Follow<'_> {
             returned::look_for_producers(self.lanes).await?;
             if began.elapsed() >= self.kafka.retry_limit {
                 let names = active.join(", ");
+                let listed = members::sentence(self.kafka, &active).await;
                 return Err(AdminError::NotReached(format!(
                     "These groups have members on Kafka, which would process the copied records \
-                     again: {names}. Stop them and run the command again"
+                     again: {names}{listed}. Stop them and run the command again. If they have \
+                     crashed, run it at a terminal without --yes, where it offers to remove them"
                 )));
             }
-            let wait = Wait::MembersOnKafka(active);
+            let wait = Wait::MembersOnKafka(active.clone());
             if !has_warned {
-                self.events.warn(format!("waiting for {wait}"));
+                let listed = members::sentence(self.kafka, &active).await;
+                self.events.warn(format!("waiting for {wait}{listed}"));
                 has_warned = true;
             }
             self.activity.wait_for(wait);

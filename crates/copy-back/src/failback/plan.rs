@@ -319,7 +319,9 @@ impl Context<'_> {
         self.check_offsets_can_be_kept(&kafka, &known, &lanes)
             .await?;
         self.report.padding = self.plan_padding(&kafka, &lanes, &mut absent).await?;
-        if !self.options.copy_configs {
+        // A run that sets configs checks the removal once Kafka shows their effective values.
+        let has_settable_configs = known.topics.values().any(Topic::has_settable_configs);
+        if !(self.options.copy_configs && has_settable_configs) {
             self.check_removal(&lanes, &absent, &known).await?;
         }
         let topics = Vec::from_iter(self.report.topics.iter().map(Str::from));

@@ -293,8 +293,9 @@ impl Replace<'_> {
             }
             self.confirm(offsets.keys()).await?;
             if !commit_unless_active(self.kafka, &group.id, &offsets).await? {
+                let listed = super::members::sentence(self.kafka, &[group.id.to_string()]).await;
                 return Err(AdminError::NotReached(format!(
-                    "Group {} has members on Kafka. Stop them and run the command again",
+                    "Group {} has members on Kafka{listed}. Stop them and run the command again",
                     group.id
                 )));
             }

@@ -258,6 +258,7 @@ impl FailbackReport {
 
 /// The copy of one partition.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "camelCase")]
 pub struct PartitionFailback {
     /// The topic.
@@ -304,7 +305,7 @@ pub struct PartitionFailback {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub gives_up_replacement: bool,
     #[serde(skip)]
-    remaining: i64,
+    pub(super) remaining: i64,
 }
 
 impl PartitionFailback {

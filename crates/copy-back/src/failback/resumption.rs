@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use tarn_admin::cluster_plan::{ClusterPlan, ShortForm};
 use tarn_admin::{some_of, span};
 use tarn_mirror_model::words::{count, subject};
 
@@ -10,6 +11,8 @@ use tarn_mirror_model::words::{count, subject};
 pub(super) const UNMEASURED_RESULT: &str = "\
 Tarn has truncated what was written to it since the failover. The standby is incomplete until it
 has copied those records again from Kafka; tarn mirror status and tarn mirror check show that.";
+
+const HAS_ROOM: &str = "There is room to save what was written since the failover.";
 
 /// What the truncation removes from Tarn when mirroring resumes. Until the mirror has copied those
 /// records again, only Kafka has them. While applications write to Tarn, the figures grow.
@@ -46,16 +49,11 @@ impl Resumption {
     pub fn plan_notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if self.records > 0 {
-            notes.push(format!(
-                "When mirroring resumes, Tarn truncates {}. They have no standby until Tarn has \
-                 copied them again{}.",
-                self.amount(),
-                self.duration()
-            ));
+            notes.push(self.standby_note());
         }
         if self.records > self.late_records {
             notes.push(match (self.unsaved_partitions, self.bytes) {
-                (0, Some(_)) => "There is room to save what was written since the failover.".into(),
+                (0, Some(_)) => HAS_ROOM.into(),
                 (0, None) => "Below format level 6, mirroring resumes only if what was written \
                               since the failover fits in mirror.cut.max.bytes."
                     .into(),
@@ -78,6 +76,38 @@ impl Resumption {
             ));
         }
         notes
+    }
+
+    fn standby_note(&self) -> String {
+        format!(
+            "When mirroring resumes, Tarn truncates {}. They have no standby until Tarn has \
+             copied them again{}.",
+            self.amount(),
+            self.duration()
+        )
+    }
+
+    /// A run that resumes mirroring has the truncated records in its plan. No other run truncates.
+    pub(super) fn abridge_notes(&self, plan: &mut ClusterPlan, resumes: bool) {
+        let short = "The truncated records have no standby until Tarn has copied them again.";
+        let form = match resumes {
+            true => ShortForm::Sentence(short.to_owned()),
+            false => ShortForm::Omitted,
+        };
+        plan.abridge(&self.standby_note(), form);
+        plan.abridge(HAS_ROOM, ShortForm::Omitted);
+    }
+
+    /// As [`Resumption::result_notes`], in one line if Tarn has saved and copied every record.
+    pub(super) fn brief_result_notes(&self) -> Vec<String> {
+        let is_plain = self.unsaved_partitions + self.replaced_partitions == 0;
+        if self.records == 0 || self.late_records > 0 || !is_plain {
+            return self.result_notes();
+        }
+        vec![format!(
+            "Tarn has saved and truncated up to {}. tarn mirror check shows when they are back.",
+            count(self.records, "record")
+        )]
     }
 
     /// The lines of a result, once mirroring has resumed.

@@ -16,7 +16,7 @@ use super::plan::{Context, Transfer, checkpoints};
 use super::replace::Replace;
 use super::report::{GroupOutcome, StateKind};
 use super::size_guard::SizeGuard;
-use super::{keeping, returned, survey, tables};
+use super::{keeping, members, returned, survey, tables};
 
 pub(super) struct Run<'a, 'admin> {
     pub(super) context: &'a mut Context<'admin>,
@@ -188,7 +188,7 @@ impl Run<'_, '_> {
         for row in rows.filter(|row| row.outcome == GroupOutcome::ActiveOnKafka) {
             match returned.contains(&(Str::from(&row.topic), row.partition)) {
                 true => running.insert(row.group.clone()),
-                false => active.insert(row.group.as_str()),
+                false => active.insert(row.group.clone()),
             };
         }
         if !running.is_empty() {
@@ -201,10 +201,12 @@ impl Run<'_, '_> {
         if active.is_empty() {
             return Ok(());
         }
+        let active = Vec::from_iter(active);
+        let listed = members::sentence(&self.copy.kafka, &active).await;
         Err(AdminError::NotReached(format!(
             "The records are copied, but these groups have members on Kafka and keep their \
-             offsets: {}. Stop them and run the command again",
-            Vec::from_iter(active).join(", ")
+             offsets: {}{listed}. Stop them and run the command again",
+            active.join(", ")
         )))
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use tarn_admin::cluster_plan::{Append, ClusterPlan, GroupBounds, ResourceKind};
+use tarn_admin::cluster_plan::{Append, ClusterPlan, GroupBounds, ResourceKind, ShortForm};
 use tarn_admin::some_of;
 use tarn_mirror_model::words::count;
 
@@ -50,6 +50,8 @@ fn add_records(plan: &mut ClusterPlan, topic: &TopicUndo) {
         let detail = format!("give up to {keys} their earlier value or a tombstone");
         plan.replace(name, records, detail);
         let what = format!("the exact number of keys that differ in {name}");
+        // The line about the replaced keys has their upper bound.
+        plan.abridge(&what, ShortForm::Omitted);
         plan.unchecked.push(what);
     }
     if records > 0 {

@@ -4,7 +4,7 @@
 //! Guards A-5.
 
 use tarn_admin::brokers::Result;
-use tarn_admin::cluster_plan::{ClusterPlan, StaleKeys};
+use tarn_admin::cluster_plan::{ClusterPlan, ShortForm, StaleKeys};
 use tarn_admin::some_of;
 
 use super::context::{Context, Step, TopicUndo};
@@ -23,6 +23,25 @@ const AVOIDANCE: &str = "\
 To avoid a replay: stop the producers, let each group read to the end, and stop the group before \
 the undo. A synced consumer group is then moved past the returned records that it is known to have \
 read.";
+
+fn abridge(plan: &mut ClusterPlan) {
+    for (sentence, short) in [
+        (
+            OTHER_CONSUMERS,
+            "later keys, and consumers without a known offset, which can repeat every record",
+        ),
+        (
+            STALE_VALUES,
+            "A consumer that keeps the last record of each key can end with the older value.",
+        ),
+        (
+            AVOIDANCE,
+            "To avoid repeats, first stop the producers, and stop each group at the log end.",
+        ),
+    ] {
+        plan.abridge(sentence, ShortForm::Sentence(short.to_owned()));
+    }
+}
 
 /// `plan` has the bounds of the groups already.
 pub(super) async fn add_to(
@@ -62,6 +81,7 @@ pub(super) async fn add_to(
         ));
     }
     plan.unchecked.push(OTHER_CONSUMERS.to_owned());
+    abridge(plan);
     let has_stale_keys = !plan.stale_keys.is_empty();
     if has_stale_keys {
         plan.notes.push(STALE_VALUES.to_owned());

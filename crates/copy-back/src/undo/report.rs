@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use tarn_admin::cluster_plan::{ClusterPlan, ResourceKind};
+use tarn_admin::cluster_plan::{ClusterPlan, ResourceKind, ShortForm};
 use tarn_admin::{point_time, utc};
 use tarn_mirror_model::words::count;
 
@@ -46,6 +46,9 @@ pub struct UndoneTopic {
     pub resumed: bool,
     /// What is done, in order.
     pub steps: Vec<String>,
+    /// The steps that are no reconfiguration, without numbers, so that topics can share a line.
+    #[serde(skip)]
+    pub(super) brief_steps: Vec<String>,
 }
 
 /// A partition of an undo.
@@ -96,6 +99,7 @@ pub struct GroupEffect {
     pub may_miss: bool,
 }
 
+/// Without the number of keys.
 fn copy_step(topic: &TopicUndo) -> String {
     let records = match topic.task.mistake {
         Mistake::Deletion {
@@ -115,21 +119,35 @@ fn copy_step(topic: &TopicUndo) -> String {
             keep_after_ms,
         } => return rollback_text::copy_step(topic, point_ms, keep_after_ms),
     };
-    let offsets: i64 = topic
-        .partitions
-        .iter()
-        .map(|state| state.lost_below(i64::MAX))
-        .sum();
     match topic.task.is_table {
-        true => format!(
-            "of {records}, append the last one of each key that has no newer record (at most {})",
-            count(offsets, "key")
-        ),
+        true => format!("of {records}, append the last one of each key that has no newer record"),
         false => format!("append {records} in their original order, after any newer ones"),
     }
 }
 
+/// The words that complete [`copy_step`] for a compacted topic.
+fn copied_keys(topic: &TopicUndo) -> String {
+    if matches!(topic.task.mistake, Mistake::BadValues { .. }) {
+        let keys = topic.task.changed_keys.map(|keys| count(keys, "key"));
+        return keys.map_or(String::new(), |keys| format!(" of up to {keys}"));
+    }
+    if !topic.task.is_table {
+        return String::new();
+    }
+    let states = topic.partitions.iter();
+    let offsets: i64 = states.map(|state| state.lost_below(i64::MAX)).sum();
+    format!(" (at most {})", count(offsets, "key"))
+}
+
 impl UndoReport {
+    /// Adds a warning about one topic or group. A brief report lists all of them after `lead`.
+    pub(super) fn warn_about(&mut self, name: &str, lead: &'static str, warning: String) {
+        let name = name.to_owned();
+        self.plan
+            .abridge(&warning, ShortForm::Listed { lead, name });
+        self.warnings.push(warning);
+    }
+
     /// `lacking` is the comparison of a lost topic.
     pub(super) fn add_topic(&mut self, topic: &TopicUndo, lacking: Option<&Topic>) {
         let resumed = topic.step != Step::Planned;
@@ -149,11 +167,13 @@ impl UndoReport {
                 steps.push(format!("grow it to {partitions}"));
             }
             if ![0, lacking.partitions].contains(&lacking.kafka_partitions) {
-                self.warnings.push(format!(
+                let warning = format!(
                     "{} was recreated with another partition count, so a key can be in two \
                      partitions",
                     topic.name
-                ));
+                );
+                let lead = "The partition count has changed, so a key can be in two partitions of";
+                self.warn_about(&topic.name, lead, warning);
             }
             for difference in &lacking.differences {
                 steps.extend(
@@ -171,35 +191,55 @@ impl UndoReport {
             let plan = &mut self.plan;
             plan.reconfigure(ResourceKind::Topic, &topic.name, change.clone());
         }
-        steps.push(copy_step(topic));
+        self.add_copy(topic, steps);
+    }
+
+    /// `steps` are those before the copy.
+    fn add_copy(&mut self, topic: &TopicUndo, mut steps: Vec<String>) {
+        let resumed = topic.step != Step::Planned;
+        let mut brief_steps = Vec::new();
+        if resumed {
+            brief_steps.push("continue the unfinished undo".to_owned());
+        }
+        brief_steps.push(copy_step(topic));
+        steps.push(copy_step(topic) + copied_keys(topic).as_str());
         if topic.task.last_point_ms.is_some() {
-            self.warnings.push(format!(
+            let warning = format!(
                 "{} left the mirror when it was deleted on Tarn, so it gets no more restore points",
                 topic.name
-            ));
+            );
+            let lead = "These topics have left the mirror, and get no more restore points";
+            self.warn_about(&topic.name, lead, warning);
         } else if topic.is_lost() {
-            steps.push("replace Tarn's copy with a mirror of the new topic".to_owned());
-            self.warnings.push(format!(
+            let step = "replace Tarn's copy with a mirror of the new topic";
+            steps.push(step.to_owned());
+            brief_steps.push(step.to_owned());
+            let warning = format!(
                 "Records of {} that were not mirrored before its deletion cannot be returned, and \
                  their number is unknown",
                 topic.name
-            ));
+            );
+            let lead = "An unknown number of records was never mirrored, and cannot be returned to";
+            self.warn_about(&topic.name, lead, warning);
         }
         self.topics.push(UndoneTopic {
             topic: topic.name.to_string(),
             mistake: topic.task.mistake,
             resumed,
             steps,
+            brief_steps,
         });
     }
 
     pub(super) fn with_progress(mut self, topics: &[TopicUndo]) -> UndoReport {
         for topic in topics {
             if topic.task.is_table && topic.step != Step::Planned && !self.verified {
-                self.warnings.push(format!(
+                let warning = format!(
                     "The compaction of {} stays paused until its undo is complete",
                     topic.name
-                ));
+                );
+                let lead = "Until the undo is complete, compaction stays paused in";
+                self.warn_about(&topic.name, lead, warning);
             }
             self.warnings.extend(rollback_text::warnings(topic));
             for (partition, state) in (0..).zip(&topic.partitions) {
@@ -226,12 +266,16 @@ impl UndoReport {
             }
         }
         let at_risk = self.groups.iter().filter(|effect| effect.may_miss);
-        for group in BTreeSet::from_iter(at_risk.map(|effect| &effect.group)) {
-            self.warnings.push(format!(
+        let at_risk = BTreeSet::from_iter(at_risk.map(|effect| effect.group.clone()));
+        for group in at_risk {
+            let warning = format!(
                 "Group {group} has no valid offset, and has members, is a share group or is not \
                  synced. If it resets to the latest offset, or has kept its position in a \
                  recreated topic, it can miss records. Stop it before an undo, or reset its offsets"
-            ));
+            );
+            let lead = "These groups have no valid offset and can miss records. Stop them before \
+                        an undo, or reset their offsets";
+            self.warn_about(&group, lead, warning);
         }
         self
     }

@@ -31,12 +31,9 @@ pub(super) fn copy_step(topic: &TopicUndo, point_ms: i64, keep_after_ms: Option<
         "this plan (--keep-after sets an earlier time)".to_owned(),
         utc_ms,
     );
-    let changed = topic.task.changed_keys.map_or(String::new(), |keys| {
-        format!(" of up to {}", count(keys, "key"))
-    });
     format!(
         "append {values}, then a tombstone for each new key, except for keys written after \
-         {kept}; groups read these as updates{changed}"
+         {kept}; groups read these as updates"
     )
 }
 
