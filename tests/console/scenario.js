@@ -404,12 +404,15 @@ async function failOver() {
   await see(dialog, 'This makes 3 topics writable here, with whole transactions only.');
   assert.equal(await dialog.locator('.loss').count(), 1);
   assert.ok(await dialog.locator('.note').count() <= 1);
+  await see(dialog.locator('.note'), 'No offset gap is set, and none can be added after the failover.');
+  assert.doesNotMatch(await dialog.locator('.note').innerText(), /The source did not respond/);
   await look(page, 'failover');
   await click(dialog, 'Options');
   await dialog.getByText('More options').click();
   await dialog.getByLabel('Offset gap').fill('10');
   await look(page, 'failover-options');
   await click(dialog, 'Preview');
+  await see(dialog.locator('.note'), 'Each partition skips 10 offsets. The gap cannot be changed');
   await dialog.getByText(/^Details/).click();
   await see(dialog, /tarn mirror failover prod --all .*--offset-gap 10/);
   const confirm = dialog.getByRole('button', { name: 'Fail over', exact: true });

@@ -126,7 +126,9 @@ pub(crate) fn explain(
             .iter()
             .filter_map(|it| schema_warning(loss, it)),
     );
-    warnings.extend(reuse_warning(loss, gap, stage));
+    loss.offset_gap = gap;
+    loss.reuse_warning = reuse_warning(loss, gap, stage);
+    warnings.extend(loss.reuse_warning.clone());
     if let Some(requested) = change.offset_gap.filter(|requested| *requested != gap) {
         warnings.push(format!(
             "Topics have failed over with an offset gap of {gap}, not {requested}"

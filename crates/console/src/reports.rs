@@ -27,6 +27,9 @@ pub(crate) fn loss(loss: &Loss) -> Value {
         "denied": loss.is_denied(),
         "summary": loss.summary(),
         "warnings": first(warnings),
+        "notes": first(&loss.notes),
+        "offsetGap": loss.offset_gap,
+        "reuseWarning": loss.reuse_warning,
         "partitions": first(rows),
     })
 }

@@ -1,4 +1,4 @@
-// The preview and the result of a failover: one loss figure, at most one warning, and details on request.
+// The preview and the result of a failover: one loss figure, the offset gap, the worst warning, and details on request.
 
 import { h } from './dom.js';
 import { capitalized, count, dateTime, duration, number } from './format.js';
@@ -15,7 +15,7 @@ function tornTransactions({ available, tornCount, unmatchedCommits }) {
 }
 
 /**
- * The warnings in a report, the most important first.
+ * The warnings in a report, the most important first. The offset gap and the notes have their own places.
  * @param {ActionReport} report
  */
 function concerns({ failed, fences, consistency, consistent, loss }) {
@@ -24,7 +24,7 @@ function concerns({ failed, fences, consistency, consistent, loss }) {
     ...failed?.rows.map(({ topic, error }) => `Topic ${topic} cannot fail over: ${error}`) ?? [],
     ...consistency && !consistent ? tornTransactions(consistency) : [],
     ...unfenced ? [`Topic ${unfenced.topic} cannot be fenced: ${unfenced.reason}`] : [],
-    ...loss?.warnings.rows.map(capitalized) ?? [],
+    ...loss?.warnings.rows.filter((text) => text !== loss.reuseWarning && !loss.notes.rows.includes(text)).map(capitalized) ?? [],
     ...loss?.partial ? ['The loss report is incomplete, because a partition leader has not responded or is still stopping.'] : [],
   ];
 }
@@ -33,6 +33,7 @@ function concerns({ failed, fences, consistency, consistent, loss }) {
 function lossDetails(loss) {
   return [
     more(loss.warnings),
+    loss.notes.rows.map((text) => h('p', {}, capitalized(text))),
     h('p', {}, loss.summary.join(' ')),
     partitions(loss.partitions, [
       ['Partition', (it) => [partitionName(it), it.groups.length > 0 && h('div.reason.warn', {}, `Lost records were read by ${it.groups.join(', ')}`)], 'wide'],
@@ -89,18 +90,34 @@ function lossFigure({ loss, verdict }) {
     h('p', {}, verdict?.loss ?? loss?.summary.join(' ')));
 }
 
+/**
+ * The choice that cannot be changed after the failover, if it has an effect.
+ * @param {Loss} loss
+ */
+function offsetGapChoice({ offsetGap, reuseWarning }) {
+  if (offsetGap > 0) {
+    const skipped = `Each partition skips ${count(offsetGap, 'offset')}. The gap cannot be changed after the failover.`;
+    return h('p', {}, h('strong', {}, skipped), reuseWarning && ` ${reuseWarning}.`);
+  }
+  return reuseWarning && h('p', {},
+    h('strong', {}, 'No offset gap is set, and none can be added after the failover. '),
+    'New records can reuse the offsets of lost ones. Flink, Spark and other applications that store offsets outside Kafka then skip them. ',
+    'To prevent that, enter a gap such as 1000000 under Options.');
+}
+
 /** @param {Plan} plan */
 export function failoverPreview({ report, warnings, command }) {
   const { verdict, loss } = report;
   if (loss?.denied) return note('bad', loss.warnings.rows.map((text) => h('p', {}, capitalized(text))));
   const [first, ...others] = [...warnings, ...concerns(report)];
   const objection = verdict && verdict.action?.kind !== 'failover' && h('p', {}, h('strong', {}, 'A failover is not advised. '), verdict.advice, ' ', h('code', {}, verdict.action?.command));
+  const gap = loss && offsetGapChoice(loss);
   return [
     verdict && h('strong', {}, verdict.state),
     lossFigure(report),
     h('p', {}, `This makes ${count(report.topics?.total ?? 0, 'topic')} writable here`,
       report.consistent && ', with whole transactions only', report.fence && ', and fences the source when it responds', '.'),
-    (objection || first !== undefined) && note('warn', objection, first && h('p', {}, first)),
+    (objection || gap || first !== undefined) && note('warn', objection, first && h('p', {}, first), gap),
     details(report, others, command),
   ];
 }
@@ -111,6 +128,7 @@ export function failoverPreview({ report, warnings, command }) {
  */
 export function failoverResult({ consistent, warnings, command }, result) {
   const report = { ...result, consistent };
-  const [first, ...others] = [...warnings, ...concerns(report)];
+  const reuse = report.loss?.reuseWarning;
+  const [first, ...others] = [...warnings, ...concerns(report), ...reuse ? [reuse] : []];
   return [report.loss && lossFigure(report), first && note('warn', first), nextSteps(report), details(report, others, command)];
 }

@@ -152,6 +152,11 @@ interface Loss {
   denied: boolean;
   summary: string[];
   warnings: Rows<string>;
+  /** Those warnings that say why something is unknown. */
+  notes: Rows<string>;
+  offsetGap: number;
+  /** The warning that new records can reuse the offsets of lost ones. */
+  reuseWarning: string | null;
   partitions: Rows<PartitionLoss>;
 }
 

@@ -180,6 +180,10 @@ pub struct Loss {
     pub findings: BTreeSet<Finding>,
     /// A leader has not responded, or a failover has not completed yet.
     pub is_partial: bool,
+    /// The offsets that each partition skips at the failover.
+    pub offset_gap: i32,
+    /// The text of the finding that new records can reuse the offsets of lost ones.
+    pub reuse_warning: Option<String>,
     /// `None` unless the mirror's coordinator has responded.
     pub(crate) held_groups: Option<Vec<HeldGroup>>,
     /// Whether no other group was held back; `None` in reports that do not cover groups.
@@ -251,7 +255,7 @@ impl Loss {
     }
 
     /// As [`Loss::has_failed_over`], but a partition that was added later has no failover.
-    fn is_after_failover(&self) -> bool {
+    pub(super) fn is_after_failover(&self) -> bool {
         self.partitions()
             .all(|row| row.failed_over_at_ms.is_some() || row.is_added_later())
     }
@@ -269,7 +273,7 @@ impl Loss {
         }
     }
 
-    fn known_rows(&self) -> impl Iterator<Item = &PartitionLoss> {
+    pub(super) fn known_rows(&self) -> impl Iterator<Item = &PartitionLoss> {
         self.partitions().filter(|row| row.lost.is_some())
     }
 
@@ -279,12 +283,12 @@ impl Loss {
             .reduce(i64::saturating_add)
     }
 
-    fn truncated(&self) -> i64 {
+    pub(super) fn truncated(&self) -> i64 {
         let offsets = self.partitions().map(|row| row.truncated);
         offsets.fold(0, i64::saturating_add)
     }
 
-    fn unknown(&self) -> usize {
+    pub(super) fn unknown(&self) -> usize {
         self.rows.len() - self.known_rows().count()
     }
 
@@ -316,7 +320,7 @@ impl Loss {
         self.partitions().all(|row| row.exact)
     }
 
-    fn unfinished(&self) -> Unfinished<'_> {
+    pub(super) fn unfinished(&self) -> Unfinished<'_> {
         let aborting = self
             .partitions()
             .filter(|row| row.open_transactions > Some(0));
