@@ -228,6 +228,7 @@ fn topics_are_literal_names_and_only_the_confirmed_ones_fail_over() {
     let reply = format!("tarn mirror add m {late} >&2; echo y");
     let confirmed = on_terminal(tarn, "failover m --all", &reply);
     assert_eq!(confirmed.code, 0, "{confirmed:?}");
+    assert!(!confirmed.stdout.contains("SOURCE-END"), "{confirmed:?}");
     assert_eq!(states(tarn), json!([stopped, mirroring, stopped]));
     fails(tarn, &format!("resume m {dot}"), (1, "rejected"));
 }
@@ -253,6 +254,9 @@ fn five_hundred_partitions_fit_on_a_screen() {
         assert!(output.lines().count() <= 24, "{line}:\n{output}");
     }
     assert!(text(tarn, "status m --full").lines().count() > 500);
+    let screen = |line| on_terminal(tarn, line, "echo n").stdout;
+    assert_has(&screen("failover m --all"), "--full shows each partition");
+    assert!(screen("failover m --all --full").lines().count() > 500);
     let watch = "status m --watch --interval 100ms --json | head -n 2";
     let refreshes = text(tarn, watch);
     let parse = |line| serde_json::from_str::<Value>(line).unwrap();
@@ -307,6 +311,13 @@ fn a_mirror_is_verified_drilled_and_promoted() {
         "the lag (now 0 offsets)",
     );
     fails(tarn, promote, (1, "notConfirmed"));
+    let declined = on_terminal(tarn, promote, "echo n");
+    assert_has(&declined.stdout, "the lag (now 0 records)");
+    for mode in ["--dry-run", "--yes"] {
+        let line = format!("{promote} --lease 2h {mode}");
+        let error = fails(tarn, &line, (1, "rejected"))["error"].to_string();
+        assert_has(&error, "a lease between 1 s and 1 h");
+    }
     fails(
         tarn,
         "promote m --all --yes --quiet-period 1s --timeout 1001ms",

@@ -1,8 +1,9 @@
 //! Selects and formats the findings that brokers report about a failover.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_mirror_model::findings::Finding;
+use tarn_mirror_model::brief;
+use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::older_peers::{Meaning, Text, interpret};
 
 use crate::topics::Topics;
@@ -37,6 +38,35 @@ pub fn finding_lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec
         if let more @ 1.. = of_kind.len().saturating_sub(LISTED_MAX) {
             lines.push(format!("{more} more of kind {}", of_kind[0].kind.name()));
         }
+    }
+    lines
+}
+
+/// As [`finding_lines`], but the findings of one kind about topics share a line. The harms to
+/// groups and applications do not, because a later report may be unable to repeat them.
+pub fn brief_finding_lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<String> {
+    use FindingKind::{Application, Check, Group, Offsets};
+    let mut separate = Vec::new();
+    let mut similar = BTreeMap::<_, Vec<&Finding>>::new();
+    for finding in findings {
+        let is_harm = matches!(finding.kind, Offsets | Check | Group | Application);
+        if is_harm || finding.topic.is_none() {
+            separate.push(finding);
+        } else {
+            let key = (finding.kind, finding.blocking);
+            similar.entry(key).or_default().push(finding);
+        }
+    }
+    let mut lines = finding_lines(separate);
+    for findings in similar.into_values() {
+        let mut line = findings[0].text.clone();
+        let others = &findings[1..];
+        if !others.is_empty() {
+            let topics = BTreeSet::from_iter(others.iter().filter_map(|it| it.topic.as_deref()));
+            let (more, topics) = (others.len(), brief::names(topics));
+            line += &format!(" (--full shows {more} more of this kind, for {topics})");
+        }
+        lines.push(line);
     }
     lines
 }

@@ -77,7 +77,7 @@ pub use describe::{
 pub use drill::{DEFAULT_DRILL_PREFIX, Drill, DrillTopic};
 pub use error::{AdminError, ErrorKind};
 pub use events::{Cancellation, Event, Events, Progress, ProgressUpdate};
-pub use findings::finding_lines;
+pub use findings::{brief_finding_lines, finding_lines};
 pub use format::{point_time, span, utc, utc_ms};
 pub use format_level::format_level;
 pub use groups::{GroupOffset, GroupOffsets, MirrorGroups};

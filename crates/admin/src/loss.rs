@@ -1,5 +1,6 @@
 //! What a failover would lose, or has lost. Every broker is asked for the partitions that it leads.
 
+mod brief;
 mod harms;
 mod report;
 mod unfinished;

@@ -24,6 +24,7 @@ use crate::topics::Topics;
 use crate::truncated::TruncationPreview;
 use crate::verdict::MirrorVerdict;
 
+mod brief;
 mod preview;
 mod run;
 

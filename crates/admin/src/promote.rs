@@ -39,7 +39,7 @@ use crate::client::Admin;
 use crate::cluster_plan::ClusterPlan;
 use crate::consistent::{ADOPTION_WAIT, PLAIN_ADOPTION_WAIT};
 use crate::describe::PartitionRow;
-use crate::error::AdminError;
+use crate::error::{AdminError, ErrorKind};
 use crate::error_codes::accepted;
 use crate::events::{Cancellation, Event, Progress};
 use crate::format::span;
@@ -107,6 +107,8 @@ pub struct PromotePlan {
     pub lag: Option<i64>,
     /// The items of the readiness check that speak against the promotion.
     pub failing: Vec<CheckItem>,
+    /// `Some` makes the warnings brief. It has those that a preview has shown, which the run omits.
+    pub brief_warnings: Option<Vec<String>>,
     gate: Gate,
     /// A topic that is paused, for which the brokers will reject the promotion.
     paused: Option<String>,
@@ -214,6 +216,7 @@ impl Admin {
                 .filter(|_| !verdict.situation.lacks_source()),
             verdict: Some(verdict),
             failing,
+            brief_warnings: None,
             gate,
             paused: paused.map(|row| row.topic.clone()),
             topics: rows.into_iter().map(|row| row.topic).collect(),
@@ -247,6 +250,26 @@ impl Admin {
         self.preview_loss(&change, &topics).await
     }
 
+    /// Fails if the brokers would reject the promotion. What a run would wait for is no rejection,
+    /// and a broker of an earlier release cannot tell. Changes nothing.
+    pub async fn validate_promote(&self, plan: &PromotePlan) -> Result<(), AdminError> {
+        if without_source(plan.verdict.as_ref()).is_some() {
+            return Ok(());
+        }
+        let limit = CHECK_LIMIT.min(plan.options.deadline / 2);
+        let promotion = Promotion::new(self, plan);
+        match tokio::time::timeout(limit, promotion.validate()).await {
+            Ok(Err(error))
+                if error.kind() != ErrorKind::Unavailable && !error.is_unknown_action() =>
+            {
+                Err(AdminError::Precondition(format!(
+                    "A promote would be rejected: {error}"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Runs the switchover. [`AdminError::NotReached`] means that everything is as before.
     pub async fn promote(
         &self,
@@ -254,10 +277,10 @@ impl Admin {
         cancellation: &Cancellation,
     ) -> Result<(), AdminError> {
         plan.gate.check(&plan.mirror)?;
-        for warning in plan.warnings() {
-            self.events.warn(warning);
-        }
         let promotion = Promotion::new(self, plan);
+        for warning in plan.warnings() {
+            promotion.warn_unless_shown(warning);
+        }
         // So that it knows the other brokers when the bootstrap broker dies.
         let connect = async { Ok(promotion.control.metadata(&MetadataTopics::None).await?) };
         cancellation.unless_aborted(connect).await?;
@@ -296,6 +319,7 @@ impl Admin {
             verdict: None,
             lag: None,
             failing: Vec::new(),
+            brief_warnings: None,
             gate: Gate::default(),
             paused: None,
             mirror: mirror.into(),

@@ -100,12 +100,30 @@ pub struct SalvageReport {
 impl SalvageReport {
     /// Fails unless the result is complete. A loss is final only if nothing else remains to do.
     pub fn outcome(&self) -> Result<()> {
+        let lines = self.problems.iter().map(|problem| problem.text.as_str());
+        self.outcome_with(&Vec::from_iter(lines).join("\n"))
+    }
+
+    /// As [`SalvageReport::outcome`], with one line for each kind of problem.
+    pub fn brief_outcome(&self) -> Result<()> {
+        let mut lines = Vec::new();
+        let mut rest = Vec::from_iter(&self.problems);
+        while let Some(first) = rest.first().copied() {
+            let before = rest.len();
+            rest.retain(|problem| problem.kind != first.kind);
+            lines.push(match before - rest.len() - 1 {
+                0 => first.text.clone(),
+                more => format!("{} (--full shows {more} more of this kind)", first.text),
+            });
+        }
+        self.outcome_with(&lines.join("\n"))
+    }
+
+    fn outcome_with(&self, lines: &str) -> Result<()> {
         if self.problems.is_empty() {
             return Ok(());
         }
         let has = |kind| self.problems.iter().any(|problem| problem.kind == kind);
-        let lines = self.problems.iter().map(|problem| problem.text.as_str());
-        let lines = Vec::from_iter(lines).join("\n");
         let mut again =
             format!("The salvage is incomplete. Run it again once this is resolved:\n{lines}");
         if has(ProblemKind::OpenTransaction) {
@@ -425,5 +443,31 @@ impl Salvage<'_> {
             }
         }
         report
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_problems_of_one_kind_do_not_hide_a_removal() {
+        let problem = |kind, text: &str| SalvageProblem {
+            kind,
+            text: text.into(),
+        };
+        let mut report = SalvageReport::default();
+        assert!(report.brief_outcome().is_ok());
+        let waiting = (0..119).map(|_| problem(ProblemKind::Retriable, "a-0: no leader"));
+        report.problems.extend(waiting);
+        report
+            .problems
+            .push(problem(ProblemKind::Removed, "b-0: removed"));
+        let error = report.brief_outcome().unwrap_err();
+        assert_eq!(error.kind(), report.outcome().unwrap_err().kind());
+        let text = error.to_string();
+        let lines = Vec::from_iter(text.lines().skip(1));
+        let first = "a-0: no leader (--full shows 118 more of this kind)";
+        assert_eq!(lines, [first, "b-0: removed"]);
     }
 }

@@ -252,11 +252,15 @@ impl Console {
             if console.is_brief && render::failback::is_in_brief_result(&phase.figures) {
                 return;
             }
-            eprint!(
-                "{}\n{}",
-                render::phase(&phase, console.layout),
-                render::late_ranges(&phase)
-            );
+            if console.is_brief {
+                eprint!("{}", render::brief_phase(&phase));
+            } else {
+                eprint!(
+                    "{}\n{}",
+                    render::phase(&phase, console.layout),
+                    render::late_ranges(&phase)
+                );
+            }
             let mut document = console.document.lock();
             if let Value::Array(phases) = document.entry("phases").or_insert(json!([])) {
                 phases.push(json!(phase));

@@ -16,7 +16,8 @@ pub(crate) mod undo;
 
 pub(crate) use history::{history, history_notes};
 pub(crate) use recovery::{
-    drills, late_ranges, phase, truncation_preview, truncations, verify, verify_summary,
+    brief_phase, drills, late_ranges, phase, truncation_preview, truncations, verify,
+    verify_summary,
 };
 pub(crate) use status::{group_notes, groups, lag_records, status};
 pub(crate) use table::{Layout, number, or_dash, table};

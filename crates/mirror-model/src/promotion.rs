@@ -32,6 +32,9 @@ pub enum PromoteAction {
     PreviewLateFence = 10,
     /// Report what has become of the request.
     DescribeLateFence = 11,
+    /// Reject what `Begin` would reject, and report what `Check` finds without a sync. It changes
+    /// nothing.
+    Validate = 12,
 }
 
 impl PromoteAction {
@@ -51,6 +54,7 @@ impl PromoteAction {
             RequestLateFence,
             PreviewLateFence,
             DescribeLateFence,
+            Validate,
         ];
         all.into_iter().find(|it| *it as i8 == number)
     }

@@ -205,7 +205,7 @@ fn check_rights(
     }
     for topic in &request.topics {
         need_topic(rights, topic)?;
-        if action == PromoteAction::Begin {
+        if matches!(action, PromoteAction::Begin | PromoteAction::Validate) {
             // The check of the tails needs it, when it is too late to refuse.
             need(rights, Read, Resource::topic(topic))?;
         }
@@ -224,6 +224,9 @@ impl Promotions {
         let action = PromoteAction::from_wire(request.action)
             .ok_or_else(|| unknown_action(request.action))?;
         check_rights(rights, action, &request)?;
+        if matches!(action, PromoteAction::Begin | PromoteAction::Validate) {
+            check_begin(&request)?;
+        }
         let run = PromoteTopics {
             mirror: mirror.clone(),
             id: request.promotion_id,
@@ -238,7 +241,6 @@ impl Promotions {
         let mut answer = PromoteMirrorTopicsResponse::default();
         match action {
             PromoteAction::Begin => {
-                check_begin(&request)?;
                 step(STORE_PROMOTION, PromoteTopics::begin).await?;
                 // Partitions and settings that the source has got lately.
                 self.refresher.refresh_soon(mirror);
@@ -248,7 +250,7 @@ impl Promotions {
             PromoteAction::Fence => {
                 (answer.topics, answer.fence_message) = self.fence(rights, &run).await?
             }
-            PromoteAction::Check | PromoteAction::FinalSync => {
+            PromoteAction::Check | PromoteAction::FinalSync | PromoteAction::Validate => {
                 answer = self.check(rights, &run, action).await?
             }
             PromoteAction::AbortTransactions => answer = self.abort_open(caller, &run).await?,

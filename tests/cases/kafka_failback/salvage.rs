@@ -346,6 +346,10 @@ fn a_reader_can_export_but_only_alter_on_the_mirror_ends_the_notice() {
     mirror_and_fail_over(&kafka.cluster(), &tarn, &topic, 1);
     kafka.cluster().produce_many(&topic, 1, 2, 10, json!({}));
     assert_eq!(run(&tarn, SALVAGE)["records"], 2);
+    let on_terminal = "script -qec \"tarn mirror salvage m --all --dry-run\" /dev/null";
+    let screen = crate::subcommands::shell(&tarn, on_terminal).stdout;
+    let by_topic = format!("Lost records: 2 in {topic}.");
+    assert!(screen.contains(&by_topic), "{screen}");
 
     let file = tarn.dir().join("ann.properties");
     let properties = format!(

@@ -8,7 +8,7 @@ use tarn_mirror_model::promotion::PromoteAction;
 
 use super::Promotion;
 use crate::error::AdminError;
-use crate::findings::{self, finding_lines};
+use crate::findings::{self, brief_finding_lines, finding_lines};
 use crate::verify;
 
 /// How long `--force` retries a check or sync that fails.
@@ -37,6 +37,34 @@ fn judge(findings: &Findings, force: bool) -> Verdict<'_> {
 }
 
 impl Promotion<'_> {
+    fn lines<'f>(&self, found: impl IntoIterator<Item = &'f Finding>) -> Vec<String> {
+        match self.plan.brief_warnings {
+            Some(_) => brief_finding_lines(found),
+            None => finding_lines(found),
+        }
+    }
+
+    fn rejection(&self, blockers: Vec<&Finding>) -> AdminError {
+        AdminError::Precondition(format!(
+            "the destination would differ from the source.\n  {}\nResolve this, or promote anyway \
+             with --force.",
+            self.lines(blockers).join("\n  ")
+        ))
+    }
+
+    /// Fails if the brokers would reject the promotion before its fence. Changes nothing.
+    pub(super) async fn validate(&self) -> Result<(), AdminError> {
+        let request = self.request(PromoteAction::Validate);
+        let response = self
+            .admin
+            .call_coordinator(&request, |response| response.coordinator_id);
+        let found = findings::selected(response.await?.findings, &self.plan.requested);
+        match judge(&found, self.plan.options.force) {
+            Verdict::Proceed | Verdict::Wait(_) => Ok(()),
+            Verdict::Reject(blockers) => Err(self.rejection(blockers)),
+        }
+    }
+
     /// Repeats `check` until the promote may proceed, and reports its warnings.
     pub(super) async fn require<F: Future<Output = Result<Findings, AdminError>>>(
         &self,
@@ -47,11 +75,7 @@ impl Promotion<'_> {
             match judge(&found, self.plan.options.force) {
                 Verdict::Proceed => Ok(found),
                 Verdict::Wait(finding) => Err(AdminError::Retriable(finding.text.clone())),
-                Verdict::Reject(blockers) => Err(AdminError::Precondition(format!(
-                    "the destination would differ from the source.\n  {}\nResolve this, or \
-                     promote anyway with --force.",
-                    finding_lines(blockers).join("\n  ")
-                ))),
+                Verdict::Reject(blockers) => Err(self.rejection(blockers)),
             }
         };
         self.warn(self.unless_forced(step).await?);
@@ -76,10 +100,17 @@ impl Promotion<'_> {
         .await
     }
 
+    pub(super) fn warn_unless_shown(&self, line: String) {
+        let shown = self.plan.brief_warnings.as_deref().unwrap_or_default();
+        if !shown.contains(&line) {
+            self.admin.events.warn(line);
+        }
+    }
+
     pub(super) fn warn(&self, found: Findings) {
         let mut reported = self.reported.lock();
-        for line in finding_lines(found.difference(&reported)) {
-            self.admin.events.warn(line);
+        for line in self.lines(found.difference(&reported)) {
+            self.warn_unless_shown(line);
         }
         reported.extend(found);
     }

@@ -3,15 +3,16 @@
 use serde_json::json;
 use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_admin::{
-    Action, AdminError, ChangePlan, ErrorKind, FailoverOverrides, Limits, Loss, PromoteOptions,
-    PromotePlan, TopicChange, finding_lines,
+    Action, AdminError, ChangePlan, ChangeReport, ErrorKind, FailoverOverrides, Limits, Loss,
+    PromoteOptions, PromotePlan, Situation, TopicChange, brief_finding_lines, finding_lines,
 };
+use tarn_mirror_model::brief;
 use tarn_mirror_model::words::count;
 
 use super::arguments::{Add, Failover, Promote, Reversible, Target, Unfence};
 use super::session::{Session, within};
 use crate::error::CliError;
-use crate::render;
+use crate::render::{self, Layout};
 use crate::terminal::Interrupts;
 
 /// Covers the requests around a change, such as those for the loss report.
@@ -81,16 +82,24 @@ impl Session<'_> {
             self.console.record(&report);
             unknown.outcome()?;
         }
+        self.console
+            .report(&report, &self.result_text(plan, &report));
+        Ok(report.outcome(change.action)?)
+    }
+
+    fn result_text(&self, plan: &ChangePlan, report: &ChangeReport) -> String {
+        let change = &plan.change;
+        if self.console.is_brief && change.action == Action::Failover {
+            return Layout::Full.lines("", plan.brief_result(report));
+        }
         let mut text = self.summary(plan, words(change.action)[1], &report.topics);
-        text += &render::failover::cost(&report, change.consistent, self.console.layout);
+        text += &render::failover::cost(report, change.consistent, self.console.layout);
         if report.loss.as_ref().is_some_and(|loss| loss.is_partial) {
             let mirror = &change.mirror;
             text +=
                 &format!("For the final report: tarn mirror history {mirror} --kind failover\n");
         }
-        text += &render::failover::next_steps(&report);
-        self.console.report(&report, &text);
-        Ok(report.outcome(change.action)?)
+        text + &render::failover::next_steps(report)
     }
 
     pub(super) async fn pause_or_resume(
@@ -190,10 +199,14 @@ impl Session<'_> {
                 .record(json!({"consistency": expected.consistency}));
         }
         previewed?;
-        let text = render::failover::lead(expected)
-            + &self.plan_text(&plan)
-            + &render::failover::cost(expected, is_consistent, self.console.layout)
-            + &at_source;
+        let preview = if self.console.is_brief {
+            Layout::Full.lines("", plan.brief_preview())
+        } else {
+            render::failover::lead(expected)
+                + &self.plan_text(&plan)
+                + &render::failover::cost(expected, is_consistent, self.console.layout)
+        };
+        let text = preview + &at_source;
         if self.console.approve(&it.confirm, expected, &text)? {
             return self.run(&plan, it.no_wait).await;
         }
@@ -219,13 +232,14 @@ impl Session<'_> {
             abort_transactions: it.abort_transactions,
             force: it.force,
         };
-        let plan = self
+        let mut plan = self
             .step(self.admin.plan_promote(mirror, &topics, options))
             .await?;
+        plan.brief_warnings = console.is_brief.then(Vec::new);
         console.record(json!({"failingItems": plan.failing}));
         plan.check()?;
-        let verdict = render::failover::verdict(plan.verdict.as_ref());
         if plan.is_committed && it.confirm.dry_run {
+            let verdict = render::failover::verdict(plan.verdict.as_ref());
             let text = console.topics("Verify", "that have already failed over", &plan.topics);
             let fields = json!({"topics": plan.topics, "verdict": plan.verdict});
             console.dry_run(fields, &(verdict + &text));
@@ -234,12 +248,19 @@ impl Session<'_> {
         let at_source = console.record_plan(plan.source_plan());
         if it.confirm.dry_run || !(it.confirm.yes || plan.is_committed) {
             let loss = self.admin.preview_promote(&plan).await;
-            let text = verdict
-                + &console.topics("Promote", &place, &plan.topics)
-                + &self.promote_cost(it, &plan, &loss)
-                + &at_source;
+            let preview = if console.is_brief {
+                brief_promote(it, &mut plan, &loss)
+            } else {
+                render::failover::verdict(plan.verdict.as_ref())
+                    + &console.topics("Promote", &place, &plan.topics)
+                    + &self.promote_cost(it, &plan, &loss)
+            };
             let fields = json!({"topics": plan.topics, "loss": loss, "verdict": plan.verdict});
-            if !console.approve(&it.confirm, fields, &text)? {
+            if !console.approve(&it.confirm, fields, &(preview + &at_source))? {
+                // A caller who may only describe the mirror gets the preview, with a warning.
+                if !loss.is_denied() {
+                    self.admin.validate_promote(&plan).await?;
+                }
                 return Ok(());
             }
         } else {
@@ -250,7 +271,15 @@ impl Session<'_> {
         self.admin
             .promote(&plan, &Interrupts::listen()?.cancellation)
             .await?;
-        let promoted = console.topics("Promoted", &place, &plan.topics);
+        let promoted = if console.is_brief {
+            let topics = count(plan.topics.len(), "topic");
+            format!(
+                "Promoted {topics} {place}: {}\n",
+                brief::names(&plan.topics)
+            )
+        } else {
+            console.topics("Promoted", &place, &plan.topics)
+        };
         let step = self.admin.client_access(mirror, true).await.after_promote();
         console.report(json!({"nextSteps": [step]}), &format!("{promoted}{step}\n"));
         Ok(())
@@ -260,12 +289,7 @@ impl Session<'_> {
         let lag = plan
             .lag
             .map_or("unknown".into(), |lag| count(lag, "offset"));
-        let producers = match it.no_fence {
-            true => "Stop the producers at the source yourself",
-            false => {
-                "Producers are fenced only if the source has ACLs and the mirror may alter them"
-            }
-        };
+        let producers = producers_sentence(it);
         let warnings = plan
             .warnings()
             .into_iter()
@@ -307,6 +331,49 @@ impl Session<'_> {
         console.report(fields, &text);
         Ok(())
     }
+}
+
+fn producers_sentence(it: &Promote) -> &'static str {
+    match it.no_fence {
+        true => "Stop the producers at the source yourself",
+        false => "Producers are fenced only if the source has ACLs and the mirror may alter them",
+    }
+}
+
+/// The brief preview of a promote. The plan remembers its warnings, so that the run omits them.
+fn brief_promote(it: &Promote, plan: &mut PromotePlan, loss: &Loss) -> String {
+    let mut lines = Vec::new();
+    let mut lacks_source = false;
+    if let Some(verdict) = &plan.verdict {
+        lacks_source = verdict.situation.lacks_source();
+        lines.push(verdict.state.clone());
+        if verdict.situation != Situation::Healthy {
+            lines.push(verdict.advice_line());
+        }
+    }
+    lines.push(format!(
+        "Promote {} of mirror {}: {}",
+        count(plan.topics.len(), "topic"),
+        it.target.mirror,
+        brief::names(&plan.topics)
+    ));
+    if lacks_source {
+        lines.push("A promote needs the source, and changes nothing without it.".into());
+    } else {
+        let lag = plan
+            .lag
+            .map_or("unknown".into(), |lag| count(lag, "record"));
+        lines.push(format!("{}.", producers_sentence(it)));
+        lines.push(format!(
+            "The topics fail over when the lag (now {lag}) is 0."
+        ));
+    }
+    let mut warnings = plan.warnings();
+    warnings.extend(loss.notes.iter().cloned());
+    warnings.extend(brief_finding_lines(&loss.findings));
+    let text = Layout::Full.lines("", lines) + &Layout::Full.lines("Warning: ", &warnings);
+    plan.brief_warnings = Some(warnings);
+    text
 }
 
 fn unchanged(error: &AdminError) -> CliError {

@@ -1,13 +1,15 @@
 //! `tarn mirror salvage`.
 
 use tarn_admin::salvage::{PartitionSalvage, SalvageOptions, SalvageReport};
+use tarn_mirror_model::brief;
 use tarn_mirror_model::remedy::Command;
 use tarn_mirror_model::words::count;
 
 use super::arguments::Target;
 use super::session::Session;
+use crate::console::Console;
 use crate::error::CliError;
-use crate::render::{Layout, number};
+use crate::render::number;
 
 /// Save the records that a failover has lost, once the source is back.
 ///
@@ -39,7 +41,7 @@ impl Session<'_> {
         };
         let topics = arguments.target.topics()?;
         let report = self.admin.salvage(mirror, &topics, options).await?;
-        let mut text = summary(&report, arguments.dry_run, self.console.layout);
+        let mut text = summary(&report, arguments.dry_run, self.console);
         if arguments.dry_run {
             self.console.dry_run(&report, &text);
         } else {
@@ -52,11 +54,14 @@ impl Session<'_> {
             }
             self.console.report(&report, &text);
         }
+        if self.console.is_brief {
+            return Ok(report.brief_outcome()?);
+        }
         Ok(report.outcome()?)
     }
 }
 
-fn summary(report: &SalvageReport, is_dry_run: bool, layout: Layout) -> String {
+fn summary(report: &SalvageReport, is_dry_run: bool, console: &Console) -> String {
     if report.records == 0 {
         return match report.problems.is_empty() {
             true => "The source has no committed records that the failover lost.\n".into(),
@@ -76,6 +81,11 @@ fn summary(report: &SalvageReport, is_dry_run: bool, layout: Layout) -> String {
             count(report.resent_records, "record")
         );
     }
+    if console.is_brief {
+        let rows = report.partitions.iter();
+        let topics = brief::by_topic(rows.map(|row| (row.topic.as_str(), row.records)));
+        return format!("{text}Lost records: {topics}. --full shows their offsets.\n");
+    }
     let heads = ["TOPIC", "PARTITION", "FROM", "TO", "RECORDS", "RESENT"];
     let rows = report.partitions.iter().filter(|row| row.records > 0);
     let cells = |row: &&PartitionSalvage| {
@@ -88,6 +98,6 @@ fn summary(report: &SalvageReport, is_dry_run: bool, layout: Layout) -> String {
             row.resent_records.to_string(),
         ]
     };
-    let table = layout.table(heads, rows, |row| row.records, cells);
+    let table = console.layout.table(heads, rows, |row| row.records, cells);
     format!("{text}\n{table}\n")
 }

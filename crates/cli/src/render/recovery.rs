@@ -4,6 +4,7 @@ use tarn_admin::{
     DrillTopic, Loss, PartitionLoss, Phase, PhaseReport, PlannedTruncation, Truncation,
     TruncationPreview, Verdict, VerifyReport, span, utc,
 };
+use tarn_mirror_model::brief;
 use tarn_wire::messages::verify_mirror_response::VerifiedPartition;
 
 use super::table::{Layout, number, table};
@@ -65,6 +66,25 @@ pub(crate) fn phase(report: &PhaseReport, layout: Layout) -> String {
     let name = format!("{}:", report.phase);
     let text = report.figures.text(layout.wording());
     format!("{name:<9} {text} ({})", span(report.elapsed_ms))
+}
+
+/// The lines of a phase in a brief report. The phases of a promote before its fence have none.
+pub(crate) fn brief_phase(report: &PhaseReport) -> String {
+    let line = phase(report, Layout::Summary);
+    match &report.figures {
+        Phase::Begin { .. } | Phase::CatchUp { .. } => String::new(),
+        Phase::Verify { late, .. } if !late.is_empty() => {
+            let lengths = late
+                .iter()
+                .map(|it| (it.topic.as_str(), it.last - it.first + 1));
+            format!(
+                "{line}\nRecords and transaction markers that only the source has: {}. For their \
+                 offsets, run the command again with --full.\n",
+                brief::by_topic(lengths)
+            )
+        }
+        _ => line + "\n",
+    }
 }
 
 /// The offsets that were written at the source after a promote, if the phase found any.

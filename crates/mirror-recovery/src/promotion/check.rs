@@ -1,5 +1,6 @@
 //! The check and the final sync of a promote: topics, configs, ACLs and group offsets are brought
 //! up to date, and what still differs is reported. The mirror's coordinator runs both.
+//! A dry run gets the same report without the sync.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -49,15 +50,14 @@ impl Promotions {
                 .0;
             return Ok(response);
         }
-        // Only the running promotion may overwrite offsets and ACLs.
-        self.promotion_step(
-            tarn_mirror_control::durable::STORE_PROMOTION,
-            run,
-            PromoteTopics::renew,
-        )
-        .await?;
-        let settings = within(SETTINGS_MS_MAX, self.sync_settings(run)).await;
-        let mut findings = settings.map_err(unanswered)?;
+        let mut findings = match action {
+            PromoteAction::Validate => {
+                // The records of the decision are not stored.
+                run.begin(&self.broker.image())?;
+                Vec::new()
+            }
+            _ => self.renew_and_sync(run).await?,
+        };
         findings.extend(self.config_findings(rights, run).await?);
         let mut notices = self.readiness.notices(mirror);
         let mut others = self
@@ -97,6 +97,18 @@ impl Promotions {
             .map(Into::into)
             .collect();
         Ok(response)
+    }
+
+    async fn renew_and_sync(&self, run: &PromoteTopics) -> Result<Vec<Finding>, MirrorError> {
+        // Only the running promotion may overwrite offsets and ACLs.
+        self.promotion_step(
+            tarn_mirror_control::durable::STORE_PROMOTION,
+            run,
+            PromoteTopics::renew,
+        )
+        .await?;
+        let settings = within(SETTINGS_MS_MAX, self.sync_settings(run)).await;
+        settings.map_err(unanswered)
     }
 
     /// The differences that remain after the sync.

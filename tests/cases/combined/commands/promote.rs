@@ -103,7 +103,14 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
 
     let retention = "Topic opaque: the source's retention is unknown";
     run(&tarn, "--remove --topic opaque --dry-run", 0, &[retention]);
+    let dry_run_rejects = |topic: &str, reason: &str| {
+        let line = format!("promote m {topic} --dry-run");
+        let report = crate::subcommands::fails(&tarn, &line, (1, "rejected"));
+        assert!(report["error"].to_string().contains(reason), "{report}");
+        crate::subcommands::text(&tarn, &format!("{line} --force"));
+    };
     promote(&tarn, "--topic opaque", 1, &[retention]);
+    dry_run_rejects("opaque", retention);
     promote(
         &tarn,
         "--topic opaque --force",
@@ -121,6 +128,7 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
         1,
         &["Group g is not synced: the mirror lacks DESCRIBE"],
     );
+    dry_run_rejects("t", "Group g is not synced");
     run(
         &tarn,
         "--alter --add-config mirror.groups.exclude=g",

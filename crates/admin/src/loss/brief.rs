@@ -1,0 +1,79 @@
+//! The loss report by topic, for a person at a terminal. Pure.
+
+use std::collections::BTreeSet;
+
+use tarn_mirror_model::brief::{by_topic, names};
+use tarn_mirror_model::words::count;
+
+use super::report::Loss;
+use crate::findings::brief_finding_lines;
+use crate::format::utc;
+
+impl Loss {
+    /// Every kind of loss and every warning, without a line for each partition or topic.
+    pub(crate) fn brief(&self) -> Vec<String> {
+        let mut lines = Vec::from_iter(self.brief_headline());
+        let inexact = self.known_rows().filter(|row| !row.exact);
+        if let Some(time_ms) = inexact.map(|row| row.source_end_at_ms).min() {
+            let time = time_ms.map_or("its last response".into(), utc);
+            lines.push(format!(
+                "Records that the source accepted after {time} are not counted, and can be lost."
+            ));
+        }
+        if let truncated @ 1.. = self.truncated() {
+            lines.push(format!(
+                "The loss includes {} that the mirror has truncated and not copied again. See \
+                 tarn mirror truncated list.",
+                count(truncated, "record")
+            ));
+        }
+        if let unknown @ 1.. = self.unknown() {
+            let rows = self.partitions().filter(|row| row.lost.is_none());
+            lines.push(format!(
+                "The loss of {} is not known: {}.",
+                count(unknown, "partition"),
+                by_topic(rows.map(|row| (row.topic.as_str(), 1)))
+            ));
+        }
+        lines.extend(self.unfinished().lines());
+        lines.extend(self.readers_of_lost_records());
+        lines.extend(self.notes.iter().cloned());
+        let warnings = brief_finding_lines(&self.findings);
+        lines.extend(warnings.iter().map(|text| format!("Warning: {text}")));
+        lines
+    }
+
+    fn brief_headline(&self) -> Option<String> {
+        let Some(lost @ 1..) = self.lost() else {
+            return self.headline();
+        };
+        let verb = match self.is_after_failover() {
+            true => "The failover lost",
+            false => "A failover now loses",
+        };
+        let is_exact = self.is_exact() && self.truncated() == 0;
+        let bound = if is_exact { "" } else { "at least " };
+        let rows = self.partitions();
+        Some(format!(
+            "{verb} {bound}{}, counting transaction markers and aborted records: {}.",
+            count(lost, "record"),
+            by_topic(rows.map(|row| (row.topic.as_str(), row.lost.unwrap_or(0))))
+        ))
+    }
+
+    fn readers_of_lost_records(&self) -> Option<String> {
+        let rows = Vec::from_iter(self.partitions().filter(|row| row.groups_ahead > Some(0)));
+        if rows.is_empty() {
+            return None;
+        }
+        let topics = names(BTreeSet::from_iter(rows.iter().map(|row| &row.topic)));
+        let groups = names(BTreeSet::from_iter(rows.iter().flat_map(|row| &row.groups)));
+        let examples = match groups.is_empty() {
+            true => String::new(),
+            false => format!(", such as {groups},"),
+        };
+        Some(format!(
+            "Groups{examples} have consumed lost records of {topics}."
+        ))
+    }
+}
