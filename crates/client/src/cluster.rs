@@ -11,10 +11,11 @@
 
 pub(crate) mod contact;
 mod current;
+mod identity;
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -146,6 +147,10 @@ struct Inner {
     rebootstraps: AtomicUsize,
     has_stale_epochs: AtomicBool,
     round_trip_min: Mutex<Option<Duration>>,
+    /// Takes the place of a cluster id that the options lack.
+    pinned_id: OnceLock<Str>,
+    /// The nodes at whose advertised address another cluster has responded.
+    suspects: Mutex<BTreeSet<NodeId>>,
 }
 
 /// The one connection to a peer; the lock makes sure that only one attempt to open it runs.
@@ -173,6 +178,8 @@ impl Cluster {
             rebootstraps: AtomicUsize::new(0),
             has_stale_epochs: AtomicBool::new(false),
             round_trip_min: Mutex::new(None),
+            pinned_id: OnceLock::new(),
+            suspects: Mutex::default(),
         };
         Cluster {
             inner: Arc::new(inner),
@@ -386,7 +393,7 @@ impl Cluster {
         let handle = Handle::new(connection, self.inner.options.idle_max);
         let current = handle.versions().common::<MetadataRequest>(CURRENT_EPOCHS);
         let handle = handle.with_leaders(current.and(self.inner.options.leaders.clone()));
-        if self.inner.options.cluster_id.is_some() {
+        if self.expected_id().is_some() {
             let question = metadata_request(&MetadataTopics::None);
             let response = handle.call_within(&question, METADATA_VERSIONS).await?;
             self.prove(peer, &response)?;
@@ -398,10 +405,11 @@ impl Cluster {
     /// came from is another's by now.
     fn prove(&self, peer: &Peer, response: &MetadataResponse) -> Result<()> {
         let found = response.cluster_id.as_ref().filter(|id| !id.is_empty());
-        match (&self.inner.options.cluster_id, found) {
+        match (self.expected_id(), found) {
             (Some(expected), Some(found)) if expected != found => {
                 if let Some(node) = peer.node {
                     self.inner.view.lock().brokers.remove(&node);
+                    self.suspect(node);
                 }
                 Err(ClientError::WrongCluster {
                     peer: peer.clone(),
@@ -678,6 +686,18 @@ mod tests {
         cluster.learn(&answer("a", &["good", &long]));
         let view = cluster.view();
         assert_eq!(view.brokers.keys().collect::<Vec<_>>(), [&NodeId(0)]);
+    }
+
+    #[test]
+    fn a_pinned_id_is_required_like_a_configured_one() {
+        let bootstrap = HostPort::parse_list("localhost:1").unwrap();
+        let cluster = Cluster::new(ClusterOptions::new(bootstrap));
+        cluster.learn(&answer("a", &["moved"]));
+        let peer = node_peer(&cluster.view().brokers[&NodeId(0)]);
+        assert!(cluster.prove(&peer, &answer("b", &[])).is_ok());
+        cluster.pin_id();
+        assert!(cluster.prove(&peer, &answer("b", &[])).is_err());
+        assert!(cluster.inner.suspects.lock().contains(&NodeId(0)));
     }
 
     /// The node at whose address another cluster answers is forgotten, the others stay.

@@ -101,6 +101,7 @@ impl Notice {
                 "Source".to_owned()
             }
             (Cause::SourceUnavailable | Cause::SourceHidesEnds, _) => "Source".to_owned(),
+            (Cause::WrongAdvertisedAddress, _) => "Source".to_owned(),
             (Cause::RefreshStep | Cause::AclSync, _) => format!("Refresh of {item}"),
             (Cause::InvalidConfig | Cause::UnusedConfig, _) => format!("Config {item}"),
             (Cause::Quota, _) => format!("Quota {item}"),

@@ -221,6 +221,10 @@ pub trait Source: Send + Sync + 'static {
     fn certificate_expires_at_secs(&self) -> Option<u64> {
         None
     }
+    /// Names an address that the source advertises and another cluster has, if a request met one.
+    fn wrong_advertised_address(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async { None })
+    }
     /// All topics that are not internal, with partitions. For pattern resolution.
     fn all_topics(&self) -> BoxFuture<'_, Result<Vec<SourceTopic>, SourceError>>;
     /// The named topics, one answer per name, in the order asked.

@@ -422,6 +422,14 @@ impl Source for SourceClient {
         options.credentials.as_ref()?.expires_at_secs()
     }
 
+    fn wrong_advertised_address(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async {
+            let cluster = self.cluster.as_ref().ok()?;
+            let error = cluster.misadvertised_broker().await?;
+            Some(error.to_string())
+        })
+    }
+
     fn all_topics(&self) -> BoxFuture<'_, Result<Vec<SourceTopic>, SourceError>> {
         Box::pin(topics::all(self))
     }

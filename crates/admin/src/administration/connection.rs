@@ -87,10 +87,14 @@ impl ClusterAdmin {
         options.contact_check = Some(contact_check(events.clone()));
         let cluster = Cluster::new(options);
         match cluster.metadata(&MetadataTopics::None).await {
-            Ok(_) => Ok(ClusterAdmin {
-                brokers: Brokers::new("the cluster", cluster, Vec::new(), limit),
-                events,
-            }),
+            Ok(_) => {
+                // A broker may advertise an address at which another cluster listens.
+                cluster.pin_id();
+                Ok(ClusterAdmin {
+                    brokers: Brokers::new("the cluster", cluster, Vec::new(), limit),
+                    events,
+                })
+            }
             Err(error) if error.fault() == ConnectFault::Rejected => Err(AdminError::Precondition(
                 format!("Cannot log in to the cluster at {bootstrap}: {error}"),
             )),

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tarn_client::MetadataTopics;
 use tarn_client::operations::{ConfigQuery, ResourceError, describe_resource};
+use tarn_client::{ClientError, MetadataTopics};
 use tarn_metadata::ResourceType;
 use tarn_mirror_model::config::applications::{SPARK_GROUPS, flink_job};
 use tarn_mirror_model::config::exclusions::MIN_ISR;
+use tarn_mirror_model::notice::Cause;
 use tarn_security::acl::Operation;
 use tarn_wire::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use tarn_wire::{ErrorCode, Request, Str, VersionRange, messages as m};
@@ -57,6 +58,7 @@ pub(super) async fn inspect(
         let message = "--source names the destination cluster itself";
         return Err(AdminError::InvalidArgument(message.into()));
     }
+    check_advertised_addresses(&source.brokers).await?;
     let mut unknowns = Unknowns::default();
     let source = inspect_source(&source, &mut unknowns).await?;
     let mut destination = inspect_destination(&admin.administration(limit), &mut unknowns).await;
@@ -69,6 +71,22 @@ pub(super) async fn inspect(
         destination,
         unknown: unknowns.0,
     })
+}
+
+/// The steps that need a broker report its other errors.
+async fn check_advertised_addresses(brokers: &Brokers) -> Result<()> {
+    let nodes = brokers.cluster.view().brokers.into_keys();
+    let checks = nodes.map(|node| async move {
+        match brokers.cluster.broker(node).await {
+            Err(error @ ClientError::WrongCluster { .. }) => {
+                let rule = Cause::WrongAdvertisedAddress.rule();
+                let message = format!("{}: {error}. {}", rule.summary, rule.advice);
+                Err(AdminError::Precondition(message))
+            }
+            _ => Ok(()),
+        }
+    });
+    overlap(Vec::from_iter(checks)).await.map(drop)
 }
 
 async fn inspect_source(admin: &ClusterAdmin, unknowns: &mut Unknowns) -> Result<Source> {

@@ -186,6 +186,10 @@ impl Facts<'_> {
     }
 
     fn restore_address(&self) -> Advice {
+        if self.wrong_advertised_address().is_some() {
+            let advice = Cause::WrongAdvertisedAddress.rule().advice;
+            return Advice::say(format!("That is no reason to fail over. {advice}"));
+        }
         // The command is pasted into a shell, and another user may have set this value.
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".,:-_/[]".contains(&byte);
         let former = self.memory.former_bootstrap.as_deref();

@@ -15,7 +15,8 @@ pub enum Diagnosis {
     NoQuorum,
     /// The mirror has no topics.
     Empty,
-    /// The source has not responded since `bootstrap.servers` was changed.
+    /// The source has not responded since `bootstrap.servers` was changed, or it advertises an
+    /// address of another cluster.
     WrongAddress,
     /// The mirror cannot load its credentials, or the source rejects them.
     BadCredentials,
@@ -77,6 +78,8 @@ impl Diagnosis {
         let has_moved = facts.memory.former_bootstrap.is_some();
         if !facts.has_quorum {
             Diagnosis::NoQuorum
+        } else if facts.wrong_advertised_address().is_some() {
+            Diagnosis::WrongAddress
         } else if facts.rows.is_empty() && !facts.has_notice(Cause::UndoUnfinished) {
             Diagnosis::Empty
         } else if has_moved && (is_down || facts.is_stalled()) {

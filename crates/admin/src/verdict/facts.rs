@@ -378,6 +378,12 @@ impl<'a> Facts<'a> {
         is_stalled.then_some(&outage.text)
     }
 
+    /// Which advertised address leads to another cluster, if that keeps topics from being copied.
+    pub(super) fn wrong_advertised_address(&self) -> Option<&'a str> {
+        let notice = self.notices_of(Cause::WrongAdvertisedAddress).next()?;
+        (self.rows.is_empty() || self.is_stalled()).then_some(&notice.text)
+    }
+
     /// Whether an undo is unfinished, and neither a failover nor a split brain is more urgent.
     pub(super) fn leads_with_unfinished_undo(&self) -> bool {
         let is_degraded = self.outage().is_some() || self.has_notice(Cause::SourceUnreplicated);

@@ -78,9 +78,7 @@ impl Facts<'_> {
             Diagnosis::NoQuorum => {
                 format!("The cluster of mirror {mirror} has lost its controller quorum.")
             }
-            Diagnosis::WrongAddress => format!(
-                "Mirror {mirror} has not reached its source since bootstrap.servers was changed."
-            ),
+            Diagnosis::WrongAddress => self.wrong_address(),
             Diagnosis::SourceDegraded if self.outage().is_none() => {
                 format!("The source of mirror {mirror} responds, but cannot replicate its records.")
             }
@@ -117,6 +115,18 @@ impl Facts<'_> {
                 format!("Mirror {mirror} {}.", self.failover_predicate())
             }
             _ => format!("Mirror {mirror} {}.", self.copy_predicate(diagnosis)),
+        }
+    }
+
+    fn wrong_address(&self) -> String {
+        let mirror = self.mirror;
+        match self.wrong_advertised_address() {
+            Some(text) => {
+                format!("The source of mirror {mirror} advertises a wrong address: {text}.")
+            }
+            None => format!(
+                "Mirror {mirror} has not reached its source since bootstrap.servers was changed."
+            ),
         }
     }
 

@@ -1,5 +1,6 @@
 //! The situations and the sentences of verdicts.
 
+mod causes;
 mod way_back;
 
 use std::collections::BTreeSet;

@@ -73,6 +73,11 @@ impl Found {
         }
     }
 
+    /// Forgets what was noted of these kinds.
+    pub(crate) fn discard(&mut self, kinds: &[Cause]) {
+        self.problems.retain(|(kind, _), _| !kinds.contains(kind));
+    }
+
     /// This kind was checked completely: problems that were not noted are over.
     pub(crate) fn complete(&mut self, kind: Cause) {
         self.looked_at.push(kind);

@@ -240,6 +240,7 @@ impl Refresher {
         {
             return Err(error);
         }
+        note_wrong_address(source, &mut found).await;
         running.status.lock().unused = std::mem::take(&mut found.unused);
         for cause in [Cause::RefreshStep, Cause::AclSync, Cause::InvalidConfig] {
             found.complete(cause);
@@ -489,6 +490,16 @@ impl Refresher {
             logged_ms: known.filter(|_| !is_news).map_or(now_ms, |k| k.logged_ms),
         });
     }
+}
+
+/// A wrong advertised address is one problem, and replaces those of the steps that it breaks.
+async fn note_wrong_address(source: &Arc<dyn Source>, found: &mut Found) {
+    let limit = Duration::from_millis(STEP_MS_MAX);
+    if let Ok(Some(text)) = tokio::time::timeout(limit, source.wrong_advertised_address()).await {
+        found.discard(&[Cause::RefreshStep, Cause::AclSync]);
+        found.note(Cause::WrongAdvertisedAddress, "advertised address", &text);
+    }
+    found.complete(Cause::WrongAdvertisedAddress);
 }
 
 /// Clears the problems that only the mirror's coordinator reports.

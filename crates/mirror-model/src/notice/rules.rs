@@ -163,6 +163,17 @@ causes! {
         advice: "Correct what the text names, with tarn mirror config.",
         remedy: Remedy::CorrectMirror,
     }
+    WrongAdvertisedAddress = "wrong-advertised-address" {
+        kind: "refresh",
+        attention: Attention::Problem,
+        check: Some((Item::Source, CheckStatus::Warn)),
+        promote: Promote::Stops,
+        follows_source_fault: true,
+        summary: "The source advertises an address at which another cluster responds",
+        advice: "Correct advertised.listeners on the source's brokers, or what that name resolves \
+                 to.",
+        remedy: Remedy::ConfigureSource,
+    }
     SourceUnavailable = "source-unavailable" {
         attention: Attention::Fact,
         check: Some((Item::Source, CheckStatus::Warn)),

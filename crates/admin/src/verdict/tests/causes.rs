@@ -1,0 +1,27 @@
+//! The verdicts in which a notice explains why topics are not copied.
+
+use tarn_client::ConnectFault;
+use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::state::MirrorState::{Failed, Mirroring, Stopped};
+
+use super::{faulty, row, verdict};
+use crate::verdict::Diagnosis;
+
+#[test]
+fn a_wrong_advertised_address_leads_unless_the_source_is_down_or_the_copy_works() {
+    for (rows, expected) in [
+        (vec![], Diagnosis::WrongAddress),
+        (vec![row("a", Failed)], Diagnosis::WrongAddress),
+        (vec![row("a", Mirroring)], Diagnosis::Problems),
+        (vec![row("a", Stopped)], Diagnosis::FailedOver),
+        (
+            vec![faulty(ConnectFault::NoResponse)],
+            Diagnosis::SourceDown,
+        ),
+    ] {
+        let verdict = verdict(&rows, &[Cause::WrongAdvertisedAddress]);
+        assert_eq!(verdict.diagnosis, expected, "{verdict}");
+        let names_the_config = verdict.advice.contains("advertised.listeners");
+        assert_eq!(names_the_config, expected == Diagnosis::WrongAddress);
+    }
+}
