@@ -2,8 +2,10 @@
 
 use serde_json::json;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::wait;
 
 use crate::fixture::{all_codecs, assert_same, headers_and_nulls, mirrored, three_transactions};
+use crate::subcommands::shell;
 
 fn mirrors_from(version: &str) {
     let source = Kafka::start_with(version, &[]);
@@ -74,6 +76,9 @@ fn old_message_formats_fail_with_a_text_and_alone() {
         );
     }
     let tarn = mirrored(&source, &[("new", 1)]);
+    let setup = format!("tarn mirror setup other --source {}", source.bootstrap());
+    let said = shell(&tarn, &setup).stdout;
+    assert!(said.contains("records in that format: old. "), "{said}");
     let added = tarn.mirrors(&["--add", "--mirror", "m", "--topic", "old"]);
     assert_eq!(added.code, 0, "{added:?}");
     tarn.await_state("m", "FAILED", crate::fixture::SOON, |r| r["topic"] == "old");
@@ -86,6 +91,14 @@ fn old_message_formats_fail_with_a_text_and_alone() {
             .contains("format"),
         "{row}"
     );
+    wait::until(crate::fixture::SOON * 2, "the advice", || {
+        let status = shell(&tarn, "tarn mirror status m").stdout;
+        let is_explained = status.contains("The message format of old is older than 0.11");
+        let advises_resume = status.contains("tarn mirror resume");
+        (is_explained && !advises_resume)
+            .then_some(())
+            .ok_or(status)
+    });
     cluster.produce("new", json!([{"value": "y"}]), json!({}));
     tarn.await_caught_up(&cluster, "new", 1, crate::fixture::SOON);
 }

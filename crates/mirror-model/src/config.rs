@@ -17,6 +17,7 @@ pub mod exclusions;
 mod groups;
 mod keys;
 mod look_around;
+pub mod message_format;
 pub mod output_rules;
 pub mod patterns;
 pub mod policy;

@@ -115,6 +115,8 @@ pub struct SourceEntries {
     /// Effective key and value of the carried and compared entries that the source's brokers or
     /// Kafka's defaults decide.
     pub inherited: Vec<(Str, Str)>,
+    /// Whether `message.format.version` selects a format that cannot be mirrored.
+    pub has_old_format: bool,
 }
 
 /// Topic configurations at the source, or why there are none.

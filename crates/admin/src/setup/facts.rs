@@ -65,6 +65,8 @@ pub(super) struct Source {
     /// For the ids of Flink's form, as far as it is known.
     pub(super) epoch_uses: BTreeMap<String, EpochUse>,
     pub(super) spark_inputs: Option<BTreeSet<String>>,
+    /// The topics whose `message.format.version` cannot be mirrored.
+    pub(super) old_format_topics: BTreeSet<String>,
     /// The brokers' `min.insync.replicas`.
     pub(super) min_isr: Option<usize>,
 }

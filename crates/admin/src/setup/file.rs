@@ -61,6 +61,12 @@ fn list(entries: impl IntoIterator<Item = String>) -> String {
     format!("[{}]", entries.join(", "))
 }
 
+/// The value of `mirror.topics.exclude` for the internal topics and these.
+pub(super) fn exclusions(topics: &BTreeSet<String>) -> String {
+    let names = topics.iter().map(|name| exactly(name));
+    list(["__.*".to_owned()].into_iter().chain(names))
+}
+
 fn finalized(facts: &Facts) -> Decision {
     require(
         facts.destination.format_level >= POLICY_FORMAT,
@@ -122,8 +128,7 @@ fn what_to_copy(facts: &Facts) -> Vec<Choice> {
     let mut choices = vec![choice(TOPICS_INCLUDE, "\".*\"", Ok(()), purpose)];
     let taken = &facts.destination.taken_topics;
     if !taken.is_empty() {
-        let names = taken.iter().map(|name| exactly(name));
-        let excluded = list(["__.*".to_owned()].into_iter().chain(names));
+        let excluded = exclusions(taken);
         let purpose = "Except those that the destination already has.";
         choices.push(choice(TOPICS_EXCLUDE, &excluded, Ok(()), purpose));
     }

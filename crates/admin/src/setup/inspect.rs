@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tarn_client::operations::{ConfigQuery, ResourceError, describe_resource};
+use tarn_client::operations::{ConfigQuery, ResourceError, describe_configs, describe_resource};
 use tarn_client::{ClientError, MetadataTopics};
 use tarn_metadata::ResourceType;
 use tarn_mirror_model::config::applications::{SPARK_GROUPS, flink_job};
 use tarn_mirror_model::config::exclusions::MIN_ISR;
+use tarn_mirror_model::config::message_format::{MESSAGE_FORMAT, is_old_format};
 use tarn_mirror_model::notice::Cause;
 use tarn_security::acl::Operation;
 use tarn_wire::messages::describe_log_dirs_response::DescribeLogDirsResult;
@@ -124,6 +125,10 @@ async fn inspect_source(admin: &ClusterAdmin, unknowns: &mut Unknowns) -> Result
     // The file says so if no job could be confirmed, whatever the reason.
     source.epoch_uses = admin.epoch_uses(&flink_ids).await.unwrap_or_default();
     source.spark_inputs = unknowns.known("the source's groups", spark_inputs(brokers).await);
+    let old = old_format_topics(brokers, &metadata).await;
+    source.old_format_topics = unknowns
+        .known("the message formats", old)
+        .unwrap_or_default();
     let sizes = topic_sizes(brokers, &metadata).await;
     let sizes = unknowns.known("the size of the topics", sizes);
     for topic in metadata.topics {
@@ -298,6 +303,26 @@ async fn spark_inputs(brokers: &Brokers) -> Result<BTreeSet<String>> {
     let offsets = overlap(groups.iter().map(|group| brokers.committed(&group.id)));
     let offsets = offsets.await?.into_iter().flatten();
     Ok(offsets.map(|((topic, _), _)| topic.into()).collect())
+}
+
+/// A topic whose configs are denied is left out, because the missing permission is reported.
+async fn old_format_topics(
+    brokers: &Brokers,
+    metadata: &m::MetadataResponse,
+) -> Result<BTreeSet<String>> {
+    let topics = metadata.topics.iter().filter(|topic| !topic.is_internal);
+    let names = Vec::from_iter(topics.filter_map(|topic| topic.name.clone()));
+    let query = ConfigQuery::of_keys(ResourceType::TOPIC, &[MESSAGE_FORMAT]);
+    let mut old = BTreeSet::new();
+    for (topic, configs) in describe_configs(&brokers.cluster, &query, &names).await? {
+        let mut configs = configs.into_iter().flatten();
+        let format = configs.find(|config| config.name == MESSAGE_FORMAT);
+        let version = format.and_then(|config| config.value);
+        if version.is_some_and(|version| is_old_format(&version)) {
+            old.insert(String::from(topic));
+        }
+    }
+    Ok(old)
 }
 
 /// The log directories of each running broker.

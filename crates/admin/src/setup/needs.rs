@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use tarn_mirror_model::config::TOPICS_EXCLUDE;
 use tarn_mirror_model::config::exclusions::MIN_ISR_SYNC;
 use tarn_mirror_model::config::policy::POLICY_FORMAT;
 use tarn_mirror_model::remedy::quoted;
 use tarn_security::acl::{self, AclResourceType};
 
 use super::facts::{Authorizer, Facts, SetupRequest};
+use super::file::exclusions;
 use super::permissions::{Permission, TOPICS};
 
 /// The space that the selected topics need, without the archive. `None` means unknown.
@@ -147,6 +149,21 @@ fn lower_min_isr(facts: &Facts) -> Option<String> {
     })
 }
 
+/// The file does not exclude these topics, because Kafka 3 ignores the config for new records.
+fn old_formats(facts: &Facts) -> Option<String> {
+    let mut topics = BTreeSet::from_iter(facts.selected().map(|(name, _)| name.clone()));
+    topics.retain(|name| facts.source.old_format_topics.contains(name));
+    (!topics.is_empty()).then(|| {
+        format!(
+            "These topics have a message.format.version older than 0.11, and will fail if they \
+             have records in that format: {}. To leave them out, set this under configs in the \
+             file: {TOPICS_EXCLUDE}: {}",
+            Vec::from_iter(topics.iter().map(String::as_str)).join(", "),
+            exclusions(&(&topics | &facts.destination.taken_topics)),
+        )
+    })
+}
+
 pub(super) fn warnings(request: &SetupRequest, facts: &Facts) -> Vec<String> {
     let destination = &facts.destination;
     let space = disk_space(facts);
@@ -189,6 +206,7 @@ pub(super) fn warnings(request: &SetupRequest, facts: &Facts) -> Vec<String> {
     ];
     let applicable = warnings.into_iter().filter(|(applies, _)| *applies);
     let mut warnings = Vec::from_iter(applicable.map(|(_, text)| text.to_owned()));
+    warnings.extend(old_formats(facts));
     warnings.extend(fewer_replicas(facts));
     warnings.extend(lower_min_isr(facts));
     warnings

@@ -214,3 +214,13 @@ fn an_unknown_size_or_list_of_users_is_not_an_empty_one() {
     assert_eq!(needs::missing_users(&request, &facts), None);
     assert_eq!(needs::other_users(&request, &facts), ["shop"]);
 }
+
+#[test]
+fn a_topic_in_an_old_format_is_named_with_a_line_that_keeps_the_other_exclusions() {
+    let mut facts = secured();
+    facts.source.old_format_topics = ["orders".into()].into();
+    facts.destination.taken_topics = ["local".into()].into();
+    let warnings = needs::warnings(&SetupRequest::default(), &facts).concat();
+    let line = r#"mirror.topics.exclude: ["__.*", "local", "orders"]"#;
+    assert!(warnings.contains(line), "{warnings}");
+}

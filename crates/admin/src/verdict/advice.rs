@@ -11,6 +11,7 @@ use tarn_mirror_model::remedy::{Command, Subcommand};
 
 use super::diagnosis::Diagnosis;
 use super::facts::{Facts, TopicSet};
+use crate::consistent::some_of;
 use crate::health::Health;
 
 const SOURCE_CLIENT_CONFIG: &str = "--to-command-config FILE";
@@ -93,10 +94,7 @@ impl Facts<'_> {
             }
             Diagnosis::Deletion => self.undo_deletion(),
             Diagnosis::UnfinishedUndo => self.continue_undo(),
-            Diagnosis::Failed => Advice::run(
-                "Resolve the errors that the status shows, and then retry:",
-                resume(Health::Failed),
-            ),
+            Diagnosis::Failed => self.retry_failed(),
             Diagnosis::Paused => Advice::run("To continue copying:", resume(Health::Paused)),
             Diagnosis::Stalled | Diagnosis::NotReady if self.check.is_none() => Advice::run(
                 "To see the cause and its remedy:",
@@ -127,6 +125,23 @@ impl Facts<'_> {
             Diagnosis::Rebuilt => self.mirror_anew(),
             Diagnosis::FailedBack => self.resume_mirroring(),
         }
+    }
+
+    /// A retry cannot help a topic whose records are in an old format.
+    fn retry_failed(&self) -> Advice {
+        let failed = self.topics_with_health(Health::Failed);
+        let retriable = &failed - &self.topics_with_notice(Cause::OldFormat);
+        if retriable.is_empty() {
+            let topics = some_of(&Vec::from_iter(failed.into_iter().map(String::from)));
+            return Advice::say(format!(
+                "The message format of {topics} is older than 0.11, and cannot be mirrored. {}",
+                Cause::OldFormat.rule().advice
+            ));
+        }
+        Advice::run(
+            "Resolve the errors that the status shows, and then retry:",
+            self.on_topics(Subcommand::Resume, &retriable),
+        )
     }
 
     fn continue_undo(&self) -> Advice {

@@ -221,6 +221,7 @@ mod tests {
     #[test]
     fn an_inherited_value_is_carried_only_where_it_differs_from_what_holds_here() {
         let entries = SourceEntries {
+            has_old_format: false,
             own: pairs(&[("segment.ms", "5000"), ("retention.bytes", "many")]),
             inherited: pairs(&[
                 ("retention.ms", "-1"),
@@ -250,6 +251,7 @@ mod tests {
     #[test]
     fn an_inherited_min_isr_is_carried_only_on_request_and_only_upward() {
         let entries = SourceEntries {
+            has_old_format: false,
             own: Vec::new(),
             inherited: pairs(&[(MIN_ISR, "2")]),
         };

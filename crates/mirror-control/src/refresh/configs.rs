@@ -94,6 +94,11 @@ fn changes_of(
                 .or_insert_with(text);
         }
     }
+    if entries.is_ok_and(|entries| entries.has_old_format) {
+        let text = "its message.format.version at the source is older than 0.11, and records in \
+                    that format cannot be mirrored";
+        found.note(Cause::OldFormat, name, text);
+    }
     let usable = ask::usable_configs(entries.ok(), |key| exclusion(key).is_some(), here);
     if let Err(reason) = entries {
         let text = format!("the topic's configs cannot be read at the source ({reason})");

@@ -159,6 +159,7 @@ mod tests {
 
     fn with_min_isr(value: &str) -> SourceEntries {
         SourceEntries {
+            has_old_format: false,
             own: vec![(Str::from("min.insync.replicas"), Str::from(value))],
             inherited: vec![(Str::from("cleanup.policy"), Str::from("delete"))],
         }

@@ -273,6 +273,7 @@ impl Refresher {
         let synced = ask::within(STEP_MS_MAX, synced).await;
         if step(found, CONFIGS_STEP, synced) {
             found.complete(Cause::TopicConfigs);
+            found.complete(Cause::OldFormat);
         }
         let missing = &mut state.missing_acls;
         let synced = self.sync_acls(mirror, source, config, missing, found);
@@ -510,6 +511,7 @@ fn leave_to_coordinator(found: &mut Found) {
     found.complete(Cause::ClusterAcl);
     found.complete(Cause::Unjoined);
     found.complete(Cause::TopicConfigs);
+    found.complete(Cause::OldFormat);
 }
 
 /// Notes a step that failed; true when it did not.

@@ -243,6 +243,15 @@ causes! {
                  leaders. To add their new partitions, this cluster needs enough live brokers.",
         remedy: Remedy::ResolveError,
     }
+    OldFormat = "old-format" {
+        attention: Attention::Fact,
+        is_in_scripts: false,
+        visibility: Visibility::Topic,
+        summary: "Topics whose message.format.version at the source is older than 0.11:",
+        advice: "A resume fails again while the source has records in that format. Raise \
+                 message.format.version there, and resume once the old records have expired.",
+        remedy: Remedy::ConfigureSource,
+    }
     TopicConfigs = "topic-configs" {
         kind: "configs",
         attention: Attention::Problem,

@@ -11,6 +11,7 @@ use tarn_client::{ClientError, MetadataTopics, text_cut};
 use tarn_metadata::config::topic as topic_keys;
 use tarn_metadata::{ResourceType, check_topic_name};
 use tarn_mirror_model::config::comparison::COMPARED_TOPIC_CONFIGS;
+use tarn_mirror_model::config::message_format::{MESSAGE_FORMAT, is_old_format};
 use tarn_mirror_model::task::join_all;
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::messages::metadata_response::MetadataResponseTopic;
@@ -281,6 +282,7 @@ fn entries_of(result: ResourceResult<Vec<DescribedConfig>>) -> Result<SourceEntr
         if entry.name.len() > NAME_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
             continue;
         }
+        entries.has_old_format |= entry.name.as_str() == MESSAGE_FORMAT && is_old_format(value);
         let pair = (entry.name.detach(), value.detach());
         if entry.config_source == DYNAMIC_TOPIC_CONFIG {
             entries.own.push(pair);

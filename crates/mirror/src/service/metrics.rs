@@ -180,7 +180,7 @@ impl MirrorService {
             .insert(Cause::RefreshStep.rule().kind, fails);
         if status.error.is_none() || needs_source {
             let causes = status.problems.iter().map(|((cause, _), _)| cause);
-            for cause in causes.filter(|cause| **cause != Cause::ClusterAcl) {
+            for cause in causes.filter(|it| !matches!(it, Cause::ClusterAcl | Cause::OldFormat)) {
                 *metrics.problems.entry(cause.rule().kind).or_default() += 1;
             }
         }

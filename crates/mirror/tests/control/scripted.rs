@@ -164,6 +164,7 @@ impl Source for Scripted {
                 entries: match s.denied.get(n) {
                     Some(reason) => Err(reason.clone()),
                     None => Ok(SourceEntries {
+                        has_old_format: false,
                         own: s.configs.get(n).cloned().unwrap_or_default(),
                         inherited: s.inherited.clone(),
                     }),

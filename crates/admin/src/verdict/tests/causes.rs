@@ -25,3 +25,14 @@ fn a_wrong_advertised_address_leads_unless_the_source_is_down_or_the_copy_works(
         assert_eq!(names_the_config, expected == Diagnosis::WrongAddress);
     }
 }
+
+#[test]
+fn a_topic_in_an_old_format_is_not_advised_to_be_resumed() {
+    let alone = verdict(&[row("a", Failed)], &[Cause::OldFormat]);
+    assert_eq!(alone.action, None);
+    assert!(alone.advice.contains("message.format.version"), "{alone}");
+    let both = verdict(&[row("a", Failed), row("b", Failed)], &[Cause::OldFormat]);
+    assert_eq!(both.action.unwrap().command, "tarn mirror resume m b");
+    let copied = verdict(&[row("a", Mirroring)], &[Cause::OldFormat]);
+    assert_eq!(copied.diagnosis, Diagnosis::Healthy);
+}
