@@ -6,6 +6,7 @@ mod file;
 mod inspect;
 mod needs;
 mod permissions;
+mod references;
 
 use std::time::Duration;
 

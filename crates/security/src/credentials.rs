@@ -4,7 +4,8 @@
 //!
 //! Not here: what the keys mean (`client.rs`), and which files are allowed (`providers.rs`).
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,6 +98,35 @@ impl RemoteRules {
             allowed.map_err(|reason| InvalidKey::new(TRUSTSTORE, reason))?;
         }
         Ok(())
+    }
+}
+
+/// What a broker must allow before it can use the keys of a client.
+#[derive(Debug, Default)]
+pub struct NamedResources {
+    /// Stores, keytabs, and the files of references.
+    pub files: BTreeSet<PathBuf>,
+    /// The environment variables of references.
+    pub variables: BTreeSet<String>,
+}
+
+impl NamedResources {
+    /// Reads no file, so it misses what a JAAS entry names if a reference replaces that entry.
+    pub fn of(written: &Properties) -> NamedResources {
+        let providers = Providers::default();
+        let mut named = NamedResources::default();
+        for (_, value) in written.iter() {
+            let (files, variables) = providers.referenced(value);
+            named.files.extend(files);
+            named.variables.extend(variables);
+        }
+        let token_options = jaas::options(written, Mechanism::OAuthBearer).unwrap_or_default();
+        for keys in [written, &token_options] {
+            let stores = FILE_KEYS.into_iter().filter_map(|key| keys.get(key));
+            named.files.extend(stores.map(PathBuf::from));
+        }
+        named.files.extend(keytab_of(written).map(PathBuf::from));
+        named
     }
 }
 

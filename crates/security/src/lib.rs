@@ -23,11 +23,11 @@ pub mod tls;
 
 pub use client::ClientSecurity;
 pub use connection::{ConnectionProperties, IdleLimit};
-pub use credentials::{Credentials, RemoteRules};
+pub use credentials::{Credentials, NamedResources, RemoteRules};
 pub use principal::Principal;
 pub use properties::{InvalidKey, Properties};
 pub use protocol::SecurityProtocol;
-pub use providers::Providers;
+pub use providers::{Providers, REMOTE_PATHS, REMOTE_VARIABLES};
 pub use sasl::{Login, LoginRules};
 pub use secret::Secret;
 pub use tls::{ClientTls, ServerTls};

@@ -19,9 +19,9 @@ use crate::{InvalidKey, Properties, Secret, properties_file};
 /// Directories that references in the broker's own file may name.
 const OWN_PATHS: &str = "config.providers.allowed.paths";
 /// Directories that configuration from a request may name.
-const REMOTE_PATHS: &str = "config.providers.remote.allowed.paths";
+pub const REMOTE_PATHS: &str = "config.providers.remote.allowed.paths";
 /// Variables that configuration from a request may name.
-const REMOTE_VARIABLES: &str = "config.providers.remote.allowed.variables";
+pub const REMOTE_VARIABLES: &str = "config.providers.remote.allowed.variables";
 /// Why the console rejects a secret that the lists allow.
 pub(crate) const NOT_FOR_CONSOLE: &str = "the console cannot use the credentials of a broker, and \
     accepts only inline values for them. Enter the value itself, or use the command line";
@@ -169,6 +169,19 @@ impl Providers {
     /// Whether a value holds a reference.
     pub fn has_reference(&self, value: &str) -> bool {
         candidates(value).any(|found| self.reference(&found).is_some())
+    }
+
+    /// The files and the variables to which a value refers.
+    pub(crate) fn referenced(&self, value: &str) -> (Vec<PathBuf>, Vec<String>) {
+        let (mut files, mut variables) = (Vec::new(), Vec::new());
+        for found in candidates(value) {
+            match self.reference(&found) {
+                Some(Reference::File(path, _)) => files.push(path),
+                Some(Reference::Variable(name)) => variables.push(name.to_owned()),
+                None => {}
+            }
+        }
+        (files, variables)
     }
 
     /// As in Kafka, what names no provider is no reference: it may be part of a password.

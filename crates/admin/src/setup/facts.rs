@@ -122,6 +122,10 @@ pub(super) struct Destination {
     pub(super) users: Option<Users>,
     pub(super) free_bytes: Option<i64>,
     pub(super) creates_topics: Option<bool>,
+    /// The directories whose files a mirror may name.
+    pub(super) allowed_paths: Option<Vec<String>>,
+    /// The environment variables that a mirror may name.
+    pub(super) allowed_variables: Option<Vec<String>>,
     /// `default.replication.factor`, if it is known to be set.
     pub(super) replicas: Option<usize>,
     /// The brokers' `min.insync.replicas`.

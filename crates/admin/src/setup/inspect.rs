@@ -6,11 +6,13 @@ use std::time::Duration;
 use tarn_client::operations::{ConfigQuery, ResourceError, describe_configs, describe_resource};
 use tarn_client::{ClientError, MetadataTopics};
 use tarn_metadata::ResourceType;
+use tarn_metadata::config::split_list;
 use tarn_mirror_model::config::applications::{SPARK_GROUPS, flink_job};
 use tarn_mirror_model::config::exclusions::MIN_ISR;
 use tarn_mirror_model::config::message_format::{MESSAGE_FORMAT, is_old_format};
 use tarn_mirror_model::notice::Cause;
 use tarn_security::acl::Operation;
+use tarn_security::{REMOTE_PATHS, REMOTE_VARIABLES};
 use tarn_wire::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use tarn_wire::{ErrorCode, Request, Str, VersionRange, messages as m};
 
@@ -165,6 +167,8 @@ async fn inspect_destination(admin: &ClusterAdmin, unknowns: &mut Unknowns) -> D
         let value = config.value.unwrap_or_default();
         match config.name.as_str() {
             "auto.create.topics.enable" => destination.creates_topics = value.parse().ok(),
+            REMOTE_PATHS => destination.allowed_paths = Some(split_list(&value)),
+            REMOTE_VARIABLES => destination.allowed_variables = Some(split_list(&value)),
             MIN_ISR => destination.min_isr = value.parse().ok(),
             "default.replication.factor" if config.config_source != DEFAULT_CONFIG => {
                 destination.replicas = value.parse().ok();

@@ -12,6 +12,7 @@ use tarn_security::acl::{self, AclResourceType};
 use super::facts::{Authorizer, Facts, SetupRequest};
 use super::file::exclusions;
 use super::permissions::{Permission, TOPICS};
+use super::references;
 
 /// The space that the selected topics need, without the archive. `None` means unknown.
 #[derive(Debug, Serialize)]
@@ -174,7 +175,6 @@ pub(super) fn warnings(request: &SetupRequest, facts: &Facts) -> Vec<String> {
     let lacks_authorizer = matches!(facts.source.authorizer, Some(Authorizer::Enabled(_)))
         && matches!(destination.authorizer, Some(Authorizer::Disabled));
     let mut taken = destination.taken_topics.iter();
-    let mut configs = request.configs.iter();
     let warnings = [
         (
             destination.has_mirror,
@@ -198,14 +198,10 @@ pub(super) fn warnings(request: &SetupRequest, facts: &Facts) -> Vec<String> {
             taken.any(|name| facts.source.topics.contains_key(name)),
             "The file excludes source topics whose names are in use on the destination.",
         ),
-        (
-            configs.any(|(key, value)| key.ends_with(".location") || value.contains("${file:")),
-            "--config-file refers to other files. Every broker needs them at the same path, under \
-             its config.providers.remote.allowed.paths.",
-        ),
     ];
     let applicable = warnings.into_iter().filter(|(applies, _)| *applies);
     let mut warnings = Vec::from_iter(applicable.map(|(_, text)| text.to_owned()));
+    warnings.extend(references::warnings(request, destination));
     warnings.extend(old_formats(facts));
     warnings.extend(fewer_replicas(facts));
     warnings.extend(lower_min_isr(facts));
