@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Serialize, Serializer};
 pub use tarn_mirror_model::check::{CheckStatus, Item};
-use tarn_mirror_model::remedy::Advice;
+use tarn_mirror_model::remedy::{Advice, Remedy};
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 use tarn_wire::messages::{CheckMirrorRequest, CheckMirrorResponse};
 
@@ -96,6 +96,16 @@ impl CheckItem {
         let first = self.remedies.first().map(ToString::to_string);
         first.or_else(|| self.remedy.clone())
     }
+
+    /// The first remedy that is not to wait.
+    fn operator_step(&self) -> Option<String> {
+        if self.remedies.is_empty() {
+            return self.remedy.clone();
+        }
+        let mut remedies = self.remedies.iter();
+        let step = remedies.find(|advice| advice.kind != Remedy::Wait.kind());
+        step.map(ToString::to_string)
+    }
 }
 
 impl CheckReport {
@@ -103,6 +113,17 @@ impl CheckReport {
     pub fn ids(&self, status: CheckStatus) -> Vec<&str> {
         let items = self.items.iter().filter(|it| it.status == status);
         items.map(|it| it.id.as_str()).collect()
+    }
+
+    /// A line for each item that keeps the check from passing, unless its remedy is to wait.
+    pub fn operator_steps(&self, strict: bool) -> Vec<String> {
+        let passing = match strict {
+            true => CheckStatus::Pass,
+            false => CheckStatus::Warn,
+        };
+        let blocking = self.items.iter().filter(|item| item.status > passing);
+        let line = |item: &CheckItem| Some(format!("{}: {}", item.id, item.operator_step()?));
+        blocking.filter_map(line).collect()
     }
 
     /// The situation of the mirror, if it is known.
@@ -224,6 +245,39 @@ impl Admin {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wait_names_the_remedies_that_need_the_operator() {
+        let item = |id: &str, status: CheckStatus, remedy: Remedy<'_>| {
+            let scope = tarn_mirror_model::remedy::Scope {
+                mirror: "m",
+                source: "kafka:9092",
+                topic: None,
+            };
+            CheckItem {
+                id: id.into(),
+                status,
+                remedies: vec![remedy.advice(scope)],
+                ..CheckItem::from(MirrorCheckItem::default())
+            }
+        };
+        let report = CheckReport {
+            mirror: "m".into(),
+            status: CheckStatus::Fail,
+            checked_at_ms: 0,
+            verdict: None,
+            items: vec![
+                item("rpo", CheckStatus::Fail, Remedy::Wait),
+                item("credentials", CheckStatus::Fail, Remedy::CreateUser("shop")),
+                item("disk", CheckStatus::Warn, Remedy::FreeDiskSpace),
+                item("acls", CheckStatus::Pass, Remedy::Decide),
+            ],
+        };
+        let (lenient, strict) = (report.operator_steps(false), report.operator_steps(true));
+        assert_eq!(lenient.len(), 1, "{lenient:?}");
+        assert!(lenient[0].contains("tarn user create"), "{lenient:?}");
+        assert_eq!(strict[1..], ["disk: Free disk space"]);
+    }
 
     #[test]
     fn a_failure_outranks_an_unknown_item_and_strict_makes_a_warning_one() {

@@ -1,5 +1,6 @@
 //! `tarn mirror check`.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tarn_admin::check::{CheckOptions, CheckReport};
@@ -50,6 +51,7 @@ impl Session<'_> {
         let limit = arguments.wait.unwrap_or_default();
         let began = Instant::now();
         let mut shown = String::new();
+        let mut shown_steps = BTreeSet::new();
         loop {
             let check = self.admin.check_readiness(&arguments.mirror, options);
             let report = self.step(check).await?;
@@ -62,6 +64,11 @@ impl Session<'_> {
                 eprintln!("Waiting. {reason}");
                 shown = reason;
             }
+            let steps = BTreeSet::from_iter(report.operator_steps(arguments.strict));
+            for step in steps.difference(&shown_steps) {
+                eprintln!("  Remedy for {step}");
+            }
+            shown_steps = steps;
             let pause = (began.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX);
             tokio::time::sleep(pause.min(remaining)).await;
         }
