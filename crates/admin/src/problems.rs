@@ -144,7 +144,6 @@ impl Problem {
     pub fn of_notices(notices: &[NoticeRow], rows: &[PartitionRow]) -> Vec<Problem> {
         let shown = notices.iter().filter(|row| {
             let rule = row.notice.cause.rule();
-            // The scripts of earlier releases also list the expected notices.
             let is_shown = rule.is_in_scripts && rule.attention != Attention::Routine;
             is_shown && !is_covered(row, rows)
         });

@@ -299,6 +299,7 @@ causes! {
         attention: Attention::Fact,
         // Every secured source has cluster ACLs: those of the mirror itself.
         is_expected: true,
+        is_in_scripts: false,
         check: Some((Item::Acls, CheckStatus::Pass)),
         summary: "ACLs on the source cluster itself, which are copied only on request:",
         advice: "If applications need them, create them with tarn acl create.",

@@ -212,6 +212,12 @@ fn notices_are_fields_of_the_json_and_lines_on_standard_error() {
         "Mirror my-mirror: configs of foo since 2023-11-14T22:13:20Z: denied"
     );
     assert!(lines[3].contains("50 offsets were deleted at the source"));
+    let own_acl = notice(
+        Cause::ClusterAcl,
+        Subject::Mirror("acl".into()),
+        "not copied",
+    );
+    assert!(notice_lines(&[own_acl], &[]).is_empty());
     let many = vec![notices[0].clone(); 100];
     assert_eq!(notice_lines(&many, &[]).len(), 21);
 }
