@@ -27,7 +27,12 @@ pub(crate) struct Diagnosis {
 
 impl Diagnosis {
     /// `notices` are those that make the mirror unhealthy.
-    pub(crate) fn new(mirror: &MirrorRow, rows: &[PartitionRow], notices: &[NoticeRow]) -> Self {
+    pub(crate) fn new(
+        mirror: &MirrorRow,
+        rows: &[PartitionRow],
+        notices: &[NoticeRow],
+        old_format_topics: &BTreeSet<&str>,
+    ) -> Self {
         let mut diagnosis = Diagnosis::default();
         let texts =
             |problems: Vec<Problem>| problems.into_iter().map(|problem| problem.text).collect();
@@ -67,7 +72,7 @@ impl Diagnosis {
             .iter()
             .filter(|row| !advised.contains(row.topic.as_str()))
         {
-            let (remedy, advice) = partition_remedy(row);
+            let (remedy, advice) = partition_remedy(row, old_format_topics);
             remedies.add(remedy, scope(Some(row.topic.as_str())), advice);
         }
         let is_after_failover = !rows.is_empty() && rows.iter().all(PartitionRow::is_removed);
@@ -110,12 +115,19 @@ fn topics_with_own_remedy(notices: &[NoticeRow]) -> BTreeSet<&str> {
     alike.map(|row| row.notice.item.as_str()).collect()
 }
 
-fn partition_remedy(row: &PartitionRow) -> (Remedy<'static>, &'static str) {
+fn partition_remedy(
+    row: &PartitionRow,
+    old_format_topics: &BTreeSet<&str>,
+) -> (Remedy<'static>, &'static str) {
     if let Some(fault) = source_fault(row) {
         let rule = fault.cause.rule();
         return (rule.remedy, rule.advice);
     }
     let rule = match row.health().0 {
+        Health::Failed if old_format_topics.contains(row.topic.as_str()) => {
+            let rule = Cause::OldFormat.rule();
+            return (rule.remedy, rule.advice);
+        }
         Health::Failed => PartitionRule::FAILED,
         Health::Paused => PartitionRule::PAUSED,
         Health::Stalled => return (Remedy::ResolveError, PartitionRule::STALLED_ADVICE),

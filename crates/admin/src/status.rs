@@ -138,7 +138,11 @@ impl MirrorStatus {
     ) -> MirrorStatus {
         let (urgent, mut notices): (Vec<_>, Vec<_>) =
             notices.into_iter().partition(NoticeRow::is_problem);
-        let diagnosis = Diagnosis::new(&mirror, rows, &urgent);
+        let old_formats = notices
+            .iter()
+            .filter(|row| row.notice.cause == Cause::OldFormat);
+        let old_format_topics = old_formats.map(|row| row.notice.item.as_str()).collect();
+        let diagnosis = Diagnosis::new(&mirror, rows, &urgent, &old_format_topics);
         notices.extend(rows.iter().flat_map(lost_offsets));
         let partition = |row: &PartitionRow| PartitionStatus {
             partition: row.partition,
