@@ -129,6 +129,18 @@ impl Admin {
         })
     }
 
+    /// For a dry run: has the brokers check the new mirrors, which a run does by creating them.
+    pub async fn validate_new_mirrors(&self, plan: &ApplyPlan) -> Result<()> {
+        for diff in plan.mirrors.iter().filter(|diff| diff.create) {
+            let configs = diff.wanted.iter().map(|it| (it.0.into(), it.1.into()));
+            let configs: Vec<(String, String)> = configs.collect();
+            let topics = Some(diff.topics.as_slice());
+            let outcome = self.validate_create(&diff.mirror, &configs, topics).await;
+            outcome.map_err(|error| in_mirror(&diff.mirror, error))?;
+        }
+        Ok(())
+    }
+
     async fn plan_mirror(
         &self,
         name: &str,

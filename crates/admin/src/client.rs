@@ -85,6 +85,19 @@ pub fn with_contact_check(cluster: &Cluster, events: Events) -> Cluster {
     })
 }
 
+pub(crate) fn create_request(mirror: &str, config: &[(String, String)]) -> m::CreateMirrorRequest {
+    let entry = |(name, value): &(String, String)| m::create_mirror_request::MirrorConfig {
+        name: name.as_str().into(),
+        value: Some(value.as_str().into()),
+        ..Default::default()
+    };
+    m::CreateMirrorRequest {
+        mirror_name: mirror.into(),
+        config: config.iter().map(entry).collect(),
+        ..Default::default()
+    }
+}
+
 /// Addresses of `--bootstrap-server`; an empty host is this machine.
 fn addresses(text: &str) -> Result<Vec<HostPort>, AdminError> {
     let with_host = |part: &str| {
@@ -332,20 +345,18 @@ impl Admin {
         for (name, value) in config {
             self.warn_of_joined_rules(name, value);
         }
-        let config = config
-            .iter()
-            .map(|(name, value)| m::create_mirror_request::MirrorConfig {
-                name: name.as_str().into(),
-                value: Some(value.as_str().into()),
-                ..Default::default()
-            });
         let request = m::CreateMirrorRequest {
-            mirror_name: mirror.into(),
-            config: config.collect(),
             allow_unreachable: allow_unreachable && self.is_tarn(),
-            ..Default::default()
+            ..create_request(mirror, config)
         };
-        let response = self.call(&request).await?;
+        self.send_create(&request).await
+    }
+
+    pub(crate) async fn send_create(
+        &self,
+        request: &m::CreateMirrorRequest,
+    ) -> Result<(), AdminError> {
+        let response = self.call(request).await?;
         self.check(response.error_code, response.error_message.as_ref())
     }
 

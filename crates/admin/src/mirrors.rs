@@ -1,6 +1,7 @@
 //! Creates and deletes mirrors, and lists the fences that they have left.
 
 use serde::Serialize;
+use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_model::config::acl_rules::{ACL_INCLUDE, joined_rules_warning};
 use tarn_mirror_model::config::{self, start};
 use tarn_mirror_model::notice::Cause;
@@ -8,11 +9,14 @@ use tarn_mirror_model::promotion::manual_lift_command;
 use tarn_mirror_model::remedy::Command;
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::now_ms;
+use tarn_wire::Str;
+use tarn_wire::messages::CreateMirrorRequest;
 
-use crate::client::Admin;
+use crate::client::{Admin, create_request};
 use crate::describe::{Description, topics_to_unfence};
 use crate::effects::listed;
 use crate::error::AdminError;
+use crate::format_level::format_level;
 use crate::prototype;
 use crate::topics::Topics;
 use crate::units::without_units;
@@ -62,6 +66,27 @@ impl Admin {
         {
             self.events.warn(warning);
         }
+    }
+
+    /// Has a broker reject what a create would. With `topics`, the broker also contacts the source
+    /// and looks for them. Checks nothing below the format level at which every broker knows this
+    /// request, because an older one would create the mirror.
+    pub async fn validate_create(
+        &self,
+        mirror: &str,
+        config: &[(String, String)],
+        topics: Option<&[String]>,
+    ) -> Result<(), AdminError> {
+        if !self.is_tarn() || format_level(self).await? < WAY_BACK_FORMAT {
+            return Ok(());
+        }
+        let request = CreateMirrorRequest {
+            validate_only: true,
+            allow_unreachable: topics.is_none(),
+            validate_topics: topics.unwrap_or_default().iter().map(Str::from).collect(),
+            ..create_request(mirror, &without_units(config))
+        };
+        self.send_create(&request).await
     }
 
     /// Checks that the name is free and each config is valid, without contacting the source.

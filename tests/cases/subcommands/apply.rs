@@ -24,6 +24,20 @@ fn assert_rejected(tarn: &Tarn, words: &str) {
     assert_eq!(state(), before);
 }
 
+fn assert_dry_run_checks_a_new_mirror(tarn: &Tarn, source: &str) {
+    let reference = "ssl.key.password=${directory:/run/tarn-secrets:password}\n";
+    fs::write(tarn.dir().join("reference.properties"), reference).unwrap();
+    let absent = format!("topics: [{}]", unique("absent"));
+    for (line, words) in [
+        ("config-file: reference.properties", "remote.allowed.paths"),
+        (absent.as_str(), "does not exist at the source"),
+    ] {
+        write(tarn, source, &[line]);
+        let report = fails(tarn, &format!("{APPLY} --dry-run"), (1, "rejected"));
+        assert_has(report["error"]["message"].as_str().unwrap(), words);
+    }
+}
+
 #[test]
 fn a_file_is_checked_whole_shown_as_a_diff_and_applied_once() {
     let (kafka, tarn) = (Kafka::shared(), &Tarn::start());
@@ -34,6 +48,7 @@ fn a_file_is_checked_whole_shown_as_a_diff_and_applied_once() {
         "ssl.key.password=s3cret\nacks=1\n",
     )
     .unwrap();
+    assert_dry_run_checks_a_new_mirror(tarn, &source);
     let configs = "configs: {mirror.throttled.rate: 9000000, client.id: 007}";
     write(
         tarn,

@@ -69,6 +69,7 @@ pub(super) async fn run(
     }
     let text = render::apply::diff(&plan, console.layout);
     if it.dry_run {
+        session.step(admin.validate_new_mirrors(&plan)).await?;
         console.dry_run(&plan, &text);
         return Ok(());
     }

@@ -49,6 +49,8 @@ impl Session<'_> {
             .await;
         if it.dry_run {
             self.step(self.admin.check_create(mirror, &configs)).await?;
+            self.step(self.admin.validate_create(mirror, &configs, None))
+                .await?;
             let plan = format!("Create mirror {mirror} with {}\n", set.join(", "));
             self.console.dry_run(json!({"set": set}), &plan);
             return Ok(());

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tarn_metadata::config::split_list;
 use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_control::access::need_topic;
 use tarn_mirror_control::commands::{
     self, AddTopic, AddTopics, BumpRefusal, Change, ChangeTopics, CreateMirror, Decision,
     DryPlanner, EarlierParts, Planner, TopicResult, add_topics, bump_epochs, bump_members,
@@ -35,6 +36,14 @@ const TOPICS_PER_DECISION_MAX: usize = 500;
 
 /// How long a delete waits for the last step of a failover.
 const STOPPED_MARK_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// How the checks of a create depend on the source.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Contact {
+    Required,
+    Attempted,
+    Skipped,
+}
 
 /// The patterns of a request, compiled away from the async workers.
 async fn prepared(list: &[Str]) -> Result<Arc<Patterns>, MirrorError> {
@@ -68,6 +77,7 @@ impl MirrorService {
                 mirror,
                 configs,
                 allow_unreachable,
+                validation,
             } => {
                 let creator = revision.is_july_or_later().then_some(revision);
                 let request = CreateMirror {
@@ -78,8 +88,17 @@ impl MirrorService {
                     own_cluster_id: self.broker.settings.cluster_id.clone(),
                     creator,
                 };
-                let result = self.create(request, allow_unreachable).await;
-                command.of_mirror(&mirror, "create", &result);
+                let result = match validation {
+                    Some(topics) => {
+                        self.validate_create(rights, request, allow_unreachable, &topics)
+                            .await
+                    }
+                    None => {
+                        let result = self.create(request, allow_unreachable).await;
+                        command.of_mirror(&mirror, "create", &result);
+                        result
+                    }
+                };
                 reply::plain(key, revision, result.err().as_ref())
             }
             MirrorRequest::Delete {
@@ -188,11 +207,12 @@ impl MirrorService {
             .map(|_| (refused, asked))
     }
 
-    async fn create(
+    /// The checks of a create. Returns the request with the source's cluster id, and the source.
+    async fn preflight(
         &self,
         request: CreateMirror,
-        allow_unreachable: bool,
-    ) -> Result<(), MirrorError> {
+        contact: Contact,
+    ) -> Result<(CreateMirror, Arc<dyn Source>), MirrorError> {
         let name = request.name.clone();
         let image = self.broker.image();
         let (definition, mut request) = blocking(move || {
@@ -205,14 +225,66 @@ impl MirrorService {
         let source = self
             .data
             .probe(definition.source_settings(&name, &self.broker.settings));
-        match ask::within(left_ms, source.cluster()).await {
-            Ok(cluster) => request.found_cluster_id = cluster.cluster_id.map(|id| id.detach()),
-            Err(_) if allow_unreachable => {}
-            Err(error) => return Err(unreachable(&name, &error)),
+        if contact != Contact::Skipped {
+            match ask::within(left_ms, source.cluster()).await {
+                Ok(cluster) => request.found_cluster_id = cluster.cluster_id.map(|id| id.detach()),
+                Err(_) if contact == Contact::Attempted => {}
+                Err(error) => return Err(unreachable(&name, &error)),
+            }
         }
-        drop(source);
-        // Refused before anything is created.
         create_mirror(&self.broker.image(), &request)?;
+        Ok((request, source))
+    }
+
+    /// Rejects what a create would, and the `topics` that an add would not find or not allow.
+    async fn validate_create(
+        &self,
+        rights: &Rights,
+        request: CreateMirror,
+        allow_unreachable: bool,
+        topics: &[Str],
+    ) -> Result<(), MirrorError> {
+        if allow_unreachable {
+            return self.preflight(request, Contact::Skipped).await.map(drop);
+        }
+        let (request, source) = self.preflight(request, Contact::Required).await?;
+        if !rights.are_all() {
+            topics
+                .iter()
+                .try_for_each(|topic| need_topic(rights, topic))?;
+        }
+        let lookup = async {
+            for names in topics.chunks(NAMES_PER_REQUEST_MAX) {
+                let answers = source.topics(names.to_vec()).await?;
+                let absent = answers.iter().position(|it| *it == TopicAnswer::Absent);
+                if let Some(name) = absent.and_then(|index| names.get(index)) {
+                    return Ok(Some(name.to_string()));
+                }
+            }
+            Ok::<_, SourceError>(None)
+        };
+        match ask::within(PREFLIGHT_MS_MAX, lookup).await {
+            Ok(None) => Ok(()),
+            // The code of a missing topic would make a client retry.
+            Ok(Some(topic)) => Err(MirrorError::InvalidRequest(
+                MirrorError::NotAtSource(topic).to_string(),
+            )),
+            Err(error) => Err(unreachable(&request.name, &error)),
+        }
+    }
+
+    async fn create(
+        &self,
+        request: CreateMirror,
+        allow_unreachable: bool,
+    ) -> Result<(), MirrorError> {
+        let contact = match allow_unreachable {
+            true => Contact::Attempted,
+            false => Contact::Required,
+        };
+        let (request, source) = self.preflight(request, contact).await?;
+        drop(source);
+        let name = request.name.clone();
         // First the internal topic, so that a mirror never exists without it.
         self.store.ensure_topic().await?;
         self.recovery.topics.create().await;

@@ -25,6 +25,8 @@ pub(super) enum MirrorRequest {
         configs: Vec<(Str, Option<Str>)>,
         /// Store it although the source cannot be reached.
         allow_unreachable: bool,
+        /// If set, nothing is stored, and these topics are checked too.
+        validation: Option<Vec<Str>>,
     },
     /// 95.
     Add(AddTopics),
@@ -348,6 +350,7 @@ fn create(r: m::CreateMirrorRequest) -> MirrorRequest {
         mirror: r.mirror_name.detach(),
         configs,
         allow_unreachable: r.allow_unreachable,
+        validation: r.validate_only.then(|| detached(&r.validate_topics)),
     }
 }
 

@@ -8,3 +8,5 @@ fields
     Name string 0+ key
     Value string 0+ null=0+
   AllowUnreachable bool 0+ tag=100
+  ValidateOnly bool 0+ tag=101
+  ValidateTopics []string 0+ tag=102
