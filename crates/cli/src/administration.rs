@@ -8,6 +8,7 @@ mod group;
 mod moves;
 mod passwords;
 mod session;
+mod source_logins;
 mod table;
 mod tail;
 mod topic;

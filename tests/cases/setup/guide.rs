@@ -160,6 +160,23 @@ fn run_the_page(standby: &Standby, source: &Source) {
     assert!(!standby.read("prod.yaml").contains(PASSWORD));
 }
 
+fn try_passwords(standby: &Standby, source: &Source) {
+    let users = format!("shop={PASSWORD}\nadmin=mistyped\nnobody=unknown\n");
+    standby.write("typed.txt", &users);
+    let import = format!(
+        "tarn user import typed.txt --dry-run --source {} --config-file mirror.properties",
+        source.address
+    );
+    let said = standby.exits(0, &import).stderr;
+    for words in [
+        "rejects the password of user \"admin\"",
+        "no SCRAM-SHA-512 password of user \"nobody\"",
+        "accepts 1 of 3 passwords",
+    ] {
+        assert!(said.contains(words), "{said}");
+    }
+}
+
 /// Runs the first change that the verdict advises, and returns it. The operator knows that the
 /// shop has repeated its lost work on Tarn, and so chooses to delete the lost records in the copy.
 fn follow(standby: &Standby) -> String {
@@ -217,6 +234,7 @@ fn five_commands_protect_a_secured_kafka_and_the_advice_leads_there_and_back() {
     assert_eq!(missing.as_array().unwrap().len(), 5);
     run_the_page(&standby, &source);
     assert_eq!(standby.verdict()["action"], Value::Null);
+    try_passwords(&standby, &source);
 
     // The mirror loses the second broker before the application does.
     source.link.set(Condition::Closed);

@@ -8,11 +8,12 @@ use serde_json::json;
 use tarn_admin::AdminError;
 use tarn_admin::effects::EffectKind;
 use tarn_mirror_model::words::count;
-use tarn_security::sasl::{Mechanism, ScramHash, jaas_options, jaas_with_password};
-use tarn_security::{Login, LoginRules, Properties, Providers, Secret};
+use tarn_security::sasl::{Mechanism, ScramHash, jaas_options};
+use tarn_security::{Properties, Providers, Secret};
 
 use super::passwords::{PasswordSource, read_users};
-use super::session::{Change, DELETE, Session, unasked, usage};
+use super::session::{Change, DELETE, Session, unasked};
+use super::source_logins::{SourceLogins, password_login};
 use super::table::table;
 use crate::error::CliError;
 use crate::literals::{Lookalike, warn_of_password};
@@ -36,6 +37,8 @@ pub(crate) enum Command {
         file: PathBuf,
         #[command(flatten)]
         options: Options,
+        #[command(flatten)]
+        logins: SourceLogins,
     },
     /// List the users and their mechanisms.
     List,
@@ -89,7 +92,15 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
             }
             set(session, BTreeMap::from([(name.clone(), password)]), options).await
         }
-        Command::Import { file, options } => set(session, read_users(file)?, options).await,
+        Command::Import {
+            file,
+            options,
+            logins,
+        } => {
+            let passwords = read_users(file)?;
+            logins.check(session, &passwords).await?;
+            set(session, passwords, options).await
+        }
         Command::List => {
             let mut users = Vec::new();
             for (user, hashes) in session.connect().await?.users().await? {
@@ -186,12 +197,8 @@ async fn login(
         *protocol = protocol.to_uppercase().replace("SASL_", "");
     }
     let mut security = properties::security(configs).map_err(CliError::failed)?;
-    let jaas = jaas_with_password(mechanism, name, password.expose());
+    security.login = Some(password_login(name, password, mechanism)?);
     let mechanism = mechanism.name();
-    let jaas = jaas.ok_or_else(|| usage(format!("{mechanism} has no password")))?;
-    let sasl = [("sasl.mechanism", mechanism), ("sasl.jaas.config", &jaas)];
-    let login = Login::new(&Properties::from_iter(sasl), &LoginRules::unrestricted());
-    security.login = Some(login.map_err(CliError::failed)?);
     session.connect_with(&security).await?;
     let text = format!("Logged in as {name:?} with {mechanism}.\n");
     let fields = json!({"user": name, "mechanism": mechanism});

@@ -38,6 +38,8 @@ fn users(setup: &Setup, layout: Layout) -> String {
         text += &names(users, layout);
         text += "Write a NAME=PASSWORD line for each to users.txt, and run:\n  tarn user import \
                  users.txt\n";
+        text += "To try each password once at the source, add the --source and --config-file of \
+                 this command.\n";
     }
     if !setup.other_users.is_empty() {
         text += "\nThese users have ACLs, but no known SCRAM password. A listener of the \
