@@ -82,23 +82,15 @@ impl MirrorService {
                 let creator = revision.is_july_or_later().then_some(revision);
                 let request = CreateMirror {
                     now_ms: self.broker.now_ms(),
-                    name: mirror.clone(),
+                    name: mirror,
                     configs,
                     found_cluster_id: None,
                     own_cluster_id: self.broker.settings.cluster_id.clone(),
                     creator,
                 };
-                let result = match validation {
-                    Some(topics) => {
-                        self.validate_create(rights, request, allow_unreachable, &topics)
-                            .await
-                    }
-                    None => {
-                        let result = self.create(request, allow_unreachable).await;
-                        command.of_mirror(&mirror, "create", &result);
-                        result
-                    }
-                };
+                let result = self
+                    .create_or_validate(rights, request, allow_unreachable, validation, command)
+                    .await;
                 reply::plain(key, revision, result.err().as_ref())
             }
             MirrorRequest::Delete {
@@ -205,6 +197,26 @@ impl MirrorService {
             .decide(durable::BUMP_EPOCHS, decide)
             .await
             .map(|_| (refused, asked))
+    }
+
+    /// A validation changes nothing, and so is not in the history.
+    async fn create_or_validate(
+        &self,
+        rights: &Rights,
+        request: CreateMirror,
+        allow_unreachable: bool,
+        validation: Option<Vec<Str>>,
+        command: Command<'_>,
+    ) -> Result<(), MirrorError> {
+        if let Some(topics) = validation {
+            return self
+                .validate_create(rights, request, allow_unreachable, &topics)
+                .await;
+        }
+        let mirror = request.name.clone();
+        let result = self.create(request, allow_unreachable).await;
+        command.of_mirror(&mirror, "create", &result);
+        result
     }
 
     /// The checks of a create. Returns the request with the source's cluster id, and the source.
