@@ -1,5 +1,6 @@
 //! `tarn mirror setup`, and the mirror configs that the commands obey.
 
+mod advertised;
 mod guide;
 mod policy;
 mod replicas;
