@@ -122,7 +122,9 @@ impl NamedResources {
         }
         let token_options = jaas::options(written, Mechanism::OAuthBearer).unwrap_or_default();
         for keys in [written, &token_options] {
-            let stores = FILE_KEYS.into_iter().filter_map(|key| keys.get(key));
+            let stores = [KEYSTORE, TRUSTSTORE]
+                .into_iter()
+                .filter_map(|key| keys.get(key));
             named.files.extend(stores.map(PathBuf::from));
         }
         named.files.extend(keytab_of(written).map(PathBuf::from));

@@ -7,7 +7,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
 use crate::fixture::SOON;
-use crate::subcommands::{fails, json, text};
+use crate::subcommands::{self, fails, text};
 
 #[test]
 fn a_wrong_advertised_address_is_named_by_the_setup_and_the_status() {
@@ -29,7 +29,7 @@ fn a_wrong_advertised_address_is_named_by_the_setup_and_the_status() {
         &format!("create {options} --set 'mirror.topics.include=.*'"),
     );
     let status = wait::until(SOON * 2, "the diagnosis", || {
-        let status = json(&tarn, "status m");
+        let status = subcommands::json(&tarn, "status m");
         match status["mirrors"][0]["verdict"]["diagnosis"] == "wrongAddress" {
             true => Ok(status.to_string()),
             false => Err(status.to_string()),

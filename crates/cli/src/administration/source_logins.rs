@@ -83,11 +83,11 @@ impl SourceLogins {
         session: &Session<'_>,
         passwords: &BTreeMap<String, Secret>,
     ) -> Result<(), CliError> {
-        let Some(source) = &self.source else {
+        let (Some(source), Some(file)) = (&self.source, &self.config_file) else {
             return Ok(());
         };
         let events = session.console.events();
-        let mut security = properties::client_config("--config-file", self.config_file.as_deref())?;
+        let mut security = properties::mirror_security(file)?;
         let Some(mechanism) = usable_mechanism(&security) else {
             events.warn("No password was tried: --config-file needs SCRAM, or PLAIN with TLS");
             return Ok(());
