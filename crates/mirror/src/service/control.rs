@@ -79,14 +79,13 @@ impl MirrorService {
                 allow_unreachable,
                 validation,
             } => {
-                let creator = revision.is_july_or_later().then_some(revision);
                 let request = CreateMirror {
                     now_ms: self.broker.now_ms(),
                     name: mirror,
                     configs,
                     found_cluster_id: None,
                     own_cluster_id: self.broker.settings.cluster_id.clone(),
-                    creator,
+                    creator: revision.is_july_or_later().then_some(revision),
                 };
                 let result = self
                     .create_or_validate(rights, request, allow_unreachable, validation, command)
