@@ -215,6 +215,7 @@ impl Drill<'_> {
 
     /// Reports the end of the test that the caller ran against the drill, and fails if that did.
     pub async fn report_test(&self, status: ExitStatus) -> Result<(), AdminError> {
+        self.record_test(status).await;
         // A client can exit with 0 although its requests were rejected.
         let described = self.admin.describe(Some(self.mirror)).await;
         for row in described
@@ -231,6 +232,18 @@ impl Drill<'_> {
         });
         let failed = || AdminError::Failed(format!("The command of the drill failed, {status}"));
         status.success().then_some(()).ok_or_else(failed)
+    }
+
+    /// A result that cannot be recorded does not change the result of the drill.
+    async fn record_test(&self, status: ExitStatus) {
+        let request = DrillMirrorTopicsRequest {
+            exit_code: status.code().unwrap_or(-1),
+            ..self.request(DrillAction::RecordTest, Vec::new())
+        };
+        if let Err(error) = self.admin.call_own(&request).await {
+            let text = format!("The history and the report lack the result of this test: {error}");
+            self.admin.events.warn(text);
+        }
     }
 
     /// The groups to copy, and warnings.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
+use tarn_mirror_model::effect::Effect;
 use tarn_mirror_model::verify::{Share, VerifiedCounts};
 use tarn_types::NodeId;
 use tarn_wire::messages::{
@@ -103,6 +104,9 @@ pub struct HistoryEvent {
     /// The result of a verification, from format level 5.
     #[serde(skip)]
     pub verified: Option<VerifiedCounts>,
+    /// What was done and by whom, from format level 6.
+    #[serde(skip)]
+    pub effect: Option<Effect>,
 }
 
 /// A loss report in the history.
@@ -233,6 +237,7 @@ impl From<Event> for HistoryEvent {
             },
         };
         HistoryEvent {
+            effect: Effect::from_wire(&event),
             time: time(event.time_ms),
             time_ms: event.time_ms,
             broker: event.broker_id,

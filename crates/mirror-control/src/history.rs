@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tarn_client::text_cut;
+use tarn_mirror_model::effect::Effect;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::verify::VerifiedCounts;
 use tarn_types::{Clock, NodeId, system_clock};
@@ -95,6 +96,7 @@ pub struct Event {
     /// The encoded table of a failover, or nothing.
     table: Bytes,
     verified: VerifiedCounts,
+    effect: Option<Box<Effect>>,
     is_warning: bool,
     /// Epoch ms; `None`: when it is recorded.
     time_ms: Option<i64>,
@@ -120,6 +122,7 @@ impl Event {
             text: text_cut(&text.into()).replace(char::is_control, " "),
             table: Bytes::new(),
             verified: VerifiedCounts::default(),
+            effect: None,
             is_warning: matches!(kind, Skip | Cut | Failure | Dropped),
             time_ms: None,
             sequence: 0,
@@ -156,6 +159,20 @@ impl Event {
         Event { verified, ..self }
     }
 
+    /// Attaches what the audit report needs. The effect includes the topic of the event.
+    pub fn with_effect(mut self, mut effect: Effect) -> Event {
+        if !self.topic.is_empty() {
+            effect = effect.count(&self.topic, 0);
+        }
+        self.effect = Some(Box::new(effect));
+        self
+    }
+
+    /// It is not part of [`Event::to_record`], because only format level 6 stores it.
+    pub fn effect(&self) -> Option<&Effect> {
+        self.effect.as_deref()
+    }
+
     /// The mirror's name, which is the key of the stored record, and the record's value.
     pub fn to_record(&self, broker: NodeId) -> (&Str, MirrorEventValue) {
         let value = MirrorEventValue {
@@ -180,7 +197,8 @@ impl Event {
 
     fn size_bytes(&self) -> usize {
         let texts = self.mirror.len() + self.topic.len() + self.text.len();
-        size_of::<Event>() + texts + size_of_val(&self.partitions[..]) + self.table.len()
+        let attached = self.table.len() + self.effect().map_or(0, Effect::size_bytes);
+        size_of::<Event>() + texts + size_of_val(&self.partitions[..]) + attached
     }
 
     /// Writes the event to the broker's log.

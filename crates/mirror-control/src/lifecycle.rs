@@ -20,6 +20,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::Mutex;
 use tarn_coordinator::Leadership;
 use tarn_metadata::{DesiredState, Image, Membership};
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition};
 use tarn_mirror_model::transition::{Event, PartitionRecord};
 use tarn_mirror_source::seam::{
@@ -446,7 +447,8 @@ impl FetchEvents for LifeCycle {
              mirrored"
         );
         let event = history::Event::of_partition(partition, EventKind::Skip, text);
-        self.history.record(event);
+        let effect = Effect::new(Act::Skip, "").count(&partition.topic, count);
+        self.history.record(event.with_effect(effect));
     }
 
     fn left_out(&self, partition: &MirrorPartition, offsets: std::ops::Range<i64>) {

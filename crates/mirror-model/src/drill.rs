@@ -23,6 +23,8 @@ pub enum DrillAction {
     Delete = 6,
     /// Return the group offsets that the drill copies, and warnings.
     Inspect = 7,
+    /// Record the result of the command that has tested the drill.
+    RecordTest = 8,
 }
 
 impl DrillAction {
@@ -38,6 +40,7 @@ impl DrillAction {
             List,
             Delete,
             Inspect,
+            RecordTest,
         ];
         all.into_iter().find(|it| *it as i8 == number)
     }

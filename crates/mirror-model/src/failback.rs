@@ -43,6 +43,8 @@ pub enum FailbackAction {
     Rejected = 8,
     /// Change the consent to truncate the topics, as a [`ConsentChange`] says.
     Consent = 9,
+    /// Record a change of the source in the history.
+    Record = 10,
 }
 
 impl FailbackAction {
@@ -59,6 +61,7 @@ impl FailbackAction {
             FailbackAction::CaughtUp,
             FailbackAction::Rejected,
             FailbackAction::Consent,
+            FailbackAction::Record,
         ];
         actions.into_iter().find(|action| *action as i8 == number)
     }

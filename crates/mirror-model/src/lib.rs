@@ -11,6 +11,7 @@ pub mod config;
 pub mod consistent;
 pub mod counters;
 pub mod drill;
+pub mod effect;
 pub mod failback;
 pub mod findings;
 pub mod limit;

@@ -2,6 +2,7 @@
 //! tool does the copy.
 
 mod consent;
+mod record;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tarn_mirror_control::error::{MirrorError, unknown_action};
 use tarn_mirror_control::history::{Event, EventKind, History};
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_control::revision::Caller;
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::failback::{CHECKPOINT_GROUP_PREFIX, FailbackAction};
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_security::acl::Operation::{Alter, Describe, Read};
@@ -59,6 +61,10 @@ impl Failbacks {
         }
         if action == FailbackAction::Consent {
             return consent::serve(&self.broker, &self.history, caller, request).await;
+        }
+        if action == FailbackAction::Record {
+            record::serve(&self.broker, &self.history, caller, &request)?;
+            return Ok(FailbackMirrorTopicsResponse::default());
         }
         let step = FailbackStep {
             may_alter: may_alter(&caller.rights, &request.mirror_name),
@@ -156,19 +162,23 @@ fn check_rights(rights: &Rights, step: &FailbackStep) -> Result<(), MirrorError>
 }
 
 fn event_of(caller: &Caller, step: &FailbackStep) -> Option<Event> {
-    let what = match step.action {
+    let (what, act) = match step.action {
         FailbackAction::Describe | FailbackAction::Confirm | FailbackAction::Salvaged => {
             return None;
         }
         FailbackAction::CaughtUp | FailbackAction::Rejected | FailbackAction::Consent => {
             return None;
         }
+        FailbackAction::Record => return None,
         _ if step.topics.is_empty() => return None,
-        FailbackAction::Begin => "begun",
-        FailbackAction::Copy => "copy started",
-        FailbackAction::Finish if step.may_alter => "copy verified",
-        FailbackAction::Finish => "copy reported as complete, without ALTER on the mirror,",
-        FailbackAction::Release => "released",
+        FailbackAction::Begin => ("begun", Some(Act::BeginFailback)),
+        FailbackAction::Copy => ("copy started", Some(Act::CopyBack)),
+        FailbackAction::Finish if step.may_alter => ("copy verified", Some(Act::FinishFailback)),
+        FailbackAction::Finish => (
+            "copy reported as complete, without ALTER on the mirror,",
+            None,
+        ),
+        FailbackAction::Release => ("released", Some(Act::Release)),
     };
     let names = step.topics.iter().take(NAMED_TOPICS_MAX).map(Str::as_str);
     let mut text = format!(
@@ -180,7 +190,12 @@ fn event_of(caller: &Caller, step: &FailbackStep) -> Option<Event> {
     if let more @ 1.. = step.topics.len().saturating_sub(NAMED_TOPICS_MAX) {
         text += &format!(" and {more} more");
     }
-    Some(Event::of_mirror(&step.mirror, EventKind::Failback, text))
+    let mut event = Event::of_mirror(&step.mirror, EventKind::Failback, text);
+    if let Some(act) = act {
+        let topics = step.topics.iter().map(Str::as_str);
+        event = event.with_effect(Effect::new(act, &caller.author()).on_topics(topics));
+    }
+    Some(event)
 }
 
 /// Whether the topic's log on Kafka is expected to grow, because a failback writes to it or has

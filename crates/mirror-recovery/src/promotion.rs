@@ -42,6 +42,7 @@ use tarn_mirror_control::refresh::Refresher;
 use tarn_mirror_control::refresh::ask::{PREFLIGHT_MS_MAX, within};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_control::store::StateStore;
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_model::promotion::fence::{Denial, SourceFences};
@@ -261,7 +262,7 @@ impl Promotions {
             }
             PromoteAction::Commit => {
                 step(COMMIT_PROMOTION, PromoteTopics::commit).await?;
-                note("committed");
+                self.note_commit(caller, &run);
             }
             PromoteAction::Abort => {
                 let was_running = run.running(&self.broker.image()).is_ok();
@@ -295,6 +296,16 @@ impl Promotions {
         self.broker
             .decide_records(name, move |image| step(&run, image))
             .await
+    }
+
+    fn note_commit(&self, caller: &Caller, run: &PromoteTopics) {
+        let author = caller.author();
+        let named = scope(PromoteAction::Commit, run.topics.len());
+        let text = format!("committed by {author}{named}");
+        let topics = run.topics.iter().map(|topic| topic.as_str());
+        let effect = Effect::new(Act::Promote, &author).on_topics(topics);
+        let event = Event::of_mirror(&run.mirror, EventKind::Promote, text);
+        self.history.record(event.with_effect(effect));
     }
 
     fn note_promotion(&self, mirror: &str, text: String) {

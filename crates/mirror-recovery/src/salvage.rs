@@ -27,6 +27,7 @@ use tarn_mirror_control::describe::Describer;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::{Event, EventKind, History};
 use tarn_mirror_control::revision::Caller;
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::words::count;
 use tarn_security::acl::Operation::{Alter, Describe, Read};
 use tarn_security::acl::Resource;
@@ -143,11 +144,11 @@ impl Salvages {
             return Err(unavailable(format!("{RUNS_MAX} salvages are running")));
         }
         runs.insert(key.clone(), running.clone());
-        let by = format!("by {} from {}", caller.principal, caller.address);
+        let author = caller.author();
         let own = self.clone();
         let job = async move {
             let work = async {
-                *running.error.lock() = own.run(request, &running, &by).await.err();
+                *running.error.lock() = own.run(request, &running, &author).await.err();
                 running.ended.cancel();
                 std::future::pending::<()>().await;
             };
@@ -168,13 +169,18 @@ impl Salvages {
         &self,
         request: SalvageMirrorTopicsRequest,
         running: &Running,
-        by: &str,
+        author: &str,
     ) -> Result<(), MirrorError> {
-        let records = run::run(&self.describer, &self.losses, &request, &running.news).await?;
+        let saved = run::run(&self.describer, &self.losses, &request, &running.news).await?;
+        let mut effect = Effect::new(Act::Salvage, author);
+        for (topic, records) in saved.iter().filter(|(_, records)| *records > 0) {
+            effect = effect.count(topic, *records);
+        }
+        let records: i64 = effect.counts.values().sum();
         if records > 0 && !request.dry_run {
-            let text = format!("salvage of {} {by}", count(records, "record"));
+            let text = format!("salvage of {} by {author}", count(records, "record"));
             let event = Event::of_mirror(&request.mirror_name, EventKind::Failover, text);
-            self.history.record(event);
+            self.history.record(event.with_effect(effect));
         }
         Ok(())
     }

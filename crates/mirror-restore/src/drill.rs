@@ -23,9 +23,11 @@ use tarn_mirror_control::history::{Event, EventKind, History};
 use tarn_mirror_control::idleness::{LastContact, can_defer_gap};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_control::{durable, stop};
+use tarn_mirror_model::archive::UNDO_TOPIC_PREFIX;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 use tarn_mirror_model::drill::{DrillAction, PARTITIONS_PER_DECISION};
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_mirror_model::words;
@@ -110,6 +112,7 @@ impl Drills {
                     "created {count} under the prefix {} by {} from {}",
                     request.prefix, caller.principal, caller.address
                 );
+                let event = event_of(caller, &request, Act::CreateDrill, text);
                 let creator = caller.principal.clone();
                 let config = broker.config(&mirror);
                 let decide = move |image: &Image, planner: &mut dyn Planner| {
@@ -118,8 +121,7 @@ impl Drills {
                         .map(Decision::without_topics)
                 };
                 broker.decide(durable::CREATE_DRILL, decide).await?;
-                self.history
-                    .record(Event::of_mirror(&mirror, EventKind::Drill, text));
+                self.history.record(event);
                 logs_followed(broker).await;
             }
             DrillAction::Discard => {
@@ -137,10 +139,49 @@ impl Drills {
             DrillAction::List | DrillAction::Delete => {
                 answer.topics = list_or_delete(self, caller, action, &request).await?
             }
+            DrillAction::RecordTest => self.record_test(caller, &request)?,
             DrillAction::Inspect => answer = inspect::run(self, &caller.rights, &request).await?,
         }
         Ok(answer)
     }
+
+    /// The command line is not recorded, because it may contain a secret.
+    fn record_test(
+        &self,
+        caller: &Caller,
+        request: &DrillMirrorTopicsRequest,
+    ) -> Result<(), MirrorError> {
+        let mirror = &request.mirror_name;
+        if self.broker.image().mirror(mirror).is_none() {
+            return Err(MirrorError::UnknownMirror(mirror.to_string()));
+        }
+        let (act, result) = match request.exit_code {
+            0 => (Act::PassTest, "passed".to_owned()),
+            ..0 => (Act::FailTest, "was ended by a signal".to_owned()),
+            code => (Act::FailTest, format!("failed with exit code {code}")),
+        };
+        let prefix = &request.prefix;
+        let author = caller.author();
+        let text = format!("the test under the prefix {prefix} {result}, run by {author}");
+        self.history.record(event_of(caller, request, act, text));
+        Ok(())
+    }
+}
+
+fn event_of(caller: &Caller, request: &DrillMirrorTopicsRequest, act: Act, text: String) -> Event {
+    let event = Event::of_mirror(&request.mirror_name, EventKind::Drill, text);
+    // An undo takes its snapshots in the same way, but it is no drill.
+    if request.prefix.starts_with(UNDO_TOPIC_PREFIX) {
+        return event;
+    }
+    let mut effect = Effect::new(act, &caller.author());
+    effect.drill_prefix = tarn_client::text_cut(&request.prefix).into();
+    effect.drill_id = request.drill_id;
+    if act == Act::CreateDrill {
+        let topics = request.partitions.iter();
+        effect = effect.on_topics(topics.map(|it| it.topic_name.as_str()));
+    }
+    event.with_effect(effect)
 }
 
 /// A drill shows the records of a topic under a new name.
@@ -209,7 +250,7 @@ async fn list_or_delete(
             caller.principal,
             caller.address
         );
-        let event = Event::of_mirror(&mirror, EventKind::Drill, text);
+        let event = event_of(caller, request, Act::DeleteDrill, text);
         let delete = move |image: &Image| Ok(drill::delete(image, &mirror, &ids));
         drills
             .broker

@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tarn_admin::brokers::{Brokers, Result, Retry};
+use tarn_admin::brokers::{Brokers, Key, Result, Retry};
 use tarn_admin::failback_marks::FailbackMarks;
 use tarn_admin::{Admin, AdminError};
 use tarn_metadata::failback::FailbackPhase;
+use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::failback::{ConsentChange, FailbackAction};
 use tarn_types::now_ms;
 use tarn_wire::messages::FailbackMirrorTopicsRequest;
@@ -179,6 +180,34 @@ impl Fence {
         match response.fenced_because {
             Some(reason) => Err(fenced(&reason)),
             None => Ok(()),
+        }
+    }
+
+    /// Records a change of Kafka in the history, unless `counts` has no partition. A failure is
+    /// only a warning, because the failback must not stop halfway for its record.
+    pub(super) async fn record(&self, act: Act, counts: BTreeMap<Key, Option<i64>>) {
+        let mut totals = BTreeMap::<Str, i64>::new();
+        for ((topic, _), count) in counts {
+            if let Some(count) = count {
+                *totals.entry(topic).or_default() += count;
+            }
+        }
+        if totals.is_empty() || !self.is_supported() {
+            return;
+        }
+        let topics = Vec::from_iter(totals.keys().cloned());
+        let request = FailbackMirrorTopicsRequest {
+            act: act as i8,
+            counts: totals.into_values().collect(),
+            ..self.request(FailbackAction::Record, &topics)
+        };
+        let mut retry = Retry::new(self.retry_limit);
+        while let Err(error) = self.admin.call_own(&request).await {
+            if let Err(error) = retry.after(error).await {
+                let text = format!("The history and the report lack a change of Kafka: {error}");
+                self.admin.events().warn(text);
+                return;
+            }
         }
     }
 

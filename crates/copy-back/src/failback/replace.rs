@@ -11,7 +11,8 @@
 //!    replacement, whatever its options,** because Kafka has records twice until step 6.
 //! 6. Check the salvage and the copy again, and delete the old log, one leader after the other. A
 //!    kill leaves some old logs, and the next run repeats the checks and the deletion.
-//! 7. Store that the old log is deleted. A kill before that only makes the next run repeat step 6.
+//! 7. Record the deletion in the history, and store that the old log is deleted. A kill before
+//!    that only makes the next run repeat step 6.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,6 +24,7 @@ use tarn_admin::salvage::{ProblemKind, SalvageOptions};
 use tarn_admin::{Admin, AdminError, Topics};
 use tarn_client::Bound;
 use tarn_metadata::acl::Operation;
+use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_types::{TimeMs, now_ms};
 use tarn_wire::Str;
@@ -217,7 +219,16 @@ impl Replace<'_> {
             .values()
             .any(|objection| !matches!(objection, Objection::OlderRecords(_)));
         stop_if_any(&objections, if can_repeat { REPEAT } else { KEEP_BOTH })?;
+        // A deletion that fails halfway must leave its author in the history too.
+        let begun = keys.iter().map(|key| (key.clone(), Some(0))).collect();
+        self.fence.record(Act::BeginSourceDeletion, begun).await;
         self.kafka.retrying(|| self.delete(&deletions)).await?;
+        let lost = self.lanes.map(|partition| {
+            let replacement = partition.state.replacement;
+            let deleted = replacement.filter(|it| it.stage != ReplacementStage::Planned);
+            deleted.map(|it| it.lost.records)
+        });
+        self.fence.record(Act::DeleteOnSource, lost.await).await;
         self.advance(ReplacementStage::Copying, ReplacementStage::Deleted)
             .await
     }

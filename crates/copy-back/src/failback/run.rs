@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use tarn_admin::brokers::Result;
 use tarn_admin::failback_marks::{Difference, FailbackMarks, StoredOption};
 use tarn_admin::{AdminError, Cancellation, Phase, some_of};
+use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
@@ -149,6 +150,9 @@ impl Run<'_, '_> {
         let reconciles = self.context.options.reconcile_tables;
         tables::finish(lanes, reconciles).await?;
         lanes.save().await?;
+        let keys = lanes.map(|it| Some(it.state.reconciled_keys).filter(|keys| *keys > 0));
+        let fence = &self.context.fence;
+        fence.record(Act::ReplaceKeys, keys.await).await;
         keeping::verify(lanes).await?;
         let report = self.context.report_with(self.copy).await;
         let copied = Phase::Copied {

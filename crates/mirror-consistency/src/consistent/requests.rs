@@ -10,6 +10,7 @@ use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::commands::Command;
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::consistent::ConsistentAction;
+use tarn_mirror_model::effect::Act;
 use tarn_security::acl::Operation::{Alter, Describe};
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
@@ -94,7 +95,7 @@ impl ConsistentPoints {
         let mut response = match action {
             ConsistentAction::Describe => self.last_known_point(mirror)?,
             _ => {
-                let command = Command::begin(&self.sync.history, caller);
+                let command = Command::begin(&self.sync.history, caller).doing(Some(Act::FailOver));
                 let topics = self.members(&request, changes.then_some(rights))?;
                 let done = Vec::from_iter(topics.iter().map(TopicResult::done));
                 let requested = Some(request.offset_gap).filter(|gap| *gap != -1);

@@ -7,6 +7,7 @@ use tarn_metadata::config::split_list;
 use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE, TOPICS_INCLUDE, definition};
+use tarn_mirror_model::effect::Act;
 use tarn_wire::{Str, Uuid};
 
 use super::definition::{config_record, merged};
@@ -26,6 +27,11 @@ pub enum Change {
 }
 
 impl Change {
+    /// How the audit report shows it, if it does.
+    pub fn act(self) -> Option<Act> {
+        (self == Change::Remove).then_some(Act::FailOver)
+    }
+
     /// As the operator types it.
     pub fn verb(self) -> &'static str {
         match self {

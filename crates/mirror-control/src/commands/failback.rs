@@ -130,7 +130,8 @@ impl FailbackStep {
             FailbackAction::Describe
             | FailbackAction::Confirm
             | FailbackAction::CaughtUp
-            | FailbackAction::Consent => {}
+            | FailbackAction::Consent
+            | FailbackAction::Record => {}
         }
         Ok(next)
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tarn_controller::Ctx;
 use tarn_metadata::{DesiredState, Image, Record};
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_source::seam::{CutError, PersistIntent, PlannedCut};
 use tarn_replica::{Partition, ReadError, read_log};
@@ -301,7 +302,11 @@ impl CutJob {
         } else {
             format!("truncated offsets {first} to {last} ({outcome}): {reason}")
         };
-        let event = Event::of_partition(&self.name, EventKind::Cut, text);
+        let mut event = Event::of_partition(&self.name, EventKind::Cut, text);
+        if first <= last {
+            let effect = Effect::new(Act::Truncate, "");
+            event = event.with_effect(effect.count(&self.name.topic, self.end - first));
+        }
         self.owner.history.record(event);
         Ok(new_end)
     }

@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_security::acl::Operation::{Alter, Delete, Describe, Read};
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::{ErrorCode, Str, messages as m};
@@ -143,7 +144,7 @@ impl Truncations {
         request.cut_ids.sort();
         request.cut_ids.dedup();
         let history = self.history.clone();
-        let by = format!("by {} from {}", caller.principal, caller.address);
+        let author = caller.author();
         on_disk(self, caller, move |cuts, rights| {
             let mut response = m::DeleteMirrorCutsResponse::default();
             let mut paths = Vec::new();
@@ -162,9 +163,11 @@ impl Truncations {
                 unexported::remove_mark(path).map_err(storage_error)?;
                 cuts.remove(path).map_err(storage_error)?;
                 cuts.unexported.update(path);
-                let text = format!("deletion of saved truncation {} {by}", cut.cut_id);
+                let text = format!("deletion of saved truncation {} by {author}", cut.cut_id);
                 let (mirror, topic) = (&cut.mirror_name, &cut.topic_name);
-                history.record(Event::of_topic(mirror, topic, EventKind::Command, text));
+                let effect = Effect::new(Act::DeleteSaved, &author).count(topic, cut.record_count);
+                let event = Event::of_topic(mirror, topic, EventKind::Command, text);
+                history.record(event.with_effect(effect));
             }
             let mut changed = cuts.working_dirs().filter(|_| !paths.is_empty());
             changed

@@ -1,6 +1,7 @@
 //! The events of operators' commands: who did what. They never hold the value of a key. Not here:
 //! commands that are refused for lack of rights; a stranger could fill the history with them.
 
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_wire::Str;
 
 use super::{Event, EventKind, History};
@@ -16,6 +17,7 @@ pub struct Command<'a> {
     history: &'a History,
     caller: &'a Caller,
     arrived_ms: i64,
+    act: Option<Act>,
 }
 
 impl<'a> Command<'a> {
@@ -25,30 +27,42 @@ impl<'a> Command<'a> {
             history,
             caller,
             arrived_ms: (history.clock)(),
+            act: None,
         }
     }
 
-    fn record(&self, (mirror, topic): (&str, &str), verb: &str, rest: &str) {
-        let Caller {
-            principal, address, ..
-        } = self.caller;
-        let text = format!("{verb} by {principal} from {address}{rest}");
-        let mut event = Event::of_topic(mirror, topic, EventKind::Command, text);
-        event.time_ms = Some(self.arrived_ms);
+    /// What the command does if it succeeds, for the audit report.
+    pub fn doing(self, act: Option<Act>) -> Command<'a> {
+        Command { act, ..self }
+    }
+
+    fn event(&self, (mirror, topic): (&str, &str), verb: &str, rest: &str) -> Event {
+        let text = format!("{verb} by {}{rest}", self.caller.author());
+        Event::of_topic(mirror, topic, EventKind::Command, text).dated(self.arrived_ms)
+    }
+
+    /// Records a command that has changed the mirror, or these of its topics.
+    fn record_done(&self, mut event: Event, topics: &[&str]) {
+        if let Some(act) = self.act {
+            let effect = Effect::new(act, &self.caller.author());
+            event = event.with_effect(effect.on_topics(topics.iter().copied()));
+        }
         self.history.record(event);
     }
 
     /// A command about a whole mirror has ended. A refusal may quote a value, and is left out.
     pub fn of_mirror<T>(&self, mirror: &str, verb: &str, result: &Result<T, MirrorError>) {
         if result.is_ok() {
-            self.record((mirror, ""), verb, "");
+            self.record_done(self.event((mirror, ""), verb, ""), &[]);
         }
     }
 
     /// These configs of a mirror were altered.
     pub fn of_configs(&self, mirror: &str, names: &[Str]) {
         let names: Vec<&str> = names.iter().map(Str::as_str).collect();
-        self.record((mirror, ""), "alter", &format!(": {}", names.join(", ")));
+        let rest = format!(": {}", names.join(", "));
+        let event = self.event((mirror, ""), "alter", &rest);
+        self.history.record(event);
     }
 
     /// A command about topics has ended. A dry run has no `verb`, and leaves no event.
@@ -62,17 +76,26 @@ impl<'a> Command<'a> {
         let failed = |error: &MirrorError| format!(" failed: {error}");
         match result {
             Err(MirrorError::UnknownMirror(_)) => {}
-            Err(error) => self.record((mirror, ""), verb, &failed(error)),
+            Err(error) => {
+                let event = self.event((mirror, ""), verb, &failed(error));
+                self.history.record(event);
+            }
             Ok(topics) if (1..=TOPIC_EVENTS_MAX).contains(&topics.len()) => {
                 for topic in topics {
                     let rest = topic.error.as_ref().map(failed).unwrap_or_default();
-                    self.record((mirror, &topic.name), verb, &rest);
+                    let event = self.event((mirror, &topic.name), verb, &rest);
+                    match topic.error {
+                        Some(_) => self.history.record(event),
+                        None => self.record_done(event, &[]),
+                    }
                 }
             }
             Ok(topics) => {
-                let refused = topics.iter().filter(|topic| topic.error.is_some()).count();
+                let done = topics.iter().filter(|topic| topic.error.is_none());
+                let done = Vec::from_iter(done.map(|topic| topic.name.as_str()));
+                let refused = topics.len() - done.len();
                 let rest = format!(": {} topics, {refused} rejected", topics.len());
-                self.record((mirror, ""), verb, &rest);
+                self.record_done(self.event((mirror, ""), verb, &rest), &done);
             }
         }
     }

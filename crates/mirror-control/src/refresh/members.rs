@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tarn_metadata::Image;
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_source::seam::{Source, SourceError};
 use tarn_wire::{Str, Uuid};
@@ -63,7 +64,8 @@ impl Refresher {
             for topic in &plan.stop {
                 let text = "deleted at the source; failing over by policy";
                 let event = Event::of_topic(mirror, topic, EventKind::Refresh, text);
-                self.history.record(event.warning());
+                let effect = Effect::new(Act::FailOver, "the mirror's policy for deleted topics");
+                self.history.record(event.with_effect(effect).warning());
             }
             self.fail_over(mirror, &plan.stop, durable::STOP_DELETED)
                 .await;

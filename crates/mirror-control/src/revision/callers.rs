@@ -30,6 +30,13 @@ pub struct Caller {
     pub is_own_product: bool,
 }
 
+impl Caller {
+    /// How the history names the caller.
+    pub fn author(&self) -> String {
+        format!("{} from {}", self.principal, self.address)
+    }
+}
+
 /// Where a caller is remembered.
 type CallerKey = (IpAddr, Str);
 

@@ -10,6 +10,7 @@ use tarn_mirror_control::durable::STORE_FAILBACK;
 use tarn_mirror_control::error::{MirrorError, unknown_action};
 use tarn_mirror_control::history::{Event, EventKind, History};
 use tarn_mirror_control::revision::Caller;
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::failback::ConsentChange;
 use tarn_mirror_model::words::count;
 use tarn_security::acl::Operation::{Alter, AlterConfigs};
@@ -77,5 +78,7 @@ fn event_of(caller: &Caller, step: &ConsentStep) -> Option<Event> {
         count(step.topics.len(), "topic"),
         count(unsaved.count(), "partition")
     );
-    Some(Event::of_mirror(&step.mirror, EventKind::Failback, text))
+    let topics = step.topics.iter().map(|topic| topic.as_str());
+    let effect = Effect::new(Act::AllowTruncation, &caller.author()).on_topics(topics);
+    Some(Event::of_mirror(&step.mirror, EventKind::Failback, text).with_effect(effect))
 }

@@ -64,20 +64,20 @@ struct Run<'a> {
     news: &'a Mutex<SalvageMirrorTopicsResponse>,
 }
 
-/// Adds the result of each partition to `news`, and returns the number of new records.
+/// Adds the result of each partition to `news`, and returns its topic and its new records.
 pub(super) async fn run(
     describer: &Describer,
     losses: &Losses,
     request: &SalvageMirrorTopicsRequest,
     news: &Mutex<SalvageMirrorTopicsResponse>,
-) -> Result<i64, MirrorError> {
+) -> Result<Vec<(Str, i64)>, MirrorError> {
     let broker = &describer.broker;
     let mirror = &request.mirror_name;
     let image = broker.latest_image().await?;
     let topics = BTreeSet::from_iter(request.topics.iter().cloned());
     let failovers = losses.failovers(&image, mirror, &topics).await?;
     if failovers.is_empty() {
-        return Ok(0);
+        return Ok(Vec::new());
     }
     let config = broker.config(mirror);
     let settings = config.source_settings(mirror, &broker.settings);
@@ -104,16 +104,16 @@ pub(super) async fn run(
         let key = (limit.topic_name.clone(), limit.partition_index);
         run.checkpoints.insert(key, limit);
     }
-    let mut records = 0;
+    let mut records = Vec::new();
     let mut running = FuturesUnordered::new();
     for job in run.jobs(&image, failovers).await? {
         if running.len() == PARTITIONS_MAX {
-            records += running.next().await.unwrap_or(0);
+            records.extend(running.next().await);
         }
         running.push(run.complete(job));
     }
     while let Some(saved) = running.next().await {
-        records += saved;
+        records.push(saved);
     }
     Ok(records)
 }
@@ -246,14 +246,14 @@ impl Run<'_> {
         Ok(jobs)
     }
 
-    /// Reports the result of a partition, and returns its new records.
-    async fn complete(&self, job: Job) -> i64 {
+    /// Reports the result of a partition, and returns its topic and its new records.
+    async fn complete(&self, job: Job) -> (Str, i64) {
         let mut findings = Findings::default();
         let result = self.salvage(&job, &mut findings).await;
         findings.problems.extend(result.err());
         let offsets = findings.offsets.unwrap_or(-1..-1);
         self.news.lock().partitions.push(SalvagedPartition {
-            topic_name: job.target.name.topic,
+            topic_name: job.target.name.topic.clone(),
             partition_index: job.target.name.partition,
             partition_count: job.partition_count,
             first_offset: offsets.start,
@@ -265,7 +265,7 @@ impl Run<'_> {
             problems: findings.problems.into_iter().map(Into::into).collect(),
             ..Default::default()
         });
-        findings.new.records
+        (job.target.name.topic, findings.new.records)
     }
 
     async fn salvage(&self, job: &Job, findings: &mut Findings) -> Result<(), Problem> {

@@ -15,6 +15,7 @@ use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::accepted::{ACCEPT_AFTER, Acceptance, Acceptances, Fate};
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::Resource;
 use tarn_types::TimeMs;
@@ -251,7 +252,8 @@ impl Archive {
             };
             let text = format!("{what} was accepted by {by}");
             let event = Event::of_topic(mirror, &deletion.topic, EventKind::Archive, text);
-            self.history.record(event);
+            let effect = Effect::new(Act::Accept, by);
+            self.history.record(event.with_effect(effect));
         }
     }
 

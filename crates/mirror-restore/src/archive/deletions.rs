@@ -16,6 +16,7 @@ use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::accepted::Acceptance;
 use tarn_mirror_model::archive::{DELETION_MEMORY_MS, undo_since_ms};
 use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_model::undo::{self, Cause, Facts, Keeping, Loss};
@@ -504,12 +505,11 @@ impl Archive {
         });
         if self.groups.store.is_name_coordinator(mirror) {
             for topic in &request.topics {
-                let text = format!(
-                    "undo finished by {} from {}",
-                    caller.principal, caller.address
-                );
-                self.history
-                    .record(Event::of_topic(mirror, topic, EventKind::Archive, text));
+                let author = caller.author();
+                let text = format!("undo finished by {author}");
+                let event = Event::of_topic(mirror, topic, EventKind::Archive, text);
+                let effect = Effect::new(Act::FinishUndo, &author);
+                self.history.record(event.with_effect(effect));
             }
         }
     }
@@ -628,6 +628,7 @@ impl Archive {
             EventKind::Deletion,
             this.text(&name.mirror, &name.topic),
         );
+        let event = event.with_effect(Effect::new(Act::ReportDeletion, ""));
         match all.get_mut(&(name.mirror.clone(), name.topic.clone())) {
             Some(known) => {
                 known.last_ms = now_ms;

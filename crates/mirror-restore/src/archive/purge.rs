@@ -10,6 +10,7 @@ use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::archive::ArchiveAction;
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_model::words;
 use tarn_tiering::borrowed_manifests;
@@ -144,7 +145,8 @@ impl Archive {
         &self,
         mirror: &Str,
         topics: &BTreeMap<Uuid, Str>,
-        what: String,
+        what: &str,
+        caller: &Caller,
         change: impl Fn(Purge) -> Purge + Send + 'static,
     ) -> Result<(), MirrorError> {
         let image = self.broker.image();
@@ -160,12 +162,11 @@ impl Archive {
             .await
             .map_err(unavailable)?;
         for name in names {
-            self.history.record(Event::of_topic(
-                mirror,
-                name,
-                EventKind::Archive,
-                what.clone(),
-            ));
+            let author = caller.author();
+            let text = format!("{what} by {author}");
+            let event = Event::of_topic(mirror, name, EventKind::Archive, text);
+            let effect = Effect::new(Act::Purge, &author);
+            self.history.record(event.with_effect(effect));
         }
         Ok(())
     }
@@ -180,7 +181,6 @@ impl Archive {
     ) -> Result<Response, MirrorError> {
         let mirror = &request.mirror_name;
         let topics = self.topics_to_purge(request).await?;
-        let by = format!("by {} from {}", caller.principal, caller.address);
         let mut time_ms = request.time_ms;
         if action == ArchiveAction::PurgeBefore {
             self.need_finalized_upgrade("--before")?;
@@ -188,13 +188,14 @@ impl Archive {
             if time_ms > self.broker.now_ms() {
                 return Err(rejected(format!("{time} is in the future")));
             }
-            let what = format!("purged before {time} {by}");
-            self.begin_purge(mirror, &topics, what, move |purge| purge.expire(time_ms))
+            let what = format!("purged before {time}");
+            let change = move |purge: Purge| purge.expire(time_ms);
+            self.begin_purge(mirror, &topics, &what, caller, change)
                 .await?;
         } else if time_ms <= 0 {
             time_ms = self.broker.now_ms();
-            let what = format!("purged {by}");
-            self.begin_purge(mirror, &topics, what, move |purge| purge.erase(time_ms))
+            let change = move |purge: Purge| purge.erase(time_ms);
+            self.begin_purge(mirror, &topics, "purged", caller, change)
                 .await?;
         }
         let of_brokers = Request {

@@ -8,6 +8,7 @@ use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::archive::ArchiveAction;
+use tarn_mirror_model::effect::{Act, Effect};
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 
 use super::Archive;
@@ -31,15 +32,17 @@ impl Archive {
             Ok::<_, MirrorError>((records, ()))
         };
         self.broker.controller.submit("mark undos", decide).await?;
-        if request.is_abandoned {
-            for topic in &request.topics {
-                let text = format!(
-                    "undo abandoned by {} from {}",
-                    caller.principal, caller.address
-                );
-                let event = Event::of_topic(&request.mirror_name, topic, EventKind::Archive, text);
-                self.history.record(event);
-            }
+        let (what, act) = match action {
+            ArchiveAction::BeginUndo => ("begun", Act::BeginUndo),
+            _ if request.is_abandoned => ("abandoned", Act::AbandonUndo),
+            _ => return Ok(Response::default()),
+        };
+        let author = caller.author();
+        for topic in &request.topics {
+            let text = format!("undo {what} by {author}");
+            let event = Event::of_topic(&request.mirror_name, topic, EventKind::Archive, text);
+            let effect = Effect::new(act, &author);
+            self.history.record(event.with_effect(effect));
         }
         Ok(Response::default())
     }

@@ -20,6 +20,7 @@ use tarn_mirror_control::refresh::ask::{self, NAMES_PER_REQUEST_MAX, PREFLIGHT_M
 use tarn_mirror_control::replicas::may_have_data;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::{PatternError, Patterns};
+use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError, SourceTopic, TopicAnswer};
 use tarn_security::acl::Rights;
@@ -108,6 +109,7 @@ impl MirrorService {
                     Ok(Decision::without_topics(records))
                 };
                 let result = self.broker.decide(durable::DELETE_MIRROR, decide).await;
+                let command = command.doing(Some(Act::DeleteMirror));
                 command.of_mirror(&name, "delete", &result);
                 reply::plain(key, revision, result.err().as_ref())
             }
@@ -116,6 +118,7 @@ impl MirrorService {
                 let name = request.mirror.clone();
                 let verb = (!request.validate_only).then_some("add");
                 let is_by_name = request.patterns.is_empty();
+                let command = command.doing(Some(Act::Add));
                 let result = self.add(rights, request).await;
                 command.of_topics(&name, verb, &result);
                 match result {
@@ -127,6 +130,7 @@ impl MirrorService {
                 let name = request.mirror.clone();
                 request.resume_always = revision.is_july_or_later();
                 let verb = (!request.validate_only).then_some(request.change.verb());
+                let command = command.doing(request.change.act());
                 let result = self.change(rights, request).await;
                 command.of_topics(&name, verb, &result);
                 topics_reply(key, revision, &name, result)

@@ -5,7 +5,7 @@ listeners broker
 fields
   MirrorName string 0+
 # 0 close segments, 1 choose ends, 2 take snapshots, 3 create, 4 discard, 5 list, 6 delete,
-# 7 inspect.
+# 7 inspect, 8 record a test.
   Action int8 0+
 # Chosen by the caller; the ids of the new topics follow from it.
   DrillId uuid 0+
@@ -23,3 +23,5 @@ fields
     Replicas []int32 0+
 # The offsets that the snapshot skips after EndOffset, as a failover would.
     OffsetGap int32 0+ tag=0
+# Of a test: the exit code of its command, or -1 if a signal has ended it.
+  ExitCode int32 0+ tag=5 default=-1

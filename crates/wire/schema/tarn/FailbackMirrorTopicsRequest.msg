@@ -5,7 +5,8 @@ listeners broker
 fields
   MirrorName string 0+
 # 0 describe, 1 begin, 2 confirm, 3 copy, 4 finish, 5 release, 6 salvaged, 7 caught up, 8 rejected,
-# 9 consent. Caught up and rejected are stored from format level 6. Rejected takes Options.
+# 9 consent, 10 record. Caught up and rejected are stored from format level 6. Rejected takes
+# Options.
   Action int8 0+
 # Chosen by the caller, the same in all requests of one run.
   RunId uuid 0+
@@ -30,3 +31,7 @@ fields
     LeaderEpoch int32 0+
 # Of consent: 0 give, 1 withdraw unless the topic is added, 2 end once it is added.
   ConsentChange int8 0+ tag=6
+# Of record: 7 keys overwritten, 8 deletion begun, 9 old logs deleted.
+  Act int8 0+ tag=10
+# Of record: the keys or the lost records of each of Topics.
+  Counts []int64 0+ tag=11

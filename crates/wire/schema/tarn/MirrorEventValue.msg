@@ -21,3 +21,13 @@ fields
 # The offsets of a verification inside and outside of its sample, from format level 6.
   ComparedOffsets int64 0+ tag=4
   UnsampledOffsets int64 0+ tag=5
+# The remaining fields are stored from format level 6. What the event has done; 0: not recorded.
+  Act int8 0+ tag=6
+# A principal with its address, or a config. Empty: a broker.
+  Author string 0+ tag=7
+  AffectedTopics []AffectedTopic 0+ tag=8
+    Name string 0+
+# Records, keys or offsets, depending on the act.
+    Count int64 0+
+  DrillPrefix string 0+ tag=9
+  DrillId uuid 0+ tag=10
