@@ -1,6 +1,9 @@
 //! The report of a mirror for an auditor, and the series of the console's charts (docs/report.md).
 
 mod charts;
+mod entries;
+mod entry;
+mod entry_page;
 mod events;
 mod markup;
 mod page;
@@ -14,7 +17,9 @@ use std::time::{Duration, Instant};
 pub use tarn_mirror_model::timeline::{HOUR_MS, RETENTION_MS};
 use tarn_wire::messages::ReadMirrorTimelineRequest;
 
-use self::events::{DRILL_KINDS, EventList, FAILOVER_KINDS, VERIFY_KINDS, Verifications};
+use self::events::{
+    COMMAND_KINDS, DRILL_KINDS, EventList, FAILOVER_KINDS, VERIFY_KINDS, Verifications,
+};
 pub use self::page::CONTENT_SECURITY_POLICY;
 pub use self::report::AuditReport;
 use self::report::Restorable;
@@ -84,6 +89,12 @@ impl Admin {
         };
         report.drills = self.event_list(mirror, query(DRILL_KINDS)).await?;
         report.failovers = self.event_list(mirror, query(FAILOVER_KINDS)).await?;
+        let commands = self.event_list(mirror, query(COMMAND_KINDS)).await?;
+        let failovers = &mut report.failovers;
+        failovers.unknown_before_ms = failovers.unknown_before_ms.max(commands.unknown_before_ms);
+        // A command precedes its effects, also within a millisecond.
+        let lists = [&commands, &report.failovers, &report.drills];
+        report.entries = entries::entries(lists.into_iter().flat_map(|list| &list.events));
         let verifications = self.event_list(mirror, query(VERIFY_KINDS)).await?;
         report.verifications = Verifications::new(verifications);
         report.restorable = match self.archive(mirror, None, i64::MAX).await {

@@ -15,6 +15,7 @@ use super::promote::scene::{ALLOW_ALL, DENY_READ, Producer, RIGHTS, TOPIC, creat
 use crate::cluster::kills::number_of;
 use crate::cluster::mirror::assert_replicas;
 use crate::fixture::{SOON, batches, leave_open, sample_topic, three_transactions};
+use crate::subcommands::shell;
 
 const GROUP: i8 = 3;
 const ABORT: i16 = 0;
@@ -116,6 +117,19 @@ fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
     cluster.check_healthy();
 }
 
+/// Of a command that has passed, one that has failed, and one that was interrupted.
+fn await_test_results(tarn: &Tarn) {
+    wait::until(SOON, "the report has the results of the tests", || {
+        let report = shell(tarn, "tarn mirror report m --json").stdout;
+        let report: Value = serde_json::from_str(&report).unwrap();
+        let entries = report["entries"].as_array().unwrap().iter();
+        let drills = entries.filter(|entry| entry["kind"] == "drill");
+        let outcomes = Value::from_iter(drills.map(|entry| entry["outcome"].clone()));
+        let is_complete = outcomes == json!(["testPassed", "testFailed", "untested"]);
+        is_complete.then_some(()).ok_or(outcomes.to_string())
+    });
+}
+
 /// `TARN_TEST_DRILL` gives another number of partitions.
 #[test]
 fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
@@ -164,6 +178,7 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
     refused(&["--run", "kill -INT $PPID; exec sleep 100"], "interrupted");
     refused(&["--prefix", "../"], "another prefix");
     assert!(listed().is_empty());
+    await_test_results(&tarn);
 
     assert_eq!(drill(&[]).code, 0);
     refused(&[], "drill. exists. Delete it");

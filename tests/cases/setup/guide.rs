@@ -207,6 +207,20 @@ fn follow(standby: &Standby) -> String {
     command
 }
 
+fn check_report(standby: &Standby) {
+    let report = standby.exits(0, "tarn mirror report prod").stdout;
+    for event in [
+        "failover: fenced",
+        "(all topics)",
+        "<td>Failed over</td>",
+        "<td>Salvaged ",
+        "<td>Deleted ",
+        "<dd>Mirrored again</dd>",
+    ] {
+        assert!(report.contains(event), "{event}: {report}");
+    }
+}
+
 fn salvaged(standby: &Standby, topic: &str) -> Vec<Value> {
     let export = format!("tarn mirror truncated export prod {topic} --salvaged");
     let lines = standby.exits(0, &export).stdout;
@@ -270,10 +284,7 @@ fn five_commands_protect_a_secured_kafka_and_the_advice_leads_there_and_back() {
     assert!(follow(&standby).contains("--resume-mirroring"));
     standby.exits(0, "tarn mirror check prod --strict --wait 2m");
     assert_eq!(standby.verdict()["action"], Value::Null);
-    let report = standby.exits(0, "tarn mirror report prod").stdout;
-    for event in ["failover: fenced", "failover: salvage of", "(all topics)"] {
-        assert!(report.contains(event), "{event}");
-    }
+    check_report(&standby);
     assert!(
         !standby
             .exits(0, "tarn mirror status prod")

@@ -9,6 +9,8 @@ use crate::history::{History, HistoryEvent};
 /// A broker's queue was full, so events of any kind may be missing.
 const DROPPED: &str = "dropped";
 pub(super) const DRILL_KINDS: &[&str] = &["drill", DROPPED];
+/// These tell who failed over, and when mirroring resumed. The report does not list them.
+pub(super) const COMMAND_KINDS: &[&str] = &["command", "refresh"];
 pub(super) const VERIFY_KINDS: &[&str] = &["verify", DROPPED];
 pub(super) const FAILOVER_KINDS: &[&str] = &[
     "failover",

@@ -1,9 +1,14 @@
 //! Builds HTML in which only literals can be markup, and formats the values of a report.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 
 use tarn_mirror_model::timeline::{DAY_MS, HOUR_MS, MINUTE_MS, step_start};
 use tarn_types::TimeMs;
+
+const ROWS_MAX: usize = 100;
+pub(super) const NOTE: &str = "p class='note'";
+pub(super) const CAVEAT: &str = "p class='caveat'";
 
 /// A page. Tags are `'static`, and every other text is escaped.
 #[derive(Default)]
@@ -83,6 +88,26 @@ pub(super) enum Cell {
     Number(String),
     Text(String),
     Alarm(&'static str),
+}
+
+/// The [`ROWS_MAX`] rows that rank highest, in their order. The page says if there are more.
+pub(super) fn select<'a, T, R: Ord>(
+    html: &mut Html,
+    rows: &'a [T],
+    superlative: &str,
+    rank: impl Fn(&T) -> R,
+) -> Vec<&'a T> {
+    let mut indexes = Vec::from_iter(0..rows.len());
+    if rows.len() > ROWS_MAX {
+        indexes.sort_by_key(|index| Reverse(rank(&rows[*index])));
+        indexes.truncate(ROWS_MAX);
+        indexes.sort_unstable();
+        let all = number(rows.len() as i64);
+        let text =
+            format!("These are the {ROWS_MAX} {superlative} of {all}. The JSON report has all.");
+        html.element(CAVEAT, &text);
+    }
+    indexes.into_iter().map(|index| &rows[index]).collect()
 }
 
 pub(super) fn time(ms: i64) -> String {

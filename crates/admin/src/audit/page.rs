@@ -1,13 +1,14 @@
 //! A report as one HTML page, without scripts or external resources. Pure.
 
-use std::cmp::Reverse;
-
 use tarn_mirror_model::words::count;
 
 use super::charts;
+use super::entries::is_summarized;
+use super::entry::EntryKind;
+use super::entry_page;
 use super::events::{EventList, Verifications, VerifyResult};
 use super::markup::Cell::{Alarm, Number, Text, Time};
-use super::markup::{Html, byte_rate, duration, number, percent, time};
+use super::markup::{CAVEAT, Html, NOTE, byte_rate, duration, number, percent, select, time};
 use super::report::{AuditReport, Restorable};
 use super::timeline::{CAUSES, Status};
 use crate::history::HistoryEvent;
@@ -16,9 +17,6 @@ use crate::history::HistoryEvent;
 pub const CONTENT_SECURITY_POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'";
 
-const ROWS_MAX: usize = 100;
-const NOTE: &str = "p class='note'";
-const CAVEAT: &str = "p class='caveat'";
 const METHOD: [&str; 5] = [
     "The RPO (recovery point objective) is measured as the age of the oldest record that a \
      failover could lose, in the partition that lags most. While a partition cannot be copied, it \
@@ -28,7 +26,7 @@ const METHOD: [&str; 5] = [
     "A sample is met if every partition was measured and within the target, and missed if any \
      was above it. All other time is unknown.",
     "Only the topics of this mirror count, until they fail over. A drill creates writable copies \
-     of them; what was tested on those copies is not recorded.",
+     of them. The result of a test is recorded if tarn mirror drill create --run has run it.",
     "A broker that crashes loses the events that it has not stored yet. This page is not signed.",
 ];
 
@@ -90,17 +88,14 @@ impl AuditReport {
         html.element("h1", &title);
         self.write_facts(&mut html);
         self.write_figures(&mut html);
+        self.write_incidents(&mut html);
+        self.write_drills(&mut html);
         self.write_charts(&mut html);
         self.write_outages(&mut html);
         self.write_gaps(&mut html);
-        write_event_section(&mut html, "Drills", &self.drills);
         write_verifications(&mut html, &self.verifications);
-        write_event_section(
-            &mut html,
-            "Failovers, restores and data loss",
-            &self.failovers,
-        );
         write_restorable(&mut html, &self.restorable);
+        self.write_other_events(&mut html);
         html.markup("<h2>Method</h2><ul class='method'>");
         for text in METHOD {
             html.element("li", text);
@@ -184,6 +179,46 @@ impl AuditReport {
         html.markup("</dl>\n");
     }
 
+    fn write_incidents(&self, html: &mut Html) {
+        html.element("h2", "Incidents");
+        write_missing_events(html, &self.failovers);
+        let mut entries = self.entries.iter();
+        if entries.all(|entry| entry.kind == EntryKind::Drill) {
+            let text = match self.failovers.events.is_empty() {
+                true => "None is on record.",
+                false => "None is summarized here. See Other events.",
+            };
+            html.element("p", text);
+        }
+        entry_page::write_incidents(html, &self.entries);
+    }
+
+    fn write_drills(&self, html: &mut Html) {
+        html.element("h2", "Drills");
+        write_missing_events(html, &self.drills);
+        let mut entries = self.entries.iter();
+        if entries.all(|entry| entry.kind != EntryKind::Drill) {
+            let text = match self.drills.events.iter().all(is_summarized) {
+                true => "None is on record.",
+                false => "None is summarized here. See Other events.",
+            };
+            html.element("p", text);
+        }
+        entry_page::write_drills(html, &self.entries);
+    }
+
+    /// Fences, restores and split brains, and all that was recorded below format level 6.
+    fn write_other_events(&self, html: &mut Html) {
+        let all = self.failovers.events.iter().chain(&self.drills.events);
+        let mut events = Vec::from_iter(all.filter(|event| !is_summarized(event)));
+        if events.is_empty() {
+            return;
+        }
+        events.sort_by_key(|event| event.time_ms);
+        html.element("h2", "Other events");
+        write_events(html, &events);
+    }
+
     fn write_charts(&self, html: &mut Html) {
         let step = duration(self.series.step_ms);
         html.element("h2", "Recovery point");
@@ -253,26 +288,6 @@ impl AuditReport {
     }
 }
 
-/// The [`ROWS_MAX`] rows that rank highest, in their order. The page says if there are more.
-fn select<'a, T, R: Ord>(
-    html: &mut Html,
-    rows: &'a [T],
-    superlative: &str,
-    rank: impl Fn(&T) -> R,
-) -> Vec<&'a T> {
-    let mut indexes = Vec::from_iter(0..rows.len());
-    if rows.len() > ROWS_MAX {
-        indexes.sort_by_key(|index| Reverse(rank(&rows[*index])));
-        indexes.truncate(ROWS_MAX);
-        indexes.sort_unstable();
-        let all = number(rows.len() as i64);
-        let text =
-            format!("These are the {ROWS_MAX} {superlative} of {all}. The JSON report has all.");
-        html.element(CAVEAT, &text);
-    }
-    indexes.into_iter().map(|index| &rows[index]).collect()
-}
-
 fn write_missing_events(html: &mut Html, list: &EventList) {
     if let Some(ms) = list.unknown_before_ms {
         let text = format!(
@@ -297,9 +312,17 @@ fn write_missing_events(html: &mut Html, list: &EventList) {
     }
 }
 
-fn write_events(html: &mut Html, events: &[HistoryEvent]) {
+/// The limit of rows leaves out the events of single partitions first.
+fn write_events(html: &mut Html, events: &[&HistoryEvent]) {
     let mut rows = Vec::new();
-    for event in select(html, events, "latest", |event| event.time_ms) {
+    let has_partitions = events.iter().any(|event| !event.partitions.is_empty());
+    let superlative = if has_partitions {
+        "most important"
+    } else {
+        "latest"
+    };
+    let rank = |event: &&HistoryEvent| (event.partitions.is_empty(), event.time_ms);
+    for event in select(html, events, superlative, rank) {
         let kind = match event.kind.as_str() {
             // It includes the lifting of a failover's fence.
             "promote" => "switchover or fence",
@@ -320,7 +343,7 @@ fn write_event_section(html: &mut Html, title: &str, list: &EventList) {
     if list.events.is_empty() {
         html.element("p", "None is on record.");
     }
-    write_events(html, &list.events);
+    write_events(html, &Vec::from_iter(&list.events));
 }
 
 fn write_verifications(html: &mut Html, verifications: &Verifications) {
@@ -363,7 +386,7 @@ fn write_verifications(html: &mut Html, verifications: &Verifications) {
         "Incomplete",
     ];
     html.table(heads, rows);
-    write_events(html, &verifications.others.events);
+    write_events(html, &Vec::from_iter(&verifications.others.events));
 }
 
 fn write_restorable(html: &mut Html, restorable: &Restorable) {

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use tarn_mirror_model::timeline::MINUTE_MS;
 
+use super::entry::Entry;
 use super::events::{EventList, Verifications};
 use super::timeline::{Gap, Outage, Series, Summary, Timeline};
 use crate::archive::{Archive, ArchivedTopic};
@@ -29,6 +30,8 @@ pub struct AuditReport {
     pub(super) series: Series,
     pub(super) outages: Vec<Outage>,
     pub(super) gaps: Vec<Gap>,
+    /// The incidents and the drills.
+    pub(super) entries: Vec<Entry>,
     pub(super) drills: EventList,
     pub(super) verifications: Verifications,
     pub(super) failovers: EventList,
@@ -50,6 +53,7 @@ impl AuditReport {
             series: timeline.series(),
             outages: timeline.outages(),
             gaps: timeline.gaps(),
+            entries: Vec::new(),
             drills: EventList::default(),
             verifications: Verifications::default(),
             failovers: EventList::default(),

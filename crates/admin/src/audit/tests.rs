@@ -2,6 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::timeline::{
     Cause, Causes, Copied, Coverage, DAY_MS, MINUTE_MS, Period, SAMPLE_MS, Sample, StoredPeriod,
 };
@@ -10,6 +11,7 @@ use tarn_wire::messages::read_mirror_timeline_response::StoredMirrorPeriod;
 use tarn_wire::messages::{MirrorEventValue, ReadMirrorTimelineResponse};
 use tarn_wire::{decode_exact, encode_body};
 
+use super::entries::fixture::{ANN, did, drill, round_trip};
 use super::events::VerifyResult;
 use super::markup::{duration, percent};
 use super::timeline::Status;
@@ -216,6 +218,47 @@ fn ninety_days_keep_every_miss_and_every_gap() {
     }
 }
 
+/// Writes `report-12.html` and `report-120.html` into `target/tmp`, for a look in a browser.
+#[test]
+fn the_page_of_a_round_trip_does_not_grow_with_its_partitions() {
+    let program = std::env::current_exe().unwrap();
+    let directory = program.ancestors().nth(3).unwrap().join("tmp");
+    std::fs::create_dir_all(&directory).unwrap();
+    let mut row_counts = Vec::new();
+    for (partitions, deleted) in [(12, "336"), (120, "3,360")] {
+        let mut events = round_trip(partitions);
+        for (minute, id, result) in [(60, 1, Act::FailTest), (180, 2, Act::PassTest)] {
+            events.push(drill(minute, Act::CreateDrill, id));
+            events.push(drill(minute + 4, result, id));
+            events.push(drill(minute + 4, Act::DeleteDrill, id));
+        }
+        events.push(did(1_200, ANN, Act::DeleteSaved, &[("orders", 56)]));
+        events.push(event(12, "failover", "fenced 3 topics at the source"));
+        let report = AuditReport {
+            entries: entries::entries(&events),
+            failovers: EventList::new(history(events), START_MS),
+            ..AuditReport::new("prod", &Timeline::decode(response(0..24)).unwrap())
+        };
+        let page = report.html();
+        std::fs::write(directory.join(format!("report-{partitions}.html")), &page).unwrap();
+        for text in [
+            "Failover, 2026-10-01 10:00:00 UTC",
+            "3 h 10 min, until 2026-10-01 13:10:00",
+            format!("Deleted {deleted} lost records on the source").as_str(),
+            "Deleted 56 saved records",
+            "Test failed",
+            "Test passed",
+            "failover: fenced 3 topics",
+        ] {
+            assert!(page.contains(text), "{text}");
+        }
+        assert!(!page.contains("before they were mirrored"));
+        assert!(!page.contains("The JSON report has all"));
+        row_counts.push(page.matches("<tr>").count());
+    }
+    assert_eq!(row_counts[0], row_counts[1]);
+}
+
 #[test]
 fn sampled_days_show_the_compared_share() {
     let sampled = |hour, compared| HistoryEvent {
@@ -278,7 +321,14 @@ fn structure(text: &str) -> String {
     drill.topic = Some(text.into());
     let mut archive = archive(&[text]);
     archive.warnings.push(text.into());
+    let mut events = Vec::new();
+    for act in [Act::FailOver, Act::Purge, Act::Skip, Act::CreateDrill] {
+        let mut event = did(0, text, act, &[(text, 1)]);
+        event.effect.as_mut().unwrap().drill_prefix = text.into();
+        events.push(event);
+    }
     let report = AuditReport {
+        entries: entries::entries(&events),
         cluster_id: Some(text.into()),
         source: Some(text.into()),
         source_cluster_id: Some(text.into()),

@@ -97,20 +97,9 @@ impl MirrorService {
                 mirror,
                 state_validation_offset,
             } => {
-                self.wait_marked_stopped(&mirror).await;
-                let name = mirror.clone();
-                let mut listeners = self.broker.settings.standby_listeners.iter();
-                let has_listener = listeners.any(|listener| listener.mirror == mirror);
-                let decide = move |image: &Image, _: &mut dyn Planner| {
-                    let mut records = delete_mirror(image, &mirror, state_validation_offset)?;
-                    if has_listener {
-                        records.extend(commands::standby::before_deletion(image, &mirror));
-                    }
-                    Ok(Decision::without_topics(records))
-                };
-                let result = self.broker.decide(durable::DELETE_MIRROR, decide).await;
+                let result = self.delete(mirror.clone(), state_validation_offset).await;
                 let command = command.doing(Some(Act::DeleteMirror));
-                command.of_mirror(&name, "delete", &result);
+                command.of_mirror(&mirror, "delete", &result);
                 reply::plain(key, revision, result.err().as_ref())
             }
             MirrorRequest::Bump(request) => reply::bumped(revision, self.bump(&request).await),
@@ -137,6 +126,25 @@ impl MirrorService {
             }
             other => self.answer(key, revision, rights, other).await,
         }
+    }
+
+    async fn delete(
+        &self,
+        mirror: Str,
+        state_validation_offset: Option<i64>,
+    ) -> Result<(), MirrorError> {
+        self.wait_marked_stopped(&mirror).await;
+        let mut listeners = self.broker.settings.standby_listeners.iter();
+        let has_listener = listeners.any(|listener| listener.mirror == mirror);
+        let decide = move |image: &Image, _: &mut dyn Planner| {
+            let mut records = delete_mirror(image, &mirror, state_validation_offset)?;
+            if has_listener {
+                records.extend(commands::standby::before_deletion(image, &mirror));
+            }
+            Ok(Decision::without_topics(records))
+        };
+        let result = self.broker.decide(durable::DELETE_MIRROR, decide).await;
+        result.map(drop)
     }
 
     /// Describe shows STOPPED a moment before the metadata says so. A delete that follows at once
