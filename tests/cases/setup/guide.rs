@@ -231,7 +231,6 @@ fn salvaged(standby: &Standby, topic: &str) -> Vec<Value> {
 }
 
 #[test(Long)]
-#[ignore = "a long form of the tutorial, with two brokers and transactions"]
 fn five_commands_protect_a_secured_kafka_and_the_advice_leads_there_and_back() {
     let source = Source::start();
     let mut standby = Standby::start();
