@@ -2,12 +2,15 @@
 //!
 //! New records earn the budget. It goes first to the places where something happened. At least half
 //! of it stays with the partition that earned it, and the rest samples the old records of all
-//! partitions, including idle ones.
+//! partitions, including idle ones. What a round reads beyond its budget is a debt, which the
+//! next rounds repay.
 
 #[cfg(test)]
 mod tests;
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use tarn_mirror_model::verify::ALL_PPM;
 
@@ -22,6 +25,8 @@ const PLACE_BYTES: i64 = 16 << 10;
 const PLACES_MAX: usize = 8;
 /// A log of at most this size is always compared completely.
 const SMALL_LOG_BYTES: u64 = 32 << 10;
+/// A debt is at most the budget of this many rounds, so a slow log is still compared.
+const DEBT_ROUNDS_MAX: u64 = 6;
 /// Multiples of the golden ratio fall between all earlier ones, so rounds read different windows.
 const PHASE_STEP: f64 = 0.618_033_988_749_895;
 
@@ -47,6 +52,8 @@ pub(super) struct Extent {
     pub(super) difference: Option<i64>,
     /// How often the log was sampled.
     pub(super) rounds: u32,
+    /// The bytes that earlier rounds have read beyond their budget.
+    pub(super) debt: u64,
 }
 
 /// What to compare in one partition.
@@ -54,6 +61,27 @@ pub(super) struct Plan {
     /// For the pass that comes first.
     pub(super) places: Option<Sample>,
     pub(super) sample: Sample,
+    pub(super) account: Account,
+}
+
+/// Compares what the sample of one partition has read with its budget.
+pub(super) struct Account {
+    earned: u64,
+    earlier_debt: u64,
+    sent: Arc<AtomicU64>,
+}
+
+impl Account {
+    /// The debt after the pass. A pass without a budget leaves it unchanged.
+    pub(super) fn debt(&self) -> u64 {
+        if self.earned == 0 {
+            return self.earlier_debt;
+        }
+        let sent = self.sent.load(Ordering::Relaxed);
+        let owed = self.earlier_debt.saturating_add(sent);
+        let debt_max = self.earned.saturating_mul(DEBT_ROUNDS_MAX);
+        owed.saturating_sub(self.earned).min(debt_max)
+    }
 }
 
 /// The bytes that one partition may read.
@@ -97,8 +125,24 @@ impl Extent {
     }
 
     fn plan(&self, allowance: Allowance) -> Plan {
+        let earned = (allowance.old + allowance.new) as u64;
+        let (places, sample) = self.samples(allowance, earned);
+        let account = Account {
+            earned,
+            earlier_debt: self.debt,
+            sent: sample.sent(),
+        };
+        Plan {
+            places,
+            sample,
+            account,
+        }
+    }
+
+    /// The sample of the places, and the main one.
+    fn samples(&self, allowance: Allowance, earned: u64) -> (Option<Sample>, Sample) {
         let Range { start, end } = self.offsets;
-        let whole_bytes_max = SMALL_LOG_BYTES.max((allowance.old + allowance.new) as u64);
+        let whole_bytes_max = SMALL_LOG_BYTES.max(earned);
         if self.bytes <= whole_bytes_max || start >= end {
             // The log may grow before the pass begins.
             let whole = Window {
@@ -106,26 +150,26 @@ impl Extent {
                 bytes: (self.bytes.min(whole_bytes_max) + SMALL_LOG_BYTES) as i64,
                 is_required: true,
             };
-            return Plan {
-                places: None,
-                sample: self.sample(vec![whole, batch_at(end - 1)]),
-            };
+            return (None, self.sample(vec![whole, batch_at(end - 1)]));
         }
         let places = self.place_windows();
         let place_bytes: i64 = places.iter().map(|window| window.bytes).sum();
-        let new = (allowance.new - place_bytes as f64).max(allowance.new / 2.0);
+        let places = (!places.is_empty()).then(|| self.sample(places));
+        if earned > 0 && self.debt >= earned {
+            return (places, self.sample(Vec::new()));
+        }
+        let unowed = earned.saturating_sub(self.debt) as f64 / earned.max(1) as f64;
+        let old = unowed * allowance.old;
+        let new = unowed * (allowance.new - place_bytes as f64).max(allowance.new / 2.0);
         let new_from = self.new_from.clamp(start, end);
-        let mut windows = self.spread(start..new_from, allowance.old as i64);
+        let mut windows = self.spread(start..new_from, old as i64);
         if let Some(first) = windows.first_mut() {
             // An idle mirror has no budget, and still makes progress.
             first.is_required = true;
         }
         windows.extend(self.spread(new_from..end, new as i64));
         windows.push(batch_at(end - 1));
-        Plan {
-            places: (!places.is_empty()).then(|| self.sample(places)),
-            sample: self.sample(windows),
-        }
+        (places, self.sample(windows))
     }
 
     /// Only the whole rest of the log can disprove a difference, because a record that compaction

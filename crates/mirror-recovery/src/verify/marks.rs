@@ -32,6 +32,8 @@ pub(super) struct Mark {
     /// The latest restart or leader change on the destination whose place was compared.
     pub(super) elected_at: i64,
     pub(super) rounds: u32,
+    /// The bytes that earlier rounds have read beyond their budget.
+    pub(super) debt: u64,
 }
 
 type Stored = Vec<([u8; 16], i32, Mark)>;

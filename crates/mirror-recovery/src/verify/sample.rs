@@ -4,6 +4,8 @@
 //! pay for that, which keeps the sum right for batches of any size.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Consecutive batches, beginning with the one that contains an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +22,8 @@ pub(super) struct Sample {
     windows: VecDeque<Window>,
     /// The bytes that the windows so far have granted, minus those that the source has sent.
     credit: i64,
+    /// The bytes that the source has sent, for the owner of the budget.
+    sent: Arc<AtomicU64>,
 }
 
 impl Sample {
@@ -28,7 +32,12 @@ impl Sample {
         Sample {
             windows: windows.into(),
             credit: 0,
+            sent: Arc::default(),
         }
+    }
+
+    pub(super) fn sent(&self) -> Arc<AtomicU64> {
+        self.sent.clone()
     }
 
     /// Where to read next, now that everything below `offset` is done. `None` ends the sample.
@@ -53,5 +62,6 @@ impl Sample {
 
     pub(super) fn charge(&mut self, bytes: usize) {
         self.credit -= bytes as i64;
+        self.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }

@@ -82,6 +82,42 @@ fn a_week_stays_within_the_budget_and_compares_a_twentieth_for_batches_of_any_si
     }
 }
 
+/// The bytes that each of 70 rounds reads, if a day has so many batches and the log has a week.
+fn rounds_with_debt(sizes: Sizes, day_batches: i64) -> Vec<u64> {
+    let mut debt = 0;
+    let mut rounds = Vec::new();
+    for day in 7..77 {
+        let offsets = (day - 6) * day_batches..(day + 1) * day_batches;
+        let mut extent = extent(sizes, offsets.clone(), day * day_batches);
+        extent.rounds = day as u32;
+        extent.debt = debt;
+        let plan = plan(&[extent], BUDGET).remove(0);
+        rounds.push(read(sizes, &offsets, plan.sample).1);
+        debt = plan.account.debt();
+    }
+    rounds
+}
+
+#[test]
+fn later_rounds_repay_batches_that_are_larger_than_the_budget() {
+    let sizes: Sizes = |_| 256_000;
+    for day_batches in [3, 8, 20, 100] {
+        let sent: u64 = rounds_with_debt(sizes, day_batches).iter().sum();
+        let produced = bytes_of(sizes, 0..70 * day_batches);
+        let counts = format!("{day_batches} batches a day: {sent} of {produced}");
+        assert!(sent * 100 <= produced * 11, "{counts}");
+        assert!(sent * 100 >= produced * 9, "{counts}");
+    }
+}
+
+#[test]
+fn a_slow_log_is_compared_in_every_seventh_round_despite_its_debt() {
+    let rounds = rounds_with_debt(|_| 900_000, 1);
+    for week in rounds.chunks(7) {
+        assert_eq!(week, [1_800_000, 0, 0, 0, 0, 0, 0]);
+    }
+}
+
 #[test]
 fn both_sides_of_a_place_are_compared_first_even_without_a_budget() {
     let shapes: [Sizes; 2] = [|_| 100, |_| 900_000];

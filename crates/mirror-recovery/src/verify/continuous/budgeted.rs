@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::Rounds;
 use crate::verify::VerifiedPartition;
-use crate::verify::budget::{Budget, Extent, plan};
+use crate::verify::budget::{Account, Budget, Extent, plan};
 use crate::verify::marks::{Mark, Marks};
 use crate::verify::pass::{Pass, Samples};
 
@@ -54,8 +54,10 @@ impl Rounds {
             }
         }
         let (mut places, mut samples) = (Samples::new(), Samples::new());
+        let mut accounts = HashMap::new();
         for (name, plan) in names.into_iter().zip(plan(&extents, budget)) {
             places.extend(plan.places.map(|sample| (name.clone(), sample)));
+            accounts.insert(name.clone(), plan.account);
             samples.insert(name, plan.sample);
         }
         let mut results = BTreeMap::new();
@@ -78,7 +80,8 @@ impl Rounds {
             for result in self.step(&mut pass).await {
                 let name = (result.topic.clone(), result.partition_index);
                 if let (0, Some(&(key, mark))) = (result.error_code, next_marks.get(&name)) {
-                    marks.set(key, mark);
+                    let debt = accounts.get(&name).map_or(mark.debt, Account::debt);
+                    marks.set(key, Mark { debt, ..mark });
                 }
                 results.insert(name, result);
             }
@@ -141,6 +144,7 @@ impl Rounds {
             bytes: log.total_bytes(),
             new_from: mark.end_offset,
             rounds: mark.rounds,
+            debt: mark.debt,
             ..Extent::default()
         };
         let has_both_sides = |place: i64| start < place && place < end;
