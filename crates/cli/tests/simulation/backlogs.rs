@@ -53,6 +53,24 @@ fn the_history_of_the_internal_topics_is_read_in_ranges_unless_the_mirror_is_thr
     });
 }
 
+const POLLED: &str = "
+backlog distance
+A transact t
+backlog commits 350
+run create m --config-file mirror.properties
+run add m t
+backlog poll-point
+settle
+print-json failover m --all --consistent --dry-run
+";
+
+#[test]
+fn polling_for_a_point_does_not_keep_a_slow_history_from_being_read() {
+    judge_with_and_without_throttle(POLLED, |plan| {
+        assert_eq!(plan["consistency"]["available"], true, "{plan}");
+    });
+}
+
 const LONG_TAIL: &str = "
 backlog distance
 run create m --config-file mirror.properties

@@ -301,8 +301,7 @@ impl<'a> Cycle<'a> {
             self.adopt();
             self.find_flink_jobs(false);
             self.publish();
-            let pause = self.pace.pause(self.load());
-            due = pause.map(|pause| Instant::now() + pause);
+            due = self.pace.due(due, self.load());
         }
     }
 
@@ -327,7 +326,10 @@ impl<'a> Cycle<'a> {
         if request.is_none() {
             // A failover must not wait for a source that hangs.
             tokio::select! {
-                news = self.read_source(occasion) => has_news = news,
+                news = self.read_source(occasion) => {
+                    has_news = news;
+                    self.pace.unread_requests = 0;
+                }
                 received = requests.recv() => request = received,
             }
         }

@@ -166,12 +166,15 @@ impl Follower {
         let count = wanted.len();
         let is_reading = takes_ranges && backlogs.is_reading();
         let receive = async {
-            match is_reading {
-                true => backlogs.receive().await,
-                false => Vec::new(),
+            if is_reading {
+                backlogs.receive().await;
             }
         };
-        let (fetched, chunks) = tokio::join!(biased; logs.fetch(wanted), receive);
+        let (fetched, ()) = tokio::join!(biased; logs.fetch(wanted), receive);
+        let chunks = match is_reading {
+            true => backlogs.take_received(),
+            false => Vec::new(),
+        };
         let mut progress = Progress {
             is_incomplete: fetched.len() < count,
             has_more: is_reading,

@@ -6,6 +6,7 @@
 //! | `distance` | The clusters are 70 ms apart, with Kafka's default socket buffers |
 //! | `commits COUNT` | The group `g` commits offset 0 of `t` so often, with large metadata |
 //! | `transactions COUNT` | One producer writes a large record in each, and aborts every third |
+//! | `poll-point` | Previews a consistent failover five times a second, until there is a point |
 //! | `reset-connections` | Forgets the connections that have fetched from the source |
 //! | `expect-connections LEAST MOST` | Fails unless so many have begun to fetch since then |
 
@@ -24,6 +25,8 @@ const SOURCE_NODE: &str = "A1";
 /// The source needs a higher `offset.metadata.max.bytes` for this.
 const METADATA_BYTES: usize = 30_000;
 const VALUE_BYTES: usize = 48 << 10;
+const POLL_PAUSE: Duration = Duration::from_millis(200);
+const POLLS_MAX: usize = 150;
 
 impl World<'_> {
     pub(super) fn run_backlog_line(&mut self, words: &[&str]) -> Result {
@@ -33,6 +36,7 @@ impl World<'_> {
             }
             ["commits", count] => self.commit_large_offsets(number(count)?)?,
             ["transactions", count] => self.write_large_transactions(number(count)?)?,
+            ["poll-point"] => self.poll_point()?,
             ["reset-connections"] => _ = self.host.take_fetching_connections(SOURCE_NODE),
             ["expect-connections", least, most] => {
                 let expected = number::<usize>(least)?..=number::<usize>(most)?;
@@ -43,6 +47,19 @@ impl World<'_> {
             _ => return Err("the line is unknown".into()),
         }
         Ok(())
+    }
+
+    fn poll_point(&self) -> Result {
+        let preview = || self.run_mirror("failover m --all --consistent --dry-run");
+        let mut output = preview()?;
+        for _ in 0..POLLS_MAX {
+            if output.code == 0 {
+                break;
+            }
+            self.host.sleep(POLL_PAUSE);
+            output = preview()?;
+        }
+        Claim::Outcome.require(output.code == 0, format_args!("{output:?}"))
     }
 
     fn commit_large_offsets(&self, count: usize) -> Result {

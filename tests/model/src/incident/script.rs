@@ -345,7 +345,7 @@ impl World<'_> {
         check()
     }
 
-    fn run_mirror(&self, command: &str) -> Result<Output> {
+    pub(super) fn run_mirror(&self, command: &str) -> Result<Output> {
         let site = &self[Side::B];
         let command = command
             .replace("$A", &self[Side::A].bootstrap())

@@ -36,6 +36,11 @@ use crate::topics::naming_leader;
 /// How long a source that was responding gets for a last step. The report of a plain failover
 /// waits for a quarter of it.
 const SOURCE_LIMIT: Duration = Duration::from_millis(500);
+/// While previews keep interrupting the reads, one of them gives the source this long to respond,
+/// and then this long for each read. It repeats reads of the history for the third duration.
+const PROBE_LIMIT: Duration = Duration::from_secs(1);
+const POLLED_SOURCE_LIMIT: Duration = Duration::from_secs(5);
+const POLLED_LOADING: Duration = Duration::from_secs(2);
 /// How long a backlog of markers is scanned before the point is taken as it is.
 const SCAN_LIMIT: Duration = Duration::from_secs(5);
 const TORN_MAX: usize = 100;
@@ -127,24 +132,57 @@ impl Cycle<'_> {
         }
     }
 
-    /// Reads the source and scans the copied logs once more. Returns the failures of the scan.
-    async fn catch_up(&mut self, topics: &BTreeSet<Str>) -> BTreeSet<String> {
-        if !self.pace.is_source_down {
-            self.pace.is_source_busy = true;
-            let is_over = topics.iter().any(|it| !self.view.active.contains_key(it));
-            let limit = if is_over {
-                SOURCE_LIMIT / 4
-            } else {
-                SOURCE_LIMIT
-            };
-            if timeout(limit, self.read_source(Occasion::Event))
-                .await
-                .is_err()
-            {
-                // The next step finds out whether the source was only slow.
-                (self.pace.is_source_down, self.leaders_due) = (true, Instant::now());
+    /// Reads the source for a short time, unless it is down.
+    async fn read_for(&mut self, request: &PointRequest) {
+        self.pace.unread_requests = self.pace.unread_requests.saturating_add(1);
+        let mut topics = request.topics.iter();
+        let is_over = topics.any(|it| !self.view.active.contains_key(it));
+        let is_preview = request.action == ConsistentAction::Preview && !is_over;
+        let has_responded = if is_preview && self.pace.is_starved() {
+            self.pace.unread_requests = 0;
+            self.read_for_polling().await
+        } else if self.pace.is_source_down {
+            return;
+        } else if is_over {
+            self.read_within(SOURCE_LIMIT / 4).await
+        } else {
+            self.read_within(SOURCE_LIMIT).await
+        };
+        if !has_responded {
+            // The next step finds out whether the source was only slow.
+            (self.pace.is_source_down, self.leaders_due) = (true, Instant::now());
+        }
+    }
+
+    /// Returns whether the read has run to its end.
+    async fn read_within(&mut self, limit: Duration) -> bool {
+        self.pace.is_source_busy = true;
+        let read = timeout(limit, self.read_source(Occasion::Event)).await;
+        if read.is_ok() {
+            self.pace.unread_requests = 0;
+        }
+        read.is_ok()
+    }
+
+    /// Gives a slow source the time that the previous requests have denied it. A source that hangs
+    /// gets only a probe. Returns whether the source has responded.
+    async fn read_for_polling(&mut self) -> bool {
+        if timeout(PROBE_LIMIT, self.source_responds()).await != Ok(true) {
+            return false;
+        }
+        let began = Instant::now();
+        while self.read_within(POLLED_SOURCE_LIMIT).await {
+            let is_loading = self.tracker().is_some_and(|it| !it.is_started());
+            if !is_loading || !self.pace.has_backlog || began.elapsed() >= POLLED_LOADING {
+                return true;
             }
         }
+        false
+    }
+
+    /// Reads the source and scans the copied logs once more. Returns the failures of the scan.
+    async fn catch_up(&mut self, request: &PointRequest) -> BTreeSet<String> {
+        self.read_for(request).await;
         let (began, mut problems) = (Instant::now(), BTreeSet::new());
         while self.tracker().is_some() {
             problems.clear();
@@ -175,7 +213,7 @@ impl Cycle<'_> {
             self.round.broker.latest_image().await?;
             self.update_view().await.map_err(unavailable)?;
         }
-        let problems = self.catch_up(topics).await;
+        let problems = self.catch_up(request).await;
         if let Some(response) = self.describe_past(topics) {
             return Ok(response);
         }

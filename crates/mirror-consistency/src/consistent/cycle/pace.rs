@@ -20,6 +20,8 @@ const LISTING_PAUSE_PER_PARTITION: Duration = Duration::from_micros(100);
 /// Until this time has passed, a step scans only the partitions that it depends on.
 const FULL_SCAN_PAUSE_PER_PARTITION: Duration = Duration::from_micros(200);
 const FULL_SCAN_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// A single failover sends fewer requests than this. More of them come from a caller that polls.
+const UNREAD_REQUESTS_MAX: u32 = 4;
 
 /// Why a step runs. Only the timer's steps leave out what can wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +38,8 @@ pub(super) struct Pace {
     /// The source had new commits.
     pub is_source_busy: bool,
     pub is_source_down: bool,
+    /// The point requests since a read of the source last ran to its end.
+    pub unread_requests: u32,
     /// A response of the source or a scan stopped before the end of a log.
     pub has_backlog: bool,
     /// Offsets were waiting after the source was read.
@@ -94,6 +98,19 @@ impl Pace {
         self.listing_due = Some(now + pause);
     }
 
+    /// Whether requests keep interrupting the reads of the source.
+    pub(super) fn is_starved(self) -> bool {
+        self.unread_requests > UNREAD_REQUESTS_MAX
+    }
+
+    /// When the timer's next step runs. Repeated requests that have not read the source must not
+    /// postpone it, because only that step finds out that the source is back.
+    pub(super) fn due(self, previous: Option<Instant>, load: Load) -> Option<Instant> {
+        let next = Instant::now() + self.pause(load)?;
+        let kept = previous.filter(|_| self.unread_requests > 1);
+        Some(kept.map_or(next, |kept| kept.min(next)))
+    }
+
     /// `None`: there is nothing to do until the next poll or change.
     pub(super) fn pause(self, load: Load) -> Option<Duration> {
         if self.has_backlog {
@@ -126,6 +143,21 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn repeated_requests_that_skip_the_source_do_not_postpone_the_timer() {
+        let previous = Some(Instant::now());
+        for (unread_requests, is_kept) in [(0, false), (1, false), (2, true), (9, true)] {
+            let pace = Pace {
+                is_source_down: true,
+                unread_requests,
+                ..Pace::default()
+            };
+            assert_eq!(pace.due(previous, Load::Watching) == previous, is_kept);
+            assert!(pace.due(None, Load::Watching).is_some());
+            assert_eq!(pace.due(previous, Load::Nothing), None);
+        }
+    }
 
     #[test]
     fn continuous_commits_list_all_partitions_in_every_third_step_at_most() {

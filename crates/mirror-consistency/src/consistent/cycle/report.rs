@@ -61,7 +61,8 @@ impl Cycle<'_> {
         let restoring = || NoPoint::NotEstablished("the last checkpoint is being read".into());
         let tracker = self.tracker().ok_or_else(restoring)?;
         tracker.check(selected).map_err(|why| match why {
-            Loading if self.pace.is_source_down => {
+            // A source that was only slow still has its estimate.
+            Loading if self.pace.is_source_down && self.backlogs.describe().is_none() => {
                 NoPoint::NotEstablished("the source is unreachable".into())
             }
             Loading => NoPoint::NotEstablished(match self.backlogs.describe() {

@@ -100,6 +100,10 @@ impl Cycle<'_> {
         has_news || needs_ends
     }
 
+    pub(super) async fn source_responds(&mut self) -> bool {
+        self.list_topics(Scope::Internal).await
+    }
+
     /// Without transactions, new commits could only wait for the next listing of all partitions.
     fn spares_source(&self) -> bool {
         let is_urgent = |it: &Tracker| {

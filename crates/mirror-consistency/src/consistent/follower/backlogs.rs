@@ -105,6 +105,8 @@ pub(in crate::consistent) struct Backlogs {
     estimate: Estimate,
     readers: VecDeque<RangeReader<Partition>>,
     reading: BTreeSet<Partition>,
+    /// These outlast an interrupted step, because the next chunks are useless without them.
+    received: Vec<(Partition, Chunk)>,
     paused_until: Option<Instant>,
 }
 
@@ -116,6 +118,7 @@ impl Backlogs {
             estimate: Estimate::default(),
             readers: VecDeque::new(),
             reading: BTreeSet::new(),
+            received: Vec::new(),
             paused_until: None,
         }
     }
@@ -123,6 +126,7 @@ impl Backlogs {
     /// Ends all reads, and frees their memory.
     pub(in crate::consistent) fn clear(&mut self) {
         self.estimate = Estimate::default();
+        self.received.clear();
         self.readers.clear();
         self.reading.clear();
     }
@@ -133,11 +137,11 @@ impl Backlogs {
     }
 
     pub(super) fn is_reading(&self) -> bool {
-        !self.reading.is_empty()
+        !self.reading.is_empty() || !self.received.is_empty()
     }
 
     pub(super) fn has(&self, partition: Partition) -> bool {
-        self.reading.contains(&partition)
+        self.reading.contains(&partition) || self.received.iter().any(|it| it.0 == partition)
     }
 
     pub(super) fn advance(&mut self, advances: &[Advance]) {
@@ -207,26 +211,29 @@ impl Backlogs {
         }
     }
 
-    /// The chunks for one step, in the order of each partition.
-    pub(super) async fn receive(&mut self) -> Vec<(Partition, Chunk)> {
+    /// The received chunks, in the order of each partition.
+    pub(super) fn take_received(&mut self) -> Vec<(Partition, Chunk)> {
+        std::mem::take(&mut self.received)
+    }
+
+    /// Receives the chunks for one step. Cancel safe.
+    pub(super) async fn receive(&mut self) {
         let deadline = Instant::now() + RECEIVE_WAIT;
-        let mut chunks = Vec::new();
-        let mut bytes = 0;
-        while self.is_reading() && bytes < RECEIVE_BYTES_MAX {
+        let mut bytes: usize = self.received.iter().map(|it| it.1.records.len()).sum();
+        while !self.reading.is_empty() && bytes < RECEIVE_BYTES_MAX {
             let Ok(next) = timeout_at(deadline, next_of_any(&mut self.readers)).await else {
                 break;
             };
             match next {
                 Some((partition, Ok(chunk))) => {
                     bytes += chunk.records.len();
-                    chunks.push((partition, chunk));
+                    self.received.push((partition, chunk));
                 }
                 Some((partition, Err(RangeEnd::Complete))) => _ = self.reading.remove(&partition),
                 Some((partition, Err(_))) => self.give_up(partition),
                 None => self.reading.clear(),
             }
         }
-        chunks
     }
 }
 
