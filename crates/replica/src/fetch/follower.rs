@@ -304,15 +304,17 @@ impl FollowerReads {
             self.places[*index] = None;
             let read = &self.reads[*index];
             read.partition.count_sent(self.replica.id, data.len());
+            // A truncation or an ISR change during the wait makes the leader forget the log end.
+            let mut is_forgotten = false;
             if data.error.is_none() {
                 let bounds = LeaderBounds {
                     high_watermark: data.high_watermark,
                     log_start: data.log_start_offset,
                 };
-                read.partition.told(self.replica.id, bounds);
+                is_forgotten = !read.partition.told(self.replica.id, bounds);
             }
             let is_behind = read.fetch_offset < read.partition.log().log_end_offset();
-            if data.is_empty() && (is_behind || data.is_urgent()) {
+            if data.is_empty() && (is_behind || is_forgotten || data.is_urgent()) {
                 self.due.push(*index as u32);
             }
         }

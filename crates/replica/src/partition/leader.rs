@@ -278,13 +278,15 @@ impl Partition {
         }
     }
 
-    /// A follower is told this.
-    pub(crate) fn told(&self, id: NodeId, bounds: LeaderBounds) {
+    /// A follower is told this. Returns whether the leader knows the follower's log end.
+    pub(crate) fn told(&self, id: NodeId, bounds: LeaderBounds) -> bool {
         if let Role::Leader(leading) = &mut *self.role()
             && let Some(follower) = leading.leadership.follower(id)
         {
             follower.told = bounds;
+            return follower.log_end.is_some();
         }
+        false
     }
 
     /// The replica that a consumer in this rack shall read from, when it is not the leader: one in

@@ -2,12 +2,14 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tarn_replica::{
     DeferredWakeup, Durability, FetchParams, FetchRead, FollowerReads, Isolation, Partition,
     Reader, ReplicaReader,
 };
 use tarn_types::{LeaderEpoch, NodeId};
+use tarn_wire::messages::PartitionChangeRecord;
 use tokio::time::timeout;
 
 use crate::TOO_SOON;
@@ -92,6 +94,42 @@ async fn a_renewal_without_new_metadata_reads_only_the_moved_log_starts() {
     assert_eq!(fetch(&mut follower, 0, 1 << 20).await, [(1, 0)]);
     follower.renew_moved_starts();
     assert_eq!(fetch(&mut follower, 0, 1 << 20).await, []);
+}
+
+#[tokio::test]
+async fn a_request_counts_for_idle_partitions_but_not_for_one_that_is_behind() {
+    let (_cluster, partitions, mut follower) = followed().await;
+    produce(&partitions[1], 1, "x");
+    assert_eq!(fetch(&mut follower, 0, 1 << 20).await, [(1, size())]);
+    let caught_up = |index: usize| partitions[index].followers()[0].caught_up;
+    let silence = Duration::from_secs(1);
+    tokio::time::pause();
+    tokio::time::advance(silence).await;
+    assert!(caught_up(0) >= Some(silence));
+    assert_eq!(fetch(&mut follower, 0, 1 << 20).await, [(1, size())]);
+    assert_eq!(caught_up(0), Some(Duration::ZERO));
+    assert!(caught_up(1) >= Some(silence));
+}
+
+#[tokio::test]
+async fn a_log_end_that_is_forgotten_during_a_wait_is_noted_with_the_next_request() {
+    let (cluster, partitions, mut follower) = followed().await;
+    let log_end = || partitions[1].followers()[0].log_end;
+    let mut waiting = Box::pin(fetch(&mut follower, 60_000, 1 << 20));
+    assert!(timeout(TOO_SOON, &mut waiting).await.is_err());
+    let shrink = PartitionChangeRecord {
+        partition_id: 0,
+        topic_id: partitions[1].topic_id(),
+        isr: Some(vec![1]),
+        // The leader and its epoch stay the same.
+        leader: -2,
+        ..Default::default()
+    };
+    cluster.decide(&[shrink.into()]).await;
+    assert_eq!(waiting.await, [(1, 0)]);
+    assert_eq!(log_end(), -1);
+    assert_eq!(fetch(&mut follower, 0, 1 << 20).await, [(1, 0)]);
+    assert_eq!(log_end(), 0);
 }
 
 #[tokio::test]
