@@ -79,7 +79,7 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
         text += &throughput(&mirror.throughput);
     }
     let is_outage = verdict.diagnosis.advises_failover() || verdict.situation.is_after_failover();
-    if layout == Layout::Full && mirror.has_archive && !is_outage {
+    if mirror.has_archive && !is_outage {
         text += &format!(
             "Archive:    to preview the rollback of a compacted topic: tarn mirror undo {} TOPIC \
              --to TIME --dry-run\n",
