@@ -184,7 +184,7 @@ pub static KEYS: &[ConfigDef] = &[
         "Maximum wait for a connection to the source."),
     key("socket.connection.setup.timeout.max.ms", Long, Some("30000"), AtLeast(1),
         "The connection timeout does not grow after failures.").ignored(),
-    key("connections.max.idle.ms", Long, Some("180000"), AtLeast(-1),
+    key("connections.max.idle.ms", Long, Some("600000"), AtLeast(-1),
         "Time after which an idle connection to the source is closed."),
     key("mirror.fetch.wait.max.ms", Int, Some("1000"), AtLeast(0),
         "Maximum time that a fetch waits at the source for new records; longer while the \
