@@ -70,7 +70,8 @@ impl Admin {
 
     /// Has a broker reject what a create would. With `topics`, the broker also contacts the source
     /// and looks for them. Checks nothing below the format level at which every broker knows this
-    /// request, because an older one would create the mirror.
+    /// request, because an older one would create the mirror. A denial is only a warning, because
+    /// a caller who may only describe mirrors can preview a create.
     pub async fn validate_create(
         &self,
         mirror: &str,
@@ -86,7 +87,14 @@ impl Admin {
             validate_topics: topics.unwrap_or_default().iter().map(Str::from).collect(),
             ..create_request(mirror, &without_units(config))
         };
-        self.send_create(&request).await
+        match self.send_create(&request).await {
+            Err(error) if error.is_denial() => {
+                let text = format!("Mirror {mirror} was not fully checked: {error}");
+                self.events.warn(text);
+                Ok(())
+            }
+            outcome => outcome,
+        }
     }
 
     /// Checks that the name is free and each config is valid, without contacting the source.

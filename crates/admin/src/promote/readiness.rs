@@ -58,7 +58,9 @@ impl Promotion<'_> {
         let response = self
             .admin
             .call_coordinator(&request, |response| response.coordinator_id);
-        let found = findings::selected(response.await?.findings, &self.plan.requested);
+        let mut found = findings::selected(response.await?.findings, &self.plan.requested);
+        // The sync of the run can remove a config difference.
+        found.retain(|it| it.kind != FindingKind::Configs);
         match judge(&found, self.plan.options.force) {
             Verdict::Proceed | Verdict::Wait(_) => Ok(()),
             Verdict::Reject(blockers) => Err(self.rejection(blockers)),
