@@ -43,14 +43,16 @@ pub fn finding_lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec
 }
 
 /// As [`finding_lines`], but the findings of one kind about topics share a line. The harms to
-/// groups and applications do not, because a later report may be unable to repeat them.
+/// groups and applications do not, because a later report may be unable to repeat them. Neither do
+/// the findings that can announce a deletion of records.
 pub fn brief_finding_lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<String> {
-    use FindingKind::{Application, Check, Group, Offsets};
+    use FindingKind::{Application, Check, Configs, Group, Offsets, Retention};
     let mut separate = Vec::new();
     let mut similar = BTreeMap::<_, Vec<&Finding>>::new();
     for finding in findings {
         let is_harm = matches!(finding.kind, Offsets | Check | Group | Application);
-        if is_harm || finding.topic.is_none() {
+        let can_delete = finding.kind == Retention || (finding.kind == Configs && finding.blocking);
+        if is_harm || can_delete || finding.topic.is_none() {
             separate.push(finding);
         } else {
             let key = (finding.kind, finding.blocking);
