@@ -44,7 +44,7 @@ const CLUSTER_IDS: [(&str, &str); 2] = [
     ("kafka-data", "AOPaZtEATgurio84wr4otg"),
     ("tarn-data", "M-eSBfnGRumrpaN9XfJvXg"),
 ];
-const SHOWN_DIR: &str = "/home/you/tutorial";
+const SHOWN_DIR: &str = "/srv/tutorial";
 const PASSWORDS: [&str; 4] = [
     "kafka-secret",
     "tarn-secret",
