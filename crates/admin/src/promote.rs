@@ -250,24 +250,29 @@ impl Admin {
         self.preview_loss(&change, &topics).await
     }
 
-    /// Fails if the brokers would reject the promotion. What a run would wait for is no rejection,
-    /// and a broker of an earlier release cannot tell. Changes nothing.
-    pub async fn validate_promote(&self, plan: &PromotePlan) -> Result<(), AdminError> {
+    /// Fails if the brokers would reject the promotion. What a run would wait for is no rejection.
+    /// If the brokers cannot tell, only the `preview` and the plan decide. Changes nothing.
+    pub async fn validate_promote(
+        &self,
+        plan: &PromotePlan,
+        preview: &Loss,
+    ) -> Result<(), AdminError> {
         if without_source(plan.verdict.as_ref()).is_some() {
             return Ok(());
         }
         let limit = CHECK_LIMIT.min(plan.options.deadline / 2);
         let promotion = Promotion::new(self, plan);
-        match tokio::time::timeout(limit, promotion.validate()).await {
+        let outcome = match tokio::time::timeout(limit, promotion.validate()).await {
             Ok(Err(error))
                 if error.kind() != ErrorKind::Unavailable && !error.is_unknown_action() =>
             {
-                Err(AdminError::Precondition(format!(
-                    "A promote would be rejected: {error}"
-                )))
+                Err(error)
             }
-            _ => Ok(()),
-        }
+            _ => promotion.check_unjoined(preview),
+        };
+        outcome.map_err(|error| {
+            AdminError::Precondition(format!("A promote would be rejected: {error}"))
+        })
     }
 
     /// Runs the switchover. [`AdminError::NotReached`] means that everything is as before.

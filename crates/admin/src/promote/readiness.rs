@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use tarn_mirror_model::check::{CheckStatus, Item};
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::PromoteAction;
 
 use super::Promotion;
 use crate::error::AdminError;
 use crate::findings::{self, brief_finding_lines, finding_lines};
+use crate::loss::Loss;
 use crate::verify;
 
 /// How long `--force` retries a check or sync that fails.
@@ -61,7 +63,23 @@ impl Promotion<'_> {
         let mut found = findings::selected(response.await?.findings, &self.plan.requested);
         // The sync of the run can remove a config difference.
         found.retain(|it| it.kind != FindingKind::Configs);
-        match judge(&found, self.plan.options.force) {
+        self.reject_blockers(&found)
+    }
+
+    /// Fails for a selected topic that cannot be mirrored, which no sync changes. The preview also
+    /// lists topics that only await their discovery, so the readiness check must fail too.
+    pub(super) fn check_unjoined(&self, preview: &Loss) -> Result<(), AdminError> {
+        let mut failing = self.plan.failing.iter();
+        if !failing.any(|it| it.id == Item::Topics.id() && it.status == CheckStatus::Fail) {
+            return Ok(());
+        }
+        let mut found = findings::selected(preview.findings.clone(), &self.plan.requested);
+        found.retain(|it| it.kind == FindingKind::Join);
+        self.reject_blockers(&found)
+    }
+
+    fn reject_blockers(&self, found: &Findings) -> Result<(), AdminError> {
+        match judge(found, self.plan.options.force) {
             Verdict::Proceed | Verdict::Wait(_) => Ok(()),
             Verdict::Reject(blockers) => Err(self.rejection(blockers)),
         }

@@ -259,7 +259,7 @@ impl Session<'_> {
             if !console.approve(&it.confirm, fields, &(preview + &at_source))? {
                 // A caller who may only describe the mirror gets the preview, with a warning.
                 if !loss.is_denied() {
-                    self.admin.validate_promote(&plan).await?;
+                    self.admin.validate_promote(&plan, &loss).await?;
                 }
                 return Ok(());
             }
