@@ -9,6 +9,9 @@ use crate::consistent::{ApplicationEffects, some_of};
 use crate::format::utc_ms;
 use crate::loss::Loss;
 
+pub(crate) const REWIND_ADVICE: &str = "Rewind stored offsets that are above LOCAL-END";
+pub(crate) const GAP_POSITION: &str = "after LOCAL-END";
+
 /// Whether a report precedes its failover, so that the options can still be changed.
 #[derive(Clone, Copy)]
 pub(crate) enum Stage {
@@ -103,7 +106,7 @@ fn reuse_warning(loss: &Loss, gap: i32, stage: Stage) -> Option<String> {
         Stage::Preview => {
             "To prevent that, add --offset-gap 1000000 now; it cannot be added after the failover"
         }
-        Stage::Result => "Rewind stored offsets that are above LOCAL-END",
+        Stage::Result => REWIND_ADVICE,
     };
     // An application can have read records that the source never reported to the mirror.
     let may_lose = loss
@@ -136,7 +139,7 @@ pub(crate) fn explain(
     }
     if gap > 0 {
         let skipped = count(gap, "offset");
-        let note = format!("Each partition skips {skipped} after LOCAL-END. They are not lost.");
+        let note = format!("Each partition skips {skipped} {GAP_POSITION}. They are not lost.");
         loss.notes.insert(note);
     }
     let finding = |text| Finding::warning(FindingKind::Application, text);

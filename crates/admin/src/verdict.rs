@@ -23,7 +23,7 @@ pub use self::diagnosis::Diagnosis;
 pub(crate) use self::facts::{FailingItem, FailoverCost};
 pub use self::report::MirrorVerdict;
 pub use self::situation::Situation;
-pub(crate) use self::steps::{NextSteps, fence_step};
+pub(crate) use self::steps::{NextSteps, REWIND_STEP, fence_step};
 pub use self::usage::{TopicUsage, UsedSide};
 
 #[cfg(test)]

@@ -7,9 +7,31 @@ use tarn_mirror_model::promotion::FenceState;
 use tarn_mirror_model::words::{count, subject};
 
 use super::{ChangePlan, ChangeReport};
+use crate::applications::{GAP_POSITION, REWIND_ADVICE, Stage};
 use crate::consistent::Consistency;
 use crate::format::span;
-use crate::verdict::Diagnosis;
+use crate::verdict::{Diagnosis, REWIND_STEP};
+
+/// The phrases that scripts get beside the loss table, and their forms for a report without it.
+const REWORDED: [(&str, &str); 3] = [
+    (
+        REWIND_ADVICE,
+        "Rewind stored offsets that are above the end of the copy",
+    ),
+    (GAP_POSITION, "after the end of the copy"),
+    (
+        REWIND_STEP,
+        "rewind only those above the end of the copy to that end",
+    ),
+];
+
+fn reworded(line: &str) -> String {
+    let mut line = line.to_owned();
+    for (full, brief) in REWORDED {
+        line = line.replace(full, brief);
+    }
+    line
+}
 
 impl ChangePlan {
     /// The lines that precede the question.
@@ -27,7 +49,7 @@ impl ChangePlan {
         lines.extend(warnings.map(|text| format!("Warning: {text}")));
         let topics = self.topics_sentence("Fail over", expected);
         lines.push(format!("{topics} --full shows each partition."));
-        lines.extend(self.brief_cost(expected));
+        lines.extend(self.brief_cost(expected, Stage::Preview));
         let point = expected.consistency.as_ref();
         if !self.change.consistent && point.is_some_and(|it| it.available && may_tear(it)) {
             lines.push("With --consistent, every transaction is kept whole or not at all.".into());
@@ -41,16 +63,16 @@ impl ChangePlan {
         if let Some(loss) = &report.loss {
             let content = match loss.is_partial {
                 true => "The loss report is not final yet. For the final one",
-                false => "For each partition's LOCAL-END and loss",
+                false => "For each partition's loss and the end of its copy (LOCAL-END)",
             };
             let mirror = &self.change.mirror;
             heading += &format!(" {content}: tarn mirror history {mirror} --kind failover --full");
         }
-        let shown = self.brief_cost(&self.expected);
-        let cost = self.brief_cost(report).into_iter();
+        let shown = self.brief_cost(&self.expected, Stage::Result);
+        let cost = self.brief_cost(report, Stage::Result).into_iter();
         let mut lines = vec![heading];
         lines.extend(cost.filter(|line| !shown.contains(line)));
-        let steps = (1..).zip(&report.next_steps);
+        let steps = (1..).zip(report.next_steps.iter().map(|step| reworded(step)));
         lines.extend(steps.map(|(number, step)| format!("Step {number}: {step}")));
         lines
     }
@@ -68,16 +90,16 @@ impl ChangePlan {
         text + "."
     }
 
-    fn brief_cost(&self, report: &ChangeReport) -> Vec<String> {
+    fn brief_cost(&self, report: &ChangeReport, stage: Stage) -> Vec<String> {
         let mut lines = Vec::new();
         match &report.consistency {
             Some(_) if self.change.consistent && report.topics.is_empty() => {}
-            Some(point) if self.change.consistent => lines.push(consistent_point(point)),
+            Some(point) if self.change.consistent => lines.push(consistent_point(point, stage)),
             Some(torn) => lines.extend(torn_transactions(torn)),
             None => {}
         }
         if let Some(loss) = &report.loss {
-            lines.extend(loss.brief());
+            lines.extend(loss.brief().iter().map(|line| reworded(line)));
         }
         // The plan for the source and the first of the next steps describe the other fences.
         let mut unfenced = BTreeMap::<&str, Vec<&str>>::new();
@@ -95,9 +117,15 @@ impl ChangePlan {
     }
 }
 
-fn consistent_point(point: &Consistency) -> String {
+fn consistent_point(point: &Consistency, stage: Stage) -> String {
+    let (is, aborts, truncates) = match stage {
+        Stage::Preview => ("is", "aborts", "truncates"),
+        Stage::Result => ("was", "aborted", "truncated"),
+    };
     if point.partitions.is_empty() {
-        return "The consistent point is the end of the copy. Every copied commit is kept.".into();
+        return format!(
+            "The consistent point {is} the end of the copy. Every copied commit {is} kept."
+        );
     }
     let when = match point.goes_back_ms {
         Some(back_ms) => format!("{} before the newest copied commit", span(back_ms)),
@@ -106,8 +134,8 @@ fn consistent_point(point: &Consistency) -> String {
     let rows = point.partitions.iter();
     let lengths = rows.map(|it| (it.topic.as_str(), it.end_offset.saturating_sub(it.offset)));
     format!(
-        "The consistent point is {when}. It aborts the transactions that span it, and truncates \
-         {} ({}), which tarn mirror truncated can export.",
+        "The consistent point {is} {when}. The failover {aborts} the transactions that span it, \
+         and {truncates} {} ({}), which tarn mirror truncated can export.",
         count(point.truncated_offsets, "record"),
         by_topic(lengths)
     )
@@ -149,7 +177,6 @@ mod tests {
 
     use super::*;
     use crate::action::{Action, TopicChange};
-    use crate::applications::Stage;
     use crate::consistent::TruncatedPartition;
     use crate::loss::Loss;
     use crate::topics::Topics;
@@ -213,6 +240,27 @@ mod tests {
     }
 
     #[test]
+    fn a_result_rewinds_only_the_offsets_above_the_end_of_the_copy() {
+        let change = TopicChange::new("m", Action::Failover, Topics::All);
+        let mut result = report(&change, 3, Stage::Result);
+        result.next_steps = vec![REWIND_STEP.into()];
+        let plan = ChangePlan {
+            expected: ChangeReport::default(),
+            change,
+            absent: BTreeSet::new(),
+            fenced: BTreeSet::new(),
+        };
+        let text = plan.brief_result(&result).join("\n");
+        for phrase in [
+            "the end of its copy (LOCAL-END): tarn mirror history m",
+            "Rewind stored offsets that are above the end of the copy",
+            "Step 1: rewind only those above the end of the copy to that end",
+        ] {
+            assert!(text.contains(phrase), "{phrase} is not in:\n{text}");
+        }
+    }
+
+    #[test]
     fn a_failover_fits_on_a_screen_and_hides_no_harm() {
         let of_12 = "120 records, counting transaction markers and aborted records: 40 in t00";
         for (topics, lost) in [(3, of_12), (30, "40 in t03, 1040 in 26 other topics.")] {
@@ -237,10 +285,11 @@ mod tests {
 
             // With --yes, the result is the only report.
             plan.expected = ChangeReport::default();
-            for text in [preview, plan.brief_result(&result).join("\n")] {
+            let only_result = plan.brief_result(&result).join("\n");
+            for (text, verb) in [(preview, "truncates"), (only_result, "truncated")] {
                 for harm in [
                     lost,
-                    &format!("truncates {} records (8 in t00", topics * 8),
+                    &format!("{verb} {} records (8 in t00", topics * 8),
                     "accepted after 1970-01-01T00:00:01Z are not counted",
                     &format!("open in {} partitions", topics * 4),
                     "such as g, have consumed lost records of t00",

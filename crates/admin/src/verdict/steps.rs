@@ -12,6 +12,8 @@ use crate::loss::{Loss, PartitionLoss};
 
 const CHANGELOG_SUFFIX: &str = "-changelog";
 
+pub(crate) const REWIND_STEP: &str = "rewind them to the end of the copy";
+
 /// The facts about a failover whose failback has not begun.
 pub(crate) struct NextSteps<'a> {
     pub(crate) mirror: &'a str,
@@ -69,8 +71,7 @@ impl NextSteps<'_> {
         }
         if self.any(may_reuse_offsets) {
             steps.push(format!(
-                "If an application stores offsets outside Kafka, rewind them to the end of the \
-                 copy{condition}."
+                "If an application stores offsets outside Kafka, {REWIND_STEP}{condition}."
             ));
         }
         steps.push(self.clients.standby.clone().unwrap_or_else(|| {
