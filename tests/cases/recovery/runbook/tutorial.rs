@@ -17,7 +17,7 @@ use tarn_tests::process::{Scratch, defect_in};
 use tarn_tests::tarn::program;
 
 use self::page::Step;
-use self::terminal::Terminal;
+use self::terminal::{QUESTION, Terminal};
 use super::{CONSOLE_CONSUMER, LIMIT, steady};
 
 const PAGE: &str = "tutorial.md";
@@ -54,6 +54,13 @@ const PASSWORDS: [&str; 4] = [
 /// The orders that each consumer of the page receives: on Kafka, in the drill, after the failover,
 /// after the replay, and on Kafka again. A new recording cannot change them.
 const RECEIVED: [&[u32]; 5] = [&[1, 2, 3], &[4, 5], &[4, 5, 8], &[6, 7], &[9]];
+/// The commands whose output must fit on a screen, and whether they show a plan and ask.
+const SCREENS: [(&str, bool); 3] = [
+    ("tarn mirror failover ", true),
+    ("tarn mirror salvage ", false),
+    ("tarn mirror failback ", true),
+];
+const SCREEN_LINES_MAX: usize = 25;
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
 fn doc_path(name: &str) -> PathBuf {
@@ -197,6 +204,30 @@ fn orders_in(output: &str) -> Vec<u32> {
     output.lines().filter_map(number).collect()
 }
 
+fn assert_screens(steps: &[Step], outputs: &[String]) {
+    for (command, asks) in SCREENS {
+        let mut screens = Vec::new();
+        for (step, output) in steps.iter().zip(outputs) {
+            if step.commands.starts_with(command) {
+                let lines = output.lines().count();
+                assert!(
+                    lines <= SCREEN_LINES_MAX,
+                    "{command}prints {lines} lines:\n{output}"
+                );
+                screens.push(output);
+            }
+        }
+        let first = screens.first().expect(command);
+        if asks {
+            let (plan, _) = first.split_once(QUESTION).unwrap_or_default();
+            assert!(
+                plan.contains("orders"),
+                "{command}shows no plan and question:\n{first}"
+            );
+        }
+    }
+}
+
 #[test(Long)]
 fn the_tutorial_works_as_printed() {
     let writes = env::var("TARN_TEST_RUNBOOK").is_ok_and(|it| it == "write");
@@ -220,6 +251,7 @@ fn the_tutorial_works_as_printed() {
         fs::write(doc_path(PAGE), page::with_outputs(&text, &outputs)).unwrap();
         differences.clear();
     }
+    assert_screens(&page::steps(&text), &outputs);
     let mut received = Vec::from_iter(outputs.iter().map(|it| orders_in(it)));
     received.retain(|orders| !orders.is_empty());
     assert_eq!(received, RECEIVED);

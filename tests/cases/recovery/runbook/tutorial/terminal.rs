@@ -15,7 +15,9 @@ const LIMIT: Duration = Duration::from_secs(240);
 const SESSION: &str = include_str!("session.sh");
 /// What the shell prints when it waits for more commands.
 const PROMPT: &str = "@prompt@";
-const QUESTION: &str = "[y/N]";
+pub(super) const QUESTION: &str = "[y/N]";
+/// The width that `session.sh` sets.
+const COLUMNS: usize = 100;
 
 /// What commands have left on the screen. It is an error if one of them has failed.
 pub(super) type Outcome = Result<String, String>;
@@ -102,13 +104,22 @@ fn transcript(script: &Process) -> String {
     output.to_owned()
 }
 
-/// The text that remains after progress bars have been drawn and erased. Lines do not wrap.
+/// One row of the screen.
+#[derive(Clone, Default)]
+struct Row {
+    text: String,
+    /// The line of the previous row has wrapped into this one.
+    is_continuation: bool,
+}
+
+/// The text that remains after progress bars have been drawn and erased. A bar reaches its second
+/// row only by wrapping, so lines wrap as on a terminal. The result joins their rows again.
 fn screen(output: &str) -> String {
     static TOKEN: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r"\x1b\[([\d;?]*)([A-Za-z])|[\r\n]|[^\x1b\r\n]+").unwrap());
-    let mut lines = vec![String::new()];
+        LazyLock::new(|| Regex::new(r"\x1b\[([\d;?]*)([A-Za-z])|[^\x1b]").unwrap());
+    let mut rows = vec![Row::default()];
     let mut row = 0_usize;
-    let mut is_at_start = true;
+    let mut column = 0;
     for token in TOKEN.captures_iter(output) {
         let count = token.get(1).and_then(|it| it.as_str().parse().ok());
         let count: usize = count.unwrap_or(1);
@@ -116,21 +127,33 @@ fn screen(output: &str) -> String {
         match (control, &token[0]) {
             (Some("A"), _) => row = row.saturating_sub(count),
             (Some("B"), _) => row += count,
-            (Some("K"), _) => lines[row].clear(),
+            (Some("K"), _) => rows[row] = Row::default(),
             (Some(_), _) => {}
-            (None, "\r") => is_at_start = true,
+            (None, "\r") => column = 0,
             (None, "\n") => row += 1,
-            (None, text) => {
-                if is_at_start {
-                    lines[row].clear();
+            (None, character) => {
+                if column == COLUMNS {
+                    row += 1;
+                    column = 0;
+                    rows.resize(rows.len().max(row + 1), Row::default());
+                    rows[row].is_continuation = true;
                 }
-                lines[row].push_str(text);
-                is_at_start = false;
+                if column == 0 {
+                    rows[row].text.clear();
+                }
+                rows[row].text.push_str(character);
+                column += 1;
             }
         }
-        lines.resize(lines.len().max(row + 1), String::new());
+        rows.resize(rows.len().max(row + 1), Row::default());
     }
-    let text = lines.join("\n");
+    let mut text = String::new();
+    for row in rows {
+        if !row.is_continuation {
+            text.push('\n');
+        }
+        text += &row.text;
+    }
     let visible = text.trim_start_matches('\n').trim_end().lines();
     visible.map(|it| format!("{}\n", it.trim_end())).collect()
 }
@@ -141,4 +164,15 @@ fn a_screen_keeps_the_text_and_drops_an_erased_progress_bar() {
     let erase = "\x1b[1A\r\x1b[2K\x1b[1B\r\x1b[2K\x1b[1A";
     let output = format!("\r\nContinue? [y/N] y\r\n{bar}{erase}\x1b[1mDone\x1b[0m.\r\n");
     assert_eq!(screen(&output), "Continue? [y/N] y\nDone.\n");
+}
+
+#[test]
+fn a_progress_bar_that_wraps_erases_no_line_of_the_plan() {
+    let plan = "plan ".repeat(30) + "ends";
+    let bar = format!("{:COLUMNS$}{:COLUMNS$}", "  1s ##-- 2 of 4", "waiting");
+    let erase = "\x1b[1A\r\x1b[2K\x1b[1B\r\x1b[2K\x1b[1A";
+    let output =
+        format!("{plan}\r\nContinue? [y/N] y\r\n{bar}{erase}{bar}{erase}Done.\r\nNext\r\n");
+    let expected = format!("{plan}\nContinue? [y/N] y\nDone.\nNext\n");
+    assert_eq!(screen(&output), expected);
 }
