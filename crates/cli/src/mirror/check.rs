@@ -20,8 +20,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
   tarn mirror check prod --max-rpo 5s --strict --json
   tarn mirror check prod --strict --wait 1h
 
-Exit code: 0 if the mirror is ready, 4 if an item fails, 5 if none fails but one is unknown, and 1
-if the check could not run.")]
+Exit code: 0 if the mirror is ready, 4 if an item fails or, with --strict, warns, 5 if none fails
+but one is unknown, and 1 if the check could not run.")]
 pub(super) struct Check {
     /// The name of the mirror.
     mirror: String,

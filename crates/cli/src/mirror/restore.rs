@@ -92,9 +92,13 @@ pub(super) struct Purge {
     confirm: Confirm,
 }
 
-/// Continue with a new or emptied bucket, and upload again what the brokers still have.
+/// Continue with the bucket as it is now, and upload again what the brokers still have.
 ///
-/// Set archive.url on every broker first. What only the previous bucket had stays lost.
+/// Use it for a bucket that is new, emptied or behind, such as an older copy. On a copy of a
+/// cluster, it takes the bucket over from the original, which must be gone for good.
+///
+/// To use another bucket, set archive.url on every broker first. What only the previous bucket
+/// had stays lost.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   tarn mirror replace-bucket")]

@@ -17,7 +17,11 @@ Start Flink and Spark jobs without the state of their Kafka sources and sinks.";
 
 const PROCESS_SKIPPED: &str = "\
 To process the skipped records, rebuild the application's state (tarn group reset), or replay the \
-salvaged inputs once. Never replay a compacted topic.";
+salvaged inputs unless you already have: a second replay duplicates them. Never replay a compacted \
+topic.";
+
+/// A run that resumes mirroring cannot tell whether the applications have moved before it.
+const IF_NOT_MOVED: &str = "If you have not yet moved the applications to Kafka:";
 
 /// What a run without the option leaves behind.
 const LEFT_BEHIND: [(StateKind, &str); 4] = [
@@ -164,6 +168,8 @@ impl FailbackReport {
             lines.push(self.next_steps(&self.mirror).trim_end().to_owned());
             return lines;
         }
+        let steps = lines.join("\n").replace('\n', "\n  ");
+        let mut lines = vec![format!("{IF_NOT_MOVED}\n  {steps}")];
         match &self.resumption {
             Some(resumption) => lines.extend(resumption.brief_result_notes()),
             None => lines.extend(self.standby_notes()),
@@ -242,6 +248,25 @@ mod tests {
                 assert_eq!(text.matches(&words).count(), 1, "{words}:\n{text}");
             }
             assert_eq!(text.lines().count(), 16, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_brief_failback_does_not_ask_to_repeat_a_replay_or_the_move_of_the_applications() {
+        let conditional = "\nIf you have not yet moved the applications to Kafka:\n  \
+            Restart every client that has used Tarn. Otherwise it can stall on Kafka.\n  \
+            First delete the Kafka Streams state directories and the offsets that were stored \
+            outside Kafka.\n  \
+            Start Flink and Spark jobs without the state of their Kafka sources and sinks.\n";
+        for resumed in [false, true] {
+            let plan = report(1);
+            let mut result = plan.clone();
+            result.verified = true;
+            result.resumed = resumed;
+            let text = result.brief_result(&plan, true);
+            assert_eq!(text.contains(conditional), resumed, "{text}");
+            assert_eq!(text.contains("\nRestart every client"), !resumed, "{text}");
+            assert!(text.contains("inputs unless you already have"), "{text}");
         }
     }
 
