@@ -75,6 +75,18 @@ fn await_told(tarn: &Tarn, mirror: &str, words: [&str; 2]) {
     });
 }
 
+/// Every secured source has cluster ACLs, so only `--notices` lists them.
+fn await_cluster_acl_notice(tarn: &Tarn, mirror: &str) {
+    let words = ["kafka-cluster", "add a rule for its resource type"];
+    wait::until(LIMIT, "the notice about the cluster ACL", || {
+        let said = tarn.mirrors_ok(&["--describe", "--mirror", mirror, "--notices"]);
+        let is_it = |line: &str| words.iter().all(|word| line.contains(word));
+        said.lines().any(is_it).then_some(()).ok_or(said)
+    });
+    let said = tarn.mirrors(&["--describe", "--mirror", mirror]);
+    assert!(!said.stderr.contains("kafka-cluster"), "{said:?}");
+}
+
 #[test]
 fn acls_follow_the_source_until_a_topic_fails_over() {
     let rights = [
@@ -110,11 +122,7 @@ fn acls_follow_the_source_until_a_topic_fails_over() {
     let all = [("mirror.acl.sync.enable", "true")];
     mirror("all", &source, "orders", &all);
     await_acls(&tarn, &["both", "local", "moved", "orders", "readers"]);
-    await_told(
-        &tarn,
-        "all",
-        ["kafka-cluster", "add a rule for its resource type"],
-    );
+    await_cluster_acl_notice(&tarn, "all");
 
     // The right to describe a mirror is no right to read ACLs.
     allow(tarn.port(), CLUSTER_MIRROR, "all");
@@ -124,11 +132,14 @@ fn acls_follow_the_source_until_a_topic_fails_over() {
     );
     std::fs::write(&file, with_settings(String::new(), &login.pairs())).unwrap();
     let describe = ["--describe", "--command-config", file.to_str().unwrap()];
-    let said = Tarn::mirrors_at(&settings.bootstrap(sasl::LISTENER), tarn.dir(), &describe);
-    assert!(
-        said.stdout.contains("orders") && !said.stderr.contains("kafka-cluster"),
-        "{said:?}"
-    );
+    let address = settings.bootstrap(sasl::LISTENER);
+    let said = Tarn::mirrors_at(&address, tarn.dir(), &describe);
+    assert!(said.stdout.contains("orders"), "{said:?}");
+    let notices = [&describe[..], &["--notices"]].concat();
+    let listed = Tarn::mirrors_at(&address, tarn.dir(), &notices);
+    assert_eq!(listed.code, 0, "{listed:?}");
+    let printed = format!("{said:?}{listed:?}");
+    assert!(!printed.contains("kafka-cluster"), "{printed}");
 
     let open = crate::fixture::unique("open");
     Kafka::shared().cluster().create_topic(&open, 1, json!({}));
