@@ -39,7 +39,7 @@ use crate::client::Admin;
 use crate::cluster_plan::ClusterPlan;
 use crate::consistent::{ADOPTION_WAIT, PLAIN_ADOPTION_WAIT};
 use crate::describe::PartitionRow;
-use crate::error::{AdminError, ErrorKind};
+use crate::error::AdminError;
 use crate::error_codes::accepted;
 use crate::events::{Cancellation, Event, Progress};
 use crate::format::span;
@@ -260,15 +260,17 @@ impl Admin {
         if without_source(plan.verdict.as_ref()).is_some() {
             return Ok(());
         }
-        let limit = CHECK_LIMIT.min(plan.options.deadline / 2);
         let promotion = Promotion::new(self, plan);
-        let outcome = match tokio::time::timeout(limit, promotion.validate()).await {
-            Ok(Err(error))
-                if error.kind() != ErrorKind::Unavailable && !error.is_unknown_action() =>
-            {
-                Err(error)
+        let outcome = match promotion.validate().await {
+            Err(error) if error.is_retriable() || error.is_unknown_action() => {
+                // A script gets the released text.
+                if plan.brief_warnings.is_some() {
+                    self.events
+                        .warn(format!("The promote was not fully checked: {error}"));
+                }
+                promotion.check_unjoined(preview)
             }
-            _ => promotion.check_unjoined(preview),
+            outcome => outcome.and_then(|()| promotion.check_unjoined(preview)),
         };
         outcome.map_err(|error| {
             AdminError::Precondition(format!("A promote would be rejected: {error}"))

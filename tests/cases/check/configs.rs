@@ -90,11 +90,15 @@ fn records_that_local_retention_would_delete_are_named_before_the_failover() {
     assert!(summary.contains("after a failover: 2."), "{summary}");
 
     let promote = |topic| format!("promote m {topic} --quiet-period 200ms --no-fence --yes");
-    let rejected = tool.run(&promote("old"));
-    assert!(
-        rejected.code == 1 && rejected.stderr.contains("retention.ms is -1"),
-        "{rejected:?}"
-    );
+    for mode in ["--dry-run --timeout 20s", ""] {
+        let rejected = tool.run(format!("{} {mode}", promote("old")).trim_end());
+        assert!(
+            rejected.code == 1 && rejected.stderr.contains("retention.ms is -1"),
+            "{rejected:?}"
+        );
+    }
+    tool.ok("promote m old --dry-run --force");
+    tool.ok("promote m young --dry-run");
     let dry_run = "failover m --all --dry-run";
     let preview = expect_output(&tool, dry_run, 0, &[policy, &table, &old]);
     assert!(!preview.contains(&young), "{preview}");

@@ -7,14 +7,20 @@ use tarn_mirror_model::check::{CheckStatus, Item};
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::PromoteAction;
 
-use super::Promotion;
+use super::{CHECK_LIMIT, Promotion};
 use crate::error::AdminError;
 use crate::findings::{self, brief_finding_lines, finding_lines};
 use crate::loss::Loss;
+use crate::retry::retry_for;
 use crate::verify;
 
 /// How long `--force` retries a check or sync that fails.
 const FORCED_RETRY: Duration = Duration::from_secs(5);
+/// How long a dry run retries a check that the brokers cannot run yet.
+const VALIDATION_RETRY: Duration = Duration::from_secs(5);
+/// How long a dry run waits for a refresh, which by default runs every 30 s.
+const REFRESH_WAIT: Duration = Duration::from_secs(35);
+const REFRESH_POLL: Duration = Duration::from_secs(1);
 
 type Findings = BTreeSet<Finding>;
 
@@ -38,6 +44,12 @@ fn judge(findings: &Findings, force: bool) -> Verdict<'_> {
     }
 }
 
+/// Whether only config differences reject the promote. A refresh can remove those.
+fn depends_on_refresh(findings: &Findings, force: bool) -> bool {
+    let can_end = |it: &&Finding| matches!(it.kind, FindingKind::Configs | FindingKind::Repair);
+    matches!(judge(findings, force), Verdict::Reject(blockers) if blockers.iter().all(can_end))
+}
+
 impl Promotion<'_> {
     fn lines<'f>(&self, found: impl IntoIterator<Item = &'f Finding>) -> Vec<String> {
         match self.plan.brief_warnings {
@@ -54,16 +66,45 @@ impl Promotion<'_> {
         ))
     }
 
-    /// Fails if the brokers would reject the promotion before its fence. Changes nothing.
+    /// Fails if the brokers would reject the promotion before its fence. Changes nothing. A run
+    /// starts a refresh before it compares the configs, so a dry run waits for the periodic one.
     pub(super) async fn validate(&self) -> Result<(), AdminError> {
-        let request = self.request(PromoteAction::Validate);
-        let response = self
-            .admin
-            .call_coordinator(&request, |response| response.coordinator_id);
-        let mut found = findings::selected(response.await?.findings, &self.plan.requested);
-        // The sync of the run can remove a config difference.
-        found.retain(|it| it.kind != FindingKind::Configs);
+        let options = &self.plan.options;
+        let mut found = self.validation_findings().await?;
+        let limit = REFRESH_WAIT.min(options.deadline / 2);
+        if depends_on_refresh(&found, options.force) {
+            self.admin.events.warn(format!(
+                "A config difference would stop the promote. Waiting up to {limit:?} for a refresh \
+                 of the topic configs, which can remove it"
+            ));
+        }
+        let began = Instant::now();
+        while depends_on_refresh(&found, options.force) && began.elapsed() < limit {
+            tokio::time::sleep(REFRESH_POLL).await;
+            found = self.validation_findings().await?;
+        }
         self.reject_blockers(&found)
+    }
+
+    /// As in a run, an error that is retriable does not end the check at once.
+    async fn validation_findings(&self) -> Result<Findings, AdminError> {
+        let request = self.request(PromoteAction::Validate);
+        let response = retry_for(VALIDATION_RETRY, || async {
+            let response = self
+                .admin
+                .call_coordinator(&request, |response| response.coordinator_id);
+            match response.await {
+                Err(error) if error.is_retriable() => Err(error),
+                response => Ok(response),
+            }
+        });
+        let limit = CHECK_LIMIT.min(self.plan.options.deadline / 2);
+        let late = |_| AdminError::Retriable(format!("the check took longer than {limit:?}"));
+        let response = tokio::time::timeout(limit, response).await.map_err(late)?;
+        Ok(findings::selected(
+            response??.findings,
+            &self.plan.requested,
+        ))
     }
 
     /// Fails for a selected topic that cannot be mirrored, which no sync changes. The preview also
@@ -179,5 +220,22 @@ mod tests {
         found.insert(group.clone());
         assert_eq!(judge(&found, false), Verdict::Reject(vec![&repair, &group]));
         assert_eq!(judge(&found, true), Verdict::Proceed);
+    }
+
+    #[test]
+    fn a_dry_run_waits_for_a_refresh_only_if_that_can_end_the_rejection() {
+        use FindingKind::{Configs, Group, Repair};
+        for (blockers, waits) in [
+            (vec![], false),
+            (vec![Repair], false),
+            (vec![Configs], true),
+            (vec![Configs, Repair], true),
+            (vec![Configs, Group], false),
+        ] {
+            let mut found = Findings::from([Finding::warning(Configs, "harmless")]);
+            found.extend(blockers.iter().map(|kind| Finding::blocker(*kind, "")));
+            assert_eq!(depends_on_refresh(&found, false), waits, "{blockers:?}");
+            assert!(!depends_on_refresh(&found, true), "{blockers:?}");
+        }
     }
 }
