@@ -231,6 +231,12 @@ impl Salvage<'_> {
             ..Default::default()
         };
         let failbacks = self.tarn.retrying(|| admin.call_own(&describe)).await?;
+        // A caller who may only read the topics can count the lost records.
+        if self.request.dry_run && failbacks.lacks_alter {
+            admin.events.warn(format!(
+                "A salvage would be rejected, because it needs ALTER on mirror {mirror}"
+            ));
+        }
         let mut phases = BTreeMap::new();
         for topic in failbacks.topics {
             if topic.is_member && mirrored.remove(topic.name.as_str()) {

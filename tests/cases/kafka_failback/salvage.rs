@@ -369,13 +369,24 @@ fn a_reader_can_export_but_only_alter_on_the_mirror_ends_the_notice() {
             is_expected.then_some(()).ok_or(format!("{output:?}"))
         });
     };
+    let dry_run_warns = || {
+        let line = format!(
+            "salvage m --all --dry-run --command-config {}",
+            file.display()
+        );
+        let output = process::run(command(&settings.bootstrap("USERS"), &line), SOON).unwrap();
+        assert_eq!(output.code, 0, "{output:?}");
+        output.stderr.contains("needs ALTER on mirror m")
+    };
     let admin = &mut RawClient::connect(tarn.port()).unwrap();
     let on_topic = format!("allow read topic {topic}");
     grant(admin, "ann", &["allow describe mirror m", &on_topic]);
     await_export(true);
+    assert!(dry_run_warns());
     assert_eq!(notices(&tarn, "salvaged").len(), 1);
     grant(admin, "ann", &["allow alter mirror m"]);
     await_export(false);
+    assert!(!dry_run_warns());
     assert!(notices(&tarn, "salvaged").is_empty());
 }
 
