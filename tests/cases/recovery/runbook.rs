@@ -56,9 +56,10 @@ struct Site {
     kafka: Kafka,
     is_kafka_running: bool,
     dr: Tarn,
+    /// The second Tarn cluster. The mistakes happen to its own mirror `prod`.
     home: Tarn,
-    /// Each address of the transcript, and the one that it has here.
-    addresses: [(&'static str, String); 8],
+    /// Each address of the transcript, and the one that it has here. Output shows the first name.
+    addresses: [(&'static str, String); 10],
     /// The `export` commands so far, which every later shell repeats.
     exports: String,
     scratch: Scratch,
@@ -79,12 +80,18 @@ impl Site {
             ("mirror.check.min.disk.free.percent", "0"),
             ("archive.local.min.free.percent", "0"),
         ]);
-        let (home, scratch) = (Tarn::start(), Scratch::new("runbook"));
+        let home = Tarn::start_with(&[
+            ("mirror.check.min.disk.free.percent", "0"),
+            ("archive.local.min.free.percent", "0"),
+        ]);
+        let scratch = Scratch::new("runbook");
         let tool = scratch.path().join("tarn");
         std::os::unix::fs::symlink(program().canonicalize().unwrap(), tool).unwrap();
         let addresses = [
             ("kafka:9092", kafka.bootstrap()),
             ("dr:9094", dr.bootstrap()),
+            ("localhost:9092", kafka.bootstrap()),
+            ("localhost:9094", dr.bootstrap()),
             ("home:9094", home.bootstrap()),
             ("dr:9404", metrics),
             ("events.test:9092", format!("events.test:{}", kafka.port())),
@@ -140,9 +147,11 @@ impl Site {
                 assert_eq!(read(&dr, "payments"), read(&kafka, "payments"));
             }
             "the shop runs" => self.mistakes = Some(Mistakes::start(kafka)),
-            "records are deleted" => self.mistakes.as_mut().expect("the shop").begin(&self.dr),
-            "more mistakes" => self.mistakes.as_mut().expect("the shop").add(&self.dr),
-            "the shop reads everything" => self.mistakes.take().expect("the shop").finish(&self.dr),
+            "records are deleted" => self.mistakes.as_mut().expect("the shop").begin(&self.home),
+            "more mistakes" => self.mistakes.as_mut().expect("the shop").add(&self.home),
+            "the shop reads everything" => {
+                self.mistakes.take().expect("the shop").finish(&self.home)
+            }
             "applications start" => {
                 self.applications = Some(Applications::start(self.scratch.path()));
             }

@@ -153,8 +153,8 @@ fn run_the_page(standby: &Standby, source: &Source) {
     assert!(script.matches("tarn ").count() <= 5, "{script}");
     assert!(script.ends_with("tarn mirror check prod --strict --wait 1h\n"));
     let script = script
-        .replace("dr:9094", &standby.address)
-        .replace("kafka:9093", &source.address)
+        .replace("localhost:9094", &standby.address)
+        .replace("localhost:9092", &source.address)
         .replace("--wait 1h", "--wait 2m");
     standby.exits(0, &script);
     assert!(!standby.read("prod.yaml").contains(PASSWORD));

@@ -90,10 +90,10 @@ impl Producer {
 }
 
 /// Waits for a point that is begun after now, and returns its time.
-fn next_point(dr: &Tarn) -> i64 {
+fn next_point(standby: &Tarn) -> i64 {
     let now_ms = now_ms();
     wait::until(LIMIT, "two more restore points", || {
-        let list = succeeds(&dr.bootstrap(), "restore vault --list");
+        let list = succeeds(&standby.bootstrap(), "restore prod --list");
         let times = list["pointsMs"].as_array().unwrap().iter();
         let mut later = times.filter_map(|time| time.as_i64().filter(|time_ms| *time_ms > now_ms));
         later.nth(1).ok_or(list.to_string())
@@ -102,10 +102,10 @@ fn next_point(dr: &Tarn) -> i64 {
 
 /// Waits until the status reports deletions in exactly these topics. Returns the times that it
 /// advises for `--since`.
-fn await_reported(dr: &Tarn, topics: &[&str]) -> BTreeMap<String, i64> {
+fn await_reported(standby: &Tarn, topics: &[&str]) -> BTreeMap<String, i64> {
     let expected = BTreeSet::from_iter(topics.iter().copied());
     wait::until(LIMIT, &format!("the status reports {topics:?}"), || {
-        let output = run_mirror(&dr.bootstrap(), "status vault --json");
+        let output = run_mirror(&standby.bootstrap(), "status prod --json");
         let status: Value = serde_json::from_str(&output.stdout).unwrap();
         let verdict = &status["mirrors"][0]["verdict"];
         let mut reported = BTreeSet::new();
@@ -200,7 +200,7 @@ impl Mistakes {
     }
 
     /// Writes the wrong values, which no status reports, and deletes the records of one topic.
-    pub(super) fn begin(&mut self, dr: &Tarn) {
+    pub(super) fn begin(&mut self, standby: &Tarn) {
         let kafka = &self.kafka.clone();
         for topic in LOGS {
             kafka.call(
@@ -212,28 +212,28 @@ impl Mistakes {
             self.consume(topic, 600);
         }
         for topic in LOGS {
-            await_offset(&dr.cluster(), "shop", topic, 600);
+            await_offset(&standby.cluster(), "shop", topic, 600);
         }
-        let intact_ms = next_point(dr);
+        let intact_ms = next_point(standby);
         write(kafka, "prices", "wrong", 10_200..10_400);
         let tombstone = json!([{"key": "10000", "value": null}]);
         kafka.produce("prices", tombstone, json!({}));
-        dr.await_caught_up(kafka, "prices", 1, LIMIT);
+        standby.await_caught_up(kafka, "prices", 1, LIMIT);
         wait::until(LIMIT, "the advised time follows that point", || {
             let age_ms = now_ms() - intact_ms;
             (age_ms >= LEAD_MS).then_some(()).ok_or(age_ms.to_string())
         });
-        self.wrong_ms = intact_ms..next_point(dr);
+        self.wrong_ms = intact_ms..next_point(standby);
 
         delete_records(kafka, "audit", 0, kafka.end_offset("audit", 0));
-        self.advised_ms = await_reported(dr, &["audit"]);
+        self.advised_ms = await_reported(standby, &["audit"]);
         for topic in ["audit", "prices"] {
             write(kafka, topic, "live", AFTER_THE_MISTAKES);
         }
     }
 
     /// Makes all other mistakes, and the deletion that is intended.
-    pub(super) fn add(&mut self, dr: &Tarn) {
+    pub(super) fn add(&mut self, standby: &Tarn) {
         let kafka = &self.kafka;
         set(kafka, "clicks", "retention.ms", 5 * DAY_MS);
         let lost_policy = json!({"topic": "stock", "delete": ["cleanup.policy"]});
@@ -253,7 +253,7 @@ impl Mistakes {
             "stock",
             "visits",
         ];
-        self.advised_ms = await_reported(dr, &topics);
+        self.advised_ms = await_reported(standby, &topics);
         for topic in ["clicks", "visits"] {
             write(kafka, topic, "live", AFTER_THE_MISTAKES);
         }
@@ -323,7 +323,7 @@ impl Mistakes {
     }
 
     /// Checks both clusters, and removes the topics and their mirror.
-    pub(super) fn finish(mut self, dr: &Tarn) {
+    pub(super) fn finish(mut self, standby: &Tarn) {
         let kafka = &self.kafka.clone();
         for words in STATEMENTS {
             assert!(self.plans.contains(words), "no plan says: {words}");
@@ -344,15 +344,21 @@ impl Mistakes {
         await_config(kafka, "signups", "retention.ms", "2592000000");
         await_config(kafka, "profiles", "min.compaction.lag.ms", "0");
         for topic in REMAINING {
-            dr.await_caught_up(kafka, topic, 1, LIMIT);
-            assert_eq!(read(&dr.cluster(), topic), read(kafka, topic), "{topic}");
+            standby.await_caught_up(kafka, topic, 1, LIMIT);
+            assert_eq!(
+                read(&standby.cluster(), topic),
+                read(kafka, topic),
+                "{topic}"
+            );
         }
-        for line in ["failover vault --all --yes", "delete vault --yes"] {
-            succeeds(&dr.bootstrap(), line);
+        for line in ["failover prod --all --yes", "delete prod --yes"] {
+            succeeds(&standby.bootstrap(), line);
         }
         for topic in REMAINING {
             kafka.call("delete_topic", json!({"topic": topic}));
-            dr.cluster().call("delete_topic", json!({"topic": topic}));
+            standby
+                .cluster()
+                .call("delete_topic", json!({"topic": topic}));
         }
     }
 }

@@ -18,6 +18,8 @@ const GUIDES: [&str; 8] = [
 /// In this guide, a `text` block that directly follows a `sh` block has the output of its last
 /// command. These commands have the same order as in the transcript.
 const PLANS_GUIDE: &str = "mistakes.md";
+/// The commands of that guide follow this event of the transcript.
+const PLANS_EVENT: &str = "the shop runs";
 const OUTPUT_START: &str = "```\n\n```text\n";
 /// The guide leaves out these first lines of an output.
 const CLUSTER_LINES: [&str; 2] = ["Cluster: ", "Source: "];
@@ -94,7 +96,8 @@ fn next_output(steps: &mut impl Iterator<Item = Step>, wanted: &str) -> String {
 /// The page with the recorded output after its commands.
 fn with_plans(page: &str) -> String {
     let names_cluster = |line: &&str| CLUSTER_LINES.iter().any(|it| line.starts_with(it));
-    let mut steps = steps().into_iter();
+    let is_earlier = |step: &Step| !matches!(step, Step::Event(event) if event == PLANS_EVENT);
+    let mut steps = steps().into_iter().skip_while(is_earlier);
     let mut updated = String::new();
     let mut rest = page;
     while let Some((before, block)) = rest.split_once(OUTPUT_START) {

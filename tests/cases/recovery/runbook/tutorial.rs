@@ -1,6 +1,8 @@
 //! A new user follows `docs/tutorial.md` at a terminal, with only the `tarn` binary and Kafka's
 //! scripts. Only the ports differ from the page. `TARN_TEST_RUNBOOK=write` records the output.
+//! Between the steps, the user tries the other guides on the same cluster.
 
+mod guides;
 mod page;
 mod terminal;
 
@@ -16,8 +18,9 @@ use tarn_tests::ports::free_port;
 use tarn_tests::process::{Scratch, defect_in};
 use tarn_tests::tarn::program;
 
+use self::guides::{VISITS, Visit};
 use self::page::Step;
-use self::terminal::{QUESTION, Terminal};
+use self::terminal::{Outcome, QUESTION, Terminal};
 use super::{CONSOLE_CONSUMER, LIMIT, steady};
 
 const PAGE: &str = "tutorial.md";
@@ -132,12 +135,33 @@ impl Machine {
         text
     }
 
-    fn run_once(&mut self, step: &Step) -> String {
-        let mut commands = step.commands.clone();
+    /// Runs commands of a page with the addresses of this machine.
+    fn enter(&mut self, commands: &str) -> Outcome {
+        let mut commands = commands.to_owned();
         for (shown, actual) in &self.addresses {
             commands = commands.replace(shown, actual);
         }
-        match self.terminal.run(&commands) {
+        self.terminal.run(&commands)
+    }
+
+    /// Runs commands of another guide, and returns their output.
+    fn visit(&mut self, visit: &Visit) -> String {
+        let guide = visit.guide;
+        let commands = visit.commands(&read_doc(guide));
+        print!("--- docs/{guide}\n{commands}");
+        let outcome = self.enter(&commands);
+        let output = outcome.unwrap_or_else(|it| panic!("docs/{guide} fails:\n{commands}{it}"));
+        print!("--- It printed:\n{output}");
+        let words = visit.prints;
+        assert!(
+            output.contains(words),
+            "docs/{guide} does not print {words}:\n{output}"
+        );
+        output
+    }
+
+    fn run_once(&mut self, step: &Step) -> String {
+        match self.enter(&step.commands) {
             Ok(output) => self.as_shown(&output),
             Err(output) => panic!("{}", describe(step, "fails", &output)),
         }
@@ -235,7 +259,11 @@ fn the_tutorial_works_as_printed() {
     let mut machine = Machine::new();
     let mut outputs = Vec::new();
     let mut differences = Vec::new();
+    let mut visited = Vec::new();
     for step in page::steps(&text) {
+        for visit in VISITS.iter().filter(|it| it.precedes(&step)) {
+            visited.push(machine.visit(visit));
+        }
         print!("--- docs/{PAGE}:{}\n{}", step.line, step.commands);
         let shown = step.output.clone().map(|range| &text[range]);
         let output = machine.run(&step, shown.filter(|_| !writes));
@@ -251,13 +279,14 @@ fn the_tutorial_works_as_printed() {
         fs::write(doc_path(PAGE), page::with_outputs(&text, &outputs)).unwrap();
         differences.clear();
     }
+    assert_eq!(visited.len(), VISITS.len(), "each visit precedes one step");
     assert_screens(&page::steps(&text), &outputs);
     let mut received = Vec::from_iter(outputs.iter().map(|it| orders_in(it)));
     received.retain(|orders| !orders.is_empty());
     assert_eq!(received, RECEIVED);
     let tarn_log = machine.read("tarn.log");
     assert_eq!(defect_in(&tarn_log), None);
-    let published = outputs.concat() + &tarn_log + &machine.read("prod.html");
+    let published = outputs.concat() + &visited.concat() + &tarn_log + &machine.read("prod.html");
     for password in PASSWORDS {
         assert!(!published.contains(password), "{password} was printed");
     }
@@ -270,10 +299,7 @@ fn the_tutorial_works_as_printed() {
 
 #[test]
 fn the_tutorial_runs_the_commands_of_the_setup_guide() {
-    let guide = read_doc("setup.md")
-        .replace("kafka:9093", "localhost:9092")
-        .replace("dr:9094", "localhost:9094");
-    let wanted = page::commands(&guide);
+    let wanted = page::commands(&read_doc("setup.md"));
     assert!(!wanted.is_empty());
     let mut run = page::commands(&read_doc(PAGE)).into_iter();
     for command in wanted {

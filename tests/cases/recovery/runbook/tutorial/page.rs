@@ -1,6 +1,6 @@
 //! Reads the steps of a page, and writes their output into it.
 //!
-//! A step is a `sh` block. A `text` block that directly follows has its output. A comment
+//! A step is a `sh` or `bash` block. A `text` block that directly follows has its output. A comment
 //! `<!-- Repeat until: PATTERN -->` directly before it marks a step that the reader repeats.
 
 use std::ops::Range;
@@ -20,7 +20,7 @@ pub(super) struct Step {
 pub(super) fn steps(page: &str) -> Vec<Step> {
     let parts = [
         r"(?m)^(?:<!-- Repeat until: (?<until>.+) -->\n)?",
-        r"```sh\n(?<commands>(?s:.*?))^```\n",
+        r"```(?:ba)?sh\n(?<commands>(?s:.*?))^```\n",
         r"(?:\n```text\n(?<output>(?s:.*?))^```\n)?",
     ];
     let pattern = Regex::new(&parts.concat()).unwrap();
