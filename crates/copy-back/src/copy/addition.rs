@@ -59,7 +59,11 @@ impl Addition {
         for batch in batches.iter().filter(|batch| !batch.is_visible) {
             addition.skipped_bytes += batch.bytes.len() as i64;
         }
+        let mut stored_bytes = 0;
         for outgoing in pack(batches, from, (0, 0), rules)? {
+            if rules.stored_codec.is_some() {
+                stored_bytes += outgoing.stored_bytes;
+            }
             let view = BatchView::first(&outgoing.bytes)?;
             let codec = view.header.compression()?;
             let payload = codec.decompress(view.payload(), DECOMPRESSED_BYTES_MAX_DEFAULT)?;
@@ -74,7 +78,8 @@ impl Addition {
                 addition.add_timestamp(record?.timestamp);
             }
         }
-        addition.margin_bytes = (bound(batches, from, rules)? - addition.record_bytes).max(0);
+        let bytes_max = bound(batches, from, rules)?.max(stored_bytes);
+        addition.margin_bytes = (bytes_max - addition.record_bytes).max(0);
         Ok(addition)
     }
 
@@ -91,7 +96,7 @@ impl Addition {
     }
 
     /// The most that the copy of batches needs, if any of them can be rebuilt. A batch that the
-    /// target converts counts as uncompressed.
+    /// target converts counts as uncompressed, plus what the codec can add.
     pub(crate) fn converted(
         batches: &[Batch],
         rules: &TopicRules,
@@ -336,7 +341,7 @@ mod tests {
         for (compression, expected) in [
             ("producer", 1..1_000),
             ("uncompressed", 3_000..3_200),
-            ("snappy", 3_000..3_200),
+            ("snappy", 3_700..3_900),
         ] {
             let mut configs = TopicConfigs::default();
             configs.insert(&"compression.type".into(), &compression.into(), true);
@@ -354,7 +359,7 @@ mod tests {
             (None, false, 1..1_000),
             (Some(Compression::Gzip), false, 1..1_000),
             (Some(Compression::None), true, 3_000..3_200),
-            (Some(Compression::Snappy), true, 3_000..3_200),
+            (Some(Compression::Snappy), true, 3_700..3_900),
         ] {
             let rules = TopicRules {
                 stored_codec: codec,
@@ -363,6 +368,21 @@ mod tests {
             let found = Addition::converted(&batches, &rules).unwrap();
             assert_eq!(found.grows, grows, "{codec:?}");
             assert!(expected.contains(&found.bytes()), "{codec:?} {found:?}");
+        }
+    }
+
+    #[test]
+    fn the_bound_of_a_failback_covers_the_frame_of_the_codec_of_the_target() {
+        let log = log_of(&[(Compression::None, 1, 1)]);
+        for codec in CODECS {
+            let rules = TopicRules {
+                keeps_compression: false,
+                stored_codec: Some(codec),
+                ..rules(1 << 20)
+            };
+            let real = Addition::stored(&log_of(&[(codec, 1, 1)])).bytes();
+            let found = Addition::packed(&log, 0, &rules, false).unwrap();
+            assert!(real <= found.bytes_max(), "{codec:?}");
         }
     }
 

@@ -25,6 +25,21 @@ const FIELD_OVERHEAD: usize = 32;
 /// What the deltas of a record's offset and timestamp may grow by in a merged batch.
 const DELTA_GROWTH: usize = 4;
 
+/// The most that a batch of this uncompressed size needs once a broker has converted it to `codec`.
+/// Every codec adds a frame, and enlarges data that it cannot compress.
+fn converted_bytes_max(plain_bytes: usize, codec: Compression) -> usize {
+    const FRAME_BYTES: usize = 64;
+    match codec {
+        Compression::None => plain_bytes,
+        // Snappy's own bound is a sixth, plus 36 bytes for each block of 32 KiB.
+        Compression::Snappy => plain_bytes + plain_bytes / 5 + FRAME_BYTES,
+        // These store such data as it is, with a header for each block.
+        Compression::Gzip | Compression::Lz4 | Compression::Zstd => {
+            plain_bytes + plain_bytes / 128 + FRAME_BYTES
+        }
+    }
+}
+
 pub(crate) struct Batch {
     pub(crate) header: BatchHeader,
     pub(crate) bytes: Bytes,
@@ -235,7 +250,7 @@ impl Digest {
 pub(crate) struct Outgoing {
     pub(crate) bytes: Bytes,
     pub(crate) intent: Intent,
-    /// What it can need on a disk. It counts as uncompressed if the target may convert it.
+    /// The most that the target stores for it.
     pub(crate) stored_bytes: i64,
 }
 
@@ -277,7 +292,7 @@ struct Packer<'a> {
     producer: Producer,
     merged: Option<Merged>,
     packed: VecDeque<Outgoing>,
-    /// The size of `packed` on the target. A batch that the target converts counts as uncompressed.
+    /// The most that `packed` needs on the target, if the codec of the target is known.
     target_bytes: usize,
     /// The batches whose records were merged.
     sources: Vec<&'a Batch>,
@@ -442,15 +457,18 @@ impl Packer<'_> {
         if let Some(merged) = self.merged.take() {
             let builder = merged.builder.compression(merged.codec);
             let bytes = builder.build()?;
-            let converted_bytes = bytes.len().max(builder.size());
-            let stored_bytes = match self.rules.keeps_compression {
-                true => bytes.len(),
-                false => converted_bytes,
+            let target_bytes = match self.rules.stored_codec {
+                Some(codec) if codec != merged.codec => {
+                    bytes.len().max(converted_bytes_max(builder.size(), codec))
+                }
+                _ => bytes.len(),
             };
-            self.target_bytes += match self.rules.converts(merged.codec) {
-                true => converted_bytes,
-                false => bytes.len(),
+            let is_known = self.rules.keeps_compression || self.rules.stored_codec.is_some();
+            let stored_bytes = match is_known {
+                true => target_bytes,
+                false => bytes.len().max(builder.size()),
             };
+            self.target_bytes += target_bytes;
             let records = builder.len() as i32;
             let digest = merged.digest.finish();
             self.push(bytes, stored_bytes, records, digest, merged.end);
@@ -637,6 +655,32 @@ pub(super) mod tests {
                 sequence = header.last_sequence().wrapping_add(1) & i32::MAX;
             }
             assert_eq!(expected.next(), None, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn no_codec_enlarges_random_data_beyond_the_stored_bytes() {
+        let random = &mut Random(7);
+        for value_bytes in [0, 1, 100, 32 << 10, (64 << 10) + 1, 800_000] {
+            let value = Vec::from_iter((0..value_bytes).map(|_| random.below(256) as u8));
+            let build = |codec: Compression| {
+                let mut builder = BatchBuilder::new().compression(codec);
+                builder.add(0, None, Some(value.as_slice()), &[]);
+                Bytes::from(builder.build().unwrap())
+            };
+            let plain = parse(&build(Compression::None), &[]).unwrap();
+            for codec in CODECS {
+                let rules = TopicRules {
+                    keeps_compression: false,
+                    stored_codec: Some(codec),
+                    ..rules(1 << 20)
+                };
+                let real = build(codec).len();
+                let packed = pack(&plain, 0, (9, 0), &rules).unwrap();
+                let case = format!("{codec:?} {value_bytes}");
+                assert!(real as i64 <= packed[0].stored_bytes, "{case}");
+                assert!(real <= plain[0].copy_bytes_max(&rules).unwrap(), "{case}");
+            }
         }
     }
 
