@@ -66,6 +66,7 @@ mod rollback_rule;
 mod rollback_scan;
 mod rollback_text;
 mod selection;
+mod size_meter;
 mod staging;
 mod stale_keys;
 mod survey;
@@ -77,7 +78,7 @@ mod time_window;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_admin::archive::request;
-use tarn_admin::brokers::Result;
+use tarn_admin::brokers::{Key, Result};
 use tarn_admin::cluster_plan::ResourceKind;
 use tarn_admin::{Admin, AdminError, Cancellation, RestorePlan, Topics, format_level};
 use tarn_mirror_model::archive::ArchiveAction;
@@ -111,6 +112,8 @@ pub struct Undo<'a> {
     room: Room,
     /// What it has found about the records of the recreated topics.
     effects: Effects,
+    /// The partitions whose newer records it counts as displaced.
+    displaced: BTreeSet<Key>,
     creations: Creations,
     readers: Readers,
     /// The topics whose undo the brokers have reported as unfinished.
@@ -188,6 +191,7 @@ pub async fn plan<'a>(
         restore: found.restore,
         room: Room::Enough,
         effects: Effects::default(),
+        displaced: BTreeSet::new(),
         creations: Creations::default(),
         readers,
         reported,
@@ -221,6 +225,7 @@ impl Undo<'_> {
             lacking: &lacking,
         };
         let decisions = check.run(&self.topics).await?;
+        self.displaced = retention::displaced(&decisions);
         let has_archive = self.config.archive_retention_ms() > 0;
         retention::apply(&decisions, has_archive, &mut self.topics, report);
         for topic in &self.topics {
@@ -346,7 +351,7 @@ impl Undo<'_> {
             .filter(|topic| topic.task.is_table && topic.step == Step::Staged);
         let tables = tables.map(|topic| topic.name.clone()).collect();
         compaction::set(context, tables, Compaction::Paused).await?;
-        copy::run(context, topics, &rules).await?;
+        copy::run(context, topics, &rules, &configs, &self.displaced).await?;
         let mut effects = self
             .readers
             .review(context, topics, Review::AfterCopy)

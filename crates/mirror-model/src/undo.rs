@@ -153,6 +153,8 @@ pub struct Decision {
     pub removal: Option<Removal>,
     /// So does an undo with a displacement.
     pub displacement: Option<Displacement>,
+    /// The indexes of the partitions whose records the displacement counts.
+    pub displaced_partitions: Vec<usize>,
     /// The records are far beyond a limit that may be the mistake. Only the target's next retention
     /// check shows whether they stay.
     pub is_in_doubt: bool,
@@ -213,7 +215,9 @@ pub fn decide(facts: &Facts) -> Decision {
         && decision.returns_records()
     {
         decision.removal = facts.removal(target, &returned);
-        decision.displacement = facts.displacement(target, &returned);
+        let displaced = facts.displaced_partitions(target, &returned);
+        decision.displacement = facts.displacement(target, &returned, &displaced);
+        decision.displaced_partitions = displaced;
         decision.expired_before_ms = facts.expired_before_ms(target, &returned);
         decision.is_in_doubt = facts.is_in_doubt(target, &returned);
     }
@@ -289,20 +293,35 @@ impl Facts {
         })
     }
 
-    fn displacement(&self, target: Keeping, returned: &Returned) -> Option<Displacement> {
-        let mut found = Displacement {
-            records: 0,
+    fn needed_bytes(&self, index: usize, returned: &Returned) -> i64 {
+        let held_bytes = self.partitions[index].held_bytes;
+        held_bytes.saturating_add(returned.bytes[index])
+    }
+
+    fn displaced_partitions(&self, target: Keeping, returned: &Returned) -> Vec<usize> {
+        let limit = target.retention_bytes.unwrap_or(i64::MAX);
+        let mut indexes = Vec::from_iter(0..self.partitions.len());
+        indexes.retain(|&index| {
+            returned.bytes[index] > 0
+                && self.partitions[index].held_records > 0
+                && self.needed_bytes(index, returned) > limit
+        });
+        indexes
+    }
+
+    fn displacement(
+        &self,
+        target: Keeping,
+        returned: &Returned,
+        displaced: &[usize],
+    ) -> Option<Displacement> {
+        let held_records = |index: &usize| self.partitions[*index].held_records;
+        let needed_bytes = |index: &usize| self.needed_bytes(*index, returned);
+        Some(Displacement {
+            records: displaced.iter().map(held_records).sum(),
             retention_bytes: target.retention_bytes?,
-            needed_bytes: 0,
-        };
-        for (partition, bytes) in self.partitions.iter().zip(&returned.bytes) {
-            let total = partition.held_bytes.saturating_add(*bytes);
-            if *bytes > 0 && total > found.retention_bytes {
-                found.records += partition.held_records;
-                found.needed_bytes = found.needed_bytes.max(total);
-            }
-        }
-        (found.records > 0).then_some(found)
+            needed_bytes: displaced.iter().map(needed_bytes).max()?,
+        })
     }
 
     fn expired_before_ms(&self, target: Keeping, returned: &Returned) -> Option<i64> {

@@ -5,6 +5,7 @@ mod deleted_on_tarn;
 mod permissions;
 mod races;
 mod replicas;
+mod sizes;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

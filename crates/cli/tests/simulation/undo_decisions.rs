@@ -42,12 +42,81 @@ fn returned_records_displace_newer_ones_only_with_consent_and_their_number() {
         A write t 3
         A write t 4
         print undo m t --dry-run
-        print undo m t --accept-removal --dry-run"
+        print undo m t --accept-removal --dry-run
+        run undo m t --accept-removal --yes"
     );
     judge_script(&script, |printed| {
         assert_eq!(report(&printed[0])["plan"]["deletes"], json!([]));
         assert_rejected(&printed[1], "would displace up to 2 newer records");
         assert_eq!(report(&printed[2])["plan"]["deletes"][0]["records"], 2);
+    });
+}
+
+#[test]
+fn a_full_topic_returns_to_its_empty_successor() {
+    let script = format!(
+        "{CREATE}
+        A limit-size t 1500
+        A write-padded t 1000
+        A write-padded t 1000
+        run add m t
+        settle
+        A delete t
+        A create t
+        A limit-size t 1500
+        settle
+        print-json undo m t --yes"
+    );
+    judge_script(&script, |printed| {
+        assert_eq!(report(&printed[0])["partitions"][0]["records"], 2);
+    });
+}
+
+#[test]
+fn the_tombstones_of_a_rollback_need_room() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A set-policy t compact,delete
+        A limit-size t 100
+        run add m t
+        settle
+        mark
+        settle
+        A write t 0
+        A write t 1
+        settle
+        print undo m t --to $MARK --dry-run
+        A limit-size t 1000
+        settle
+        print-json undo m t --to $MARK --yes"
+    );
+    judge_script(&script, |printed| {
+        assert_rejected(&printed[0], "would displace up to 2 newer records");
+        assert_eq!(report(&printed[1])["partitions"][0]["records"], 2);
+    });
+}
+
+#[test]
+fn the_codec_of_the_target_can_enlarge_the_returned_records() {
+    let script = format!(
+        "{CREATE}
+        A limit-size t 2400
+        A write-padded t 2000
+        run add m t
+        settle
+        A delete t
+        A create t
+        A limit-size t 2400
+        settle
+        A write t 1
+        print undo m t --dry-run
+        A set-codec t snappy
+        settle
+        print undo m t --dry-run"
+    );
+    judge_script(&script, |printed| {
+        assert_eq!(report(&printed[0])["plan"]["deletes"], json!([]));
+        assert_rejected(&printed[1], "would displace up to 1 newer record");
     });
 }
 
@@ -237,13 +306,15 @@ fn a_deleted_log_that_was_a_table_returns_whole_with_consent() {
 }
 
 #[test]
-fn a_plan_says_that_a_former_log_returns_as_a_table() {
+fn a_former_log_returns_as_a_table_only_with_consent() {
     let ending = "A create t
         A set-policy t compact
         settle
-        print undo m t --dry-run";
+        print undo m t --dry-run
+        print undo m t --accept-removal --dry-run";
     judge_script(&deleted_log_that_was_a_table(ending), |printed| {
-        let warnings = report(&printed[0])["warnings"].to_string();
+        assert_rejected(&printed[0], "was a log when it was deleted");
+        let warnings = report(&printed[1])["warnings"].to_string();
         assert!(warnings.contains("no record without a key"), "{warnings}");
     });
 }

@@ -2,11 +2,12 @@
 //!
 //! The lanes take one partition after the other. A kill leaves some partitions complete, one for
 //! each lane partly copied, and the others unchanged. `log_copy.rs` and `table_copy.rs` have the
-//! steps for one partition. The copy stops before it fills a disk of the target.
+//! steps for one partition. The copy stops before it fills a disk of the target, or displaces
+//! newer records (`size_meter.rs`).
 //!
 //! Guards M-44.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use tarn_admin::brokers::{Brokers, Key, Result};
@@ -21,6 +22,7 @@ use super::log_copy::LogCopy;
 use super::obstacle::Obstacle;
 use super::reader::Uncommitted;
 use super::regular_expiry::Deletion;
+use super::size_meter::SizeMeter;
 use super::table_copy::{Repair, TableCopy};
 use crate::copy::batches::TopicRules;
 use crate::copy::configs::{self, TopicConfigs};
@@ -34,10 +36,18 @@ struct Job<'a> {
     key: Key,
     partitions: i32,
     rules: TopicRules,
+    /// `None` without a limit, or if the operator has accepted the displacement.
+    retention_bytes: Option<i64>,
     state: &'a mut CopyState,
 }
 
 impl<'a> Job<'a> {
+    fn size_meter(&self) -> SizeMeter {
+        let key = self.key.clone();
+        let planned_end = self.state.planned_end;
+        SizeMeter::new(key, self.retention_bytes, self.task.is_table, planned_end)
+    }
+
     async fn run(
         self,
         context: &'a Context<'a>,
@@ -47,6 +57,7 @@ impl<'a> Job<'a> {
         if self.task.is_table {
             return self.into_table_copy(context, target, disks).run().await;
         }
+        let meter = self.size_meter();
         let copy = LogCopy {
             context,
             target,
@@ -57,7 +68,7 @@ impl<'a> Job<'a> {
             has_staging: true,
             unseen: None,
         };
-        copy.run(disks).await
+        copy.run(disks, meter).await
     }
 
     fn into_table_copy(
@@ -66,12 +77,14 @@ impl<'a> Job<'a> {
         target: &'a Brokers,
         disks: &'a DiskGuard,
     ) -> TableCopy<'a> {
+        let meter = self.size_meter();
         let Job {
             task,
             key,
             partitions,
             rules,
             state,
+            ..
         } = self;
         let mut misplaced = Vec::new();
         if task.mistake == Mistake::LostTopic && task.target_partitions != partitions {
@@ -89,26 +102,33 @@ impl<'a> Job<'a> {
             rules,
             state,
             disks,
+            meter,
         }
     }
 }
 
-/// What the configs that the topic has on the target mean for its batches.
-pub(super) async fn current_rules(context: &Context<'_>, name: &Str) -> Result<TopicRules> {
+async fn current_configs(context: &Context<'_>, name: &Str) -> Result<TopicConfigs> {
     let mut found = configs::read(&context.target, vec![name.clone()]).await?;
     let omitted = || context.target.omitted(&(name.clone(), 0));
-    let current = found.remove(name).ok_or_else(omitted)?;
+    found.remove(name).ok_or_else(omitted)
+}
+
+/// What the configs that the topic has on the target mean for its batches.
+pub(super) async fn current_rules(context: &Context<'_>, name: &Str) -> Result<TopicRules> {
+    let current = current_configs(context, name).await?;
     Ok(rules(&current, &current, None))
 }
 
 /// Counts the newer records that the undo of a table has overtaken, or appends them again. It
-/// appends no old value. Returns an upper bound of their number.
+/// appends no old value, and a size limit causes only a warning. Returns an upper bound of their
+/// number.
 pub(super) async fn repair(
     context: &Context<'_>,
     topic: &TopicUndo,
     repair: Repair,
 ) -> Result<i64> {
-    let rules = current_rules(context, &topic.name).await?;
+    let current = current_configs(context, &topic.name).await?;
+    let rules = rules(&current, &current, None);
     let logs = context.target_logs(&[&topic.name]).await?;
     let disks = DiskGuard::new(context.target.cluster.clone(), Vec::new());
     let mut keys = 0;
@@ -124,21 +144,27 @@ pub(super) async fn repair(
                 key,
                 partitions: topic.partitions.len() as i32,
                 rules,
+                retention_bytes: current.keeping().retention_bytes,
                 state: &mut state,
             };
-            let copy = job.into_table_copy(context, &context.target, &disks);
+            let mut copy = job.into_table_copy(context, &context.target, &disks);
             keys += copy.run_repair(repair).await?;
+            if let Err(overrun) = copy.meter.check_repairs() {
+                context.admin.events().warn(overrun.to_string());
+            }
         }
     }
     Ok(keys)
 }
 
 /// An error lets the partitions that are under way finish, so that none is left between an append
-/// and its repair.
+/// and its repair. The plan has counted the newer records of the partitions in `displaced`.
 pub(super) async fn run(
     context: &Context<'_>,
     topics: &mut [TopicUndo],
     topic_rules: &BTreeMap<Str, TopicRules>,
+    configs: &BTreeMap<Str, TopicConfigs>,
+    displaced: &BTreeSet<Key>,
 ) -> Result<()> {
     let mut jobs = VecDeque::new();
     for topic in topics.iter_mut().filter(|topic| topic.step == Step::Staged) {
@@ -148,12 +174,17 @@ pub(super) async fn run(
             let rules = *topic_rules
                 .get(&key.0)
                 .ok_or_else(|| context.target.omitted(&key))?;
+            let current = configs.get(&key.0);
+            let current = current.ok_or_else(|| context.target.omitted(&key))?;
+            let limit = current.keeping().retention_bytes;
+            let retention_bytes = limit.filter(|_| !displaced.contains(&key));
             if is_rollback || !state.lost.is_empty() {
                 jobs.push_back(Job {
                     task: &topic.task,
                     key,
                     partitions,
                     rules,
+                    retention_bytes,
                     state,
                 });
             }

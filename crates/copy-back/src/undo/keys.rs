@@ -55,6 +55,16 @@ pub(super) enum Purpose {
     NewerValue,
 }
 
+/// What a rollback appends to delete the key of `record`.
+pub(super) fn tombstone(record: Record, now_ms: i64) -> Record {
+    Record {
+        timestamp: now_ms,
+        value: None,
+        headers: Vec::new(),
+        ..record
+    }
+}
+
 pub(super) struct Keys {
     entries: KeySlices<Entry>,
     mistake: Mistake,
@@ -159,12 +169,7 @@ impl Keys {
             return None;
         }
         Some(match purpose {
-            Purpose::Tombstone => Record {
-                timestamp: now_ms,
-                value: None,
-                headers: Vec::new(),
-                ..record
-            },
+            Purpose::Tombstone => tombstone(record, now_ms),
             Purpose::OldValue | Purpose::ValueAfterPoint | Purpose::NewerValue => record,
         })
     }

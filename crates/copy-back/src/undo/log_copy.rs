@@ -29,6 +29,7 @@ use super::checkpoint::{Checkpoint, CopyState, Task};
 use super::context::{Context, staging_key};
 use super::obstacle::Obstacle;
 use super::reader::{Deleted, Reader, Uncommitted, unreadable, visit_records};
+use super::size_meter::SizeMeter;
 use crate::copy::batches::{Batch, Digest, TopicRules, pack, pack_selected};
 use crate::copy::disks::DiskGuard;
 use crate::copy::intent::{Intent, Position};
@@ -50,13 +51,13 @@ pub(super) struct LogCopy<'a> {
 }
 
 impl LogCopy<'_> {
-    pub(super) async fn run(mut self, disks: &DiskGuard) -> Result<()> {
+    pub(super) async fn run(mut self, disks: &DiskGuard, mut meter: SizeMeter) -> Result<()> {
         let mut retry = Retry::new(self.target.retry_limit);
         let mut saved = Instant::now();
         self.settle().await?;
         while let Some(offsets) = self.state.lost_from(self.state.next) {
             let before = self.state.next;
-            if let Err(error) = self.copy_next(offsets, disks).await {
+            if let Err(error) = self.copy_next(offsets, disks, &mut meter).await {
                 retry
                     .after(error)
                     .await
@@ -100,7 +101,12 @@ impl LogCopy<'_> {
     }
 
     /// Copies what one fetch returns of `offsets`.
-    async fn copy_next(&mut self, offsets: Range<i64>, disks: &DiskGuard) -> Result<()> {
+    async fn copy_next(
+        &mut self,
+        offsets: Range<i64>,
+        disks: &DiskGuard,
+        meter: &mut SizeMeter,
+    ) -> Result<()> {
         let staging = staging_key(&self.key);
         let mut reader = Reader::new(&self.context.tarn, &staging, offsets.clone(), Deleted::Fail);
         let batches = reader.next().await?.unwrap_or_default();
@@ -113,8 +119,11 @@ impl LogCopy<'_> {
         };
         for batch in packed.map_err(|error| unreadable(&staging, error))? {
             disks.admit(&[&self.key], batch.stored_bytes).await?;
-            let request = BTreeMap::from([(self.key.clone(), batch.bytes)]);
+            let end = self.state.target_next;
+            meter.admit(self.target, end, &batch).await?;
+            let request = BTreeMap::from([(self.key.clone(), batch.bytes.clone())]);
             records::produce(self.target, &request).await?;
+            meter.count(&batch);
             self.read_back(Some(batch.intent)).await?;
             if self.state.next != batch.intent.end.offset {
                 return Err(AdminError::Retriable(format!(

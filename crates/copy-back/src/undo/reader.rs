@@ -113,6 +113,36 @@ pub(super) fn visit_records(
     Ok(())
 }
 
+/// Passes each stored batch of `offsets` to `visit`, without waiting for open transactions. A batch
+/// behind an open transaction counts as committed. Deleted offsets count as empty.
+pub(super) async fn scan(
+    brokers: &Brokers,
+    key: &Key,
+    mut offsets: Range<i64>,
+    mut visit: impl FnMut(&Batch),
+) -> Result<()> {
+    while !offsets.is_empty() {
+        let offset = offsets.start;
+        let fetched = records::read(brokers, key, offset, FETCH_BYTES).await?;
+        if let Some(next) = fetched.deleted_to.or(fetched.gap_end) {
+            offsets.start = next.max(offset + 1);
+            continue;
+        }
+        let mut batches = fetched.batches;
+        if batches.is_empty() {
+            batches = Uncommitted::read(brokers, key, offset).await?.batches;
+        }
+        let Some(last) = batches.last() else {
+            let text = format!("Offset {offset} of {} is not readable yet", label(key));
+            return Err(AdminError::Retriable(text));
+        };
+        offsets.start = last.header.next_offset();
+        batches.retain(|batch| batch.header.base_offset < offsets.end);
+        batches.iter().for_each(&mut visit);
+    }
+    Ok(())
+}
+
 /// One fetch that the transactions of other producers do not hold up.
 pub(super) struct Uncommitted {
     pub(super) batches: Vec<Batch>,

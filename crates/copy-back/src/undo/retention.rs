@@ -1,11 +1,11 @@
 //! Predicts what the target keeps once it has the returned records, from all that it will hold and
-//! the configs that it will have. Changes nothing.
+//! the configs that it will have. Changes nothing. `size_meter.rs` checks the real appends.
 //!
 //! Guards A-8.
 
 mod reconfiguration;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::slice;
 use std::time::Duration;
@@ -23,14 +23,17 @@ use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
 pub(super) use self::reconfiguration::{Effects, withhold};
-use super::checkpoint::{CopyState, is_undo};
+use super::checkpoint::{CopyState, Mistake};
 use super::context::{Context, Step, TopicUndo};
+use super::keys::tombstone;
 use super::losses::Density;
+use super::reader::scan;
 use super::report::UndoReport;
+use super::size_meter::{is_foreign, repair_bytes};
 use super::target;
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
 use crate::copy::batch_limit::BatchLimit;
-use crate::copy::batches::{Batch, TopicRules};
+use crate::copy::batches::{Batch, TopicRules, pack_selected};
 use crate::copy::configs::TopicConfigs;
 use crate::copy::target::{TargetTopics, Topic, rules};
 
@@ -68,11 +71,24 @@ struct Log<'a> {
     key: Key,
     state: &'a CopyState,
     on_target: Range<i64>,
-    /// The offsets from here on are behind an open transaction, and cannot be read.
+    /// The offsets from here on are behind an open transaction.
     stable_end: i64,
     retention_bytes: Option<i64>,
     /// Those of the copy.
     rules: TopicRules,
+}
+
+impl Log<'_> {
+    fn is_rollback(&self) -> bool {
+        matches!(self.topic.task.mistake, Mistake::BadValues { .. })
+    }
+
+    /// Whether the size of the returned records can reject the undo of an empty partition.
+    fn may_keep_less(&self) -> bool {
+        let former = self.topic.task.extent.former;
+        self.rules.stored_codec.is_some()
+            || former.is_none_or(|former| former.retention_bytes != self.retention_bytes)
+    }
 }
 
 /// What a partition has on the target, and what it gets.
@@ -196,7 +212,11 @@ impl RetentionCheck<'_> {
     }
 
     async fn partition(&self, log: Log<'_>, depth: Depth) -> Result<Partition> {
-        if log.state.lost_from(log.state.next).is_none() {
+        let mut offsets = log.state.lost.clone();
+        if log.is_rollback() && offsets.is_empty() {
+            // The restore point has no records, and the keys of the target still get tombstones.
+            offsets.push(0..log.state.planned_end);
+        } else if log.state.lost_from(log.state.next).is_none() {
             return Ok(Partition::default());
         }
         let weights = match log.retention_bytes {
@@ -206,7 +226,7 @@ impl RetentionCheck<'_> {
         let extent = log.topic.task.extent;
         let loss = Loss {
             cause: Cause::UnusualDeletion,
-            offsets: log.state.lost.clone(),
+            offsets,
             first_ms: extent.oldest_ms,
             last_ms: extent.newest_ms,
             bytes: weights.returned.bytes(),
@@ -220,66 +240,87 @@ impl RetentionCheck<'_> {
         })
     }
 
-    /// The returned records are measured only under a size limit.
-    async fn weigh(&self, log: &Log<'_>, depth: Depth) -> Result<Weights> {
-        let mut held = self.held(log, depth).await?;
-        let mut returned = Addition::default();
-        if let Some(limit) = log.retention_bytes {
-            returned = self.returned(log, depth).await?;
-            // Samples can miss large records, so they prove no fit near the limit.
-            let fits = held.bytes().saturating_add(returned.bytes()) <= limit;
-            let surely_fits = held.bytes_max().saturating_add(returned.bytes_max()) <= limit;
-            if fits && !surely_fits && (held.is_estimate || returned.is_estimate) {
-                held = self.held(log, Depth::Whole).await?;
-                returned = self.returned(log, Depth::Whole).await?;
-            }
-        }
-        // The records that cannot be read count with the average size of the returned ones, or else
-        // of the other held ones. Without either, they can have any size.
-        let unread = log.on_target.end - log.stable_end;
-        let density = match log.state.lost_below(i64::MAX) {
-            0 => Density {
-                bytes: held.bytes(),
-                offsets: held.records,
-            },
-            offsets => Density {
-                bytes: returned.bytes(),
-                offsets,
-            },
-        };
-        let unread_bytes = match unread > 0 && density.offsets == 0 {
-            true => i64::MAX,
-            false => density.bytes_of(unread),
-        };
-        let held_records = match held.records > 0 || unread > 0 {
-            true => log.on_target.end - log.on_target.start,
-            false => 0,
-        };
-        Ok(Weights {
-            held_records,
-            held_bytes: held.bytes().saturating_add(unread_bytes),
+    /// The returned records are measured only under a size limit. Samples can miss large records,
+    /// so `sample` applies only if no size can reject the undo.
+    async fn weigh(&self, log: &Log<'_>, sample: Depth) -> Result<Weights> {
+        let is_limited = log.retention_bytes.is_some();
+        let depth = if is_limited { Depth::Whole } else { sample };
+        let held = self.held(log, log.on_target.start, depth).await?;
+        let mut weights = Weights {
+            held_bytes: held.bytes(),
             held_oldest_ms: held.timestamps_ms.map(|(oldest_ms, _)| oldest_ms),
-            returned,
-        })
+            ..Weights::default()
+        };
+        if held.records > 0 {
+            weights.held_records = log.on_target.end - log.on_target.start;
+        }
+        if is_limited {
+            let can_reject = held.records > 0 || log.may_keep_less();
+            let depth = if can_reject { Depth::Whole } else { sample };
+            weights.returned = self.returned(log, depth).await?;
+        }
+        if is_limited && log.is_rollback() {
+            let own = self.appended_from_target(log).await?;
+            weights.returned.include(&own);
+        }
+        if log.topic.task.is_table && weights.returned.bytes() > 0 {
+            let late = self.held(log, log.state.planned_end, Depth::Whole).await?;
+            weights.held_bytes += repair_bytes(late.bytes());
+        }
+        Ok(weights)
     }
 
-    /// What the target has, without the records that earlier runs of this undo have returned.
-    async fn held(&self, log: &Log<'_>, depth: Depth) -> Result<Addition> {
-        let planned_end = log.state.planned_end;
+    /// What the target has from this offset on, without the records that earlier runs of this undo
+    /// have returned.
+    async fn held(&self, log: &Log<'_>, from: i64, depth: Depth) -> Result<Addition> {
+        let add = |total: &mut Addition, batch: &Batch| {
+            if is_foreign(batch, log.state.planned_end) {
+                total.include(&Addition::stored(slice::from_ref(batch)));
+                // Without a timestamp, the time of its file counts, which can be any.
+                total.add_timestamp(batch.header.max_timestamp.max(0));
+            }
+        };
         let weigh = |batches: &mut [Batch], _: i64| {
             let mut total = Addition::default();
             for batch in batches.iter() {
-                let header = &batch.header;
-                if header.base_offset < planned_end || !is_undo(header.producer_id) {
-                    total.include(&Addition::stored(slice::from_ref(batch)));
-                    // Without a timestamp, the time of its file counts, which can be any.
-                    total.add_timestamp(header.max_timestamp.max(0));
-                }
+                add(&mut total, batch);
             }
             Ok(total)
         };
-        let offsets = log.on_target.start..log.stable_end;
-        addition::measure(&self.context.target, &log.key, offsets, depth, &weigh).await
+        let target = &self.context.target;
+        let stable = from..log.stable_end;
+        let mut total = addition::measure(target, &log.key, stable, depth, &weigh).await?;
+        let unstable = from.max(log.stable_end)..log.on_target.end;
+        scan(target, &log.key, unstable, |batch| add(&mut total, batch)).await?;
+        Ok(total)
+    }
+
+    /// What a rollback makes of the target's own records: the values from between its restore point
+    /// and its time, and at most a tombstone for each later record.
+    async fn appended_from_target(&self, log: &Log<'_>) -> Result<Addition> {
+        let keys = log.topic.task.changed_keys.unwrap_or(i64::MAX);
+        if keys == 0 {
+            return Ok(Addition::default());
+        }
+        let target = &self.context.target;
+        let cut = log.state.cut.as_ref();
+        let values = cut.map_or(0..0, |cut| cut.point_stable..cut.around_to.start);
+        let later = values.end..log.state.planned_end.min(log.on_target.end);
+        let weigh = |batches: &mut [Batch], _: i64| Addition::converted(batches, &log.rules);
+        let mut total = addition::measure(target, &log.key, values, Depth::Whole, &weigh).await?;
+        let largest = total.largest_batch_bytes.saturating_mul(keys);
+        total.record_bytes = largest.min(total.record_bytes);
+        let now_ms = tarn_types::now_ms();
+        let weigh = |batches: &mut [Batch], _: i64| {
+            let select = |record| Some(tombstone(record, now_ms));
+            pack_selected(batches, select, (0, 0), &log.rules).map(|packed| Addition {
+                record_bytes: packed.iter().map(|batch| batch.stored_bytes).sum(),
+                ..Addition::default()
+            })
+        };
+        let tombstones = addition::measure(target, &log.key, later, Depth::Whole, &weigh).await?;
+        total.include(&tombstones);
+        Ok(total)
     }
 
     fn archived(&self, (name, index): &Key) -> Option<&RestoredPartition> {
@@ -341,6 +382,17 @@ pub(super) async fn check_again(
         Some(text) => Err(AdminError::Precondition(text)),
         None => Ok(()),
     }
+}
+
+/// The partitions whose newer records the decisions count as displaced.
+pub(super) fn displaced(decisions: &Decisions) -> BTreeSet<Key> {
+    let mut keys = BTreeSet::new();
+    for (name, decision) in decisions {
+        for index in &decision.displaced_partitions {
+            keys.insert((name.clone(), *index as i32));
+        }
+    }
+    keys
 }
 
 /// `--accept-removal` covers a displacement only if the plan has shown it.

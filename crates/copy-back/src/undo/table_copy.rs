@@ -27,6 +27,7 @@ use super::context::staging_key;
 use super::keys::{Keys, Purpose};
 use super::reader::{Deleted, Reader, unreadable};
 use super::rollback_scan;
+use super::size_meter::SizeMeter;
 use crate::copy::batches::{Batch, Producer, TopicRules, pack_selected};
 use crate::copy::disks::DiskGuard;
 use crate::copy::records;
@@ -43,6 +44,7 @@ pub(super) struct TableCopy<'a> {
     pub(super) keys: Keys,
     pub(super) producer: Producer,
     pub(super) disks: &'a DiskGuard,
+    pub(super) meter: SizeMeter,
 }
 
 /// What is done about the newer records that an undo has overwritten.
@@ -97,11 +99,11 @@ impl TableCopy<'_> {
         if cut.is_some() {
             self.state.uncertain = Some(self.keys.uncertain);
         }
-        Ok(())
+        self.meter.check_repairs()
     }
 
     /// Takes only step 2, which needs no staging topic. Returns the most keys that need it.
-    pub(super) async fn run_repair(mut self, repair: Repair) -> Result<i64> {
+    pub(super) async fn run_repair(&mut self, repair: Repair) -> Result<i64> {
         self.target
             .replicated_ends(slice::from_ref(&self.key))
             .await?;
@@ -188,15 +190,20 @@ impl TableCopy<'_> {
         else {
             return Ok(false);
         };
-        // A full disk must not leave an old value after a newer one.
-        if purpose != Purpose::NewerValue {
+        // A full disk or a size limit must not leave an old value after a newer one.
+        let end = self.state.target_next;
+        if purpose == Purpose::NewerValue {
+            self.meter.admit_repair(self.target, end, &batch).await?;
+        } else {
             self.disks.admit(&[&self.key], batch.stored_bytes).await?;
+            self.meter.admit(self.target, end, &batch).await?;
         }
         let before = self.state.records;
-        let request = BTreeMap::from([(self.key.clone(), batch.bytes)]);
+        let request = BTreeMap::from([(self.key.clone(), batch.bytes.clone())]);
         self.target
             .retrying(|| records::produce(self.target, &request))
             .await?;
+        self.meter.count(&batch);
         self.producer.1 = batch.intent.next_sequence(self.producer.1);
         self.catch_up().await?;
         if self.state.records == before {

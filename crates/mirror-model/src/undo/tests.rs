@@ -185,6 +185,8 @@ fn newer_records_are_displaced_only_if_both_exceed_the_size_limit() {
         let decision = decide(&facts);
         let records = decision.displacement.map(|found| found.records);
         assert_eq!(records, expected, "{configs} {held}");
+        let displaced = Vec::from_iter(expected.is_some().then_some(0_usize));
+        assert_eq!(decision.displaced_partitions, displaced);
         assert_eq!(decision.removal, None);
     }
 }

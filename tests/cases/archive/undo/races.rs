@@ -17,13 +17,13 @@ struct Trap {
 }
 
 /// A listener on which a test can hold requests.
-struct Gate {
-    link: Link,
+pub(super) struct Gate {
+    pub(super) link: Link,
     traps: Arc<Mutex<Vec<Trap>>>,
 }
 
 impl Gate {
-    fn new() -> (Gate, Settings) {
+    pub(super) fn new() -> (Gate, Settings) {
         let port = free_port();
         let front = free_port();
         let traps = Arc::new(Mutex::new(Vec::new()));
@@ -49,7 +49,7 @@ impl Gate {
     }
 
     /// Holds the next such request, until the value that [`held`] returns is dropped.
-    fn trap(&self, api: ApiKey, content: &'static [u8]) -> Receiver<Sender<()>> {
+    pub(super) fn trap(&self, api: ApiKey, content: &'static [u8]) -> Receiver<Sender<()>> {
         let (held, arrival) = mpsc::channel();
         self.traps.lock().unwrap().push(Trap { api, content, held });
         arrival
@@ -57,14 +57,14 @@ impl Gate {
 }
 
 #[track_caller]
-fn held(trap: &Receiver<Sender<()>>, run: &Process) -> Sender<()> {
+pub(super) fn held(trap: &Receiver<Sender<()>>, run: &Process) -> Sender<()> {
     let hold = trap.recv_timeout(2 * SOON);
     assert!(hold.is_ok(), "the request was not sent: {}", run.output());
     hold.unwrap()
 }
 
 #[track_caller]
-fn exits(mut run: Process, code: i32, words: &str) {
+pub(super) fn exits(mut run: Process, code: i32, words: &str) {
     let status = run.wait(2 * SOON).unwrap();
     assert!(
         status.code() == Some(code) && run.output().contains(words),

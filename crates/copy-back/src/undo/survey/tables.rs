@@ -227,11 +227,24 @@ impl Survey<'_> {
             && !self.compacts_on_target(&topic.name)
     }
 
-    fn warn_of_omitted_records(&self, found: &mut Found) {
+    /// Fails if a lost log would return as a table without consent, because the undo then replaces
+    /// Tarn's copy of the other records.
+    fn check_omitted_records(&self, found: &mut Found) -> Result<()> {
         for topic in &found.topics {
             let is_rollback = matches!(topic.task.mistake, Mistake::BadValues { .. });
             let is_new_table = topic.step == Step::Planned && topic.task.is_table && !is_rollback;
             if is_new_table && self.has_ended_as_log(topic) {
+                let name = &topic.name;
+                let is_replaced = topic.is_lost() && self.compacts_on_target(name);
+                if is_replaced && !self.context.options.accept_removal {
+                    return Err(AdminError::Precondition(format!(
+                        "Topic {name} was a log when it was deleted, and is compacted now. Tarn \
+                         cannot know which policy is right. If it is a table, --accept-removal \
+                         returns only the last value of each key that has no newer record, and \
+                         the other records can be lost. If it is a log, it cannot return to a \
+                         compacted topic"
+                    )));
+                }
                 found.warnings.push(format!(
                     "Only the last value of each key of {} returns, and no record without a key, \
                      although its last cleanup.policy has no compact",
@@ -239,6 +252,7 @@ impl Survey<'_> {
                 ));
             }
         }
+        Ok(())
     }
 
     /// Plans each former table as a table. Fails if the policy is in doubt, without consent.
@@ -271,8 +285,7 @@ impl Survey<'_> {
                 ));
             }
         }
-        self.warn_of_omitted_records(found);
-        Ok(())
+        self.check_omitted_records(found)
     }
 }
 

@@ -242,6 +242,10 @@ impl<'a> Operator<'a> {
                 _ if message.contains("add --force and --dry-run") => {
                     line = with_option(&line, "--force");
                 }
+                // The operator knows that the topic is a table which had lost its policy.
+                REJECTED if message.contains("was a log when it was deleted") => {
+                    line = with_option(&line, "--accept-removal");
+                }
                 REJECTED if message.contains("would displace") => scene.raise_size_limit(topic)?,
                 REJECTED if message.contains("Create the topic") => scene.create_again(events)?,
                 REJECTED if error["kind"] == "unavailable" || asks_to_wait(message) => {
