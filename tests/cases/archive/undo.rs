@@ -101,7 +101,9 @@ pub(crate) fn set(cluster: &Cluster, topic: &str, name: &str, value: i64) {
 
 pub(crate) fn await_config(cluster: &Cluster, topic: &str, name: &str, value: &str) {
     wait::until(SOON, &format!("{topic} has {name}={value}"), || {
-        let found = &cluster.call("topic_config", json!({"topic": topic}))["configs"][name];
+        let described = cluster.try_call("topic_config", json!({"topic": topic}));
+        let described = described.map_err(|error| format!("{error:?}"))?;
+        let found = &described["configs"][name];
         (found == value).then_some(()).ok_or(found.to_string())
     });
 }
