@@ -517,7 +517,10 @@ mod tests {
 
     #[test]
     fn partitions_with_data_move_to_the_end_between_two_plans() {
-        let mut cache = SessionCache::new(limits(10));
+        let mut cache = SessionCache::new(SessionLimits {
+            partitions_per_session: 4,
+            ..limits(10)
+        });
         let names = ["a", "b", "c", "d"];
         cache.begin(ask(0, 0, &names), 0, ids()).unwrap();
         for (served, expected) in [
