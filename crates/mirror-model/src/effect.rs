@@ -137,7 +137,8 @@ impl Effect {
 
     /// Adds to the count of a topic.
     pub fn count(mut self, topic: &str, count: i64) -> Effect {
-        let has_room = self.counts.len() < TOPICS_MAX || self.counts.contains_key(topic);
+        let named = self.counts.len() - usize::from(self.counts.contains_key(OTHER_TOPICS));
+        let has_room = named < TOPICS_MAX || self.counts.contains_key(topic);
         let name = if has_room { topic } else { OTHER_TOPICS };
         let total = self.counts.entry(name.into()).or_default();
         *total = total.saturating_add(count.max(0));
