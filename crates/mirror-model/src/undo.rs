@@ -70,10 +70,12 @@ pub struct Partition {
     pub losses: Vec<Loss>,
     /// An operator has accepted the loss of the offsets below this one.
     pub accepted_below: i64,
-    /// The records that the target has now. Returned records are appended behind them.
+    /// The target's records that the undo has not appended. Returned records are appended behind them.
     pub held_records: i64,
-    /// Their size.
+    /// The size of the log from the first of them on.
     pub held_bytes: i64,
+    /// The part of the losses' size that an earlier run has appended. It needs no further room.
+    pub appended_bytes: i64,
     /// Whether the target's `compression.type` can make the returned records larger than they were.
     pub grows: bool,
 }
@@ -293,16 +295,20 @@ impl Facts {
         })
     }
 
+    fn remaining_bytes(&self, index: usize, returned: &Returned) -> i64 {
+        returned.bytes[index] - self.partitions[index].appended_bytes
+    }
+
     fn needed_bytes(&self, index: usize, returned: &Returned) -> i64 {
         let held_bytes = self.partitions[index].held_bytes;
-        held_bytes.saturating_add(returned.bytes[index])
+        held_bytes.saturating_add(self.remaining_bytes(index, returned))
     }
 
     fn displaced_partitions(&self, target: Keeping, returned: &Returned) -> Vec<usize> {
         let limit = target.retention_bytes.unwrap_or(i64::MAX);
         let mut indexes = Vec::from_iter(0..self.partitions.len());
         indexes.retain(|&index| {
-            returned.bytes[index] > 0
+            self.remaining_bytes(index, returned) > 0
                 && self.partitions[index].held_records > 0
                 && self.needed_bytes(index, returned) > limit
         });

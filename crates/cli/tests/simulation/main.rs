@@ -37,6 +37,7 @@ mod start;
 mod system;
 mod tables;
 mod undo_decisions;
+mod undo_sizes;
 mod verification;
 
 use std::fs;

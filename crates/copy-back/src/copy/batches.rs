@@ -27,7 +27,7 @@ const DELTA_GROWTH: usize = 4;
 
 /// The most that a batch of this uncompressed size needs once a broker has converted it to `codec`.
 /// Every codec adds a frame, and enlarges data that it cannot compress.
-fn converted_bytes_max(plain_bytes: usize, codec: Compression) -> usize {
+pub(crate) fn converted_bytes_max(plain_bytes: usize, codec: Compression) -> usize {
     const FRAME_BYTES: usize = 64;
     match codec {
         Compression::None => plain_bytes,
@@ -38,6 +38,16 @@ fn converted_bytes_max(plain_bytes: usize, codec: Compression) -> usize {
             plain_bytes + plain_bytes / 128 + FRAME_BYTES
         }
     }
+}
+
+/// The most that a record needs in an uncompressed batch.
+pub(crate) fn record_bytes_max(record: &Record) -> usize {
+    let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
+    let mut size = FIELD_OVERHEAD + len(record.key.as_deref()) + len(record.value.as_deref());
+    for header in &record.headers {
+        size += FIELD_OVERHEAD + header.key.len() + len(header.value.as_deref());
+    }
+    size
 }
 
 pub(crate) struct Batch {
@@ -427,11 +437,7 @@ impl Packer<'_> {
 
     fn merge(&mut self, it: &Record, codec: Compression, epoch: i32) -> Result<(), RecordsError> {
         let (key, value) = (it.key.as_deref(), it.value.as_deref());
-        let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
-        let mut size = FIELD_OVERHEAD + len(key) + len(value);
-        for header in &it.headers {
-            size += FIELD_OVERHEAD + header.key.len() + len(header.value.as_deref());
-        }
+        let size = record_bytes_max(it);
         if matches!(&self.merged, Some(it) if it.builder.size() + size > self.rules.merged_bytes())
         {
             self.flush()?;

@@ -3,6 +3,8 @@
 //!
 //! Guards A-8.
 
+mod earlier_runs;
+mod last_values;
 mod reconfiguration;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +24,8 @@ use tarn_mirror_model::words::count;
 use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
+use self::earlier_runs::EarlierRuns;
+use self::last_values::Appended;
 pub(super) use self::reconfiguration::{Effects, withhold};
 use super::checkpoint::{CopyState, Mistake};
 use super::context::{Context, Step, TopicUndo};
@@ -97,7 +101,10 @@ struct Weights {
     held_records: i64,
     held_bytes: i64,
     held_oldest_ms: Option<i64>,
+    /// By all runs together.
     returned: Addition,
+    /// The part of `returned` that needs no further room.
+    appended_bytes: i64,
 }
 
 impl RetentionCheck<'_> {
@@ -130,7 +137,8 @@ impl RetentionCheck<'_> {
                 partitions: partitions.by_ref().take(topic.partitions.len()).collect(),
             };
             let decision = undo::decide(&facts);
-            if let Some(problem) = problem(&topic.name, &decision, facts.former, keeping)
+            let grows = facts.partitions.iter().any(|it| it.grows);
+            if let Some(problem) = problem(&topic.name, &decision, facts.former, keeping, grows)
                 && !context.options.accept_removal
             {
                 let cluster = context.target.name;
@@ -146,8 +154,11 @@ impl RetentionCheck<'_> {
                          then returns. If it is a log, --accept-removal returns all its records"
                     )));
                 }
-                let growth = match facts.partitions.iter().any(|it| it.grows) {
-                    true => ". The records count as uncompressed, since compression.type differs",
+                let growth = match grows {
+                    true => {
+                        ". Sizes are upper bounds: the records count as uncompressed, since \
+                             compression.type differs"
+                    }
                     false => "",
                 };
                 return Err(AdminError::Precondition(format!(
@@ -236,6 +247,7 @@ impl RetentionCheck<'_> {
             accepted_below: 0,
             held_records: weights.held_records,
             held_bytes: weights.held_bytes,
+            appended_bytes: weights.appended_bytes,
             grows: weights.returned.grows,
         })
     }
@@ -257,17 +269,56 @@ impl RetentionCheck<'_> {
         if is_limited {
             let can_reject = held.records > 0 || log.may_keep_less();
             let depth = if can_reject { Depth::Whole } else { sample };
-            weights.returned = self.returned(log, depth).await?;
+            weights.returned = self.returned(log, &log.state.lost, depth).await?;
         }
         if is_limited && log.is_rollback() {
             let own = self.appended_from_target(log).await?;
             weights.returned.include(&own);
+        }
+        if is_limited && held.records > 0 {
+            self.allow_for_earlier_runs(log, held.records, &mut weights)
+                .await?;
         }
         if log.topic.task.is_table && weights.returned.bytes() > 0 {
             let late = self.held(log, log.state.planned_end, Depth::Whole).await?;
             weights.held_bytes += repair_bytes(late.bytes());
         }
         Ok(weights)
+    }
+
+    /// Applies the rule of `size_meter.rs`: only the log from the first foreign record on must fit.
+    async fn allow_for_earlier_runs(
+        &self,
+        log: &Log<'_>,
+        foreign_records: i64,
+        weights: &mut Weights,
+    ) -> Result<()> {
+        let state = log.state;
+        let mut runs = EarlierRuns::default();
+        let offsets = state.planned_end.max(log.on_target.start)..log.on_target.end;
+        let add = |batch: &Batch| runs.add(batch, state, log.on_target.start);
+        scan(&self.context.target, &log.key, offsets, add).await?;
+        weights.held_records -= runs.offsets;
+        let has_planned_records = foreign_records > runs.late_records;
+        let free_bytes = if has_planned_records {
+            0
+        } else {
+            runs.leading_bytes
+        };
+        let returned_bytes = weights.returned.bytes();
+        if log.topic.task.is_table {
+            // A table stores no progress, so its other batches count as a part of `returned`.
+            weights.appended_bytes = free_bytes.min(returned_bytes);
+            return Ok(());
+        }
+        weights.held_bytes += runs.leading_bytes + runs.trailing_bytes - free_bytes;
+        let next = state.offset_after(state.next, runs.unrecorded);
+        if next > state.span().start {
+            let lost = state.lost_within(next..i64::MAX);
+            let remaining = self.returned(log, &lost, Depth::Whole).await?;
+            weights.appended_bytes = returned_bytes - remaining.bytes();
+        }
+        Ok(())
     }
 
     /// What the target has from this offset on, without the records that earlier runs of this undo
@@ -296,7 +347,7 @@ impl RetentionCheck<'_> {
     }
 
     /// What a rollback makes of the target's own records: the values from between its restore point
-    /// and its time, and at most a tombstone for each later record.
+    /// and its time, and at most a tombstone for each key of the later records.
     async fn appended_from_target(&self, log: &Log<'_>) -> Result<Addition> {
         let keys = log.topic.task.changed_keys.unwrap_or(i64::MAX);
         if keys == 0 {
@@ -307,9 +358,13 @@ impl RetentionCheck<'_> {
         let values = cut.map_or(0..0, |cut| cut.point_stable..cut.around_to.start);
         let later = values.end..log.state.planned_end.min(log.on_target.end);
         let weigh = |batches: &mut [Batch], _: i64| Addition::converted(batches, &log.rules);
-        let mut total = addition::measure(target, &log.key, values, Depth::Whole, &weigh).await?;
+        let mut total =
+            addition::measure(target, &log.key, values.clone(), Depth::Whole, &weigh).await?;
         let largest = total.largest_batch_bytes.saturating_mul(keys);
-        total.record_bytes = largest.min(total.record_bytes);
+        let ranges = slice::from_ref(&values);
+        let by_key =
+            last_values::bytes_max(target, &log.key, ranges, Appended::Value, &log.rules).await?;
+        total.record_bytes = largest.min(total.record_bytes).min(by_key);
         let now_ms = tarn_types::now_ms();
         let weigh = |batches: &mut [Batch], _: i64| {
             let select = |record| Some(tombstone(record, now_ms));
@@ -318,7 +373,13 @@ impl RetentionCheck<'_> {
                 ..Addition::default()
             })
         };
-        let tombstones = addition::measure(target, &log.key, later, Depth::Whole, &weigh).await?;
+        let ranges = slice::from_ref(&later);
+        let by_key =
+            last_values::bytes_max(target, &log.key, ranges, Appended::Tombstone, &log.rules)
+                .await?;
+        let mut tombstones =
+            addition::measure(target, &log.key, later, Depth::Whole, &weigh).await?;
+        tombstones.record_bytes = tombstones.record_bytes.min(by_key);
         total.include(&tombstones);
         Ok(total)
     }
@@ -328,11 +389,17 @@ impl RetentionCheck<'_> {
         logs.find(|log| log.topic_name == *name && log.partition_index == *index)
     }
 
-    /// What all runs of the undo append. A log in the archive cannot be read yet, so the run checks
-    /// it again.
-    async fn returned(&self, log: &Log<'_>, depth: Depth) -> Result<Addition> {
+    /// What the undo appends for these lost offsets. A log in the archive cannot be read yet, so the
+    /// run checks it again.
+    async fn returned(
+        &self,
+        log: &Log<'_>,
+        ranges: &[Range<i64>],
+        depth: Depth,
+    ) -> Result<Addition> {
         let mut total = Addition::default();
-        let offsets = log.state.lost_below(i64::MAX);
+        let mut by_key = i64::MAX;
+        let offsets: i64 = ranges.iter().map(|lost| lost.end - lost.start).sum();
         if let Some(whole) = self.archived(&log.key)
             && log.topic.awaits_restore()
         {
@@ -346,9 +413,13 @@ impl RetentionCheck<'_> {
             let source = log.topic.source_of(&log.key);
             let weigh = |batches: &mut [Batch], _: i64| Addition::converted(batches, &log.rules);
             let tarn = &self.context.tarn;
-            for lost in &log.state.lost {
+            for lost in ranges {
                 let part = addition::measure(tarn, &source, lost.clone(), depth, &weigh).await?;
                 total.include(&part);
+            }
+            if log.topic.task.is_table && depth == Depth::Whole {
+                by_key = last_values::bytes_max(tarn, &source, ranges, Appended::Value, &log.rules)
+                    .await?;
             }
         }
         // A rollback appends only the keys that have changed, which can have the largest values.
@@ -361,6 +432,7 @@ impl RetentionCheck<'_> {
             let largest = total.largest_batch_bytes.saturating_mul(keys);
             total.record_bytes = largest.min(total.record_bytes).max(average);
         }
+        total.record_bytes = total.record_bytes.min(by_key);
         Ok(total)
     }
 }
@@ -421,8 +493,14 @@ fn displacement_words(displacement: Displacement) -> String {
     )
 }
 
-/// Why the undo needs the operator's consent.
-fn problem(name: &str, decision: &Decision, former: Keeping, target: Keeping) -> Option<String> {
+/// Why the undo needs the operator's consent. If a partition `grows`, its size is an upper bound.
+fn problem(
+    name: &str,
+    decision: &Decision,
+    former: Keeping,
+    target: Keeping,
+    grows: bool,
+) -> Option<String> {
     let Some(removal) = decision.removal else {
         let words = displacement_words(decision.displacement?);
         return Some(format!("The records of {name} would displace {words}"));
@@ -441,6 +519,15 @@ fn problem(name: &str, decision: &Decision, former: Keeping, target: Keeping) ->
             "retention.ms is {retention_ms}, and the oldest is {} old",
             span(age_ms)
         ),
+        Removal::Size {
+            retention_bytes,
+            bytes,
+        } if grows => {
+            return Some(format!(
+                "The records of {name} can be deleted again: retention.bytes is \
+                 {retention_bytes}, and a partition needs up to {bytes}"
+            ));
+        }
         Removal::Size {
             retention_bytes,
             bytes,

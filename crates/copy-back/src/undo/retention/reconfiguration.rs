@@ -59,9 +59,10 @@ async fn held_log(check: &RetentionCheck<'_>, log: Log<'_>, depth: Depth) -> Res
         return Ok(HeldLog::default());
     }
     let weights = check.weigh(&log, depth).await?;
+    let remaining_bytes = weights.returned.bytes() - weights.appended_bytes;
     Ok(HeldLog {
         records: weights.held_records,
-        bytes: weights.held_bytes.saturating_add(weights.returned.bytes()),
+        bytes: weights.held_bytes.saturating_add(remaining_bytes),
         oldest_ms: weights.held_oldest_ms,
     })
 }

@@ -1,0 +1,71 @@
+//! The size check of an undo rejects no undo that displaces nothing.
+
+use tarn_model::incident::Printed;
+
+use crate::judge_script;
+
+const CREATE: &str = "run create m --config-file mirror.properties \
+    --set mirror.source.topic.deletion.after.ms=0 --set mirror.check.interval.ms=0";
+
+#[track_caller]
+fn assert_exits(printed: &Printed, code: i32, words: &str) {
+    let text = &printed.text;
+    assert!(text.starts_with(&format!("exit code {code}")), "{text}");
+    assert!(text.contains(words), "{text}");
+}
+
+/// Twenty batches of about 1,080 bytes return one by one, and the undo is killed after most of them.
+/// Then a producer writes, and the limit has room for only about twelve batches.
+fn resumed_log(before_undo: &str) -> String {
+    let records = "A write-padded t 1000\n".repeat(20);
+    format!(
+        "{CREATE}
+        {records}
+        A limit-batch t 1500
+        run add m t
+        settle
+        A delete t
+        A create t
+        A limit-batch t 1500
+        settle{before_undo}
+        kill-at-produce 15 undo m t --yes
+        settle
+        A write t 1
+        A limit-size t 13000
+        settle
+        print undo m t --accept-removal --dry-run"
+    )
+}
+
+#[test]
+fn returned_records_need_room_only_behind_a_newer_record() {
+    judge_script(&resumed_log(""), |printed| {
+        assert_exits(&printed[0], 0, "");
+        let text = &printed[0].text;
+        assert!(!text.contains("a partition needs about"), "{text}");
+    });
+    judge_script(&resumed_log("\nA write t 0"), |printed| {
+        assert_exits(&printed[0], 0, "up to 2 newer records");
+    });
+}
+
+#[test]
+fn a_table_needs_room_for_one_value_of_each_key() {
+    let versions = "A write t 0\n".repeat(30);
+    let script = format!(
+        "{CREATE}
+        A set-policy t compact,delete
+        A limit-size t 1000
+        {versions}
+        run add m t
+        settle
+        A delete t
+        A create t
+        A set-policy t compact,delete
+        A limit-size t 1000
+        settle
+        A write t 1
+        print undo m t --yes"
+    );
+    judge_script(&script, |printed| assert_exits(&printed[0], 0, ""));
+}
