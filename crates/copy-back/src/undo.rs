@@ -13,8 +13,8 @@
 //!    (`target.rs`). A kill leaves some of these changes, and none of the lost records.
 //! 3. Give each group without members a valid offset (`groups.rs`). A kill leaves some groups
 //!    moved.
-//! 4. Pause the compaction of each compacted topic (`compaction.rs`). **After a kill from here to
-//!    step 7, the target does not compact the topic until the undo is finished or abandoned.**
+//! 4. Pause the compaction of each compacted topic, and suspend its size limit (`compaction.rs`).
+//!    **After a kill from here to step 7, both stay so until the undo is finished or abandoned.**
 //! 5. Append the records (`copy.rs`). A kill leaves some of them on the target, where consumers
 //!    read them. **In a compacted topic, a kill can leave an old value after a producer's newer
 //!    one,** until the next run appends the newer one again.
@@ -22,7 +22,8 @@
 //!    delete them (`retention.rs`), check that the target still has the copy, and store the
 //!    checkpoints as verified. After a kill before that, the next run repeats steps 2 to 6, and a
 //!    group can read records twice.
-//! 7. Resume compaction. A kill leaves it paused for some topics.
+//! 7. Resume compaction, and then each size limit that its topic fits. The run stops here if a
+//!    topic does not fit. A kill leaves some topics paused.
 //! 8. For a topic that the source had lost, delete the mirror topic on Tarn, add the new topic and
 //!    wait for its records (`staging.rs`). **A kill can leave the topic outside the mirror** until
 //!    the next run adds it. The source and the staging topic have the returned records.
@@ -78,7 +79,7 @@ mod time_window;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_admin::archive::request;
-use tarn_admin::brokers::{Key, Result};
+use tarn_admin::brokers::Result;
 use tarn_admin::cluster_plan::ResourceKind;
 use tarn_admin::{Admin, AdminError, Cancellation, RestorePlan, Topics, format_level};
 use tarn_mirror_model::archive::ArchiveAction;
@@ -88,14 +89,15 @@ use tarn_wire::messages::MirrorArchiveRequest;
 
 pub use self::abandon::{AbandonReport, AbandonedTopic, Abandonment, plan_abandonment};
 pub use self::checkpoint::Mistake;
-use self::compaction::Compaction;
-use self::context::{Context, STAGING_PREFIX, Step, TopicUndo, read_stored, staging_name};
+use self::context::{
+    Context, Displaced, STAGING_PREFIX, Step, TopicUndo, read_stored, staging_name,
+};
 pub use self::context::{UndoOptions, UndoScope};
 use self::groups::{Readers, Review};
 use self::loads::Sizes;
 use self::obstacle::Obstacle;
 pub use self::report::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
-use self::retention::{Effects, RetentionCheck};
+use self::retention::{Decisions, Effects, RetentionCheck};
 use self::survey::Survey;
 use crate::copy::groups::Groups;
 use crate::copy::space::Room;
@@ -112,8 +114,7 @@ pub struct Undo<'a> {
     room: Room,
     /// What it has found about the records of the recreated topics.
     effects: Effects,
-    /// The partitions whose newer records it counts as displaced.
-    displaced: BTreeSet<Key>,
+    displaced: Displaced,
     creations: Creations,
     readers: Readers,
     /// The topics whose undo the brokers have reported as unfinished.
@@ -191,13 +192,32 @@ pub async fn plan<'a>(
         restore: found.restore,
         room: Room::Enough,
         effects: Effects::default(),
-        displaced: BTreeSet::new(),
+        displaced: Displaced::new(),
         creations: Creations::default(),
         readers,
         reported,
         report,
     };
     undo.checked().await
+}
+
+/// Runs the check of a plan. The log ends are read first, so the plan counts all records below them.
+async fn decide(
+    check: &RetentionCheck<'_>,
+    topics: &[TopicUndo],
+) -> Result<(Decisions, Displaced)> {
+    let mut logs = BTreeMap::new();
+    if check.context.options.accept_removal {
+        let names = Vec::from_iter(topics.iter().map(|topic| &topic.name));
+        logs = check.context.target_logs(&names).await?;
+    }
+    let decisions = check.run(topics).await?;
+    let mut displaced = Displaced::new();
+    for key in retention::displaced(&decisions) {
+        let end = logs.get(&key).map_or(0, |log| log.end);
+        displaced.insert(key, end);
+    }
+    Ok((decisions, displaced))
 }
 
 impl Undo<'_> {
@@ -224,13 +244,16 @@ impl Undo<'_> {
             restore,
             lacking: &lacking,
         };
-        let decisions = check.run(&self.topics).await?;
-        self.displaced = retention::displaced(&decisions);
+        let (decisions, displaced) = Box::pin(decide(&check, &self.topics)).await?;
+        self.displaced = displaced;
+        let current = target::read_configs(context).await?;
         let has_archive = self.config.archive_retention_ms() > 0;
         retention::apply(&decisions, has_archive, &mut self.topics, report);
         for topic in &self.topics {
             report.unchanged.retain(|name| **name != *topic.name);
-            report.add_topic(topic, lacking.get(&topic.name));
+            let lost = lacking.get(&topic.name);
+            let configs = retention::future(current.get(&topic.name), lost);
+            report.add_topic(topic, lost, configs.as_ref());
             let rules = rules
                 .get(&topic.name)
                 .or(lacking.get(&topic.name).map(|new| &new.rules));
@@ -287,8 +310,10 @@ impl Undo<'_> {
         let current = target::read_configs(&self.context).await?;
         for (name, configs) in current {
             let name = name.to_string();
-            if compaction::is_paused(&configs) && self.report.unchanged.contains(&name) {
-                let detail = "resume its compaction, which an earlier undo has paused".to_owned();
+            if let Some(resumption) = compaction::resumption(&configs)
+                && self.report.unchanged.contains(&name)
+            {
+                let detail = format!("{resumption}, which an earlier undo has paused");
                 let plan = &mut self.report.plan;
                 plan.reconfigure(ResourceKind::Topic, &name, detail);
             }
@@ -346,18 +371,28 @@ impl Undo<'_> {
             .await?;
         marks::store_beginnings(context, topics).await?;
         let configs = target::read_configs(context).await?;
-        let tables = topics
+        let mut tables = Vec::new();
+        let mut in_doubt = Vec::new();
+        for topic in topics
             .iter()
-            .filter(|topic| topic.task.is_table && topic.step == Step::Staged);
-        let tables = tables.map(|topic| topic.name.clone()).collect();
-        compaction::set(context, tables, Compaction::Paused).await?;
-        copy::run(context, topics, &rules, &configs, &self.displaced).await?;
+            .filter(|it| it.task.is_table && it.step == Step::Staged)
+        {
+            tables.push(topic.name.clone());
+            let is_limited = configs.get(&topic.name).is_some_and(compaction::suspends);
+            if is_limited && topic.task.extent.awaits_retention {
+                in_doubt.push(topic.name.clone());
+            }
+        }
+        compaction::pause(context, &tables).await?;
+        copy::run(context, topics, &rules, &self.displaced).await?;
         let mut effects = self
             .readers
             .review(context, topics, Review::AfterCopy)
             .await?;
         groups::merge(&mut effects, &self.report.groups);
         self.report.groups = effects;
+        // The retention check must see the real size limit. Step 7 reports a topic that exceeds it.
+        Box::pin(compaction::try_resume(context, &in_doubt, &self.displaced)).await?;
         retention::await_check(context, topics).await?;
         // Applications and operators keep using the target, so it may have lost the copy.
         target::identify(context, topics).await?;
@@ -414,7 +449,7 @@ impl Undo<'_> {
             on_target.contains_key(name) && !on_tarn.contains_key(&staging_name(name))
         });
         names.extend(self.topics.iter().map(|topic| topic.name.clone()));
-        compaction::set(context, names, Compaction::Resumed).await
+        Box::pin(compaction::resume(context, &names, &self.displaced)).await
     }
 
     /// The requests that end the notices of the deletions, and add the undo to the history.

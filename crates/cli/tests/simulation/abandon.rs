@@ -185,6 +185,25 @@ fn stopped_undo_of_table() -> String {
 }
 
 #[test]
+fn a_suspended_size_limit_outlasts_a_stopped_undo_until_the_operator_sets_one() {
+    let policy = "A set-policy t compact,delete";
+    let limited = format!("{policy}\nA limit-size t 1000");
+    let script = format!(
+        "{}
+        A write-padded t 2000
+        exit 2 undo m t --abandon --yes
+        A expect-compaction resumed
+        await unfinishedUndo
+        exit 2 undo m t --abandon --yes
+        A limit-size t 9000
+        settle
+        run undo m t --abandon --yes",
+        stopped_undo_of_table().replace(policy, &limited)
+    );
+    judge_script(&script, |printed| assert_eq!(printed.len(), 1));
+}
+
+#[test]
 fn a_pause_outlasts_a_failover_and_its_mirror_is_deleted_only_after_the_abandonment() {
     let script = format!(
         "{}

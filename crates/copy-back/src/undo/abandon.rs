@@ -7,7 +7,8 @@
 //!    and the command stops.
 //! 2. In a compacted topic, append again each newer record that a returned one has overtaken. After
 //!    a failover, do that on Tarn too. A kill leaves some of these keys with their old value.
-//! 3. Resume compaction. A kill leaves it paused on one of the clusters.
+//! 3. Resume compaction, and then the size limit (`compaction.rs`). A kill leaves a part of the
+//!    pause on one of the clusters.
 //! 4. If the undo has deleted the mirror topic, add the source's topic to the mirror.
 //! 5. Store the receipts, which keep a later undo from appending the same records again.
 //! 6. Delete the staging topic, unless it may be the last copy of some records (`remains.rs`).
@@ -27,9 +28,9 @@ use tarn_wire::{Str, Uuid};
 
 use super::checkpoint::Returned;
 use super::claim::{self, Vote};
-use super::compaction::{self, Compaction};
+use super::compaction;
 use super::context::{
-    Context, STAGING_PREFIX, Step, TopicUndo, UndoOptions, read_stored, staging_name,
+    Context, Displaced, STAGING_PREFIX, Step, TopicUndo, UndoOptions, read_stored, staging_name,
 };
 use super::copy;
 use super::remains::{self, Copies, Fate, Recorded};
@@ -92,8 +93,9 @@ impl<'a> Side<'a> {
             .is_some_and(|info| Some(info.id.0) == id)
     }
 
-    fn is_paused(&self, name: &Str) -> bool {
-        self.topics.contains_key(name) && self.configs.get(name).is_some_and(compaction::is_paused)
+    fn resumption(&self, name: &Str) -> Option<&'static str> {
+        self.topics.get(name)?;
+        compaction::resumption(self.configs.get(name)?)
     }
 }
 
@@ -247,8 +249,9 @@ impl<'a> Abandonment<'a> {
         archive: Option<&Archive>,
     ) -> Result<()> {
         let was_abandoned = recorded.as_ref().is_some_and(|it| it.is_abandoned);
-        let is_paused = self.sides().iter().any(|side| side.is_paused(name));
-        if !is_reported && !is_paused && (was_abandoned || recorded.is_none()) {
+        let sides = self.sides().into_iter();
+        let resumptions = BTreeSet::from_iter(sides.filter_map(|side| side.resumption(name)));
+        if !is_reported && resumptions.is_empty() && (was_abandoned || recorded.is_none()) {
             self.report.unchanged.push(name.to_string());
             return Ok(());
         }
@@ -275,7 +278,7 @@ impl<'a> Abandonment<'a> {
             }
             leftover.recorded = Some(recorded);
         }
-        self.announce(&leftover, overtaken, is_paused);
+        self.announce(&leftover, overtaken, &resumptions);
         self.leftovers.push(leftover);
         Ok(())
     }
@@ -319,7 +322,7 @@ impl<'a> Abandonment<'a> {
         Ok(())
     }
 
-    fn announce(&mut self, leftover: &Leftover, overtaken: i64, is_paused: bool) {
+    fn announce(&mut self, leftover: &Leftover, overtaken: i64, resumptions: &BTreeSet<&str>) {
         let name = leftover.name.as_str();
         let plan = &mut self.report.plan;
         let mut steps = Vec::new();
@@ -337,9 +340,8 @@ impl<'a> Abandonment<'a> {
                 ..Append::default()
             });
         }
-        if is_paused {
-            let detail = "resume its compaction".to_owned();
-            plan.reconfigure(ResourceKind::Topic, name, detail);
+        for &detail in resumptions {
+            plan.reconfigure(ResourceKind::Topic, name, detail.to_owned());
         }
         if leftover.rejoins_mirror {
             steps.push("add the source's topic to the mirror again".to_owned());
@@ -424,7 +426,10 @@ impl<'a> Abandonment<'a> {
         }
         for side in self.sides() {
             if side.topics.contains_key(name) {
-                compaction::set(&side.context, vec![name.clone()], Compaction::Resumed).await?;
+                let displaced = Displaced::new();
+                let resumption =
+                    compaction::resume(&side.context, slice::from_ref(name), &displaced);
+                Box::pin(resumption).await?;
             }
         }
         if let Some(Recorded { undo, .. }) = &leftover.recorded {

@@ -153,6 +153,10 @@ impl TopicUndo {
 /// The log start offset and the high watermark of each partition.
 pub(super) type Logs = BTreeMap<Key, Range<i64>>;
 
+/// The partitions whose newer records a plan counts as displaced, each with the log end up to which
+/// it has counted them.
+pub(super) type Displaced = BTreeMap<Key, i64>;
+
 pub(super) struct Context<'a> {
     pub(super) admin: &'a Admin,
     pub(super) mirror: String,

@@ -7,7 +7,7 @@
 //!
 //! Guards M-44.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use tarn_admin::brokers::{Brokers, Key, Result};
@@ -16,13 +16,13 @@ use tarn_mirror_model::undo::Keeping;
 use tarn_wire::{Str, Uuid};
 
 use super::checkpoint::{CopyState, Mistake, Task, producer_id};
-use super::context::{Context, Logs, Step, TopicUndo, keys_of};
+use super::context::{Context, Displaced, Logs, Step, TopicUndo, keys_of};
 use super::keys::Keys;
 use super::log_copy::LogCopy;
 use super::obstacle::Obstacle;
 use super::reader::Uncommitted;
 use super::regular_expiry::Deletion;
-use super::size_meter::SizeMeter;
+use super::size_meter::{Protected, SizeLimit, SizeMeter};
 use super::table_copy::{Repair, TableCopy};
 use crate::copy::batches::TopicRules;
 use crate::copy::configs::{self, TopicConfigs};
@@ -36,8 +36,9 @@ struct Job<'a> {
     key: Key,
     partitions: i32,
     rules: TopicRules,
-    /// `None` without a limit, or if the operator has accepted the displacement.
-    retention_bytes: Option<i64>,
+    limit: SizeLimit,
+    /// The log end up to which the plan has counted the records as displaced.
+    displaced_end: Option<i64>,
     state: &'a mut CopyState,
 }
 
@@ -45,7 +46,12 @@ impl<'a> Job<'a> {
     fn size_meter(&self) -> SizeMeter {
         let key = self.key.clone();
         let planned_end = self.state.planned_end;
-        SizeMeter::new(key, self.retention_bytes, self.task.is_table, planned_end)
+        let protected = match self.displaced_end {
+            Some(end) => Protected::ForeignFrom(end),
+            None if self.task.is_table => Protected::All,
+            None => Protected::Foreign,
+        };
+        SizeMeter::new(key, self.limit.clone(), protected, planned_end)
     }
 
     async fn run(
@@ -107,28 +113,22 @@ impl<'a> Job<'a> {
     }
 }
 
-async fn current_configs(context: &Context<'_>, name: &Str) -> Result<TopicConfigs> {
-    let mut found = configs::read(&context.target, vec![name.clone()]).await?;
-    let omitted = || context.target.omitted(&(name.clone(), 0));
-    found.remove(name).ok_or_else(omitted)
-}
-
 /// What the configs that the topic has on the target mean for its batches.
 pub(super) async fn current_rules(context: &Context<'_>, name: &Str) -> Result<TopicRules> {
-    let current = current_configs(context, name).await?;
+    let mut found = configs::read(&context.target, vec![name.clone()]).await?;
+    let omitted = || context.target.omitted(&(name.clone(), 0));
+    let current = found.remove(name).ok_or_else(omitted)?;
     Ok(rules(&current, &current, None))
 }
 
 /// Counts the newer records that the undo of a table has overtaken, or appends them again. It
-/// appends no old value, and a size limit causes only a warning. Returns an upper bound of their
-/// number.
+/// appends no old value. Returns an upper bound of their number.
 pub(super) async fn repair(
     context: &Context<'_>,
     topic: &TopicUndo,
     repair: Repair,
 ) -> Result<i64> {
-    let current = current_configs(context, &topic.name).await?;
-    let rules = rules(&current, &current, None);
+    let rules = current_rules(context, &topic.name).await?;
     let logs = context.target_logs(&[&topic.name]).await?;
     let disks = DiskGuard::new(context.target.cluster.clone(), Vec::new());
     let mut keys = 0;
@@ -144,47 +144,43 @@ pub(super) async fn repair(
                 key,
                 partitions: topic.partitions.len() as i32,
                 rules,
-                retention_bytes: current.keeping().retention_bytes,
+                limit: SizeLimit::default(),
+                displaced_end: None,
                 state: &mut state,
             };
             let mut copy = job.into_table_copy(context, &context.target, &disks);
             keys += copy.run_repair(repair).await?;
-            if let Err(overrun) = copy.meter.check_repairs() {
-                context.admin.events().warn(overrun.to_string());
-            }
         }
     }
     Ok(keys)
 }
 
 /// An error lets the partitions that are under way finish, so that none is left between an append
-/// and its repair. The plan has counted the newer records of the partitions in `displaced`.
+/// and its repair.
 pub(super) async fn run(
     context: &Context<'_>,
     topics: &mut [TopicUndo],
     topic_rules: &BTreeMap<Str, TopicRules>,
-    configs: &BTreeMap<Str, TopicConfigs>,
-    displaced: &BTreeSet<Key>,
+    displaced: &Displaced,
 ) -> Result<()> {
     let mut jobs = VecDeque::new();
     for topic in topics.iter_mut().filter(|topic| topic.step == Step::Staged) {
         let partitions = topic.partitions.len() as i32;
+        let limit = SizeLimit::default();
         let is_rollback = matches!(topic.task.mistake, Mistake::BadValues { .. });
         for (key, state) in topic.keys().into_iter().zip(&mut topic.partitions) {
             let rules = *topic_rules
                 .get(&key.0)
                 .ok_or_else(|| context.target.omitted(&key))?;
-            let current = configs.get(&key.0);
-            let current = current.ok_or_else(|| context.target.omitted(&key))?;
-            let limit = current.keeping().retention_bytes;
-            let retention_bytes = limit.filter(|_| !displaced.contains(&key));
+            let displaced_end = displaced.get(&key).copied();
             if is_rollback || !state.lost.is_empty() {
                 jobs.push_back(Job {
                     task: &topic.task,
                     key,
                     partitions,
                     rules,
-                    retention_bytes,
+                    limit: limit.clone(),
+                    displaced_end,
                     state,
                 });
             }

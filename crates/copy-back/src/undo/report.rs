@@ -8,8 +8,10 @@ use tarn_admin::{point_time, utc};
 use tarn_mirror_model::words::count;
 
 use super::checkpoint::Mistake;
+use super::compaction;
 use super::context::{Step, TopicUndo};
 use super::rollback_text;
+use crate::copy::configs::TopicConfigs;
 use crate::copy::target::Topic;
 
 /// What an undo will do, or has done.
@@ -148,8 +150,13 @@ impl UndoReport {
         self.warnings.push(warning);
     }
 
-    /// `lacking` is the comparison of a lost topic.
-    pub(super) fn add_topic(&mut self, topic: &TopicUndo, lacking: Option<&Topic>) {
+    /// `lacking` is the comparison of a lost topic. `configs` are those that it will have.
+    pub(super) fn add_topic(
+        &mut self,
+        topic: &TopicUndo,
+        lacking: Option<&Topic>,
+        configs: Option<&TopicConfigs>,
+    ) {
         let resumed = topic.step != Step::Planned;
         let mut steps = Vec::new();
         if resumed {
@@ -185,7 +192,13 @@ impl UndoReport {
             }
         }
         if topic.task.is_table {
-            steps.push("pause its compaction until the undo is complete".to_owned());
+            let limit = match configs.is_some_and(compaction::suspends) {
+                true => " and suspend its retention.bytes",
+                false => "",
+            };
+            steps.push(format!(
+                "pause its compaction{limit} until the undo is complete"
+            ));
         }
         for change in steps.iter().skip(usize::from(resumed)) {
             let plan = &mut self.plan;
@@ -233,7 +246,7 @@ impl UndoReport {
 
     pub(super) fn with_progress(mut self, topics: &[TopicUndo]) -> UndoReport {
         for topic in topics {
-            if topic.task.is_table && topic.step != Step::Planned && !self.verified {
+            if topic.task.is_table && topic.step == Step::Staged && !self.verified {
                 let warning = format!(
                     "The compaction of {} stays paused until its undo is complete",
                     topic.name

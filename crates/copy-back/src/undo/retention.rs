@@ -33,7 +33,7 @@ use super::keys::tombstone;
 use super::losses::Density;
 use super::reader::scan;
 use super::report::UndoReport;
-use super::size_meter::{is_foreign, repair_bytes};
+use super::size_meter::is_foreign;
 use super::target;
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
 use crate::copy::batch_limit::BatchLimit;
@@ -59,7 +59,10 @@ pub(super) struct RetentionCheck<'a> {
 }
 
 /// The configs that a topic will have on the target.
-fn future(current: Option<&TopicConfigs>, lacking: Option<&Topic>) -> Option<TopicConfigs> {
+pub(super) fn future(
+    current: Option<&TopicConfigs>,
+    lacking: Option<&Topic>,
+) -> Option<TopicConfigs> {
     let Some(current) = current else {
         return lacking.map(|topic| topic.configs.clone());
     };
@@ -278,10 +281,6 @@ impl RetentionCheck<'_> {
         if is_limited && held.records > 0 {
             self.allow_for_earlier_runs(log, held.records, &mut weights)
                 .await?;
-        }
-        if log.topic.task.is_table && weights.returned.bytes() > 0 {
-            let late = self.held(log, log.state.planned_end, Depth::Whole).await?;
-            weights.held_bytes += repair_bytes(late.bytes());
         }
         Ok(weights)
     }

@@ -99,7 +99,7 @@ impl TableCopy<'_> {
         if cut.is_some() {
             self.state.uncertain = Some(self.keys.uncertain);
         }
-        self.meter.check_repairs()
+        Ok(())
     }
 
     /// Takes only step 2, which needs no staging topic. Returns the most keys that need it.
@@ -191,10 +191,8 @@ impl TableCopy<'_> {
             return Ok(false);
         };
         // A full disk or a size limit must not leave an old value after a newer one.
-        let end = self.state.target_next;
-        if purpose == Purpose::NewerValue {
-            self.meter.admit_repair(self.target, end, &batch).await?;
-        } else {
+        if purpose != Purpose::NewerValue {
+            let end = self.state.target_next;
             self.disks.admit(&[&self.key], batch.stored_bytes).await?;
             self.meter.admit(self.target, end, &batch).await?;
         }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use tarn_metadata::{Image, Record, ResourceType, WAY_BACK_FORMAT};
 use tarn_mirror_model::archive::{PAUSED_COMPACTION_LAGS_MS, UNDO_TOPIC_PREFIX};
-use tarn_mirror_model::compaction_pause::{self, MIN_LAG};
+use tarn_mirror_model::compaction_pause::{self, MIN_LAG, SIZE_LIMIT};
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::remedy::Command;
 use tarn_wire::messages::ConfigRecord;
@@ -51,6 +51,13 @@ fn is_paused(image: &Image, topic: &str) -> bool {
     lag_ms.is_some_and(|lag_ms| PAUSED_COMPACTION_LAGS_MS.contains(&lag_ms))
 }
 
+/// The suspension can outlast the pause of compaction.
+fn has_suspended_limit(image: &Image, topic: &str) -> bool {
+    let configs = image.topic_configs(topic);
+    let limit = configs.and_then(|all| all.get(SIZE_LIMIT));
+    limit.is_some_and(|value| compaction_pause::resumed(SIZE_LIMIT, value).is_some())
+}
+
 fn notices_of(image: &Image, mirror: &str, topic: &str) -> Vec<Notice> {
     let mark = mark(image, mirror, topic);
     let staging_id = staging_id(image, topic);
@@ -59,7 +66,8 @@ fn notices_of(image: &Image, mirror: &str, topic: &str) -> Vec<Notice> {
     let is_paused = is_paused(image, topic);
     let mut notices = Vec::new();
     let notice = |cause, text: String| Notice::of_topic(cause, &Str::from(topic), text);
-    if began_ms.is_some() || is_paused || (staging_id.is_some() && !is_kept) {
+    let has_changed_configs = is_paused || has_suspended_limit(image, topic);
+    if began_ms.is_some() || has_changed_configs || (staging_id.is_some() && !is_kept) {
         let text = format!(
             "its undo has not finished. If the command is no longer running, repeat it, or give \
              the undo up: {}",
@@ -187,7 +195,7 @@ fn resume_copy(image: &Image, topic: &Str) -> Vec<Record> {
                 resource_type: ResourceType::TOPIC.0,
                 resource_name: topic.clone(),
                 name: name.clone(),
-                value: earlier.map(|lag_ms| Str::from(lag_ms.to_string())),
+                value: earlier.map(|number| Str::from(number.to_string())),
                 ..Default::default()
             }));
         }

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::compaction_pause::real_size_limit;
+
 /// The configs that [`Keeping::of`] reads.
 pub const KEEPING_CONFIGS: [&str; 4] = [
     "cleanup.policy",
@@ -39,7 +41,8 @@ pub struct Keeping {
 }
 
 impl Keeping {
-    /// Reads the effective configs of a topic. An unknown limit counts as none.
+    /// Reads the effective configs of a topic. An unknown limit counts as none. A limit that an
+    /// undo has suspended counts with its real value.
     pub fn of<'a>(config: impl Fn(&str) -> Option<&'a str>) -> Keeping {
         let policies = config("cleanup.policy").unwrap_or("delete");
         let has_policy = |policy: &str| policies.split(',').any(|listed| listed.trim() == policy);
@@ -52,7 +55,7 @@ impl Keeping {
             deletes,
             compacts: has_policy("compact"),
             retention_ms: limit("retention.ms"),
-            retention_bytes: limit("retention.bytes"),
+            retention_bytes: limit("retention.bytes").map(real_size_limit),
             uses_append_time: config("message.timestamp.type") == Some("LogAppendTime"),
         }
     }

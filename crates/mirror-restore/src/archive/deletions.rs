@@ -15,6 +15,7 @@ use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::accepted::Acceptance;
 use tarn_mirror_model::archive::{DELETION_MEMORY_MS, undo_since_ms};
+use tarn_mirror_model::compaction_pause::real_size_limit;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::partition::MirrorPartition;
@@ -126,7 +127,7 @@ impl Seen {
             sample,
         );
         self.retention_bytes.begin(
-            effective(baseline.retention_bytes, deletes),
+            effective(real_size_limit(baseline.retention_bytes), deletes),
             earlier.retention_bytes.filter(|_| deletes),
             sample,
         );
@@ -135,7 +136,7 @@ impl Seen {
 
     fn update(&mut self, config: &LogConfig, sample: &Sample) {
         let retention_ms = effective(config.retention_ms, config.delete);
-        let retention_bytes = effective(config.retention_bytes, config.delete);
+        let retention_bytes = effective(real_size_limit(config.retention_bytes), config.delete);
         self.retention_ms.update(retention_ms, sample);
         self.retention_bytes.update(retention_bytes, sample);
         if !config.delete {

@@ -9,6 +9,7 @@ use super::*;
 const LIMIT: &str = "retention.bytes";
 /// The partitions share what a plan may read before it takes samples.
 const PARTITIONS: i32 = 64;
+const HOT_LIMIT: i64 = 100_000;
 
 /// The next record closes their segment, so that retention can delete them on their own.
 fn write_needed(source: &Cluster, topic: &str) {
@@ -51,10 +52,37 @@ fn create_topics(source: &Cluster) {
     let stretch = Value::from(vec![json!({"value": "x".repeat(900_000)}); 10]);
     source.produce("compressible", stretch, json!({"compression.type": "gzip"}));
     source.produce_many("compressible", 1, 1_000, 1_000, json!({}));
+    let limited = json!({"cleanup.policy": "compact,delete", LIMIT: HOT_LIMIT.to_string(),
+        "min.cleanable.dirty.ratio": "0"});
+    source.create_topic("hot", 1, limited);
+    write_needed(source, "hot");
     source.create_topic("random", 1, json!({}));
     source.produce_many("random", 1, 1, 800_000, json!({}));
     source.create_topic("late", 1, json!({"retention.bytes": "1600000"}));
     source.produce_many("late", 1, 3_000, 1_000, json!({}));
+}
+
+/// While the rollback is held, a producer updates one key until the log exceeds its limit.
+fn roll_back_hot_table(kafka: &Kafka, tarn: &Tarn, gate: &Gate, time: &str) {
+    let source = &kafka.cluster();
+    write(source, "hot", "wrong", 0..1);
+    let append = gate.trap(ApiKey::PRODUCE, b"needed 0");
+    let address = gate.link.bootstrap();
+    let line = format!("undo m hot --to {time} --yes --to-bootstrap-server {address}");
+    let undo = spawn(&tarn.bootstrap(), &line, &tarn.dir().join("hot.log"));
+    let append = held(&append, &undo);
+    let update = json!({"key": "20", "value": "x".repeat(1_000)});
+    source.produce("hot", Value::from(vec![update; 300]), json!({}));
+    assert!(stored_bytes(kafka, "hot") > 2 * HOT_LIMIT);
+    assert_kept(source, &[]);
+    // A later timestamp closes the segment of the updates, so that the cleaner can remove them.
+    write(source, "hot", "needed", 20..21);
+    write_at(source, "hot", "needed", 21..22, now_ms() + 1_800_000);
+    drop(append);
+    exits(undo, 0, "suspend its retention.bytes");
+    await_config(source, "hot", LIMIT, &HOT_LIMIT.to_string());
+    assert_kept(source, &[]);
+    assert_eq!(table(source, "hot"), numbered("needed", 0..22));
 }
 
 #[test]
@@ -64,10 +92,13 @@ fn tombstones_conversions_and_late_writes_displace_no_record() {
     let source = &kafka.cluster();
     create_topics(source);
     let topics = ["compressible", "late", "random", "table"];
-    let tarn = mirror_of(&kafka, Settings::default(), ARCHIVE, &topics);
+    let mirrored = [topics.as_slice(), &["hot"]].concat();
+    let tarn = mirror_of(&kafka, Settings::default(), ARCHIVE, &mirrored);
     tarn.await_caught_up(source, "compressible", PARTITIONS, SOON);
     let at = &tarn.bootstrap();
-    let rollback = format!("undo m table --to {}", time_text(next_point(at)));
+    let time = time_text(next_point(at));
+    let rollback = format!("undo m table --to {time}");
+    roll_back_hot_table(&kafka, &tarn, &gate, &time);
 
     let wrong = |number: u32| json!({"key": format!("{number:01000}"), "value": "wrong"});
     source.produce("table", (100..300).map(wrong).collect(), json!({}));

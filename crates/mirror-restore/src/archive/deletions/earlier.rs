@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tarn_archive::point::Point;
+use tarn_mirror_model::compaction_pause::real_size_limit;
 use tarn_mirror_model::task::blocking;
 use tarn_replica::Partition;
 use tarn_wire::Str;
@@ -29,7 +30,7 @@ fn limits_in(point: &Point) -> PointLimits {
         };
         let of_topic = EarlierLimits {
             retention_ms: number("retention.ms"),
-            retention_bytes: number("retention.bytes"),
+            retention_bytes: number("retention.bytes").map(real_size_limit),
         };
         limits.insert(topic.id, of_topic);
     }
