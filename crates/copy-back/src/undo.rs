@@ -201,7 +201,7 @@ pub async fn plan<'a>(
     undo.checked().await
 }
 
-/// Runs the check of a plan. The log ends are read first, so the plan counts all records below them.
+/// Checks a plan. The log ends are read first, so the plan counts all records below them.
 async fn decide(
     check: &RetentionCheck<'_>,
     topics: &[TopicUndo],

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use tarn_admin::span;
+use tarn_mirror_model::compaction_pause::real_size_limit;
 use tarn_records::Compression;
 
 use super::addition::Addition;
@@ -136,7 +137,7 @@ impl Limits {
             segment_bytes: limit("segment.bytes"),
             before_ms: timestamp_limit("message.timestamp.before.max.ms"),
             after_ms: timestamp_limit("message.timestamp.after.max.ms"),
-            retention_bytes: retention.map(|limit| limit.value),
+            retention_bytes: retention.map(|limit| real_size_limit(limit.value)),
             local_bytes,
             compacts: configs.has_policy("compact"),
             decompresses: compression == Some("uncompressed"),

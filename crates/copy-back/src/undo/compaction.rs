@@ -7,7 +7,7 @@
 //! Pausing twice changes nothing, and the paused configs alone say how to resume.
 //!
 //! A pause changes all configs of a topic in one request, so a kill leaves each topic either paused
-//! or not. A paused topic grows until its undo is finished or abandoned. A resumption has two steps:
+//! or not. A paused topic grows until its undo is finished or abandoned. It resumes in two steps:
 //!
 //! 1. Restore the lags. A kill leaves the size limit suspended.
 //! 2. Restore the size limit, once it cannot delete a key that compaction would keep.
@@ -203,10 +203,10 @@ pub(super) async fn resume(
         return Ok(());
     }
     Err(AdminError::NotReached(format!(
-        "Compaction has resumed on {}, but retention.bytes stays suspended, because it could delete \
-         keys. {}. The undo is unfinished. Run the command again after compaction. Or set \
-         retention.bytes to a value of your choice, which ends the suspension, and run the command \
-         again",
+        "Compaction has resumed on {}, but retention.bytes stays suspended, because it could \
+         delete keys. {}. The undo is unfinished. Run the command again after compaction. Or \
+         set retention.bytes to a value of your choice, which ends the suspension, and run the \
+         command again",
         context.target.name,
         excesses.join(". ")
     )))
