@@ -25,7 +25,8 @@ fn assert_rejected(tarn: &Tarn, words: &str) {
 }
 
 fn assert_dry_run_checks_a_new_mirror(tarn: &Tarn, source: &str) {
-    let reference = "ssl.key.password=${directory:/run/tarn-secrets:password}\n";
+    let reference =
+        "security.protocol=SSL\nssl.key.password=${directory:/run/tarn-secrets:password}\n";
     fs::write(tarn.dir().join("reference.properties"), reference).unwrap();
     let absent = format!("topics: [{}]", unique("absent"));
     for (line, words) in [
