@@ -4,9 +4,9 @@
 mod remedies;
 
 use serde_json::{Value, json};
-use tarn_model::incident::Printed;
+use tarn_model::incident::{Printed, Shape};
 
-use crate::judge_script;
+use crate::{judge_script, judge_script_with};
 
 const CREATE: &str = "run create m --config-file mirror.properties \
     --set mirror.source.topic.deletion.after.ms=0 --set mirror.check.interval.ms=0";
@@ -198,6 +198,43 @@ fn a_suspended_size_limit_outlasts_a_stopped_undo_until_the_operator_sets_one() 
         A limit-size t 9000
         settle
         run undo m t --abandon --yes",
+        stopped_undo_of_table().replace(policy, &limited)
+    );
+    judge_script(&script, |printed| assert_eq!(printed.len(), 1));
+}
+
+/// The suspended value stands for a default of 9,000 bytes, which has been lowered since.
+#[test]
+fn an_inherited_size_limit_returns_only_if_the_log_fits_the_current_default() {
+    let script = format!(
+        "{}
+        A limit-size t 1600000000000009000
+        A write-padded t 2000
+        exit 2 undo m t --abandon --yes
+        A limit-size t 9000
+        settle
+        run undo m t --abandon --yes",
+        stopped_undo_of_table()
+    );
+    let configs = ["log.retention.bytes=1000"];
+    judge_script_with([Shape::Single; 2], &configs, &script, |printed| {
+        assert_eq!(printed.len(), 1);
+    });
+}
+
+#[test]
+fn writes_beyond_a_suspended_size_limit_do_not_reject_the_next_run() {
+    let policy = "A set-policy t compact,delete";
+    let limited = format!("{policy}\nA limit-size t 1000");
+    let script = format!(
+        "{}
+        A write-padded t 2000
+        A limit-timestamp-age t 9223372036854775807
+        settle
+        run undo m t --dry-run
+        A limit-size t 9000
+        settle
+        run undo m t --yes",
         stopped_undo_of_table().replace(policy, &limited)
     );
     judge_script(&script, |printed| assert_eq!(printed.len(), 1));

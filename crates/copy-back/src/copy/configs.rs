@@ -5,6 +5,7 @@
 //! with none, and repeating the request is harmless. The former values are not saved.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Result};
@@ -249,6 +250,26 @@ async fn describe(brokers: &Brokers, topics: &[Str]) -> Result<BTreeMap<Str, Top
         found.insert(topic.detach(), configs);
     }
     Ok(found)
+}
+
+/// The value that a topic would inherit without its own. `None` if the broker reports none.
+pub(crate) async fn inherited(brokers: &Brokers, topic: &Str, name: &str) -> Result<Option<Str>> {
+    let query = ConfigQuery {
+        include_synonyms: true,
+        ..ConfigQuery::of_keys(ResourceType::TOPIC, &[name])
+    };
+    let describe = || async {
+        let mut synonyms = Vec::new();
+        let results = describe_configs(&brokers.cluster, &query, slice::from_ref(topic)).await?;
+        for (_, result) in results {
+            let configs = brokers.accepted(result, &format!("read the configs of {topic}"))?;
+            let named = configs.into_iter().filter(|it| it.name.as_str() == name);
+            synonyms.extend(named.flat_map(|config| config.synonyms));
+        }
+        let first = synonyms.into_iter().find(|it| it.source != SET_ON_TOPIC);
+        Ok(first.and_then(|synonym| synonym.value))
+    };
+    brokers.retrying(describe).await
 }
 
 /// Sets Tarn's values on Kafka's topic, or only has Kafka validate that.

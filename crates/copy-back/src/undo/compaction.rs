@@ -119,21 +119,33 @@ struct Held {
     bytes: i64,
     /// Whether it has a record that no undo has appended.
     has_foreign_record: bool,
-    /// The operator has accepted that the limit deletes its records.
-    is_displaced: bool,
+    /// The operator has accepted that the limit deletes the records below this offset.
+    displaced_end: Option<i64>,
+    /// The log from the first foreign record that the operator has not given up.
+    protected_bytes: i64,
 }
 
 impl Held {
     fn add(&mut self, batch: &Batch) {
         let has_records = batch.is_visible && batch.header.record_count > 0;
-        self.bytes += batch.bytes.len() as i64;
-        self.has_foreign_record |= has_records && !is_undo(batch.header.producer_id);
+        let is_foreign = has_records && !is_undo(batch.header.producer_id);
+        let last_offset = batch.header.last_offset();
+        let is_displaced = self.displaced_end.is_some_and(|end| last_offset < end);
+        let bytes = batch.bytes.len() as i64;
+        self.bytes += bytes;
+        self.has_foreign_record |= is_foreign;
+        if self.protected_bytes > 0 || (is_foreign && !is_displaced) {
+            self.protected_bytes += bytes;
+        }
     }
 
     /// Whether the limit may apply again. A full table that has returned to an empty topic is in
     /// its normal state. Pure.
     fn allows(&self, limit: i64) -> bool {
-        self.bytes <= limit || !self.has_foreign_record || self.is_displaced
+        match self.displaced_end {
+            Some(_) => self.protected_bytes <= limit,
+            None => self.bytes <= limit || !self.has_foreign_record,
+        }
     }
 }
 
@@ -149,7 +161,7 @@ async fn largest_excess(
     for (key, offsets) in logs {
         scans.push(async move {
             let mut held = Held {
-                is_displaced: displaced.contains_key(&key),
+                displaced_end: displaced.get(&key).copied(),
                 ..Held::default()
             };
             scan(&context.target, &key, offsets, |batch| held.add(batch)).await?;
@@ -157,6 +169,22 @@ async fn largest_excess(
         });
     }
     Ok(overlap(scans).await?.into_iter().flatten().max())
+}
+
+/// The limit that a resumption gives the topic. The broker's default can have changed during the
+/// pause, so a topic that inherits its limit gets the current one.
+async fn future_limit(
+    context: &Context<'_>,
+    name: &Str,
+    configs: &TopicConfigs,
+) -> Result<Option<i64>> {
+    let restoration = changes(configs, Change::RestoreLimit);
+    let inherits = restoration.iter().any(|(_, value)| value.is_none());
+    let mut future = configs.clone();
+    if inherits && let Some(value) = configs::inherited(&context.target, name, SIZE_LIMIT).await? {
+        future.insert(&SIZE_LIMIT.into(), &value, false);
+    }
+    Ok(future.keeping().retention_bytes)
 }
 
 /// Takes both steps of a resumption without waiting for the cleaner. Returns a sentence for each
@@ -171,7 +199,7 @@ pub(super) async fn try_resume(
     current.retain(|_, configs| is_suspended(configs));
     let mut excesses = Vec::new();
     for (name, configs) in current {
-        if let Some(limit) = configs.keeping().retention_bytes
+        if let Some(limit) = future_limit(context, &name, &configs).await?
             && let Some((bytes, key)) = largest_excess(context, &name, limit, displaced).await?
         {
             excesses.push(format!(
@@ -204,8 +232,9 @@ pub(super) async fn resume(
     }
     Err(AdminError::NotReached(format!(
         "Compaction has resumed on {}, but retention.bytes stays suspended, because it could \
-         delete keys. {}. The undo is unfinished. Run the command again after compaction. Or \
-         set retention.bytes to a value of your choice, which ends the suspension, and run the \
+         delete keys. {}. The undo is unfinished. If compaction can shrink the log that far, \
+         run the command again afterwards. Compaction skips the active segment. Otherwise set \
+         retention.bytes to a value of your choice, which ends the suspension, and run the \
          command again",
         context.target.name,
         excesses.join(". ")
@@ -220,18 +249,22 @@ mod tests {
     #[test]
     fn a_size_limit_returns_only_if_it_deletes_no_key_that_must_stay() {
         // Each letter is a batch: `p` from a producer, `u` from an undo, and `a` aborted.
-        for (log, is_displaced, expected) in [
-            ("", false, true),
-            ("up", false, true),
-            ("uup", false, false),
-            ("puu", false, false),
-            ("ppp", false, false),
-            ("uuu", false, true),
-            ("uau", false, true),
-            ("puu", true, true),
+        for (log, displaced_end, expected) in [
+            ("", None, true),
+            ("up", None, true),
+            ("uup", None, false),
+            ("puu", None, false),
+            ("ppp", None, false),
+            ("uuu", None, true),
+            ("uau", None, true),
+            ("puu", Some(1), true),
+            ("puupu", Some(1), true),
+            ("pupuu", Some(1), false),
+            ("ppuu", Some(1), false),
+            ("ppuu", Some(2), true),
         ] {
             let mut held = Held {
-                is_displaced,
+                displaced_end,
                 ..Held::default()
             };
             for (offset, letter) in (0..).zip(log.chars()) {
@@ -243,7 +276,7 @@ mod tests {
                 }
                 held.add(&batch);
             }
-            assert_eq!(held.allows(200), expected, "{log} {is_displaced}");
+            assert_eq!(held.allows(200), expected, "{log} {displaced_end:?}");
         }
     }
 

@@ -28,6 +28,7 @@ use self::earlier_runs::EarlierRuns;
 use self::last_values::Appended;
 pub(super) use self::reconfiguration::{Effects, withhold};
 use super::checkpoint::{CopyState, Mistake};
+use super::compaction;
 use super::context::{Context, Step, TopicUndo};
 use super::keys::tombstone;
 use super::losses::Density;
@@ -139,7 +140,12 @@ impl RetentionCheck<'_> {
                 now_ms: tarn_types::now_ms(),
                 partitions: partitions.by_ref().take(topic.partitions.len()).collect(),
             };
-            let decision = undo::decide(&facts);
+            let mut decision = undo::decide(&facts);
+            // A suspended limit deletes nothing, and returns only once the compacted log fits.
+            if compaction::is_suspended(&configs) && !context.options.accept_removal {
+                decision.displacement = None;
+                decision.displaced_partitions.clear();
+            }
             let grows = facts.partitions.iter().any(|it| it.grows);
             if let Some(problem) = problem(&topic.name, &decision, facts.former, keeping, grows)
                 && !context.options.accept_removal
