@@ -70,7 +70,8 @@ pub struct Partition {
     pub losses: Vec<Loss>,
     /// An operator has accepted the loss of the offsets below this one.
     pub accepted_below: i64,
-    /// The target's records that the undo has not appended. Returned records are appended behind them.
+    /// The target's records that the undo has not appended. Returned records are appended behind
+    /// them.
     pub held_records: i64,
     /// The size of the log from the first of them on.
     pub held_bytes: i64,

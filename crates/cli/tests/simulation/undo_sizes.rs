@@ -14,8 +14,8 @@ fn assert_exits(printed: &Printed, code: i32, words: &str) {
     assert!(text.contains(words), "{text}");
 }
 
-/// Twenty batches of about 1,080 bytes return one by one, and the undo is killed after most of them.
-/// Then a producer writes, and the limit has room for only about twelve batches.
+/// Twenty batches of about 1,080 bytes return one by one, and the undo is killed after most of
+/// them. Then a producer writes, and the limit has room for only about twelve batches.
 fn resumed_log(before_undo: &str) -> String {
     let records = "A write-padded t 1000\n".repeat(20);
     format!(

@@ -394,8 +394,8 @@ impl RetentionCheck<'_> {
         logs.find(|log| log.topic_name == *name && log.partition_index == *index)
     }
 
-    /// What the undo appends for these lost offsets. A log in the archive cannot be read yet, so the
-    /// run checks it again.
+    /// What the undo appends for these lost offsets. A log in the archive cannot be read yet, so
+    /// the run checks it again.
     async fn returned(
         &self,
         log: &Log<'_>,

@@ -9,7 +9,8 @@ use crate::undo::size_meter::is_foreign;
 pub(super) struct EarlierRuns {
     /// The offsets of their batches that the target still has.
     pub(super) offsets: i64,
-    /// The size of their batches before the first record that a producer has written since the plan.
+    /// The size of their batches before the first record that a producer has written since the
+    /// plan.
     pub(super) leading_bytes: i64,
     /// The size of their other batches.
     pub(super) trailing_bytes: i64,

@@ -21,7 +21,8 @@ pub(super) enum Appended {
     Tombstone,
 }
 
-/// The largest record of each key, because an open transaction can hide which one is the last. Pure.
+/// The largest record of each key, because an open transaction can hide which one is the last.
+/// Pure.
 struct Sizes {
     by_key: KeySlices<usize>,
     appended: Appended,
