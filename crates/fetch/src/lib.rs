@@ -52,6 +52,7 @@ pub use policy::{
 pub use pool::{ConnectionPool, PoolLimit};
 pub use ranges::{Chunk, Predecessor, RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader};
 pub use session::{FetchSession, PartitionRequest, PartitionRequests, Plan};
+pub use sizing::Answer;
 pub use stalls::{Patience, StallCounter};
 pub use throttle::Throttle;
 pub use topics::{fetch_name, push_partition};

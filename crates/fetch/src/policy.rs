@@ -14,6 +14,7 @@ use tarn_wire::fetch_stream::{
 use tarn_wire::{ErrorCode, Str, Uuid};
 use tokio::time::Instant;
 
+use crate::sizing::Answer;
 use crate::{
     CatchUpOrder, FetcherKey, HeldBackReason, LogBounds, NoOffset, PartitionRequest, Served,
     Throttle,
@@ -341,21 +342,27 @@ pub trait FetchPolicy: Send + Sync + 'static {
         false
     }
 
+    /// The limit for the responses of a fetcher that keeps its backlogs.
+    fn backlog_bytes_max(&self, key: FetcherKey) -> i32 {
+        let _ = key;
+        i32::MAX
+    }
+
     /// A response had records of a live partition, of about this age.
     fn served_live(&self, key: FetcherKey, lag: Duration) {
         let _ = (key, lag);
     }
 
-    /// A response has left these partitions behind. Its Fetch was `sent` then, and `waited` for the
-    /// first byte. Returns the indices of those that the policy reads itself from now on.
+    /// A response has left these partitions behind. Its Fetch was `sent` then. Returns the indices
+    /// of those that the policy reads itself from now on.
     fn hand_over<'a>(
         &self,
         key: FetcherKey,
         behind: impl Iterator<Item = Behind<'a, Self::Partition>>,
         sent: Instant,
-        waited: Duration,
+        answer: Answer,
     ) -> Vec<usize> {
-        let _ = (key, behind, sent, waited);
+        let _ = (key, behind, sent, answer);
         Vec::new()
     }
 

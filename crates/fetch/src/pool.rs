@@ -5,6 +5,7 @@
 
 mod headroom;
 mod opening;
+mod route;
 mod width;
 
 use std::sync::Arc;
@@ -19,7 +20,9 @@ use tokio::sync::futures::Notified;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::sizing::Answer;
 use headroom::Headroom;
+use route::{Route, Traffic};
 pub use width::PoolLimit;
 use width::{Sample, Width, reserved_for_live};
 
@@ -84,6 +87,7 @@ struct State {
     paused_until: Option<Instant>,
     /// Present while there are live partitions.
     headroom: Option<Headroom>,
+    route: Route,
     limit: Option<PoolLimit>,
     request_bytes: usize,
     sample: Sample,
@@ -161,6 +165,19 @@ impl ConnectionPool {
     pub fn observe_round_trip(&self, time: Duration) {
         let mut state = self.shared.state.lock();
         state.round_trip = state.round_trip.min(time);
+    }
+
+    /// A response has left the fetcher with this index behind.
+    pub fn observe_behind(&self, fetcher: i32, answer: Answer) {
+        let state = &mut *self.shared.state.lock();
+        state.round_trip = state.round_trip.min(answer.waited);
+        state.route.answered(fetcher, answer, state.round_trip);
+    }
+
+    /// The limit for a fetcher's responses, while fetchers should keep their backlogs because one
+    /// connection may store more than the pool.
+    pub fn alone_bytes_max(&self) -> Option<i32> {
+        self.shared.state.lock().route.alone_bytes_max()
     }
 
     /// The broker has throttled a response, on any connection.
@@ -337,6 +354,7 @@ impl Shared {
             round_trip: state.round_trip,
             is_distance_proven: state.is_distance_proven,
             generation: state.generation + 1,
+            route: state.route.after_close(),
             paused_until: is_by_broker.then(|| Instant::now() + CLOSED_AFTER_LIMIT),
             limit,
             ..State::default()
@@ -397,11 +415,19 @@ impl Generation {
             let bytes = sample.bytes as f64 * period.div_duration_f64(sample.busy);
             state.request_bytes = (bytes as usize).min(REQUEST_BYTES_MAX);
         }
+        state.headroom.take_if(|it| it.has_expired(Instant::now()));
+        let traffic = Traffic {
+            elapsed: sample.elapsed,
+            received: sample.bytes,
+            discarded,
+            has_live: state.headroom.is_some(),
+        };
+        state.route.sampled(traffic);
         sample.is_wasteful = discarded > sample.bytes / WASTEFUL_SHARE;
         sample.bytes = sample.bytes.saturating_sub(discarded);
         width.sampled(sample, state.max);
         drop(state);
-        tracing::debug!(?sample, ?width, "sampled the extra connections");
+        tracing::debug!(?sample, ?width, discarded, "sampled the extra connections");
         Some(())
     }
 

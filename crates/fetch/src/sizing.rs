@@ -38,7 +38,7 @@ const REST_BYTES_MAX: u64 = 256 * 1024;
 
 /// What is measured of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub struct Answer {
     /// Most bytes that it was asked for.
     pub(crate) asked_bytes: i32,
     /// From the request to the first byte.

@@ -29,8 +29,8 @@ impl<P: FetchPolicy> Fetcher<P> {
         }
     }
 
-    /// Follows a complete response, which began so long after its request.
-    pub(super) fn hand_over(&mut self, waited: Duration) {
+    /// Follows a complete response.
+    pub(super) fn hand_over(&mut self, answer: Answer) {
         if !self.own.catch_up.is_behind() {
             return;
         }
@@ -43,7 +43,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         });
         let taken = self
             .policy
-            .hand_over(self.key, behind, self.sent.at, waited);
+            .hand_over(self.key, behind, self.sent.at, answer);
         for index in taken {
             self.own.catch_up.served(index, Served::default());
             self.lagging.set(index, false);
@@ -53,7 +53,7 @@ impl<P: FetchPolicy> Fetcher<P> {
 
     pub(super) fn handover_bytes_max(&self) -> i32 {
         if !self.policy.takes_backlogs(self.key) {
-            i32::MAX
+            self.policy.backlog_bytes_max(self.key)
         } else if self.assignment.all_have_ids {
             RESPONSE_BYTES
         } else {

@@ -157,7 +157,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                         bytes,
                     };
                     self.report_live(answer);
-                    self.hand_over(waited);
+                    self.hand_over(answer);
                     self.learn(answer);
                     return Ok(());
                 }

@@ -11,9 +11,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tarn_client::{BrokerNode, Connection, HostPort};
 use tarn_fetch::{
-    AfterError, Behind, CatchUpOrder, ConnectionPool, FetchOptions, FetchPolicy, FetcherKey,
-    Finished, HeldBackReason, LogBounds, Moment, NextRequest, NoOffset, PartitionRequest,
-    RequestLimits, Requested, Served, Throttle,
+    AfterError, Answer, Behind, CatchUpOrder, ConnectionPool, FetchOptions, FetchPolicy,
+    FetcherKey, Finished, HeldBackReason, LogBounds, Moment, NextRequest, NoOffset,
+    PartitionRequest, RequestLimits, Requested, Served, Throttle,
 };
 use tarn_mirror_model::config::Isolation;
 use tarn_replica::DeferredWakeup;
@@ -185,7 +185,14 @@ impl FetchPolicy for MirrorPolicy {
     }
 
     fn takes_backlogs(&self, key: FetcherKey) -> bool {
-        self.pool(key).is_available() && *self.unsuitable_until.lock() < Some(Instant::now())
+        let pool = self.pool(key);
+        pool.is_available()
+            && pool.alone_bytes_max().is_none()
+            && *self.unsuitable_until.lock() < Some(Instant::now())
+    }
+
+    fn backlog_bytes_max(&self, key: FetcherKey) -> i32 {
+        self.pool(key).alone_bytes_max().unwrap_or(i32::MAX)
     }
 
     fn served_live(&self, key: FetcherKey, lag: Duration) {
@@ -197,11 +204,11 @@ impl FetchPolicy for MirrorPolicy {
         key: FetcherKey,
         behind: impl Iterator<Item = Behind<'a, PartitionFetchState>>,
         sent: Instant,
-        waited: Duration,
+        answer: Answer,
     ) -> Vec<usize> {
         let pool = self.pool(key);
-        pool.observe_round_trip(waited);
-        if pool.is_disabled() {
+        pool.observe_behind(key.index, answer);
+        if pool.is_disabled() || pool.alone_bytes_max().is_some() {
             return Vec::new();
         }
         let behind = Vec::from_iter(behind.filter(|it| Job::is_useful(&self.mirror, it.partition)));

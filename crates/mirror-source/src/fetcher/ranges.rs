@@ -1,7 +1,8 @@
 //! Copies partitions that are behind a distant broker over its extra connections.
 //!
-//! A fetcher hands such a partition over, and gets it back when it has caught up or anything is
-//! unusual. So leader changes, divergence and gaps are handled by fetchers alone.
+//! A fetcher hands such a partition over, and gets it back when it has caught up, when one
+//! connection may store more, or when anything is unusual. So leader changes, divergence and gaps
+//! are handled by fetchers alone.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -360,9 +361,10 @@ impl Copier {
         self.configure();
         let elapsed = std::mem::replace(&mut self.reviewed_at, Instant::now()).elapsed();
         let is_bound = std::mem::take(&mut self.appending) > elapsed.mul_f64(APPEND_SHARE_MAX);
+        let is_recalled = self.pool.alone_bytes_max().is_some();
         self.reader.retain(|it| {
             it.partition.with(|s| s.ranges.is_append_bound = is_bound);
-            it.is_valid()
+            !is_recalled && it.is_valid()
         });
         self.mirror.note_waiting_partitions();
     }
