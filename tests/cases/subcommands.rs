@@ -61,6 +61,17 @@ pub(crate) fn on_terminal(tarn: &Tarn, line: &str, reply: &str) -> Output {
     )
 }
 
+/// Confirms a command at a terminal. Its plan and its `result` must fit in 25 lines together.
+#[track_caller]
+pub(crate) fn confirm_on_one_screen(tarn: &Tarn, line: &str, result: &str) {
+    let output = on_terminal(tarn, line, "echo y");
+    assert_eq!(output.code, 0, "{line}: {output:?}");
+    let screen = &output.stdout;
+    let (_, after_question) = screen.split_once("[y/N]").expect(screen);
+    assert_has(after_question, result);
+    assert!(screen.lines().count() <= 25, "{line}:\n{screen}");
+}
+
 #[track_caller]
 fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in:\n{text}");

@@ -251,30 +251,25 @@ impl Admin {
     }
 
     /// Fails if the brokers would reject the promotion. What a run would wait for is no rejection.
-    /// If the brokers cannot tell, only the `preview` and the plan decide. Changes nothing.
+    /// If a check cannot be completed, this warns and succeeds. Changes nothing.
     pub async fn validate_promote(
         &self,
         plan: &PromotePlan,
         preview: &Loss,
     ) -> Result<(), AdminError> {
-        if without_source(plan.verdict.as_ref()).is_some() {
+        if plan.is_committed {
             return Ok(());
         }
-        let promotion = Promotion::new(self, plan);
-        let outcome = match promotion.validate().await {
+        match Promotion::new(self, plan).validate(preview).await {
             Err(error) if error.is_retriable() || error.is_unknown_action() => {
-                // A script gets the released text.
-                if plan.brief_warnings.is_some() {
-                    self.events
-                        .warn(format!("The promote was not fully checked: {error}"));
-                }
-                promotion.check_unjoined(preview)
+                self.events
+                    .warn(format!("The promote was not fully checked: {error}"));
+                Ok(())
             }
-            outcome => outcome.and_then(|()| promotion.check_unjoined(preview)),
-        };
-        outcome.map_err(|error| {
-            AdminError::Precondition(format!("A promote would be rejected: {error}"))
-        })
+            outcome => outcome.map_err(|error| {
+                AdminError::Precondition(format!("A promote would be rejected: {error}"))
+            }),
+        }
     }
 
     /// Runs the switchover. [`AdminError::NotReached`] means that everything is as before.

@@ -17,7 +17,7 @@ use tarn_wire::Uuid;
 use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
 use crate::error::ApiError;
-use crate::failback::{FailbackPlan, Failbacks};
+use crate::failback::{FailbackPlan, Failbacks, PREVIEW_TIME_MAX};
 use crate::json::{first, merged, plan_lines};
 use crate::undo::UndoPlan;
 use crate::{configure, reports, salvage};
@@ -285,6 +285,7 @@ async fn preview_change(admin: &Admin, change: TopicChange) -> Planned {
 }
 
 async fn promote(admin: &Admin, request: &ActionRequest) -> Planned {
+    let began = Instant::now();
     let options = PromoteOptions {
         force: request.force,
         fence: request.fence != Some(false),
@@ -305,11 +306,19 @@ async fn promote(admin: &Admin, request: &ActionRequest) -> Planned {
             .events()
             .warn("These topics have failed over already. They are only verified");
     }
+    let loss = admin.preview_promote(&plan).await;
+    let limit = PREVIEW_TIME_MAX.saturating_sub(began.elapsed());
+    match tokio::time::timeout(limit, admin.validate_promote(&plan, &loss)).await {
+        Ok(outcome) => outcome?,
+        Err(_) => admin
+            .events()
+            .warn("The promote was not fully checked: the check takes too long for the console"),
+    }
     let preview = json!({
         "verdict": plan.verdict,
         "topics": first(&plan.topics),
         "lag": plan.lag,
-        "loss": reports::loss(&admin.preview_promote(&plan).await),
+        "loss": reports::loss(&loss),
     });
     Ok((Work::Promote(Box::new(plan)), preview))
 }

@@ -204,8 +204,19 @@ impl Site {
             .lines()
             .filter(|line| line.contains("cannot connect"));
         assert_eq!(errors.count(), 1, "{check:?}");
-        let promote = self.ok("promote m --all --dry-run");
-        assert!(promote.contains("the lag (now unknown)"), "{promote}");
+        let preview = self.run("promote m --all --dry-run");
+        assert_eq!(preview.code, 0, "{preview:?}");
+        assert!(
+            preview.stdout.contains("the lag (now unknown)"),
+            "{preview:?}"
+        );
+        let unchecked = "The promote was not fully checked";
+        assert!(preview.stderr.contains(unchecked), "{preview:?}");
+        let request = json!({"action": "promote", "mirror": "m", "all": true});
+        let plan = self.console.post("plans", request).unwrap();
+        assert!(plan["warnings"].to_string().contains(unchecked), "{plan}");
+        let preview = self.run("promote m --all --dry-run --lease 2h");
+        assert!(preview.stderr.contains("a lease between"), "{preview:?}");
         let promote = self.run("promote m --all --yes --quiet-period 1s --timeout 2s");
         assert_eq!(promote.code, 2, "{promote:?}");
         assert!(

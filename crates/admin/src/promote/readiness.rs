@@ -7,7 +7,7 @@ use tarn_mirror_model::check::{CheckStatus, Item};
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::PromoteAction;
 
-use super::{CHECK_LIMIT, Promotion};
+use super::{CHECK_LIMIT, Promotion, without_source};
 use crate::error::AdminError;
 use crate::findings::{self, brief_finding_lines, finding_lines};
 use crate::loss::Loss;
@@ -18,6 +18,8 @@ use crate::verify;
 const FORCED_RETRY: Duration = Duration::from_secs(5);
 /// How long a dry run retries a check that the brokers cannot run yet.
 const VALIDATION_RETRY: Duration = Duration::from_secs(5);
+/// How long a dry run without the source waits for a rejection.
+const BEGIN_WAIT: Duration = Duration::from_secs(2);
 /// How long a dry run waits for a refresh, which by default runs every 30 s.
 const REFRESH_WAIT: Duration = Duration::from_secs(35);
 const REFRESH_POLL: Duration = Duration::from_secs(1);
@@ -66,9 +68,35 @@ impl Promotion<'_> {
         ))
     }
 
-    /// Fails if the brokers would reject the promotion before its fence. Changes nothing. A run
-    /// starts a refresh before it compares the configs, so a dry run waits for the periodic one.
-    pub(super) async fn validate(&self) -> Result<(), AdminError> {
+    /// The checks that a run makes before its fence, except for the comparison of the tails, whose
+    /// result the brokers store. A retriable error means that a check could not be completed.
+    pub(super) async fn validate(&self, preview: &Loss) -> Result<(), AdminError> {
+        // A caller who may only describe the mirror gets the preview, which has a warning.
+        if preview.is_denied() {
+            let reason = format!("the check needs ALTER on mirror {}", self.plan.mirror);
+            return Err(AdminError::Retriable(reason));
+        }
+        if without_source(self.plan.verdict.as_ref()).is_some() {
+            self.validate_begin().await?;
+            return Err(AdminError::Retriable("the check needs the source".into()));
+        }
+        match self.validate_findings().await {
+            Err(error) if !error.is_retriable() && !error.is_unknown_action() => Err(error),
+            outcome => self.check_unjoined(preview).and(outcome),
+        }
+    }
+
+    /// The brokers reject a lease, a permission or a second promote before they ask the source.
+    async fn validate_begin(&self) -> Result<(), AdminError> {
+        match tokio::time::timeout(BEGIN_WAIT, self.validation_findings()).await {
+            Ok(Err(error)) if !error.is_retriable() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// A run starts a refresh before it compares the configs, so a dry run waits for the periodic
+    /// one.
+    async fn validate_findings(&self) -> Result<(), AdminError> {
         let options = &self.plan.options;
         let mut found = self.validation_findings().await?;
         let limit = REFRESH_WAIT.min(options.deadline / 2);
@@ -109,7 +137,7 @@ impl Promotion<'_> {
 
     /// Fails for a selected topic that cannot be mirrored, which no sync changes. The preview also
     /// lists topics that only await their discovery, so the readiness check must fail too.
-    pub(super) fn check_unjoined(&self, preview: &Loss) -> Result<(), AdminError> {
+    fn check_unjoined(&self, preview: &Loss) -> Result<(), AdminError> {
         let mut failing = self.plan.failing.iter();
         if !failing.any(|it| it.id == Item::Topics.id() && it.status == CheckStatus::Fail) {
             return Ok(());

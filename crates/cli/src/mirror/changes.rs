@@ -257,11 +257,7 @@ impl Session<'_> {
             };
             let fields = json!({"topics": plan.topics, "loss": loss, "verdict": plan.verdict});
             if !console.approve(&it.confirm, fields, &(preview + &at_source))? {
-                // A caller who may only describe the mirror gets the preview, with a warning.
-                if !loss.is_denied() {
-                    self.admin.validate_promote(&plan, &loss).await?;
-                }
-                return Ok(());
+                return Ok(self.admin.validate_promote(&plan, &loss).await?);
             }
         } else {
             eprint!("{at_source}");

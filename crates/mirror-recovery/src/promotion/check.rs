@@ -54,7 +54,8 @@ impl Promotions {
             PromoteAction::Validate => {
                 // The records of the decision are not stored.
                 run.begin(&self.broker.image())?;
-                Vec::new()
+                let settings = within(SETTINGS_MS_MAX, self.settings_findings(run, true)).await;
+                settings.map_err(unanswered)?
             }
             _ => self.renew_and_sync(run).await?,
         };
@@ -138,12 +139,23 @@ impl Promotions {
     }
 
     async fn sync_settings(&self, run: &PromoteTopics) -> Result<Vec<Finding>, SourceError> {
-        let (mirror, source) = (&run.mirror, self.running_source(&run.mirror)?);
+        let mirror = &run.mirror;
         let mut findings = self.refresh_failures(mirror).await?;
         if !findings.is_empty() {
             // One failure may be due to an election.
             findings = self.refresh_failures(mirror).await?;
         }
+        findings.extend(self.settings_findings(run, false).await?);
+        Ok(findings)
+    }
+
+    /// Compares the local configs, and syncs the ACLs unless this is a preview.
+    async fn settings_findings(
+        &self,
+        run: &PromoteTopics,
+        is_preview: bool,
+    ) -> Result<Vec<Finding>, SourceError> {
+        let (mirror, source) = (&run.mirror, self.running_source(&run.mirror)?);
         let image = self.broker.image();
         let rejoined: BTreeSet<&Str> = run
             .topics
@@ -158,10 +170,10 @@ impl Promotions {
                     .await?
             }
         };
-        findings.extend(self.local_configs(&image, mirror, rejoined, !reverse.is_empty()));
+        let mut findings = self.local_configs(&image, mirror, rejoined, !reverse.is_empty());
         findings.extend(
             self.refresher
-                .final_acl_sync(mirror, &source, &run.topics, reverse)
+                .final_acl_sync(mirror, &source, &run.topics, reverse, is_preview)
                 .await?,
         );
         Ok(findings)

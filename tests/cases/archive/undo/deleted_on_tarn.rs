@@ -67,7 +67,8 @@ fn a_topic_that_is_deleted_after_a_failover_returns_with_its_last_records() {
     assert!(plan.to_string().contains("at most 101 keys"), "{plan}");
     let duplicates = |index: usize| &plan["groups"][index]["readAgainMax"];
     assert_eq!([duplicates(0), duplicates(1)], [105, 100], "{plan}");
-    succeeds(at, undo);
+    let asking = format!("undo m {log} {prices}");
+    crate::subcommands::confirm_on_one_screen(&tarn, &asking, "Returned ");
     assert_eq!(succeeds(at, undo)["topics"], json!([]));
 
     assert_eq!(values(here, log, ""), numbered("old", 0..100));

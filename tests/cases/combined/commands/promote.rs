@@ -17,6 +17,14 @@ fn promote(tarn: &Tarn, options: &str, code: i32, phrases: &[&str]) {
     run(tarn, &format!("{PROMOTE} {options}"), code, phrases);
 }
 
+#[track_caller]
+fn dry_run_rejects(tarn: &Tarn, arguments: &str, reason: &str) {
+    let line = format!("promote m {arguments} --dry-run");
+    let report = crate::subcommands::fails(tarn, &line, (1, "rejected"));
+    assert!(report["error"].to_string().contains(reason), "{report}");
+    crate::subcommands::text(tarn, &format!("{line} --force"));
+}
+
 fn await_fetch_error(node: &Secured, user: &str, topic: &str, expected: i64) {
     wait::until(
         LIMIT,
@@ -103,14 +111,8 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
 
     let retention = "Topic opaque: the source's retention is unknown";
     run(&tarn, "--remove --topic opaque --dry-run", 0, &[retention]);
-    let dry_run_rejects = |topic: &str, reason: &str| {
-        let line = format!("promote m {topic} --dry-run");
-        let report = crate::subcommands::fails(&tarn, &line, (1, "rejected"));
-        assert!(report["error"].to_string().contains(reason), "{report}");
-        crate::subcommands::text(&tarn, &format!("{line} --force"));
-    };
     promote(&tarn, "--topic opaque", 1, &[retention]);
-    dry_run_rejects("opaque", retention);
+    dry_run_rejects(&tarn, "opaque", retention);
     promote(
         &tarn,
         "--topic opaque --force",
@@ -128,7 +130,7 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
         1,
         &["Group g is not synced: the mirror lacks DESCRIBE"],
     );
-    dry_run_rejects("t", "Group g is not synced");
+    dry_run_rejects(&tarn, "t", "Group g is not synced");
     run(
         &tarn,
         "--alter --add-config mirror.groups.exclude=g",
@@ -173,6 +175,8 @@ fn a_failback_brings_back_revoked_acls_and_reset_offsets() {
         1,
         &["sets retention.bytes only on the destination"],
     );
+    // The time limit shortens the wait for a refresh.
+    dry_run_rejects(&a.tarn, "t --timeout 8s", "sets retention.bytes only on");
     alter(json!({"topic": "t", "delete": ["retention.bytes"]}));
     promote(&a.tarn, "--topic t", 0, &[]);
     let fetches = [("alice", "t"), ("alice", "local"), ("bob", "t")];
@@ -226,7 +230,7 @@ fn a_fence_is_shown_lifted_by_an_add_and_named_by_a_delete() {
 #[test]
 fn a_promote_of_other_topics_leaves_a_running_promote_alone() {
     let (mut source, tarn) = (start(&[]), start(&[]));
-    mirror(source.port(), &tarn, &["a", "b"], &[]);
+    mirror(source.port(), &tarn, &["a", "b", "c"], &[]);
     let mut command = Command::new(tarn_tests::tarn::program());
     command.args(["mirrors", "--bootstrap-server", &tarn.bootstrap()]);
     command
@@ -247,6 +251,8 @@ fn a_promote_of_other_topics_leaves_a_running_promote_alone() {
     source.process().freeze(false);
     assert!(first.wait(LIMIT).unwrap().success(), "{}", first.output());
     promote(&tarn, "--topic b", 0, &[]);
+    let line = "promote m c --quiet-period 200ms";
+    crate::subcommands::confirm_on_one_screen(&tarn, line, "Promoted 1 topic");
 }
 
 #[test]

@@ -22,12 +22,14 @@ use crate::refresh::Refresher;
 
 impl Refresher {
     /// Returns the differences that remain. `reverse`: the source's mirrors of this cluster.
+    /// A preview changes nothing, and returns only what prevents the whole sync.
     pub async fn final_acl_sync(
         &self,
         mirror: &Str,
         source: &Arc<dyn Source>,
         topics: &BTreeSet<Str>,
         reverse: Vec<SourceMirror>,
+        is_preview: bool,
     ) -> Result<Vec<Finding>, SourceError> {
         let config = self.broker.config(mirror);
         let Some((rules, cluster_id)) = config.acl_rules().zip(config.source_cluster_id()) else {
@@ -43,6 +45,9 @@ impl Refresher {
                 !first.is_empty(),
                 "this cluster has no authorizer.class.name",
             );
+        }
+        if is_preview {
+            return Ok(Vec::new());
         }
         self.adopt_acls(mirror, source, &config, &first).await?;
         let mut second = source.acls().await?;
