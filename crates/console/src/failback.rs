@@ -80,7 +80,9 @@ impl Failbacks {
             let survey = async {
                 let admin = own.client.connect(events).await?;
                 let failback = failback::plan(&admin, &own.mirror, &own.topics, own.options);
-                let report = failback.await?.report().await;
+                let failback = failback.await?;
+                failback.check_rights_on_tarn().await?;
+                let report = failback.report().await;
                 Ok((report, admin.verdict(&own.mirror).await.ok()))
             };
             let late = "The preview takes too long for the console. Use tarn mirror failback";

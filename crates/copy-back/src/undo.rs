@@ -123,12 +123,17 @@ pub struct Undo<'a> {
 }
 
 /// Announces an undo of no topics, which only a broker of an earlier release does not know.
-async fn supports_undo(admin: &Admin, mirror: &str) -> bool {
+/// Returns the denial that a run would get, if the caller lacks ALTER on the mirror.
+async fn probe(admin: &Admin, mirror: &str) -> Result<Option<AdminError>> {
+    let unsupported = AdminError::Unsupported("an undo");
+    if !admin.is_tarn() {
+        return Err(unsupported);
+    }
     let request = request(mirror, ArchiveAction::Undone);
     match admin.call_own(&request).await {
-        Err(AdminError::Unsupported(_)) => false,
-        Err(error) => !error.is_unknown_action(),
-        Ok(_) => true,
+        Err(AdminError::Unsupported(_)) => Err(unsupported),
+        Err(error) if error.is_unknown_action() => Err(unsupported),
+        outcome => Ok(outcome.err().filter(AdminError::is_denial)),
     }
 }
 
@@ -139,9 +144,7 @@ pub async fn plan<'a>(
     topics: &Topics,
     options: UndoOptions,
 ) -> Result<Undo<'a>> {
-    if !admin.is_tarn() || !supports_undo(admin, mirror).await {
-        return Err(AdminError::Unsupported("an undo"));
-    }
+    let denial = probe(admin, mirror).await?;
     let row = admin.list(Some(mirror)).await?.remove(0);
     let description = admin.describe(Some(mirror)).await?;
     let mut stored = read_stored(admin, mirror, &options).await?;
@@ -169,6 +172,9 @@ pub async fn plan<'a>(
     let config = MirrorConfig::new(admin.mirror_config(mirror).await?);
     let mut survey = Survey::new(&context, &description, &selection, &config).await?;
     let mut found = survey.run().await?;
+    if let Some(denial) = denial.filter(|_| !found.topics.is_empty()) {
+        return Err(denial);
+    }
     rollback::complete(
         &context,
         &mut found.topics,

@@ -28,6 +28,9 @@ pub(super) async fn run(options: &Options, admin: &Admin, mirror: &str) -> Resul
     };
     let topics = options.selected();
     let mut failback = failback::plan(admin, mirror, &topics, settings).await?;
+    if options.dry_run {
+        failback.check_rights_on_tarn().await?;
+    }
     let planned = failback.report().await;
     if !planned.topics.is_empty() {
         eprint!("{}", Layout::Script.plan(&planned.plan));
