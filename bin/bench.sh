@@ -40,8 +40,7 @@ case " $* " in
     if command -v java >/dev/null; then bin/fetch-kafka.sh 4.3.1 2.1.1 mirrormaker-4.3.1 >&2 || true; fi
     case " $* " in
       *" --against none "* | *" --profile "*) ;;
-      *" production "* | *" standby "* | *" applications "* | *" traffic "* | *" partitions "* | \
-        *" append-cost "* | *" untuned "* | *" wan "* | *" mirror-copy "* | *" published "* | *" all "*)
+      *" standby "* | *" applications "* | *" append-cost "* | *" published "* | *" all "*)
         [ -n "${TARN_PREVIOUS_BIN:-}" ] || build_previous_release ;;
     esac
     case " $* " in

@@ -1,35 +1,26 @@
 // The loads of the coordination scenario, with stock Java clients at their defaults.
-// Reads one command per line (a load, a topic, a count, one more parameter and the bootstrap address)
+// Reads one command per line (a load, a topic, a count, the milliseconds and the bootstrap address)
 // and prints one line of figures for each.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CyclicBarrier;
-import java.util.concurrent.atomic.AtomicIntegerArray;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.IntStream;
-import org.apache.kafka.clients.admin.Admin;
-import org.apache.kafka.clients.admin.AlterConfigOp;
-import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
-import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
-import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 public class Coordination {
-    private static final Duration POLL = Duration.ofMillis(100);
-    private static final int SHARE_CONSUMERS = 4;
     private static String bootstrap;
 
     private interface Task {
@@ -88,8 +79,6 @@ public class Coordination {
             System.out.println(switch (words[0]) {
                 case "transactions" -> transactions(topic, count, new Period(count, words[3]));
                 case "commits" -> commits(topic, count, new Period(count, words[3]));
-                case "rebalance" -> rebalance(topic, count, words[3]);
-                case "share" -> share(topic, count, words[3]);
                 default -> throw new IllegalArgumentException(line);
             });
         }
@@ -154,50 +143,5 @@ public class Coordination {
             }
         });
         return period.figures();
-    }
-
-    /** All members subscribe at once. Returns the seconds until each has its two partitions. */
-    private static String rebalance(String topic, int members, String protocol) throws Exception {
-        AtomicIntegerArray owned = new AtomicIntegerArray(members);
-        AtomicLong start = new AtomicLong();
-        AtomicLong took = new AtomicLong();
-        CyclicBarrier ready = new CyclicBarrier(members, () -> start.set(System.nanoTime()));
-        String group = "rebalance-" + System.nanoTime();
-        inParallel(members, number -> {
-            var config = config("group.id", group, "group.protocol", protocol);
-            try (var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
-                ready.await();
-                consumer.subscribe(List.of(topic));
-                while (took.get() == 0) {
-                    consumer.poll(POLL);
-                    owned.set(number, consumer.assignment().size());
-                    if (IntStream.range(0, members).allMatch(member -> owned.get(member) == 2)) {
-                        took.compareAndSet(0, System.nanoTime() - start.get());
-                    }
-                }
-            }
-        });
-        return String.valueOf(took.get() / 1e9);
-    }
-
-    /** Reads and accepts all records of the topic in a new share group. */
-    private static String share(String topic, int records, String prefix) throws Exception {
-        String group = prefix + "-" + System.nanoTime();
-        try (Admin admin = Admin.create(config())) {
-            var earliest = new AlterConfigOp(new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET);
-            admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, group), List.of(earliest))).all().get();
-        }
-        AtomicLong received = new AtomicLong();
-        inParallel(SHARE_CONSUMERS, number -> {
-            try (var consumer = new KafkaShareConsumer<>(config("group.id", group), new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
-                consumer.subscribe(List.of(topic));
-                while (received.addAndGet(consumer.poll(POLL).count()) < records) { }
-                consumer.commitSync();
-            }
-        });
-        if (received.get() != records) {
-            throw new IllegalStateException(received + " deliveries of " + records + " records");
-        }
-        return "";
     }
 }

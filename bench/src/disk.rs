@@ -2,9 +2,7 @@
 //! their data. The count includes file system metadata and the writes of all other processes.
 
 use std::fs::{self, File};
-use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::time::Instant;
 
 use anyhow::{Context, Result};
 use rustix::fs::{major, minor, syncfs};
@@ -33,23 +31,6 @@ pub fn written_bytes() -> Result<u64> {
         format!("cannot read {path}: set TMPDIR to a directory on a block device")
     })?;
     parse(&stat).with_context(|| format!("{path} has no count of written sectors"))
-}
-
-/// The MB/s at which one thread appends `bytes` to a file and syncs it once.
-///
-/// # Errors
-/// The disk is full, or the sync fails.
-pub fn append_speed(bytes: u64) -> Result<f64> {
-    let piece: Vec<u8> = (0..256 * 1024).map(|i| (i * 31 % 251) as u8).collect();
-    let pieces = bytes.div_ceil(piece.len() as u64);
-    let mut file = tempfile::tempfile()?;
-    sync()?;
-    let started = Instant::now();
-    for _ in 0..pieces {
-        file.write_all(&piece)?;
-    }
-    file.sync_data()?;
-    Ok((pieces * piece.len() as u64) as f64 / 1e6 / started.elapsed().as_secs_f64())
 }
 
 fn parse(stat: &str) -> Option<u64> {

@@ -42,8 +42,6 @@ pub mod measure {
     pub const SECONDS_ADDED: &str = "s added";
     /// Median latency.
     pub const P50_MS: &str = "p50 ms";
-    /// 90th percentile of the latency.
-    pub const P90_MS: &str = "p90 ms";
     /// 99th percentile of the latency.
     pub const P99_MS: &str = "p99 ms";
     /// 99.9th percentile of the latency.
@@ -52,18 +50,8 @@ pub mod measure {
     pub const MAX_MS: &str = "max ms";
     /// Wall time.
     pub const SECONDS: &str = "s";
-    /// From the launch until every partition is served, after a clean stop.
-    pub const CLEAN_START_S: &str = "s to start";
-    /// The same after SIGKILL.
-    pub const KILLED_START_S: &str = "s to start after a kill";
-    /// The same with an empty page cache.
-    pub const COLD_START_S: &str = "s to start after a reboot";
-    /// One pass of the scrub.
-    pub const SCRUB_S: &str = "s to scrub";
     /// Until every partition has accepted a write.
     pub const FAILOVER_S: &str = "s to fail over";
-    /// One retention pass that removes most segments.
-    pub const RETENTION_S: &str = "s of retention";
     /// The measure that the case names, as a multiple of its value at a tenth of the size.
     pub const GROWTH: &str = "times a tenth";
     /// Resident memory of the processes under test.
@@ -85,12 +73,8 @@ pub mod measure {
     pub const SLOWEST_AGE_S: &str = "s from the slowest partition";
     /// By how much [`POINT_AGE_S`] exceeds [`SLOWEST_AGE_S`].
     pub const BEHIND_SLOWEST_S: &str = "s behind the slowest partition";
-    /// How many processes do the job.
-    pub const PROCESSES: &str = "processes";
     /// Requests to a bucket.
     pub const REQUESTS: &str = "requests";
-    /// The most space that was in use on a file system.
-    pub const DISK_MB: &str = "MB on disk";
     /// Bytes that the source sent, with all headers, for each byte of the log or of the values.
     pub const SENT_PER_BYTE: &str = "sent bytes/byte";
     /// User-space instructions of all nodes for one mirrored append.
@@ -103,8 +87,6 @@ pub mod measure {
     pub const RESTART_PROCESSOR_S: &str = "processor s to restart";
     /// The CPU of all nodes during a consistent failover.
     pub const FAILOVER_PROCESSOR_S: &str = "processor s to fail over";
-    /// What the disk of this machine took in the same round, appended and synced.
-    pub const DISK_MB_PER_S: &str = "disk MB/s";
 }
 
 /// The cases of K1 to K4. All but the last are paced.
@@ -115,7 +97,7 @@ pub const KEYED_CASES: [&str; 4] = [
     "100 partitions, unthrottled",
 ];
 
-/// The cases of S1 to S5, H1 and H2.
+/// The cases of S1, S3 to S5 and H1.
 pub const STANDBY_CASES: [&str; 2] = ["100 partitions", "1,000 partitions"];
 
 /// The cases of Z2.
@@ -134,16 +116,6 @@ pub const UNEVEN_CASES: [[&str; 3]; 2] = [
 /// The cases of A2.
 pub const ARCHIVE_READ_CASES: [&str; 2] = ["8 partitions", "1 partition"];
 
-/// The cases of Z1.
-pub const SIZE_CASES: [&str; 2] = ["10,000 segments", "100,000 segments"];
-
-/// The cases of X7. The source is Tarn unless the case names Kafka.
-pub const IDLE_CASES: [&str; 3] = [
-    "4,000 partitions",
-    "40,000 partitions",
-    "4,000 partitions, Kafka source",
-];
-
 /// Which way is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Better {
@@ -159,7 +131,7 @@ impl Better {
     pub fn of(measure: &str) -> Self {
         use self::measure::*;
         match measure {
-            MB_PER_S | DISK_MB_PER_S | TRANSACTIONS_PER_S | COMMITS_PER_S | PERCENT_OF_LINK
+            MB_PER_S | TRANSACTIONS_PER_S | COMMITS_PER_S | PERCENT_OF_LINK
             | PERCENT_OF_CONTROL => Self::More,
             _ => Self::Less,
         }
@@ -173,9 +145,6 @@ pub struct Bound {
     pub ratio: Option<f64>,
     /// The figure itself: at most this when less is better, at least this when more is.
     pub absolute: Option<f64>,
-    /// Holds already when the figure reaches this share of another measure of the same case on
-    /// Tarn's side, whatever the ratio says.
-    pub or_share_of: Option<(&'static str, f64)>,
 }
 
 /// One figure of a goal that has a target.
@@ -233,7 +202,6 @@ impl Bound {
         Self {
             ratio: Some(ratio),
             absolute: None,
-            or_share_of: None,
         }
     }
 
@@ -241,32 +209,11 @@ impl Bound {
         Self {
             ratio: None,
             absolute: Some(absolute),
-            or_share_of: None,
         }
     }
 
-    const fn both(ratio: f64, absolute: f64) -> Self {
-        Self {
-            ratio: Some(ratio),
-            absolute: Some(absolute),
-            or_share_of: None,
-        }
-    }
-
-    /// Whether it holds; `None` when what it compares with was not measured. `other` finds another
-    /// measure of the same case on Tarn's side.
-    fn holds(
-        &self,
-        better: Better,
-        own: f64,
-        rival: Option<f64>,
-        other: &dyn Fn(&str) -> Option<f64>,
-    ) -> Option<bool> {
-        if let Some((measure, share)) = self.or_share_of
-            && other(measure).is_some_and(|bound| own >= bound * share)
-        {
-            return Some(true);
-        }
+    /// Whether it holds; `None` when what it compares with was not measured.
+    fn holds(&self, better: Better, own: f64, rival: Option<f64>) -> Option<bool> {
         let by_value = self.absolute.is_none_or(|bound| match better {
             Better::Less => own <= bound,
             Better::More => own >= bound,
@@ -292,19 +239,13 @@ pub fn ratio(better: Better, own: f64, rival: f64) -> f64 {
 }
 
 impl Case {
-    /// The verdict on a median of Tarn and of the rival. `other` finds another measure of the same
-    /// case on Tarn's side.
+    /// The verdict on a median of Tarn and of the rival.
     #[must_use]
-    pub fn verdict(
-        &self,
-        own: Option<f64>,
-        rival: Option<f64>,
-        other: &dyn Fn(&str) -> Option<f64>,
-    ) -> Verdict {
+    pub fn verdict(&self, own: Option<f64>, rival: Option<f64>) -> Verdict {
         let Some(own) = own else {
             return Verdict::NotMeasured;
         };
-        let holds = |bound: &Bound| bound.holds(Better::of(self.measure), own, rival, other);
+        let holds = |bound: &Bound| bound.holds(Better::of(self.measure), own, rival);
         match (holds(&self.target), holds(&self.stretch)) {
             (None, _) => Verdict::NotMeasured,
             (Some(false), _) => Verdict::Missed,
@@ -320,18 +261,16 @@ pub fn find(id: &str) -> Option<Goal> {
     all().into_iter().find(|goal| goal.id == id)
 }
 
-/// Every goal: those of the broker, of three nodes, of the mirror, of the coordinators, of
-/// keyed producers, and of failover and failback.
+/// Every goal: those of the broker, of the mirror, of the coordinators, of keyed producers, of
+/// the failover, of a standby and of its archive.
 #[must_use]
 pub fn all() -> Vec<Goal> {
     let mut goals = stock_client_goals();
-    goals.extend(cluster_goals());
     goals.extend(mirror_goals());
     goals.extend(coordination_goals());
     goals.extend(keyed_goals());
     goals.extend(recovery_goals());
     goals.extend(standby_goals());
-    goals.push(size_goal());
     goals.extend(archive_goals());
     goals.extend(everyday::goals());
     goals
@@ -386,14 +325,20 @@ fn keyed_goals() -> Vec<Goal> {
         &disk,
     ]
     .concat();
+    let of_rows = |rows: &[&str]| {
+        let is_measured = |it: &&Case| rows.contains(&it.name) && it.measure != SYNC_GROWTH;
+        Vec::from_iter(all.iter().filter(is_measured).cloned())
+    };
+    let tls = of_rows(&[hundred, unthrottled]);
+    let replicated = case(hundred, DISK_BYTES_PER_BYTE, absolute(2.5), absolute(2.0));
     let applications = vec![
         case("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0)),
         case("", DISK_BYTES_PER_BYTE, absolute(4.0), absolute(3.0)),
     ];
     vec![
-        goal("K1", "Keyed producer", all.clone()),
-        goal("K2", "Keyed producer, three replicas", all.clone()),
-        goal("K3", "Keyed producer over TLS", all),
+        goal("K1", "Keyed producer", all),
+        goal("K2", "Keyed producer, three replicas", vec![replicated]),
+        goal("K3", "Keyed producer over TLS", tls),
         goal("K4", "Keyed producer, 2 ms added to each sync", disk),
         goal("K5", "Many slow producers and consumers", applications),
     ]
@@ -408,40 +353,16 @@ fn standby_goals() -> Vec<Goal> {
         both(PROCESSOR_S_PER_GB, ratio(10.0), ratio(20.0)),
         both(SOURCE_ADDED_S_PER_GB, ratio(2.0), ratio(4.0)),
     ];
-    let follower = both(PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0));
-    let three_replicas = [
-        both(TIMES_ONE_NODE, absolute(3.5), absolute(3.0)),
-        both(DISK_BYTES_PER_BYTE, absolute(2.5), absolute(2.0)),
-        both(P99_MS, absolute(150.0), absolute(75.0)),
+    let thousand = STANDBY_CASES[1];
+    let three_replicas = vec![
+        case(thousand, TIMES_ONE_NODE, absolute(3.5), absolute(3.0)),
+        case(thousand, DISK_BYTES_PER_BYTE, absolute(2.5), absolute(2.0)),
+        case(thousand, P99_MS, absolute(150.0), absolute(75.0)),
     ];
     vec![
         goal("S1", "One node against MirrorMaker 2", one_node.concat()),
-        goal("S2", "One node against a Kafka follower", follower.to_vec()),
-        goal("S3", "Standby of three replicas", three_replicas.concat()),
+        goal("S3", "Standby of three replicas", three_replicas),
     ]
-}
-
-fn size_goal() -> Goal {
-    use measure::*;
-    let absolute = Bound::absolute;
-    let measures = [
-        CLEAN_START_S,
-        KILLED_START_S,
-        COLD_START_S,
-        MIB,
-        SCRUB_S,
-        FAILOVER_S,
-        RETENTION_S,
-    ];
-    let mut cases =
-        Vec::from(measures.map(|name| case(name, GROWTH, absolute(10.0), absolute(5.0))));
-    cases.push(case(
-        SIZE_CASES[1],
-        KILLED_START_S,
-        absolute(10.0),
-        absolute(3.0),
-    ));
-    goal("Z1", "A node with many files", cases)
 }
 
 fn archive_goals() -> Vec<Goal> {
@@ -453,24 +374,20 @@ fn archive_goals() -> Vec<Goal> {
         case("idle", REQUESTS, absolute(0.0), absolute(0.0)),
     ];
     let reads = ARCHIVE_READ_CASES.map(|it| case(it, MB_PER_S, absolute(100.0), absolute(200.0)));
-    let disk = case("", DISK_MB, absolute(1000.0), absolute(500.0));
     vec![
         goal("A1", "Cost of uploads", costs),
         goal("A2", "Reading from a bucket", reads.into()),
-        goal("A3", "10 GB through a disk of 1 GB", vec![disk]),
     ]
 }
 
 fn recovery_goals() -> Vec<Goal> {
     use measure::*;
-    let (ratio, absolute) = (Bound::ratio, Bound::absolute);
+    let absolute = Bound::absolute;
     let consistent = |measure, target, stretch| {
         let names = ["consistent", "consistent, one topic behind"];
         Vec::from(names.map(|name| case(name, measure, absolute(target), absolute(stretch))))
     };
     let age = |name| case(name, MAX_MS, absolute(1000.0), absolute(500.0));
-    let faster = |name| case(name, MB_PER_S, ratio(3.0), ratio(5.0));
-    let memory = case("", MIB, absolute(128.0), absolute(64.0));
     vec![
         goal(
             "F1",
@@ -492,11 +409,6 @@ fn recovery_goals() -> Vec<Goal> {
             "Age of synced offsets",
             vec![age("plain"), age("transactional")],
         ),
-        goal(
-            "F5",
-            "Failback to Kafka",
-            vec![faster("copy"), faster("whole command"), memory],
-        ),
     ]
 }
 
@@ -510,32 +422,8 @@ fn coordination_goals() -> Vec<Goal> {
         .map(|name| [twice(name, TRANSACTIONS_PER_S), as_kafka(name, P99_MS)]);
     vec![
         goal("C1", "Transactions", transactions.concat()),
-        goal(
-            "C2",
-            "Rebalance of 100 members",
-            vec![as_kafka("consumer", SECONDS), as_kafka("classic", SECONDS)],
-        ),
-        goal(
-            "C3",
-            "Share consumption",
-            vec![case("", PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0))],
-        ),
         goal("C5", "Offset commits", commits.to_vec()),
     ]
-}
-
-fn cluster_goals() -> Vec<Goal> {
-    use measure::*;
-    let ratio = Bound::ratio;
-    let twice_or_disk = Bound {
-        or_share_of: Some((DISK_MB_PER_S, 0.95)),
-        ..ratio(2.0)
-    };
-    vec![goal(
-        "R3",
-        "Replica catch-up",
-        vec![case("", MB_PER_S, twice_or_disk, ratio(3.0))],
-    )]
 }
 
 fn mirror_goals() -> Vec<Goal> {
@@ -547,12 +435,7 @@ fn mirror_goals() -> Vec<Goal> {
 
 fn mirror_copy_goals() -> Vec<Goal> {
     use measure::*;
-    let (ratio, absolute, both) = (Bound::ratio, Bound::absolute, Bound::both);
-    let lag = vec![
-        case("10 MB/s", P50_MS, absolute(1.5), absolute(0.7)),
-        case("10 MB/s", P99_MS, both(3.0, 5.0), both(3.0, 2.0)),
-        case("10 MB/s", P999_MS, absolute(15.0), absolute(5.0)),
-    ];
+    let ratio = Bound::ratio;
     vec![
         goal(
             "X1",
@@ -560,40 +443,20 @@ fn mirror_copy_goals() -> Vec<Goal> {
             vec![case("", PROCESSOR_S_PER_GB, ratio(12.0), ratio(25.0))],
         ),
         goal(
-            "X2",
-            "Mirroring compressed batches",
-            vec![
-                case("zstd", PROCESSOR_S_PER_GB, ratio(40.0), ratio(100.0)),
-                case("lz4", PROCESSOR_S_PER_GB, ratio(40.0), ratio(100.0)),
-            ],
-        ),
-        goal(
             "X3",
             "Mirroring throughput",
             vec![case("", MB_PER_S, ratio(4.0), ratio(6.0))],
         ),
-        goal(
-            "X4",
-            "Initial copy of 1 GiB",
-            vec![case("", SECONDS, both(6.0, 3.0), both(12.0, 3.0))],
-        ),
-        goal("X5", "Mirror lag", lag),
     ]
 }
 
 fn mirror_wide_goals() -> Vec<Goal> {
     use measure::*;
     let absolute = Bound::absolute;
-    let idle = |name| case(name, PERCENT_OF_A_CORE, absolute(0.2), absolute(0.1));
     let wan = |name, stretch| case(name, PERCENT_OF_LINK, absolute(80.0), absolute(stretch));
     let share = |name, target| case(name, PERCENT_OF_CONTROL, absolute(target), absolute(95.0));
     let added = |name| case(name, SECONDS_ADDED, absolute(5.0), absolute(2.0));
     vec![
-        goal(
-            "X7",
-            "Idle mirrored partitions",
-            vec![idle(IDLE_CASES[0]), idle(IDLE_CASES[2])],
-        ),
         goal(
             "X8",
             "Mirroring over a WAN",
@@ -647,7 +510,6 @@ fn mirror_end_goals() -> Vec<Goal> {
             "X11",
             "Mirror failover",
             vec![
-                case("1 partition", SECONDS, absolute(1.0), absolute(0.3)),
                 case("1,000 partitions", SECONDS, absolute(3.0), absolute(1.0)),
                 case("10,000 partitions", SECONDS, absolute(15.0), absolute(5.0)),
             ],
@@ -664,14 +526,10 @@ fn mirror_end_goals() -> Vec<Goal> {
 mod tests {
     use super::*;
 
-    fn nothing(_: &str) -> Option<f64> {
-        None
-    }
-
     #[test]
     fn less_wins_by_the_ratio_of_the_rival_to_tarn() {
         let case = &find("X1").unwrap().cases[0];
-        let verdict = |own, rival| case.verdict(Some(own), Some(rival), &nothing);
+        let verdict = |own, rival| case.verdict(Some(own), Some(rival));
         assert_eq!(verdict(1.0, 11.9), Verdict::Missed);
         assert_eq!(verdict(1.0, 12.0), Verdict::Met);
         assert_eq!(verdict(0.5, 12.5), Verdict::Stretch);
@@ -680,37 +538,22 @@ mod tests {
     #[test]
     fn a_ratio_without_a_rival_is_not_measured() {
         let case = &find("X1").unwrap().cases[0];
-        assert_eq!(
-            case.verdict(Some(0.1), None, &nothing),
-            Verdict::NotMeasured
-        );
+        assert_eq!(case.verdict(Some(0.1), None), Verdict::NotMeasured);
     }
 
     #[test]
-    fn an_absolute_bound_that_is_missed_loses_also_without_a_rival() {
-        let x4 = &find("X4").unwrap().cases[0];
-        assert_eq!(x4.verdict(Some(3.1), None, &nothing), Verdict::Missed);
-        assert_eq!(
-            x4.verdict(Some(2.0), Some(30.0), &nothing),
-            Verdict::Stretch
-        );
-        assert_eq!(x4.verdict(Some(2.0), Some(11.0), &nothing), Verdict::Missed);
-    }
-
-    #[test]
-    fn a_catch_up_at_the_speed_of_the_disk_meets_its_target() {
-        let r3 = &find("R3").unwrap().cases[0];
-        let disk = |measure: &str| (measure == measure::DISK_MB_PER_S).then_some(1000.0);
-        assert_eq!(r3.verdict(Some(960.0), Some(600.0), &disk), Verdict::Met);
-        assert_eq!(r3.verdict(Some(900.0), Some(600.0), &disk), Verdict::Missed);
+    fn an_absolute_bound_needs_no_rival() {
+        let case = &find("X11").unwrap().cases[0];
+        assert_eq!(case.verdict(Some(3.1), None), Verdict::Missed);
+        assert_eq!(case.verdict(Some(2.0), None), Verdict::Met);
+        assert_eq!(case.verdict(Some(1.0), None), Verdict::Stretch);
     }
 
     #[test]
     fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
-        let expected = "P13 P14 R3 X1 X2 X3 X4 X5 X7 X8 W1 X10 X11 X12 C1 C2 C3 C5 \
-                        K1 K2 K3 K4 K5 F1 F2 F3 F4 F5 S1 S2 S3 Z1 A1 A2 A3 \
-                        H1 H2 S4 S5 K6 I1 W2 W3 X9 Z2";
+        let expected = "P13 P14 X1 X3 X8 W1 X10 X11 X12 C1 C5 K1 K2 K3 K4 K5 F1 F2 F3 F4 \
+                        S1 S3 A1 A2 H1 S4 S5 K6 I1 W2 W3 X9 Z2";
         assert_eq!(ids.join(" "), expected);
     }
 }

@@ -260,8 +260,8 @@ mod tests {
 
     #[test]
     fn a_goal_chooses_the_scenario_that_fills_it() {
-        let chosen = choose(&["x5".to_owned()]).unwrap();
-        assert_eq!(chosen[0].name(), "mirror-lag");
+        let chosen = choose(&["x11".to_owned()]).unwrap();
+        assert_eq!(chosen[0].name(), "mirror-failover");
     }
 
     #[test]

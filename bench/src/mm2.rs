@@ -30,7 +30,6 @@ const CALL_LIMIT: Duration = Duration::from_secs(60);
 const CONNECTOR: &str = "mirror";
 const SOURCE_ALIAS: &str = "source";
 const SAME_NAMES: &str = "org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
-const PREFIXED_NAMES: &str = "org.apache.kafka.connect.mirror.DefaultReplicationPolicy";
 
 /// Settings of MirrorMaker 2 on top of what it needs to run at all.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -41,8 +40,6 @@ pub enum Tuning {
     Distant,
     /// For the most bytes: large fetches, large batches, two tasks, no offset syncs.
     Throughput,
-    /// For the least lag: as [`Tuning::Throughput`], but nothing waits for company.
-    Latency,
 }
 
 impl Tuning {
@@ -55,11 +52,6 @@ impl Tuning {
                 ("producer.linger.ms", "5"),
                 ("producer.max.request.size", "4194304"),
                 ("producer.buffer.memory", "134217728"),
-                ("producer.max.in.flight.requests.per.connection", "5"),
-            ],
-            Self::Latency => &[
-                ("producer.batch.size", "262144"),
-                ("producer.linger.ms", "0"),
                 ("producer.max.in.flight.requests.per.connection", "5"),
             ],
         }
@@ -82,12 +74,6 @@ impl Tuning {
                 ("source.consumer.fetch.max.bytes", "52428800"),
                 ("source.consumer.receive.buffer.bytes", "-1"),
             ],
-            Self::Latency => &[
-                ("tasks.max", "2"),
-                ("emit.offset-syncs.enabled", "false"),
-                ("source.consumer.fetch.min.bytes", "1"),
-                ("source.consumer.max.poll.records", "5000"),
-            ],
         }
     }
 }
@@ -96,39 +82,22 @@ impl Tuning {
 /// settings asks for.
 #[must_use]
 pub fn for_throughput(ctx: &Ctx) -> Tuning {
-    chosen(ctx, Tuning::Throughput)
-}
-
-/// The settings of a goal about lag, chosen like those of [`for_throughput`].
-#[must_use]
-pub fn for_lag(ctx: &Ctx) -> Tuning {
-    chosen(ctx, Tuning::Latency)
-}
-
-fn chosen(ctx: &Ctx, tuned: Tuning) -> Tuning {
     match ctx.rival_settings() {
         RivalSettings::Default => Tuning::Default,
-        RivalSettings::Tuned => tuned,
+        RivalSettings::Tuned => Tuning::Throughput,
     }
-}
-
-/// The name of a topic's copy after [`Mm2::start_prefixing`].
-#[must_use]
-pub fn prefixed(topic: &str) -> String {
-    format!("{SOURCE_ALIAS}.{topic}")
 }
 
 /// A running pair.
 #[derive(Debug)]
 pub struct Mm2 {
-    /// The Kafka that it writes to, when that is its own.
-    kafka: Option<Kafka>,
+    /// The Kafka that it writes to.
+    kafka: Kafka,
     target: String,
     worker: Process,
     rest: u16,
     source: String,
     source_keys: Keys,
-    policy: &'static str,
     tuning: Tuning,
     topics: Vec<String>,
     _scratch: Scratch,
@@ -151,23 +120,7 @@ impl Mm2 {
     /// # Errors
     /// The worker does not come up.
     pub fn start_before(ctx: &Ctx, source: &str, kafka: Kafka, tuning: Tuning) -> Result<Self> {
-        let worker = Self::start_worker(ctx, source, &kafka.bootstrap(), tuning)?;
-        Ok(Self {
-            kafka: Some(kafka),
-            policy: SAME_NAMES,
-            ..worker
-        })
-    }
-
-    /// Starts the worker alone between two brokers, with its defaults, which prefix topic names.
-    ///
-    /// # Errors
-    /// The worker does not come up.
-    pub fn start_prefixing(ctx: &Ctx, source: &str, target: &str) -> Result<Self> {
-        Self::start_worker(ctx, source, target, Tuning::Default)
-    }
-
-    fn start_worker(ctx: &Ctx, source: &str, target: &str, tuning: Tuning) -> Result<Self> {
+        let target = kafka.bootstrap();
         let scratch = ctx.scratch("mm2");
         let rest = free_port();
         let mut config = format!(
@@ -192,13 +145,12 @@ impl Mm2 {
             .arg(&file);
         let worker = Process::spawn("MirrorMaker 2", command, &scratch.path().join("log"))?;
         let mut mm2 = Self {
-            kafka: None,
-            target: target.to_owned(),
+            kafka,
+            target,
             worker,
             rest,
             source: source.to_owned(),
             source_keys: Keys::new(),
-            policy: PREFIXED_NAMES,
             tuning,
             topics: Vec::new(),
             _scratch: scratch,
@@ -208,18 +160,9 @@ impl Mm2 {
     }
 
     /// The Kafka it writes to.
-    ///
-    /// # Panics
-    /// When it was started in front of a cluster of somebody else's.
     #[must_use]
     pub fn kafka(&self) -> &Kafka {
-        self.kafka.as_ref().expect("a Kafka of its own")
-    }
-
-    /// The worker without any broker.
-    #[must_use]
-    pub fn worker_pid(&self) -> u32 {
-        self.worker.id()
+        &self.kafka
     }
 
     /// Worker and broker.
@@ -259,7 +202,7 @@ impl Mm2 {
             ("target.cluster.alias", "target"),
             ("source.cluster.bootstrap.servers", &self.source),
             ("target.cluster.bootstrap.servers", &self.target),
-            ("replication.policy.class", self.policy),
+            ("replication.policy.class", SAME_NAMES),
             ("topics", &self.topics.join(",")),
             ("tasks.max", "1"),
             ("replication.factor", "1"),

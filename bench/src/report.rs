@@ -92,8 +92,11 @@ fn expand_all(template: &str, records: &[Record], files: &mut Files) -> Result<S
     Ok(page)
 }
 
-/// `condition` is `SCENARIO` or `SCENARIO:KEY`.
+/// `condition` is `SCENARIO`, `SCENARIO:KEY` or `SCENARIO@COMMIT`.
 fn has_results(record: &Record, condition: &str) -> bool {
+    if let Some((scenario, commit)) = condition.split_once('@') {
+        return record.scenario == scenario && record.counted().any(|it| it.commit == commit);
+    }
     match condition.split_once(':') {
         Some((scenario, key)) => record.scenario == scenario && !record.cases(key).is_empty(),
         None => record.scenario == condition && !record.rounds.is_empty(),

@@ -19,23 +19,9 @@ use crate::table::measure_text;
 
 /// What decides: the scenario that runs, and the figures of the rival that are compared. A scenario
 /// runs once for all its lines.
-const DECIDING: [Deciding; 6] = [
+const DECIDING: [Deciding; 2] = [
     deciding("mirror-copy", "X1", "", measure::PROCESSOR_S_PER_GB),
     deciding("mirror-copy", "X3", "", measure::MB_PER_S),
-    deciding("mirror-copy", "X4", "", measure::SECONDS),
-    deciding(
-        "mirror-compressed",
-        "X2",
-        "zstd",
-        measure::PROCESSOR_S_PER_GB,
-    ),
-    deciding(
-        "mirror-compressed",
-        "X2",
-        "lz4",
-        measure::PROCESSOR_S_PER_GB,
-    ),
-    deciding("mirror-lag", "X5", "10 MB/s", measure::P99_MS),
 ];
 /// Below the folder of the records, in a folder of its own: it is no record of a scenario.
 const FILE: &str = "settings/trials.json";

@@ -60,17 +60,14 @@ pub fn meets_targets(record: &Record) -> bool {
 fn with_target(record: Option<&Record>, id: &str, case: &Case) -> Line {
     let better = Better::of(case.measure);
     let mut line = line(record, id, (case.name, case.measure), Some(better));
-    let other = |measure: &str| {
-        let spread = record?.spread(Side::Tarn, id, case.name, measure)?;
-        Some(spread.median)
-    };
-    if let Some(held) = other(measure::PARTITIONS_HELD) {
+    let held = record.and_then(|it| it.spread(Side::Tarn, id, case.name, measure::PARTITIONS_HELD));
+    if let Some(held) = held {
         // The target is for the nominal size, so a smaller run gets no verdict.
-        line.case = format!("{} (only {} ran)", case.name, figure(held));
+        line.case = format!("{} (only {} ran)", case.name, figure(held.median));
         return line;
     }
     let median = |spread: Option<Spread>| spread.map(|s| s.median);
-    line.verdict = Some(case.verdict(median(line.own), median(line.rival), &other));
+    line.verdict = Some(case.verdict(median(line.own), median(line.rival)));
     line
 }
 
@@ -191,7 +188,7 @@ mod tests {
     #[test]
     fn a_goal_that_was_not_measured_says_so() {
         let lines = lines(None, "X11");
-        assert_eq!(lines.len(), 3);
+        assert_eq!(lines.len(), 2);
         assert!(
             lines
                 .iter()
@@ -211,7 +208,7 @@ mod tests {
             rounds: vec![run],
             ..Record::default()
         };
-        let line = lines(Some(&record), "X11").remove(2);
+        let line = lines(Some(&record), "X11").remove(1);
         assert_eq!(line.case, "10,000 partitions (only 7,900 ran)");
         assert_eq!(line.verdict, None);
     }

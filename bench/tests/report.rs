@@ -146,6 +146,15 @@ fn a_conditional_section_can_wait_for_one_key_of_a_scenario() {
 }
 
 #[test]
+fn a_note_about_one_build_goes_when_another_build_is_measured() {
+    let template = "{{if broker@0123456789}}\na\n{{end}}\n";
+    let mut record = record(SECONDS, &[(Tarn, 1.0)]);
+    assert_eq!(page(template, &record), "a\n");
+    record.rounds[0].commit = "9876543210".to_owned();
+    assert_eq!(page(template, &record), "");
+}
+
+#[test]
 fn a_malformed_template_is_an_error() {
     for template in [
         "{{runs",

@@ -32,11 +32,6 @@ fn cpu_goals() -> Vec<Goal> {
             STANDBY_CASES.map(added).into(),
         ),
         goal(
-            "H2",
-            "Production against the previous release",
-            cpu(thousand, 1.0),
-        ),
-        goal(
             "S4",
             "One node against the previous release",
             cpu(thousand, 0.6),

@@ -1,7 +1,6 @@
 //! The destination side of a mirror in its two forms, behind the few verbs that a round needs:
 //! start, add topics, wait for lag 0, prove.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
@@ -34,21 +33,14 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// Starts the side's processes; nothing is copied yet. `settings` are Tarn's, on top of its
-    /// defaults.
+    /// Starts the side's processes; nothing is copied yet.
     ///
     /// # Errors
     /// A process does not come up.
-    pub fn start(
-        ctx: &Ctx,
-        side: Side,
-        source: &Source,
-        tuning: Tuning,
-        settings: &[(&str, &str)],
-    ) -> Result<Self> {
+    pub fn start(ctx: &Ctx, side: Side, source: &Source, tuning: Tuning) -> Result<Self> {
         match side {
             Side::Tarn | Side::Previous => {
-                let tarn = ctx.tarn(settings);
+                let tarn = ctx.tarn(&[]);
                 tarn.create_mirror(
                     MIRROR,
                     &source.bootstrap(),
@@ -67,15 +59,6 @@ impl Destination {
         match self {
             Self::Tarn(tarn) => tarn.port(),
             Self::Mm2(mm2) => mm2.kafka().port(),
-        }
-    }
-
-    /// Where its brokers keep their data.
-    #[must_use]
-    pub fn data_dir(&self) -> PathBuf {
-        match self {
-            Self::Tarn(tarn) => tarn.dir().join("data"),
-            Self::Mm2(mm2) => mm2.kafka().data_dir(),
         }
     }
 

@@ -20,15 +20,6 @@ const DIFFERENT_BATCHES: u64 = 32;
 /// Batches in one request, one partition each.
 const PARTITIONS_PER_REQUEST: usize = 8;
 
-/// What the values look like.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Payload {
-    /// Random bytes, not compressed.
-    Random,
-    /// Generated JSON in batches compressed with this codec.
-    Json(Compression),
-}
-
 /// Generates payloads; the same seed gives the same bytes in each run.
 #[derive(Clone, Debug)]
 pub struct Dice(Random);
@@ -49,67 +40,17 @@ impl Dice {
         value.truncate(VALUE_BYTES);
         value.into()
     }
-
-    /// An order as JSON text, `VALUE_BYTES` long: names repeat, numbers and ids do not.
-    pub fn json_value(&mut self) -> Bytes {
-        const CITIES: [&str; 8] = [
-            "Lisbon", "Oslo", "Quito", "Nairobi", "Osaka", "Tallinn", "Perth", "Lima",
-        ];
-        const STATES: [&str; 5] = ["new", "paid", "packed", "shipped", "returned"];
-        const GOODS: [&str; 8] = [
-            "kettle", "lamp", "bicycle", "rope", "notebook", "tent", "compass", "mug",
-        ];
-        let mut text = format!(
-            "{{\"orderId\":\"{:016x}\",\"customerId\":{},\"city\":\"{}\",\
-             \"state\":\"{}\",\"items\":[",
-            self.0.number(),
-            self.0.number() % 10_000_000,
-            self.0.pick(CITIES),
-            self.0.pick(STATES)
-        );
-        while text.len() < VALUE_BYTES - 100 {
-            let item = format!(
-                "{{\"sku\":\"{:08x}\",\"name\":\"{}\",\"quantity\":{},\"price\":{}.{:02}}},",
-                self.0.number() as u32,
-                self.0.pick(GOODS),
-                self.0.number() % 9 + 1,
-                self.0.number() % 500,
-                self.0.number() % 100
-            );
-            text.push_str(&item);
-        }
-        text.push_str("null],\"comment\":\"");
-        while text.len() < VALUE_BYTES - 2 {
-            text.push('.');
-        }
-        text.push_str("\"}");
-        text.into_bytes().into()
-    }
 }
 
-impl Payload {
-    /// Batches of this kind, all different.
-    ///
-    /// # Errors
-    /// They cannot be encoded.
-    pub fn batches(self) -> Result<Vec<Bytes>> {
-        (0..DIFFERENT_BATCHES)
-            .map(|seed| {
-                let mut dice = Dice::new(seed);
-                let values: Vec<Bytes> = (0..RECORDS_PER_BATCH)
-                    .map(|_| match self {
-                        Self::Random => dice.random_value(),
-                        Self::Json(_) => dice.json_value(),
-                    })
-                    .collect();
-                let compression = match self {
-                    Self::Random => Compression::None,
-                    Self::Json(codec) => codec,
-                };
-                wire::batch(&values, compression)
-            })
-            .collect()
-    }
+/// Uncompressed batches of random values, all different.
+fn batches() -> Result<Vec<Bytes>> {
+    (0..DIFFERENT_BATCHES)
+        .map(|seed| {
+            let mut dice = Dice::new(seed);
+            let values = Vec::from_iter((0..RECORDS_PER_BATCH).map(|_| dice.random_value()));
+            wire::batch(&values, Compression::None)
+        })
+        .collect()
 }
 
 /// Appends `value_bytes` of raw values (rounded up to whole rounds of batches) to a topic, spread
@@ -117,23 +58,9 @@ impl Payload {
 ///
 /// # Errors
 /// The source refuses.
-pub fn fill(port: u16, topic: &Topic, value_bytes: u64, payload: Payload) -> Result<u64> {
+pub fn fill(port: u16, topic: &Topic, value_bytes: u64) -> Result<u64> {
     let partitions: Vec<i32> = (0..topic.partitions).collect();
-    fill_partitions(port, &topic.name, &partitions, value_bytes, payload)
-}
-
-/// As [`fill`], for the `partitions` that the broker leads.
-///
-/// # Errors
-/// The broker rejects a request.
-pub fn fill_partitions(
-    port: u16,
-    topic: &str,
-    partitions: &[i32],
-    value_bytes: u64,
-    payload: Payload,
-) -> Result<u64> {
-    let batches = payload.batches()?;
+    let batches = batches()?;
     let per_partition = value_bytes
         .div_ceil(BATCH_VALUE_BYTES)
         .div_ceil(partitions.len() as u64)
@@ -146,7 +73,7 @@ pub fn fill_partitions(
                 .iter()
                 .map(|p| Ok((*p, next.next().context("there are batches")?.clone())))
                 .collect::<Result<_>>()?;
-            wire::produce(&mut client, topic, request)?;
+            wire::produce(&mut client, &topic.name, request)?;
         }
     }
     Ok(per_partition * partitions.len() as u64 * BATCH_VALUE_BYTES)
@@ -157,20 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_have_their_size_and_json_is_json() {
-        let mut dice = Dice::new(7);
-        assert_eq!(dice.random_value().len(), VALUE_BYTES);
-        for _ in 0..100 {
-            let value = dice.json_value();
-            assert_eq!(value.len(), VALUE_BYTES);
-            serde_json::from_slice::<serde_json::Value>(&value).expect("JSON");
-        }
-    }
-
-    #[test]
-    fn json_batches_shrink_as_real_ones_do() {
-        let zstd = Payload::Json(Compression::Zstd).batches().expect("batches");
-        let ratio = BATCH_VALUE_BYTES as f64 / zstd[0].len() as f64;
-        assert!((2.5..8.0).contains(&ratio), "{ratio}");
+    fn values_have_their_size() {
+        assert_eq!(Dice::new(7).random_value().len(), VALUE_BYTES);
     }
 }

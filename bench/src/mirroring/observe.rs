@@ -162,12 +162,6 @@ impl Lags {
             .get(at.clamp(1, self.0.len().max(1)) - 1)
             .map_or(f64::NAN, |ns| *ns as f64 / 1e6)
     }
-
-    /// How many there are.
-    #[must_use]
-    pub fn count(&self) -> usize {
-        self.0.len()
-    }
 }
 
 impl Reader {

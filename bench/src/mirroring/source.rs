@@ -9,16 +9,14 @@ use tarn_tests::pki::Keys;
 use tarn_tests::raw::RawClient;
 use tempfile::TempDir;
 
-use super::fill::{self, Payload};
+use super::fill;
 use super::wire::{self, Topic, partitions_of};
 use crate::scenario::Ctx;
 use crate::{log_files, machine};
 
-const ARRIVE_LIMIT: Duration = Duration::from_secs(60);
 /// After this time no further partitions are made for a goal that wants thousands.
 const CREATE_LIMIT: Duration = Duration::from_secs(90);
 const TOPICS_AT_ONCE: usize = 10;
-const LOOK: Duration = Duration::from_millis(50);
 
 /// A source with its topics.
 #[derive(Debug)]
@@ -137,7 +135,7 @@ impl Source {
     ///
     /// # Errors
     /// The broker refuses.
-    pub fn filled(&self, ctx: &Ctx, topic: &Topic, bytes: u64, payload: Payload) -> Result<f64> {
+    pub fn filled(&self, ctx: &Ctx, topic: &Topic, bytes: u64) -> Result<f64> {
         ctx.progress(format!(
             "filling {} with {} MB in {} partitions",
             topic.name,
@@ -145,28 +143,8 @@ impl Source {
             topic.partitions
         ));
         self.create(std::slice::from_ref(topic))?;
-        let bytes = fill::fill(self.kafka.port(), topic, bytes, payload)?;
+        let bytes = fill::fill(self.kafka.port(), topic, bytes)?;
         Ok(bytes as f64 / 1e9)
-    }
-
-    /// Waits until `topics` hold `records` records: what was sent without asking for an answer has
-    /// arrived.
-    ///
-    /// # Errors
-    /// It has not after a while.
-    pub fn await_records(&self, topics: &[Topic], records: u64) -> Result<()> {
-        let deadline = Instant::now() + ARRIVE_LIMIT;
-        loop {
-            let held: i64 = self.ends(topics)?.iter().sum();
-            if u64::try_from(held)? >= records {
-                return Ok(());
-            }
-            ensure!(
-                Instant::now() < deadline,
-                "the source took {held} of {records} records"
-            );
-            std::thread::sleep(LOOK);
-        }
     }
 
     /// Reads the last `tail` bytes of each segment of `topic` into the page cache.

@@ -138,33 +138,18 @@ pub fn create_replicated(
     Ok(())
 }
 
-/// What has dynamic configs.
-pub(crate) enum Resource<'a> {
-    Topic(&'a str),
-    AllBrokers,
-}
+const TOPIC_RESOURCE: i8 = 2;
 
-/// Sets one config of each resource.
-pub(crate) fn set_config<'a>(
-    port: u16,
-    resources: impl IntoIterator<Item = Resource<'a>>,
-    key: &'static str,
-    value: &str,
-) -> Result<()> {
+/// Sets one config of a topic.
+pub(crate) fn set_config(port: u16, topic: &str, key: &'static str, value: &str) -> Result<()> {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str(key))
         .with_value(Some(StrBytes::from_string(value.to_owned())));
-    let resources = resources.into_iter().map(|resource| {
-        let (kind, name) = match resource {
-            Resource::Topic(name) => (2, name),
-            Resource::AllBrokers => (4, ""),
-        };
-        AlterConfigsResource::default()
-            .with_resource_type(kind)
-            .with_resource_name(StrBytes::from_string(name.to_owned()))
-            .with_configs(vec![config.clone()])
-    });
-    let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(TOPIC_RESOURCE)
+        .with_resource_name(StrBytes::from_string(topic.to_owned()))
+        .with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let response = RawClient::connect(port)?.call(1, &request)?;
     let rejected = response.responses.iter().find(|it| it.error_code != 0);
     ensure!(rejected.is_none(), "{key} cannot be set: {rejected:?}");
@@ -275,16 +260,7 @@ fn led_offsets(
 /// # Errors
 /// It cannot be encoded.
 pub fn batch(values: &[Bytes], compression: Compression) -> Result<Bytes> {
-    batch_aged(values, compression, Duration::ZERO)
-}
-
-/// As [`batch`], created `age` ago.
-pub(crate) fn batch_aged(
-    values: &[Bytes],
-    compression: Compression,
-    age: Duration,
-) -> Result<Bytes> {
-    let created = SystemTime::now().duration_since(UNIX_EPOCH)? - age;
+    let created = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let timestamp = i64::try_from(created.as_millis())?;
     let records: Vec<Record> = (0_i32..)
         .zip(values)

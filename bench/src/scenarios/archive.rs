@@ -1,4 +1,4 @@
-//! A1 to A3: a mirror with an archive and tiering in SeaweedFS, beside one without them.
+//! A1 and A2: a mirror with an archive and tiering in SeaweedFS, beside one without them.
 
 mod relay;
 
@@ -7,8 +7,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use tarn_tests::disk::Ext4;
-use tarn_tests::process;
 use tarn_tests::raw::RawClient;
 use tarn_tests::s3::S3;
 use tarn_tests::settings::Settings;
@@ -20,16 +18,13 @@ use super::mirror_copy::Filled;
 use super::stock_clients::consume;
 use crate::disk;
 use crate::goals::{ARCHIVE_READ_CASES, measure};
-use crate::mirroring::fill::Payload;
 use crate::mirroring::source::Source;
 use crate::mirroring::wire::{self, Topic};
 use crate::process::Usage;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 
-const BULK_BYTES: u64 = 10_000_000_000;
 const READ_BYTES: u64 = 1_000_000_000;
 const LEAST_BYTES: u64 = 200_000_000;
-const SMALL_DISK_MIB: u64 = 953;
 const LATENCY: Duration = Duration::from_millis(50);
 const IDLE_SECONDS: u64 = 15;
 const SETTLE: Duration = Duration::from_secs(3);
@@ -51,7 +46,7 @@ impl Scenario for Archive {
     }
 
     fn goals(&self) -> &'static [&'static str] {
-        &["A1", "A2", "A3"]
+        &["A1", "A2"]
     }
 
     fn rival(&self) -> Option<Side> {
@@ -66,20 +61,18 @@ impl Scenario for Archive {
          segments; the added CPU and peak memory are the differences. \
          ConsumerPerformance then reads each topic from each \
          node, while a relay delays every request to the bucket by 50 ms. The relay counts the \
-         requests of 15 idle seconds, and stops responding for the failover. Last, a node on an \
-         ext4 of 1 GB, with 32 MiB of local retention for each partition and a cache of 256 MiB, \
-         mirrors 10 GB in 8 partitions, and `tarn mirror verify` compares all of it with Kafka."
+         requests of 15 idle seconds, and stops responding for the failover."
     }
 
     fn disk_bytes(&self, ctx: &Ctx) -> u64 {
-        ctx.scaled(2 * BULK_BYTES + 10 * READ_BYTES, 12 * LEAST_BYTES)
+        ctx.scaled(10 * READ_BYTES, 12 * LEAST_BYTES)
     }
 
     fn setup(&self, ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
         let source = Source::start(ctx);
         let filled = |name, partitions, bytes| {
             let (topic, bytes) = (Topic::new(name, partitions), ctx.scaled(bytes, LEAST_BYTES));
-            let gb = source.filled(ctx, &topic, bytes, Payload::Random)?;
+            let gb = source.filled(ctx, &topic, bytes)?;
             anyhow::Ok(Filled { topic, gb })
         };
         Ok(Box::new(Archives {
@@ -87,7 +80,6 @@ impl Scenario for Archive {
                 filled("eight", 8, READ_BYTES)?,
                 filled("one", 1, READ_BYTES)?,
             ],
-            bulk: filled("bulk", 8, BULK_BYTES)?,
             source,
         }))
     }
@@ -97,7 +89,6 @@ struct Archives {
     source: Source,
     /// In the order of [`ARCHIVE_READ_CASES`].
     read: [Filled; 2],
-    bulk: Filled,
 }
 
 /// What one node has done with the topics of `Archives::read`.
@@ -123,12 +114,11 @@ fn start(ctx: &Ctx, source: &Source, settings: &Settings, configs: &[(&str, &str
 }
 
 impl Archives {
-    fn copy(&self, tarn: &Tarn, topic: &Topic, mut each_poll: impl FnMut()) -> Result<()> {
+    fn copy(&self, tarn: &Tarn, topic: &Topic) -> Result<()> {
         let topics = slice::from_ref(topic);
         let (ends, mut client) = (self.source.ends(topics)?, RawClient::connect(tarn.port())?);
         tarn.add_topics("m", &topic.name);
         until("the copy", || {
-            each_poll();
             Ok(wire::log_ends(&mut client, topics)? == ends)
         })
     }
@@ -145,7 +135,7 @@ impl Archives {
             disk::sync()?;
             self.source.preload(topic, u64::MAX)?;
             ctx.warm_cache((2e9 * gb) as u64)?;
-            self.copy(tarn, topic, || ())?;
+            self.copy(tarn, topic)?;
             let segments =
                 |it| crate::log_files::list(&tarn.partition_dir(&topic.name, it)).count();
             until("the upload", || {
@@ -236,51 +226,11 @@ impl Archives {
         }
         Ok(samples)
     }
-
-    fn through_a_small_disk(&self, ctx: &Ctx, s3: &S3) -> Result<Vec<Sample>> {
-        ctx.progress("a node on a small disk");
-        let scratch = ctx.scratch("small-disk");
-        let disk = Ext4::mount(scratch.path(), SMALL_DISK_MIB).context("mounting needs root")?;
-        let settings = S3::settings(s3.port())
-            .set("log.dirs", disk.path().join("data").display())
-            .set("log.local.retention.bytes", 32 << 20)
-            .set("archive.cache.bytes", 256 << 20);
-        let mut tarn = start(ctx, &self.source, &settings, &ARCHIVE);
-        let (began, mut used_max) = (Instant::now(), 0);
-        self.copy(&tarn, &self.bulk.topic, || {
-            let stat = rustix::fs::statvfs(disk.path());
-            used_max = used_max.max(stat.map_or(0, |it| (it.f_blocks - it.f_bfree) * it.f_frsize));
-        })?;
-        let (copy, began) = (began.elapsed(), Instant::now());
-        let verify = command(&tarn, &["verify", "m", "--rate", "unlimited", "--json"]);
-        let output = process::run(verify, LIMIT)?;
-        let (verify, report) = (
-            began.elapsed(),
-            serde_json::from_str::<serde_json::Value>(&output.stdout)?,
-        );
-        let rows = report["partitions"].as_array().into_iter().flatten();
-        let verified: f64 = rows.filter_map(|it| it["bytes"].as_f64()).sum();
-        ensure!(
-            output.code == 0 && verified >= self.bulk.gb * 1e9,
-            "not verified: {output:?}"
-        );
-        tarn.check_healthy();
-        let rate = |time: Duration| self.bulk.gb * 1e3 / time.as_secs_f64();
-        Ok(vec![
-            Sample::new("A3", "copy", measure::MB_PER_S, rate(copy)),
-            Sample::new("A3", "verify", measure::MB_PER_S, rate(verify)),
-            Sample::new("A3", "", measure::DISK_MB, used_max as f64 / 1e6),
-        ])
-    }
 }
 
 impl Rounds for Archives {
     fn round(&mut self, ctx: &Ctx, _: Side) -> Result<Vec<Sample>> {
         let s3 = S3::start().context("run tests/install.sh seaweedfs")?;
-        Ok([
-            self.compare(ctx, &s3)?,
-            self.through_a_small_disk(ctx, &s3)?,
-        ]
-        .concat())
+        self.compare(ctx, &s3)
     }
 }

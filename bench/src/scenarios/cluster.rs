@@ -1,6 +1,5 @@
-//! What the scenarios of three nodes share: a fresh cluster of either side.
+//! What the scenarios of three nodes share: their ports, processes and waits.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -11,47 +10,28 @@ use tarn_tests::raw::RawClient;
 use tarn_tests::wait;
 
 use crate::mirroring::wire::{self, Topic};
-use crate::scenario::Side;
 
 /// Nodes of a cluster, and replicas of its topics.
 pub(crate) const NODES: usize = 3;
 /// Replicas that must have a record before it is acknowledged.
 const IN_SYNC: (&str, &str) = ("min.insync.replicas", "2");
-/// Internal topics as a cluster has them; the tests' Kafkas are single nodes.
-const KAFKA_CLUSTER: &[(&str, &str)] = &[IN_SYNC, ("offsets.topic.replication.factor", "3")];
 /// Longest time for anything that nodes agree on.
 pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(300);
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Three nodes under test.
+/// The brokers under test.
 #[derive(Debug)]
 pub(crate) enum Nodes {
     Tarn(TarnCluster),
-    Kafka(Vec<Kafka>),
+    Kafka(Box<Kafka>),
 }
 
 impl Nodes {
-    /// Starts fresh ones. Tarn runs with its defaults: a record is on the disk of every replica in
-    /// sync before it is acknowledged. `kafka` has further settings for Kafka.
-    pub(crate) fn start(side: Side, kafka: &[(&str, &str)]) -> Self {
-        match side {
-            Side::Tarn | Side::Previous => Self::Tarn(TarnCluster::start(&[IN_SYNC])),
-            Side::Kafka | Side::Mm2 => {
-                let settings = [KAFKA_CLUSTER, kafka].concat();
-                Self::Kafka(Kafka::start_cluster_measured(NODES, &settings))
-            }
-        }
-    }
-
-    pub(crate) fn is_kafka(&self) -> bool {
-        matches!(self, Self::Kafka(_))
-    }
-
     /// Client ports by node.
     pub(crate) fn ports(&mut self) -> Vec<u16> {
         match self {
             Self::Tarn(cluster) => cluster.ids().map(|id| cluster.node(id).port()).collect(),
-            Self::Kafka(nodes) => nodes.iter().map(Kafka::port).collect(),
+            Self::Kafka(kafka) => vec![kafka.port()],
         }
     }
 
@@ -66,14 +46,7 @@ impl Nodes {
     pub(crate) fn pids(&mut self) -> Vec<u32> {
         match self {
             Self::Tarn(cluster) => pids(cluster),
-            Self::Kafka(nodes) => nodes.iter().map(|node| node.process().id()).collect(),
-        }
-    }
-
-    pub(crate) fn partition_dir(&self, id: i32, topic: &str, partition: i32) -> PathBuf {
-        match self {
-            Self::Tarn(cluster) => cluster.partition_dir(id, topic, partition),
-            Self::Kafka(nodes) => nodes[place(id)].partition_dir(topic, partition),
+            Self::Kafka(kafka) => vec![kafka.process().id()],
         }
     }
 
@@ -140,8 +113,4 @@ pub(crate) fn await_offsets(
             behind => Err(format!("{behind} partitions are behind")),
         }
     });
-}
-
-fn place(id: i32) -> usize {
-    usize::try_from(id - 1).expect("node ids count from 1")
 }

@@ -270,7 +270,7 @@ fn fail_over(tarn: &Tarn, topics: &[Topic], mode: Mode) -> Result<f64> {
         let all = everywhere(&topics);
         let accepted = produce_until_accepted(tarn.port(), &topics, all, started, LIMIT);
         tool.join().map_err(|_| anyhow!("the tool did not run"))??;
-        Ok(accepted?.all.as_secs_f64())
+        Ok(accepted?.as_secs_f64())
     })
 }
 

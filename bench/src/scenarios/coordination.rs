@@ -1,23 +1,18 @@
-//! C1 to C3 and C5: transactions, rebalances, share consumption and offset commits, with default
-//! settings. The loads are in `bench/java/Coordination.java`.
+//! C1 and C5: transactions and offset commits, with default settings. The loads are in
+//! `bench/java/Coordination.java`.
 
 use anyhow::Result;
 
-use super::broker::{Broker, PARTITIONS, VALUE_BYTES};
+use super::broker::{Broker, PARTITIONS};
 use super::java_client::JavaClient;
 use super::running::Running;
-use super::stock_clients::produce;
 use crate::goals::measure;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 
-const SHARED_RECORDS: u64 = 500_000;
 /// The length of a measurement, and of each step of its warm-up.
 const PERIOD_MS: u64 = 4_000;
 /// Each load with the steps of its warm-up: for cold JVMs, and for Tarn once the client is warm.
 const WARM_STEPS: [(&str, u64, u64); 2] = [("transactions", 15, 2), ("commits", 4, 1)];
-const MEMBERS: u64 = 100;
-/// The default of both brokers, which the test harness changes.
-const SETTINGS: [(&str, &str); 1] = [("group.initial.rebalance.delay.ms", "3000")];
 
 /// The scenario.
 #[derive(Debug)]
@@ -29,7 +24,7 @@ impl Scenario for Coordination {
     }
 
     fn goals(&self) -> &'static [&'static str] {
-        &["C1", "C2", "C3", "C5"]
+        &["C1", "C5"]
     }
 
     fn rival(&self) -> Option<Side> {
@@ -39,17 +34,15 @@ impl Scenario for Coordination {
     fn about(&self) -> &'static str {
         "One node, Java clients 4.3.1, defaults on all sides, so Tarn syncs before it acknowledges \
          and Kafka does not. The brokers and the client's JVM run for all rounds. Warm-up: \
-         60 s of transactions and 16 s of commits from 16 clients, and one share group; Tarn \
-         follows with the warm client, for 8 s and 4 s. Each round: transactions of ten 100-byte \
-         records in two partitions, where the commit includes flushing the records, for 4 s from \
-         16 producers and then from one; commitSync of one offset by consumers that each have \
-         their own group and an assigned partition, likewise; the time from 100 consumers of a new \
-         group subscribing at once until each has 2 of 200 partitions; broker CPU while a new \
-         share group of four reads 500,000 records of 1,000 bytes from 8 partitions."
+         60 s of transactions and 16 s of commits from 16 clients; Tarn follows with the warm \
+         client, for 8 s and 4 s. Each round: transactions of ten 100-byte records in two \
+         partitions, where the commit includes flushing the records, for 4 s from 16 producers \
+         and then from one; commitSync of one offset by consumers that each have their own group \
+         and an assigned partition, likewise."
     }
 
-    fn disk_bytes(&self, ctx: &Ctx) -> u64 {
-        4 * ctx.scaled(SHARED_RECORDS, 1_000) * VALUE_BYTES as u64
+    fn disk_bytes(&self, _ctx: &Ctx) -> u64 {
+        1_000_000_000
     }
 
     fn setup(&self, _ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
@@ -68,15 +61,9 @@ struct Loads {
 
 impl Rounds for Loads {
     fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
-        let broker = Broker::start(ctx, side, &SETTINGS);
+        let broker = Broker::start(ctx, side, &[]);
         let (client, to) = (&mut self.client, broker.bootstrap());
-        let members = ctx.scaled(MEMBERS, 3);
         broker.create_topic("ledger", PARTITIONS)?;
-        broker.create_topic("queue", PARTITIONS)?;
-        broker.create_topic("wide", 2 * members as i32)?;
-        let records = ctx.scaled(SHARED_RECORDS, 1_000);
-        produce(&["--bootstrap-server", to], "queue", records)?;
-        let [] = client.run(&format!("share queue {records} warm-up {to}"))?;
         let is_cold = broker.is_kafka() || self.sides.is_empty();
         for (load, cold, warm) in WARM_STEPS {
             let mut rates = Vec::new();
@@ -112,23 +99,6 @@ fn run(ctx: &Ctx, client: &mut JavaClient, broker: &Broker) -> Result<Vec<Sample
         samples.push(Sample::new("C5", case, measure::COMMITS_PER_S, rate));
         samples.push(Sample::new("C5", case, measure::P99_MS, p99));
     }
-
-    ctx.progress("rebalances");
-    let members = ctx.scaled(MEMBERS, 3);
-    for protocol in ["consumer", "classic"] {
-        let [seconds] = client.run(&format!("rebalance wide {members} {protocol} {to}"))?;
-        samples.push(Sample::new("C2", protocol, measure::SECONDS, seconds));
-    }
-
-    ctx.progress("share consumption");
-    let records = ctx.scaled(SHARED_RECORDS, 1_000);
-    broker.preload("queue")?;
-    let meter = broker.meter();
-    let [] = broker.profiled(ctx, "share", || {
-        client.run(&format!("share queue {records} measured {to}"))
-    })?;
-    let per_gb = meter.read().0 * 1e9 / (records * VALUE_BYTES as u64) as f64;
-    samples.push(Sample::new("C3", "", measure::PROCESSOR_S_PER_GB, per_gb));
     Ok(samples)
 }
 

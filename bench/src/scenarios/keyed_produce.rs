@@ -40,7 +40,7 @@ macro_rules! about {
              Java producer 4.3.1 sends 1,000-byte values with random 16-byte keys: 5,000 records/s \
              to 8, 100 and 1,000 partitions for 8 s each, then unthrottled to 100 for 6 s. The \
              brokers and the client's JVM run for all rounds. Warm-up: single-record batches \
-             without linger for 16 s per node, then every row for 7 s per node; Tarn follows with \
+             without linger for 16 s, then every row for 7 s; after Kafka, Tarn follows with \
              the warm client, for 1 s each. \
              Bytes are value bytes. Paced latency counts from the scheduled send \
              time; unthrottled latency is mostly time in the producer's buffer. Disk bytes are \
@@ -70,14 +70,19 @@ impl Scenario for Variant {
     }
 
     fn rival(&self) -> Option<Side> {
-        Some(Side::Kafka)
+        // Three Kafka brokers would saturate a small machine.
+        (*self != Self::Replicated).then_some(Side::Kafka)
     }
 
     fn about(&self) -> &'static str {
         match self {
             Self::Plain => about!("One node."),
-            Self::Replicated => about!("Three nodes, three replicas, min.insync.replicas=2."),
-            Self::Tls => about!("One node, TLS 1.3 with TLS_AES_256_GCM_SHA384."),
+            Self::Replicated => about!(
+                "Three replicas, min.insync.replicas=2; only the paced row of 100 partitions."
+            ),
+            Self::Tls => about!(
+                "One node, TLS 1.3 with TLS_AES_256_GCM_SHA384; only the rows of 100 partitions."
+            ),
             Self::SlowSync => about!("One node; a preloaded library adds 2 ms to each sync."),
         }
     }
@@ -111,13 +116,10 @@ impl Rounds for Keyed {
         for (partitions, _) in ROWS.into_iter().filter(|(_, rate)| *rate == RATE) {
             brokers.create_topic(&topic(partitions), ctx.scaled(partitions as u64, 8) as i32)?;
         }
-        // Kafka nodes share the CPUs, so the time to compile grows with their number. Tarn has no
-        // JIT, but warms up the client if Kafka has not.
-        let nodes = self.variant.nodes() as u64;
+        // Tarn has no JIT, but warms up the client if Kafka has not.
         let millis = match side {
-            Side::Tarn if self.sides.is_empty() => (4_000, 3_000),
-            Side::Tarn => (1_000, 1_000),
-            _ => (nodes * 16_000, nodes * 7_000),
+            Side::Tarn if !self.sides.is_empty() => (1_000, 1_000),
+            _ => (16_000, 7_000),
         };
         warm_up(ctx, &brokers, &mut self.client, millis)?;
         self.sides.insert(side, brokers.pids.clone(), brokers);
@@ -130,15 +132,19 @@ impl Rounds for Keyed {
             ctx.warm_cache(ctx.scaled(ROUND_BYTES, 0))?;
             let goal = variant.goals()[0];
             let mut samples = Vec::new();
+            let has_first_row = runs(variant, ROWS[0]);
             let mut first_syncs_per_s = None;
             for (row, case) in ROWS.into_iter().zip(KEYED_CASES) {
+                if !runs(variant, row) {
+                    continue;
+                }
                 ctx.progress(case);
                 let profile = format!("{}-{}-{}", variant.name(), row.0, row.1);
                 let pid = (side == Side::Tarn).then_some(brokers.pids[0]);
                 let figures = ctx.profiled(pid, &profile, || run_row(ctx, brokers, client, row));
                 for (name, value) in figures? {
                     samples.push(Sample::new(goal, case, name, value));
-                    if name == measure::SYNCS_PER_S && row.1 == RATE {
+                    if name == measure::SYNCS_PER_S && row.1 == RATE && has_first_row {
                         let growth = value / *first_syncs_per_s.get_or_insert(value);
                         samples.push(Sample::new(goal, case, measure::SYNC_GROWTH, growth));
                     }
@@ -146,6 +152,15 @@ impl Rounds for Keyed {
             }
             Ok(samples)
         })
+    }
+}
+
+/// Whether `variant` measures this one of [`ROWS`].
+fn runs(variant: Variant, (partitions, rate): (i32, u64)) -> bool {
+    match variant {
+        Variant::Plain | Variant::SlowSync => true,
+        Variant::Tls => partitions == 100,
+        Variant::Replicated => partitions == 100 && rate == RATE,
     }
 }
 

@@ -12,7 +12,7 @@ use tarn_tests::raw::RawClient;
 
 use crate::goals::measure;
 use crate::mirroring::destination::Destination;
-use crate::mirroring::fill::{self, BATCH_VALUE_BYTES, Dice, Payload};
+use crate::mirroring::fill::{self, BATCH_VALUE_BYTES, Dice};
 use crate::mirroring::observe::Lags;
 use crate::mirroring::source::Source;
 use crate::mirroring::wire::{self, Topic};
@@ -86,7 +86,7 @@ impl Scenario for MirrorBystander {
                 wire::produce_safely(&mut client, &topic.name, partition, record.clone())?;
             }
         }
-        let mut to = Destination::start(ctx, Side::Tarn, &source, mm2::for_throughput(ctx), &[])?;
+        let mut to = Destination::start(ctx, Side::Tarn, &source, mm2::for_throughput(ctx))?;
         ctx.progress("first copy of what the source holds");
         to.add("wide-.*")?;
         to.await_caught_up(&source, &topics, LIMIT)?;
@@ -126,7 +126,7 @@ impl Rounds for Outages {
         to.pause("wide-.*")?;
         for topic in &self.topics {
             let bytes = PARTITIONS_PER_TOPIC as u64 * MISSED_BATCHES * BATCH_VALUE_BYTES;
-            fill::fill(self.source.kafka().port(), topic, bytes, Payload::Random)?;
+            fill::fill(self.source.kafka().port(), topic, bytes)?;
         }
         let missed = MISSED_BATCHES * BATCH_VALUE_BYTES;
         ctx.warm_cache(u64::try_from(wire::partitions_of(&self.topics))? * missed)?;

@@ -14,27 +14,20 @@ mod scale;
 pub mod applications;
 pub mod coordination;
 pub mod keyed_produce;
-pub mod replica_catch_up;
 pub mod stock_clients;
 
 // Mirrors, alone or beside MirrorMaker 2 and an earlier release.
 pub mod append_cost;
 pub mod archive;
+pub mod consistent_failover;
 pub mod mirror_bystander;
-pub mod mirror_compressed;
 pub mod mirror_copy;
-pub mod mirror_lag;
+pub mod mirror_failover;
 pub mod partitions;
-pub mod scale_mirror;
-pub mod size;
 pub mod standby;
 pub mod traffic;
 pub mod untuned;
 pub mod wan;
-
-// The consistent failover and the failback to Kafka.
-pub mod consistent_failover;
-pub mod kafka_failback;
 
 /// The scenarios of docs/performance.md, the most important first.
 pub const ALL: &[&dyn Scenario] = &[
@@ -51,17 +44,11 @@ pub const ALL: &[&dyn Scenario] = &[
     &applications::Applications,
     &stock_clients::StockClients,
     &coordination::Coordination,
-    &scale_mirror::IdleMirror,
     &mirror_bystander::MirrorBystander,
-    &replica_catch_up::ReplicaCatchUp,
     &mirror_copy::MirrorCopy,
-    &scale_mirror::Failover,
+    &mirror_failover::Failover,
     &consistent_failover::ConsistentFailover,
-    &kafka_failback::KafkaFailback,
     &archive::Archive,
-    &size::Size,
-    &mirror_lag::MirrorLag,
-    &mirror_compressed::MirrorCompressed,
     &untuned::Untuned,
     &wan::WanLink,
 ];

@@ -56,7 +56,7 @@ impl Scenario for Partitions {
     }
 
     fn rival(&self) -> Option<Side> {
-        Some(Side::Previous)
+        None
     }
 
     fn rows(&self) -> Vec<&'static str> {
@@ -65,7 +65,7 @@ impl Scenario for Partitions {
 
     fn about(&self) -> &'static str {
         "Three new nodes mirror 2,000 or 20,000 partitions with three replicas and the file that \
-         their own setup command writes. The source is one Tarn of this build, with topics of 100 \
+         their own setup command writes. The source is one Tarn, with topics of 100 \
          partitions, a record in each partition, a group for each topic and a transactional id. \
          45 s after the copy has caught up, the idle CPU of all nodes is measured for 30 s. Five \
          offset commits are timed until OffsetFetch returns them. The source then deletes the \

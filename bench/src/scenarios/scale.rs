@@ -1,5 +1,5 @@
-//! Owns what the scenarios of scale share: a broker of either side as one value, topics made by one
-//! raw request, and a producer that tries until it is accepted. Not here: any figure.
+//! Owns what the scenarios of scale share: topics made by one raw request, and a producer that
+//! tries until it is accepted. Not here: any figure.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -11,11 +11,9 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{CreateTopicsRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::{self, RawClient};
-use tarn_tests::tarn::Tarn;
 
-use crate::scenario::{Ctx, Side};
+use crate::scenario::Ctx;
 
 /// Descriptors that a broker with 10,000 partitions may need.
 const DESCRIPTORS: u64 = 200_000;
@@ -32,48 +30,6 @@ const PRODUCE_VERSION: i16 = 9;
 const CREATE_TOPICS_VERSION: i16 = 6;
 /// Partitions that one produce request tries at most.
 const TRIED_AT_ONCE: usize = 2_000;
-
-/// A broker of either side.
-pub(super) enum Broker {
-    /// The `tarn` program.
-    Tarn(Tarn),
-    /// A real Kafka.
-    Kafka(Kafka),
-}
-
-impl Broker {
-    /// A fresh one.
-    pub(super) fn start(ctx: &Ctx, side: Side) -> Result<Self> {
-        match side {
-            Side::Tarn => Ok(Self::Tarn(ctx.tarn(&[]))),
-            Side::Kafka => Ok(Self::Kafka(ctx.kafka(&[]))),
-            other => bail!("this scenario has no round for {}", other.title()),
-        }
-    }
-
-    pub(super) fn port(&self) -> u16 {
-        match self {
-            Self::Tarn(tarn) => tarn.port(),
-            Self::Kafka(kafka) => kafka.port(),
-        }
-    }
-
-    /// Ends it the hard way.
-    pub(super) fn kill(&mut self) {
-        match self {
-            Self::Tarn(tarn) => tarn.kill(),
-            Self::Kafka(kafka) => kafka.kill(),
-        }
-    }
-
-    /// Starts it again on the same data, without waiting for anything.
-    pub(super) fn launch_again(&mut self) {
-        match self {
-            Self::Tarn(tarn) => tarn.launch_again(),
-            Self::Kafka(kafka) => kafka.launch_again(),
-        }
-    }
-}
 
 /// Raises the limits that thousands of partitions need, for this process and what it starts; says
 /// it when it could not.
@@ -180,15 +136,6 @@ fn steps(topics: &[Wanted], partitions_at_once: i32) -> Vec<&[Wanted]> {
     steps
 }
 
-/// When produce requests were accepted, from the start of the wait.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Accepted {
-    /// The first of all.
-    pub(super) first: Duration,
-    /// The first in the partition that came last.
-    pub(super) all: Duration,
-}
-
 /// A partition: index of its topic in a list of [`Wanted`], and its own.
 pub(super) type At = (usize, i32);
 
@@ -204,17 +151,17 @@ pub(super) fn last(topics: &[Wanted]) -> Vec<At> {
 }
 
 /// Produces one record to each of `open`, partitions of `topics`, again and again until each was
-/// accepted once; to one alone until the first is. `started` is when the clock began.
+/// accepted once; to one alone until the first is. Returns the time since `started`.
 pub(super) fn produce_until_accepted(
     port: u16,
     topics: &[Wanted],
     mut open: Vec<At>,
     started: Instant,
     limit: Duration,
-) -> Result<Accepted> {
+) -> Result<Duration> {
     let batch = raw::batch(raw::PLAIN, &["accepted?"]);
     let wanted = open.len();
-    let mut first = None;
+    let mut is_accepting = false;
     let mut client: Option<RawClient> = None;
     let mut last_refusal = "nobody listens".to_owned();
     while !open.is_empty() {
@@ -225,7 +172,7 @@ pub(super) fn produce_until_accepted(
         );
         // A producer's first request is for one partition; an answer for thousands comes when the
         // last of them is done.
-        let most = if first.is_none() { 1 } else { TRIED_AT_ONCE };
+        let most = if is_accepting { TRIED_AT_ONCE } else { 1 };
         let at_once = open.len().min(most);
         let connected = match client.take() {
             Some(client) => Ok(client),
@@ -242,9 +189,7 @@ pub(super) fn produce_until_accepted(
                 if let Some((_, code)) = refused.iter().next() {
                     last_refusal = format!("error code {code}");
                 }
-                if refused.len() < at_once {
-                    first.get_or_insert(started.elapsed());
-                }
+                is_accepting |= refused.len() < at_once;
                 let tail = open.split_off(at_once);
                 open.retain(|at| refused.contains_key(at));
                 // Those that wait behind come first, so that one that stays closed holds up nobody.
@@ -257,10 +202,7 @@ pub(super) fn produce_until_accepted(
         }
         thread::sleep(TRY_AGAIN);
     }
-    Ok(Accepted {
-        first: first.context("no partition was asked for")?,
-        all: started.elapsed(),
-    })
+    Ok(started.elapsed())
 }
 
 /// One produce request for all of `open`; gives those that were refused, with the error code.

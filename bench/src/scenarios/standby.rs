@@ -1,4 +1,4 @@
-//! S1 to S5, H1 and H2: the cost of a standby that follows a stock producer with random keys.
+//! S1, S3 to S5 and H1: the cost of a standby that follows a stock producer with random keys.
 
 mod destination;
 mod source;
@@ -69,9 +69,9 @@ impl Scenario for Variant {
 
     fn goals(&self) -> &'static [&'static str] {
         match self {
-            Self::Production => &["H1", "H2"],
-            Self::Loopback => &["S1", "S2", "S3", "S4", "S5"],
-            Self::Wan => &["S1", "S3"],
+            Self::Production => &["H1"],
+            Self::Loopback => &["S1", "S3", "S4", "S5"],
+            Self::Wan => &["S1"],
         }
     }
 
@@ -81,9 +81,8 @@ impl Scenario for Variant {
 
     fn peers(&self) -> Vec<Side> {
         match self {
-            Self::Production => vec![Side::Mm2, Side::Previous],
-            Self::Loopback => vec![Side::Kafka, Side::Mm2, Side::Previous],
-            Self::Wan => vec![Side::Mm2],
+            Self::Loopback => vec![Side::Mm2, Side::Previous],
+            Self::Production | Self::Wan => vec![Side::Mm2],
         }
     }
 
@@ -98,12 +97,13 @@ impl Scenario for Variant {
                  and no checkpoint connector."
             ),
             Self::Loopback => about!(
-                "Loopback, defaults on all sides. The Kafka follower is a second broker of the \
-                 source cluster."
+                "Loopback, defaults on all sides. Three replicas and the previous release run only \
+                 with 1,000 partitions."
             ),
             Self::Wan => about!(
-                "A round trip of 30 ms without loss. The operating system tunes the source's send \
-                 buffers and MirrorMaker 2's receive buffers; all else is default."
+                "One node, 1,000 partitions and a round trip of 30 ms without loss. The operating \
+                 system tunes the source's send buffers and MirrorMaker 2's receive buffers; all \
+                 else is default."
             ),
         }
     }
@@ -142,7 +142,7 @@ impl Rounds for Standbys {
         for &kind in Kind::of(self.variant, side) {
             let mut destination = Destination::start(ctx, kind, &self.load.source)?;
             // The first destination also warms up the source and the clients.
-            let is_cold = matches!(side, Side::Kafka | Side::Mm2) || self.destinations.is_empty();
+            let is_cold = side == Side::Mm2 || self.destinations.is_empty();
             let millis = if is_cold {
                 JVM_WARM_UP_MS
             } else {
@@ -159,7 +159,7 @@ impl Rounds for Standbys {
         for (partitions, case) in PARTITIONS.into_iter().zip(STANDBY_CASES) {
             let mut one_node_cpu = None;
             for (of, kind, destination) in &mut self.destinations {
-                if *of != side {
+                if *of != side || !kind.runs(self.variant, side, case) {
                     continue;
                 }
                 if *kind == Kind::SetUp {
@@ -232,8 +232,8 @@ impl Load {
         profile: &str,
     ) -> Result<(f64, Vec<(&'static str, f64)>)> {
         let topic = self.open_topic(ctx, partitions)?;
-        let (pids, mut source_pids) = (to.pids(&self.source), self.source.pids());
-        source_pids.retain(|pid| !pids.contains(pid));
+        let pids = to.pids();
+        let source_pids = vec![self.source.pid()];
         to.follow(ctx, &self.source, &topic)?;
         if matches!(to, Destination::SetUp(_)) {
             self.send(ctx, WARM_UP_RATE, TARN_WARM_UP_MS)?;
@@ -250,28 +250,24 @@ impl Load {
             (measure::DISK_BYTES_PER_BYTE, written / bytes),
         ];
         figures.extend(self.lag(ctx, to, &topic)?);
-        if to.detach(&self.source, &topic)? {
-            self.send(ctx, RATE, SETTLE_MS)?;
-            let meter = Meter::start(&source_pids);
-            let bytes = self.send(ctx, RATE, BASELINE_MS)?;
-            let alone = meter.read().0 * 1e9 / bytes;
-            figures.push((measure::SOURCE_ALONE_S_PER_GB, alone));
-            figures.push((measure::SOURCE_ADDED_S_PER_GB, source_cpu - alone));
-        }
+        to.detach(&self.source, &topic)?;
+        self.send(ctx, RATE, SETTLE_MS)?;
+        let meter = Meter::start(&source_pids);
+        let bytes = self.send(ctx, RATE, BASELINE_MS)?;
+        let alone = meter.read().0 * 1e9 / bytes;
+        figures.push((measure::SOURCE_ALONE_S_PER_GB, alone));
+        figures.push((measure::SOURCE_ADDED_S_PER_GB, source_cpu - alone));
         to.delete(&self.source, &topic)?;
         Ok((cpu, figures))
     }
 
-    /// Empty for a destination that consumers cannot read.
     fn lag(
         &mut self,
         ctx: &Ctx,
         to: &mut Destination,
         topic: &Topic,
     ) -> Result<Vec<(&'static str, f64)>> {
-        let Some(bootstrap) = to.bootstrap() else {
-            return Ok(Vec::new());
-        };
+        let bootstrap = to.bootstrap();
         to.await_caught_up(&self.source, topic)?;
         let [] = self
             .consumer

@@ -143,15 +143,15 @@ fn run(ctx: &Ctx, broker: &Broker, topic: &str) -> Result<Vec<Sample>> {
 
 /// What the producer tool says at its end.
 #[derive(Debug, PartialEq)]
-pub(super) struct Produced {
-    pub(super) megabytes_per_s: f64,
+struct Produced {
+    megabytes_per_s: f64,
     p50_ms: f64,
     p99_ms: f64,
     p999_ms: f64,
 }
 
 /// `to`: the arguments that say how the broker is reached.
-pub(super) fn produce(to: &[&str], topic: &str, records: u64) -> Result<Produced> {
+fn produce(to: &[&str], topic: &str, records: u64) -> Result<Produced> {
     let (records, size) = (records.to_string(), VALUE_BYTES.to_string());
     let said = tool(
         "org.apache.kafka.tools.ProducerPerformance",

@@ -47,7 +47,7 @@ impl Scenario for Traffic {
     }
 
     fn rival(&self) -> Option<Side> {
-        Some(Side::Previous)
+        None
     }
 
     fn rows(&self) -> Vec<&'static str> {

@@ -66,7 +66,7 @@ impl Scenario for Untuned {
     }
 
     fn rival(&self) -> Option<Side> {
-        Some(Side::Previous)
+        None
     }
 
     fn rows(&self) -> Vec<&'static str> {

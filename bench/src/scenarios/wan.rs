@@ -94,7 +94,7 @@ impl Scenario for WanLink {
     }
 
     fn rival(&self) -> Option<Side> {
-        Some(Side::Previous)
+        None
     }
 
     fn about(&self) -> &'static str {

@@ -42,7 +42,7 @@ pub enum Variant {
 }
 
 impl Variant {
-    pub(super) fn nodes(self) -> usize {
+    fn nodes(self) -> usize {
         if self == Self::Replicated { NODES } else { 1 }
     }
 }
@@ -82,11 +82,9 @@ impl Brokers {
                 let listener = format!("http://127.0.0.1:{port}");
                 settings.clone().set("metrics.listener", listener)
             }))
-        } else if count == NODES {
-            Nodes::start(side, &[])
         } else {
             let settings = settings.with("", library.iter().map(|path| ("LD_PRELOAD", path)));
-            Nodes::Kafka(vec![ctx.kafka(&settings.pairs())])
+            Nodes::Kafka(Box::new(ctx.kafka(&settings.pairs())))
         };
         let pids = nodes.pids();
         if let Some(library) = &library {

@@ -9,6 +9,7 @@ use tarn_tests::{segments, wait};
 
 use super::Variant;
 use super::source::{DELETE_AT_ONCE, Source};
+use crate::goals::STANDBY_CASES;
 use crate::mirroring::commands;
 use crate::mirroring::wire::{self, Topic};
 use crate::mm2::{Mm2, Tuning};
@@ -30,31 +31,35 @@ pub(super) enum Kind {
     /// Three replicas with the file of `tarn mirror setup`.
     SetUp,
     MirrorMaker,
-    KafkaFollower,
 }
 
 impl Kind {
     pub(super) fn of(variant: Variant, side: Side) -> &'static [Self] {
-        match side {
-            Side::Tarn | Side::Previous if variant == Variant::Production => &[Self::SetUp],
-            Side::Tarn | Side::Previous => &[Self::OneNode, Self::ThreeReplicas],
-            Side::Mm2 => &[Self::MirrorMaker],
-            Side::Kafka => &[Self::KafkaFollower],
+        match (side, variant) {
+            (Side::Mm2 | Side::Kafka, _) => &[Self::MirrorMaker],
+            (_, Variant::Production) => &[Self::SetUp],
+            (_, Variant::Loopback) => &[Self::OneNode, Self::ThreeReplicas],
+            (_, Variant::Wan) => &[Self::OneNode],
         }
+    }
+
+    /// Whether it runs this one of [`STANDBY_CASES`]. Every destination runs the larger case.
+    pub(super) fn runs(self, variant: Variant, side: Side, case: &str) -> bool {
+        let runs_both =
+            variant != Variant::Wan && side != Side::Previous && self != Self::ThreeReplicas;
+        runs_both || case == STANDBY_CASES[1]
     }
 
     /// The goals that compare its figures. Each goal has at most one other side.
     pub(super) fn goals(self, variant: Variant, side: Side) -> &'static [&'static str] {
         match (self, side) {
             (Self::OneNode, Side::Previous) => &["S4"],
-            (Self::OneNode, _) => &["S1", "S2", "S4"],
+            (Self::OneNode, _) => &["S1", "S4"],
             (Self::ThreeReplicas, Side::Previous) => &["S5"],
             (Self::ThreeReplicas, _) => &["S3", "S5"],
-            (Self::SetUp, Side::Previous) => &["H2"],
-            (Self::SetUp, _) => &["H1", "H2"],
+            (Self::SetUp, _) => &["H1"],
             (Self::MirrorMaker, _) if variant == Variant::Production => &["H1"],
             (Self::MirrorMaker, _) => &["S1"],
-            (Self::KafkaFollower, _) => &["S2"],
         }
     }
 }
@@ -65,7 +70,6 @@ pub(super) enum Destination {
     /// The same for one topic only. Its mirror would read the source as long as a node runs.
     SetUp(TarnCluster),
     MirrorMaker(Box<Mm2>),
-    KafkaFollower,
 }
 
 impl Destination {
@@ -82,7 +86,6 @@ impl Destination {
             Kind::OneNode => tarn(1, &SINGLE_NODE),
             Kind::ThreeReplicas => tarn(NODES, &[]),
             Kind::SetUp => Self::SetUp(TarnCluster::start(DEFAULTS_THAT_TESTS_CHANGE)),
-            Kind::KafkaFollower => Self::KafkaFollower,
             Kind::MirrorMaker => {
                 let tuning = source
                     .namespace()
@@ -97,32 +100,29 @@ impl Destination {
     pub(super) fn replicas(&self) -> u64 {
         match self {
             Self::Tarn(cluster) | Self::SetUp(cluster) => cluster.ids().count() as u64,
-            Self::MirrorMaker(_) | Self::KafkaFollower => 1,
+            Self::MirrorMaker(_) => 1,
         }
     }
 
-    pub(super) fn pids(&mut self, source: &Source) -> Vec<u32> {
+    pub(super) fn pids(&mut self) -> Vec<u32> {
         match self {
             Self::Tarn(cluster) | Self::SetUp(cluster) => pids(cluster),
             Self::MirrorMaker(mm2) => mm2.pids().to_vec(),
-            Self::KafkaFollower => source.pids().split_off(1),
         }
     }
 
-    /// The client ports of its brokers. Empty for the follower, which consumers do not read.
+    /// The client ports of its brokers.
     fn ports(&mut self) -> Vec<u16> {
         match self {
             Self::Tarn(cluster) | Self::SetUp(cluster) => {
                 cluster.ids().map(|id| cluster.node(id).port()).collect()
             }
             Self::MirrorMaker(mm2) => vec![mm2.kafka().port()],
-            Self::KafkaFollower => Vec::new(),
         }
     }
 
-    pub(super) fn bootstrap(&mut self) -> Option<String> {
-        let port = *self.ports().first()?;
-        Some(format!("127.0.0.1:{port}"))
+    pub(super) fn bootstrap(&mut self) -> String {
+        format!("127.0.0.1:{}", self.ports()[0])
     }
 
     /// Starts to copy the topic, and waits until it has caught up.
@@ -143,15 +143,11 @@ impl Destination {
                 let topics = [&[topic.name.as_str()][..], source.other_topics()].concat();
                 mm2.add(&topics.join(","))?;
             }
-            Self::KafkaFollower => source.replicate(topic)?,
         }
         self.await_caught_up(source, topic)
     }
 
     pub(super) fn await_caught_up(&mut self, source: &Source, topic: &Topic) -> Result<()> {
-        if matches!(self, Self::KafkaFollower) {
-            return source.await_follower(topic);
-        }
         let records = |mut client: RawClient| -> Result<i64> {
             Ok(wire::log_ends(&mut client, slice::from_ref(topic))?
                 .iter()
@@ -169,8 +165,8 @@ impl Destination {
         Ok(())
     }
 
-    /// Checks the copy and stops copying. Returns false for the follower, which goes on.
-    pub(super) fn detach(&mut self, source: &Source, topic: &Topic) -> Result<bool> {
+    /// Checks the copy and stops copying.
+    pub(super) fn detach(&mut self, source: &Source, topic: &Topic) -> Result<()> {
         self.await_caught_up(source, topic)?;
         let name = topic.name.as_str();
         match self {
@@ -185,9 +181,8 @@ impl Destination {
                 cluster.ids().for_each(|id| cluster.node(id).kill());
             }
             Self::MirrorMaker(mm2) => mm2.stop()?,
-            Self::KafkaFollower => return Ok(false),
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Deletes the topic on both sides.

@@ -11,7 +11,7 @@ use super::site::{Site, Source};
 use crate::goals::measure::{LONGEST_LAG_S, SECONDS, SENT_PER_BYTE};
 use crate::log_files;
 use crate::mirroring::commands::{self, MIRROR};
-use crate::mirroring::fill::{self, Payload, VALUE_BYTES};
+use crate::mirroring::fill::{self, VALUE_BYTES};
 use crate::mirroring::groups;
 use crate::mirroring::observe::{Reader, Schedule, Writer};
 use crate::mirroring::wire::{self, Topic};
@@ -62,7 +62,7 @@ pub(super) fn live(ctx: &Ctx, wan: &Wan) -> Result<Vec<Sample>> {
     let topics = [Topic::new("live", 1), Topic::new("backlog", 48)];
     wire::create_topics(port, &topics, &[])?;
     let [live, backlog] = &topics;
-    let bytes = fill::fill(port, backlog, ctx.scaled(300_000_000, 1), Payload::Random)?;
+    let bytes = fill::fill(port, backlog, ctx.scaled(300_000_000, 1))?;
     let records = i64::try_from(bytes / VALUE_BYTES as u64)?;
     wan.set_shape(FULL_LINK);
     let site = Site::start(wan)?;
@@ -108,7 +108,7 @@ pub(super) fn week(ctx: &Ctx, wan: &Wan) -> Result<Vec<Sample>> {
     let port = source.kafka.port();
     let topic = Topic::new("week", 8);
     wire::create_topics(port, slice::from_ref(&topic), &[])?;
-    let produce_day = || fill::fill(port, &topic, ctx.scaled(DAY_BYTES, 1), Payload::Random);
+    let produce_day = || fill::fill(port, &topic, ctx.scaled(DAY_BYTES, 1));
     let mut day_bytes = 0;
     for _ in 0..WEEK_DAYS {
         day_bytes = produce_day()?;
@@ -149,7 +149,7 @@ pub(super) fn first_point(ctx: &Ctx, wan: &Wan) -> Result<Vec<Sample>> {
     let topics = [Topic::new("small", 1), Topic::new("consumed", 200)];
     wire::create_topics(port, &topics, &[])?;
     let [small, consumed] = &topics;
-    fill::fill(port, small, 1, Payload::Random)?;
+    fill::fill(port, small, 1)?;
     let mut client = source.connect()?;
     groups::register_transactional_id(&mut client);
     let dir = |index| source.kafka.partition_dir("__consumer_offsets", index);

@@ -13,7 +13,7 @@ use tarn_tests::tarn::Tarn;
 use super::source::{Listener, Source};
 use super::{GOAL, MIRROR, NEAR_KAFKA_GOAL, PARTITIONS};
 use crate::goals::measure::{MB_PER_S, SECONDS};
-use crate::mirroring::fill::{self, Payload, VALUE_BYTES};
+use crate::mirroring::fill::{self, VALUE_BYTES};
 use crate::mirroring::wire::{self, Topic};
 use crate::mirroring::{commands, groups};
 use crate::scenario::{Ctx, Sample};
@@ -49,7 +49,7 @@ pub(super) fn failback(
     let tarn = mirrored(ctx, source, &topic.name, topics)?;
     timed(&tarn, "failover", &["--all", "--yes"])?;
     let bytes = ctx.scaled(bytes, 1);
-    let bytes = fill::fill(tarn.port(), &topic, bytes, Payload::Random)?;
+    let bytes = fill::fill(tarn.port(), &topic, bytes)?;
     let records = usize::try_from(bytes)? / VALUE_BYTES;
     let rate = bytes as f64 / 1e6 / timed_failback(&tarn, source, topics, records)?;
     // The log is in memory.
@@ -67,12 +67,7 @@ pub(super) fn failback_near_kafka(ctx: &Ctx, source: &mut Source) -> Result<Vec<
     tarn.add_topics(MIRROR, &topic.name);
     await_copied(&tarn, topics, &source.ends(topics)?);
     timed(&tarn, "failover", &["--all", "--yes"])?;
-    let bytes = fill::fill(
-        tarn.port(),
-        &topic,
-        ctx.scaled(1_000_000_000, 1),
-        Payload::Random,
-    )?;
+    let bytes = fill::fill(tarn.port(), &topic, ctx.scaled(1_000_000_000, 1))?;
     let expected = source.records(topics)? + i64::try_from(bytes / VALUE_BYTES as u64)?;
     let line = format!("failback {MIRROR} {}", FAILBACK.join(" "));
     let started = Instant::now();

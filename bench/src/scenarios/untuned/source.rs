@@ -13,7 +13,7 @@ use tarn_tests::tarn::Tarn;
 use tempfile::TempDir;
 
 use super::MIRROR;
-use crate::mirroring::fill::{self, Payload};
+use crate::mirroring::fill::{self};
 use crate::mirroring::wire::{self, Topic};
 use crate::scenario::Ctx;
 use crate::wan::Wan;
@@ -84,7 +84,7 @@ impl Source {
         if !self.topics.contains(&topic) {
             self.locally(|port| {
                 wire::create_topics(port, slice::from_ref(&topic), &[])?;
-                fill::fill(port, &topic, bytes, Payload::Random)
+                fill::fill(port, &topic, bytes)
             })?;
             self.topics.push(topic.clone());
         }
