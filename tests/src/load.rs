@@ -30,6 +30,9 @@ const MEMBER_SILENCE_MAX: Duration = Duration::from_secs(25);
 const SESSION_MS: &str = "10000";
 /// A member commits each time it has read so many more offsets of a partition.
 const COMMIT_EVERY: i64 = 50;
+/// librdkafka sends no batch to a partition that has this many records in flight. It spins while
+/// it has further records of such a partition, so a producer keeps them in its own backlog.
+pub const IN_FLIGHT_MAX: usize = 5;
 
 /// Names what producers log, as librdkafka's `debug` does: `eos,topic`.
 const PRODUCER_DEBUG: &str = "TARN_TEST_PRODUCER_DEBUG";
@@ -279,7 +282,7 @@ fn config(plan: &Plan) -> ClientConfig {
 
 struct Deliveries {
     seen: Shared,
-    /// The number of this producer's unacknowledged records, by partition.
+    /// The number of this producer's records that librdkafka has not reported yet, by partition.
     unacknowledged: Arc<[AtomicUsize]>,
 }
 
@@ -295,11 +298,14 @@ impl ProducerContext for Deliveries {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
+        let (Ok(message) | Err((_, message))) = result;
+        if let Some(count) = self.unacknowledged.get(message.partition() as usize) {
+            count.fetch_sub(1, Ordering::Relaxed);
+        }
         let mut seen = lock(&self.seen);
         match result {
             Ok(message) => {
                 let (partition, at) = (message.partition(), Instant::now());
-                self.unacknowledged[partition as usize].fetch_sub(1, Ordering::Relaxed);
                 let (offset, named) = (message.offset(), record(message));
                 if offset < 0 {
                     seen.history.kept(partition, named);
@@ -339,6 +345,35 @@ fn produce(plan: &Plan, id: u32, seen: &Shared, stopping: &Arc<AtomicBool>) {
         .set("enable.idempotence", "true")
         .create_with_context(deliveries)
         .expect("a producer");
+    let in_flight = |partition: i32| unacknowledged[partition as usize].load(Ordering::Relaxed);
+    let send = |partition: i32, backlog: &mut Vec<String>| {
+        for value in backlog.drain(..) {
+            unacknowledged[partition as usize].fetch_add(1, Ordering::Relaxed);
+            let one = BaseRecord::<(), str>::to(&plan.topic)
+                .partition(partition)
+                .payload(&value);
+            if let Err((error, _)) = producer.send(one) {
+                return Err(format!("{} was not sent: {error}", value.trim_end()));
+            }
+        }
+        Ok(())
+    };
+    let outcome = generate(plan, id, stopping, in_flight, send).and_then(|()| {
+        let flushed = producer.flush(FLUSH_LIMIT);
+        flushed.map_err(|error| format!("producer {id} did not finish: {error}"))
+    });
+    lock(seen).errors.extend(outcome.err());
+}
+
+/// Makes the records of one producer until the load stops. `send` empties a partition's backlog.
+fn generate(
+    plan: &Plan,
+    id: u32,
+    stopping: &AtomicBool,
+    in_flight: impl Fn(i32) -> usize,
+    send: impl Fn(i32, &mut Vec<String>) -> Result<(), String>,
+) -> Result<(), String> {
+    let mut backlogs: Vec<Vec<String>> = vec![Vec::new(); plan.partitions as usize];
     let mut sequence = 0;
     let mut due = Instant::now();
     for partition in (0..plan.partitions).cycle() {
@@ -347,32 +382,24 @@ fn produce(plan: &Plan, id: u32, seen: &Shared, stopping: &Arc<AtomicBool>) {
         if sequence >= plan.records_max || stopping.load(Ordering::Relaxed) {
             break;
         }
-        let waiting = &unacknowledged[partition as usize];
-        if waiting.load(Ordering::Relaxed) >= plan.unacknowledged_max {
-            continue;
+        let backlog = &mut backlogs[partition as usize];
+        if in_flight(partition) + backlog.len() < plan.unacknowledged_max {
+            let record = Record {
+                producer: id,
+                sequence,
+            };
+            let text = record.to_string();
+            backlog.push(format!("{text:<width$}", width = plan.value_bytes));
+            sequence += 1;
         }
-        waiting.fetch_add(1, Ordering::Relaxed);
-        let value = Record {
-            producer: id,
-            sequence,
-        };
-        let value = format!("{:<width$}", value.to_string(), width = plan.value_bytes);
-        let one = BaseRecord::<(), str>::to(&plan.topic)
-            .partition(partition)
-            .payload(&value);
-        if let Err((error, _)) = producer.send(one) {
-            lock(seen)
-                .errors
-                .push(format!("{} was not sent: {error}", value.trim_end()));
-            return;
+        if in_flight(partition) < IN_FLIGHT_MAX {
+            send(partition, backlog)?;
         }
-        sequence += 1;
     }
-    if let Err(error) = producer.flush(FLUSH_LIMIT) {
-        lock(seen)
-            .errors
-            .push(format!("producer {id} did not finish: {error}"));
+    for (partition, backlog) in (0..plan.partitions).zip(&mut backlogs) {
+        send(partition, backlog)?;
     }
+    Ok(())
 }
 
 struct Member {

@@ -9,7 +9,7 @@ use anyhow::ensure;
 use jiff::Timestamp;
 use serde_json::json;
 use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster, partitions};
-use tarn_tests::load::{Load, Plan, assert_sound};
+use tarn_tests::load::{IN_FLIGHT_MAX, Load, Plan, assert_sound};
 use tarn_tests::network::Network;
 use tarn_tests::ports::placements_at;
 use tarn_tests::raw::RawClient;
@@ -44,9 +44,6 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 const UNDISTURBED_LIMIT: Duration = Duration::from_secs(8);
 /// A session starts again after each election, and after each pause of the controller.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(120);
-/// librdkafka has at most this many records of a partition in flight, and spins while another one
-/// is queued.
-const IN_FLIGHT_MAX: usize = 5;
 
 /// What happens to the host of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
