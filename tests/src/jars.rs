@@ -22,8 +22,9 @@ const COMMON_CLASSES: [&str; 3] = ["Driver", "KafkaHost", "KafkaNode"];
 pub const JVM_FAST: [&str; 10] = [
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
-    // A method that runs only a few hundred times costs more to compile than to interpret.
-    "-XX:CompileThresholdScaling=5",
+    // A method that rarely runs costs more to compile than to interpret. With the value 5, a broker
+    // under load spends a third of its time in the interpreter.
+    "-XX:CompileThresholdScaling=2",
     "-XX:+UnlockDiagnosticVMOptions",
     // Relocating the class archive would copy most of its pages.
     "-XX:ArchiveRelocationMode=0",
