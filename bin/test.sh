@@ -18,6 +18,8 @@ core='^(broker|crash|failover|fidelity|readd|cluster::(failover|mirror)|combined
 generated=(generated_incidents_keep_every_claim generated_archives_keep_every_claim
   generated_returns_harm_no_application generated_mistakes_harm_no_application
   simulated_sequences_agree_with_the_model no_lost_or_late_marker_moves_a_record)
+# At the lowest priority, the simulator would share its time with the idle loops.
+simulator_nice=12
 # The releases that a cluster can be upgraded from node by node.
 rolling_releases=(fa04d19e 2c6efc13 c2014736 4652932)
 
@@ -35,6 +37,7 @@ given_bin=${TARN_BIN:-}
 failed=()
 times=()
 idle_loop_stats=()
+declare -A background_jobs
 
 # Of the whole machine, because the time of child processes omits the JVMs that outlive the cases.
 cpu_seconds() {
@@ -89,6 +92,18 @@ finish() {
 
 required() { phase "$@" || finish; }
 
+start() { # function without arguments
+  "$1" > "$work/$1" 2>&1 &
+  background_jobs[$1]=$!
+}
+
+await() { # function that has been started; prints its output
+  local code=0
+  wait "${background_jobs[$1]}" || code=1
+  cat "$work/$1"
+  return "$code"
+}
+
 prepare() {
   required "install dependencies" tests/install.sh cc make openssl curl jdk maven
   required "fetch Kafka" bin/fetch-kafka.sh
@@ -111,10 +126,9 @@ build() {
 # Downloads wait for the network, so the build runs beside them.
 prepare_and_build() {
   required "install dependencies" tests/install.sh cc make
-  download > "$work/downloads" 2>&1 &
-  local downloads=$!
+  start download
   build
-  phase "wait for the downloads" wait "$downloads" || { cat "$work/downloads"; finish; }
+  required "wait for the downloads" await download
 }
 
 download() {
@@ -160,41 +174,55 @@ lint_in_idle_time() {
   nice -n 19 "${clippy[@]}" 2>/dev/null &
 }
 
-# The simulator has no real timers, so it runs on the CPU time that the cases leave.
-remaining_tests() {
-  local simulation=(cargo test -q "${crates[@]}" --test simulation) simulator
-  required "build the simulations" "${simulation[@]}" --no-run
-  nice -n 19 "${simulation[@]}" -- "${generated[@]}" > "$work/simulation" &
-  simulator=$!
-  lint_in_idle_time
-  phase "remaining cases" selected_cases -v "$core"
-  phase "rest of the generated seeds" await_simulator "$simulator"
+# The simulator has no real timers, so it runs on the CPU time that the other tests leave.
+start_simulator() { # nice value, filter…
+  nice -n "$1" cargo test -q --no-fail-fast "${crates[@]}" --test simulation -- "${@:2}" > "$work/simulation" &
+  background_jobs[simulation]=$!
 }
 
-await_simulator() { # process ID
+await_simulator() {
   local code=0
-  wait "$1" || code=1
+  await simulation > /dev/null || code=1
   run_tests cat "$work/simulation" && return "$code"
 }
 
-# Cargo runs one executable at a time, and most tests wait for timers. The simulator has no real
-# timers, so it runs beside them on the CPU time that they leave.
-beside_the_simulator() { # filter…
-  local test=(cargo test -q --no-fail-fast "${crates[@]}") others simulator code=0
+default_tests() {
+  build_crate_tests
+  start_simulator "$simulator_nice" "${generated[@]/#/--skip=}"
+  phase "core cases" selected_cases "$core"
+  phase "crate tests" run_tests other_crate_tests
+  phase "rest of the simulations" await_simulator
+}
+
+remaining_tests() {
+  required "build the simulations" cargo test -q "${crates[@]}" --test simulation --no-run
+  start_simulator 19 "${generated[@]}"
+  lint_in_idle_time
+  phase "remaining cases" selected_cases -v "$core"
+  phase "rest of the generated seeds" await_simulator
+}
+
+# All but the simulations. Cargo runs one executable at a time, and most tests wait for timers.
+other_crate_tests() { # filter…
+  local test=(cargo test -q --no-fail-fast "${crates[@]}") others
   mapfile -t others < <("${test[@]}" --tests --no-run --message-format json |
     sed -n 's/.*"kind":\["test"\][^}]*"name":"\([^"]*\)".*/--test=\1/p' | grep -vx -e --test=simulation)
   [ ${#others[@]} -gt 0 ] || { echo "Cargo lists no integration tests." >&2; return 1; }
-  # At the lowest priority, the simulator would share its time with the idle loops.
-  nice -n 12 "${test[@]}" --test simulation -- "$@" > "$work/simulation" &
-  simulator=$!
-  "${test[@]}" --lib --bins "${others[@]}" -- --test-threads=$(($(nproc) * 2)) "$@" || code=1
-  wait "$simulator" || code=1
-  cat "$work/simulation"
+  "${test[@]}" --lib --bins "${others[@]}" -- --test-threads=$(($(nproc) * 2)) "$@"
+}
+
+beside_the_simulator() { # filter…
+  local code=0
+  start_simulator "$simulator_nice" "$@"
+  other_crate_tests "$@" || code=1
+  await simulation || code=1
   return "$code"
 }
 
+build_crate_tests() { required "build the crate tests" cargo test -q "${crates[@]}" --tests --no-run; }
+
 crate_tests() { # filter…
-  required "build the crate tests" cargo test -q "${crates[@]}" --tests --no-run
+  build_crate_tests
   phase "crate tests" run_tests beside_the_simulator "$@"
 }
 
@@ -202,25 +230,30 @@ lint() {
   required "install shellcheck" tests/install.sh cc make shellcheck
   { cargo fmt --version && cargo clippy --version; } >/dev/null ||
     required "install rustfmt and clippy" rustup component add rustfmt clippy
+  phase "install the other tools" tests/install.sh node cargo-deny mdbook
+  # Most checks use only one CPU.
+  start lint_console
+  start lint_dependencies
+  start build_manual
   phase rustfmt cargo fmt --check
   phase clippy "${clippy[@]}"
   phase shellcheck shellcheck .cargo/rustc.sh .ci/run bin/test.sh tests/install.sh \
     tests/idle-loop.sh tests/limit-files.sh bench/recovery.sh
   phase "shellcheck of the packaging" shellcheck bin/package.sh config/debian/p* \
     config/helm/tarn/files/*.sh tests/cases/install/root.sh
-  phase "console scripts" lint_console
-  phase dependencies lint_dependencies
-  phase manual build_manual
   phase tidy tidy
+  phase "console scripts" await lint_console
+  phase dependencies await lint_dependencies
+  phase manual await build_manual
 }
 
-build_manual() { tests/install.sh mdbook && shellcheck bin/book.sh && bin/book.sh; }
+build_manual() { shellcheck bin/book.sh && bin/book.sh; }
 
-lint_dependencies() { tests/install.sh cargo-deny && cargo-deny --locked check licenses bans sources; }
+lint_dependencies() { cargo-deny --locked check licenses bans sources; }
 
 lint_console() {
   local tools=tests/console/node_modules/.bin
-  tests/install.sh node && tests/console/install.sh --no-browser && shellcheck tests/console/install.sh &&
+  tests/console/install.sh --no-browser && shellcheck tests/console/install.sh &&
     "$tools/eslint" -c tests/console/eslint.config.js crates/console/web tests/console && "$tools/tsc" -p tests/console
 }
 
@@ -305,10 +338,7 @@ soak() { # filter
 command -v cargo >/dev/null || { echo "The tests need Rust. Install it with rustup." >&2; exit 1; }
 keep_cpus_awake
 case $#:${1:-} in
-  0: | 1:)
-    prepare_and_build
-    phase "core cases" selected_cases "$core"
-    crate_tests "${generated[@]/#/--skip=}" ;;
+  0: | 1:) prepare_and_build; default_tests ;;
   1:remaining) prepare; install_clients; build; remaining_tests ;;
   [12]:unit)
     # The benchmarks link librdkafka. The test that needs Kafka's jars reports that it did not run.
