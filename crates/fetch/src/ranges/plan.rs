@@ -289,8 +289,9 @@ impl<T> Plan<T> {
         let missing = (hole.end.abs_diff(hole.start) as f64 / density.batch_offsets).ceil();
         let count = fitting.min(missing).max(1.0);
         let span = (count * density.batch_offsets).round() as i64;
-        let estimate = (count + f64::from(self.repeats_batch && !is_next)) * density.batch_bytes;
-        let margin = estimate / MARGIN_SHARE + density.batch_bytes.min(MARGIN_BATCH_BYTES_MAX);
+        let all = count + f64::from(self.repeats_batch && !is_next);
+        let estimate = all * density.batch_bytes;
+        let margin = self.margin(all, density, bytes);
         let mut wanted = Wanted {
             offsets: hole.start..hole.start.saturating_add(span).min(hole.end),
             fetch_offset: hole.start - i64::from(self.repeats_batch),
@@ -306,6 +307,23 @@ impl<T> Plan<T> {
             wanted.last_fetched_epoch = self.last_epoch;
         }
         wanted
+    }
+
+    /// What a range of so many batches requests beyond its estimate. A margin that is smaller than
+    /// a batch is cut and discarded, unless the batches are larger than estimated.
+    fn margin(&self, count: f64, density: Density, range_bytes: usize) -> f64 {
+        let estimate = count * density.batch_bytes;
+        let margin = estimate / MARGIN_SHARE + density.batch_bytes.min(MARGIN_BATCH_BYTES_MAX);
+        if density.batch_bytes <= MARGIN_BATCH_BYTES_MAX || self.waste.is_uneven() {
+            return margin;
+        }
+        let difference = self.waste.batch_difference;
+        let margin = difference.map_or(margin, |it| margin.min(it * count));
+        if count > 1.0 || self.repeats_batch {
+            return margin;
+        }
+        // A range of the full size shares no request, and a broker sends its first batch whole.
+        margin.min((range_bytes as f64 - estimate).max(0.0))
     }
 
     /// A small range far ahead. Dense parts have most of the offsets, so it is likely to find one
@@ -371,6 +389,8 @@ impl<T> Plan<T> {
             batch_bytes: bytes as f64 / f64::from(count),
             batch_offsets: ((end - first.header.base_offset) as f64 / f64::from(count)).max(1.0),
         };
+        let sizes = headers(records.split_at(bytes)).map(|it| it.size());
+        self.waste.observe_batches(&Vec::from_iter(sizes));
         self.waste.observe(&Observed {
             bytes,
             offset_bytes: density.offset_bytes(),
@@ -503,13 +523,17 @@ fn large_batch_bytes((whole, cut): (&[u8], &[u8])) -> f64 {
 
 /// The most bytes for each offset in one large batch. The averages of a few responses can agree by
 /// chance in an uneven log.
-fn batch_offset_bytes((whole, cut): (&[u8], &[u8])) -> f64 {
-    let headers = batches(whole).map_while(Result::ok).map(|it| it.header);
-    headers
-        .chain(BatchHeader::parse(cut).ok())
+fn batch_offset_bytes(records: (&[u8], &[u8])) -> f64 {
+    headers(records)
         .filter(|it| it.size() >= SAMPLE_BYTES_MIN)
         .map(|it| it.size() as f64 / (f64::from(it.last_offset_delta) + 1.0).max(1.0))
         .fold(0.0, f64::max)
+}
+
+/// Of the whole batches of a response, and of the batch that was cut.
+fn headers((whole, cut): (&[u8], &[u8])) -> impl Iterator<Item = BatchHeader> {
+    let headers = batches(whole).map_while(Result::ok).map(|it| it.header);
+    headers.chain(BatchHeader::parse(cut).ok())
 }
 
 #[cfg(test)]

@@ -157,6 +157,28 @@ fn ranges_are_parallel_and_overlap_little() {
 }
 
 #[test]
+fn a_margin_cuts_little_from_large_batches_that_are_equal_or_fill_a_range() {
+    type Sizes = fn(i64) -> usize;
+    let cases: [(&str, Sizes, usize); 4] = [
+        ("one equal batch fills a range", |_| 258_000, 256 << 10),
+        ("a range has room for 1.5", |_| 258_000, 400_000),
+        ("a range has room for 4", |_| 258_000, 1 << 20),
+        (
+            "one of varying size fills a range",
+            |n| 255_000 + (n * 7_919 % 50_000) as usize,
+            256 << 10,
+        ),
+    ];
+    for (name, size, bytes) in cases {
+        let log = Vec::from_iter((0..65).map(|n| batch(n * 256..(n + 1) * 256, 0, size(n))));
+        let run = copy(&log, log.len(), false, bytes, &[]);
+        assert!(run.copy == log[1..].concat(), "{name}");
+        let percent = run.transferred * 100 / run.copy.len();
+        assert!(percent <= 104, "{name}: {percent}% were transferred");
+    }
+}
+
+#[test]
 fn a_range_needs_evidence_that_it_continues_the_log() {
     let range = |from: i64| Wanted {
         offsets: from..from + 10,

@@ -1,6 +1,8 @@
 //! Learns from the responses for one partition how even its log is, and how large a range must be
 //! so that little of it is discarded. Pure.
 
+use std::ops::RangeInclusive;
+
 /// One byte may be discarded for so many that are delivered.
 const DELIVERED_PER_WASTED: f64 = 8.0;
 /// So much more may be discarded, which lets a read begin in parallel.
@@ -9,7 +11,7 @@ const ALLOWANCE_BYTES: f64 = 4_194_304.0;
 const ENLARGE_BELOW: f64 = 12.0;
 /// An enlarged range has room for so many large batches, since up to two of them are discarded.
 const LARGE_BATCHES_PER_RANGE: f64 = 32.0;
-/// What each response leaves of the size of earlier large batches.
+/// What each response leaves of the size of earlier large batches, and of their differences.
 const LARGE_BATCH_DECAY: f64 = 0.875;
 /// The density of a smaller response, such as one transaction marker, says little about the log.
 pub(super) const SAMPLE_BYTES_MIN: usize = 32 << 10;
@@ -64,9 +66,27 @@ pub(super) struct Waste {
     sparsest: f64,
     cut_bytes: f64,
     large_batch_bytes: f64,
+    /// The sizes of the batches in the last response.
+    batch_sizes: Option<RangeInclusive<usize>>,
+    /// By how many bytes recent batches differ. It is unknown until two have been seen.
+    pub(super) batch_difference: Option<f64>,
 }
 
 impl Waste {
+    /// Takes the size of each batch in a response, including the one that was cut.
+    pub(super) fn observe_batches(&mut self, sizes: &[usize]) {
+        let (Some(&least), Some(&most)) = (sizes.iter().min(), sizes.iter().max()) else {
+            return;
+        };
+        let difference = match self.batch_sizes.replace(least..=most) {
+            Some(earlier) => most.max(*earlier.end()) - least.min(*earlier.start()),
+            None if sizes.len() > 1 => most - least,
+            None => return,
+        };
+        let earlier = self.batch_difference.unwrap_or(0.0) * LARGE_BATCH_DECAY;
+        self.batch_difference = Some(earlier.max(difference as f64));
+    }
+
     pub(super) fn observe(&mut self, observed: &Observed) {
         if observed.bytes >= SAMPLE_BYTES_MIN {
             let densest = self.densest.map_or(f64::MAX, |it| it * SPREAD_DECAY);
