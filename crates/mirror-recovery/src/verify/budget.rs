@@ -54,6 +54,8 @@ pub(super) struct Extent {
     pub(super) rounds: u32,
     /// The bytes that earlier rounds have read beyond their budget.
     pub(super) debt: u64,
+    /// The pass makes up for a round that left the partition unverified.
+    pub(super) is_between_rounds: bool,
 }
 
 /// What to compare in one partition.
@@ -68,18 +70,20 @@ pub(super) struct Plan {
 pub(super) struct Account {
     earned: u64,
     earlier_debt: u64,
+    is_between_rounds: bool,
     sent: Arc<AtomicU64>,
 }
 
 impl Account {
-    /// The debt after the pass. A pass without a budget leaves it unchanged.
+    /// The debt after the pass. A round without a budget leaves it unchanged.
     pub(super) fn debt(&self) -> u64 {
-        if self.earned == 0 {
-            return self.earlier_debt;
-        }
         let sent = self.sent.load(Ordering::Relaxed);
-        let owed = self.earlier_debt.saturating_add(sent);
+        if self.earned == 0 {
+            let charged = if self.is_between_rounds { sent } else { 0 };
+            return self.earlier_debt.saturating_add(charged);
+        }
         let debt_max = self.earned.saturating_mul(DEBT_ROUNDS_MAX);
+        let owed = self.earlier_debt.min(debt_max).saturating_add(sent);
         owed.saturating_sub(self.earned).min(debt_max)
     }
 }
@@ -130,6 +134,7 @@ impl Extent {
         let account = Account {
             earned,
             earlier_debt: self.debt,
+            is_between_rounds: self.is_between_rounds,
             sent: sample.sent(),
         };
         Plan {
@@ -165,7 +170,7 @@ impl Extent {
         let mut windows = self.spread(start..new_from, old as i64);
         if let Some(first) = windows.first_mut() {
             // An idle mirror has no budget, and still makes progress.
-            first.is_required = true;
+            first.is_required = !self.is_between_rounds;
         }
         windows.extend(self.spread(new_from..end, new as i64));
         windows.push(batch_at(end - 1));

@@ -119,6 +119,20 @@ fn a_slow_log_is_compared_in_every_seventh_round_despite_its_debt() {
 }
 
 #[test]
+fn a_pass_between_rounds_reads_only_the_last_batch_and_later_rounds_repay_it() {
+    let sizes: Sizes = |_| 256_000;
+    for (is_between_rounds, expected) in [(true, (256_000, 257_000)), (false, (512_000, 1_000))] {
+        let mut extent = extent(sizes, 0..56, 56);
+        extent.debt = 1_000;
+        extent.is_between_rounds = is_between_rounds;
+        let plan = plan(&[extent], BUDGET).remove(0);
+        let (compared, sent) = read(sizes, &(0..56), plan.sample);
+        assert!(compared.contains(&55));
+        assert_eq!((sent, plan.account.debt()), expected);
+    }
+}
+
+#[test]
 fn both_sides_of_a_place_are_compared_first_even_without_a_budget() {
     let shapes: [Sizes; 2] = [|_| 100, |_| 900_000];
     for sizes in shapes {

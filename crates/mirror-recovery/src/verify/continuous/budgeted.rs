@@ -145,6 +145,7 @@ impl Rounds {
             new_from: mark.end_offset,
             rounds: mark.rounds,
             debt: mark.debt,
+            is_between_rounds: !is_round,
             ..Extent::default()
         };
         let has_both_sides = |place: i64| start < place && place < end;
