@@ -300,7 +300,13 @@ impl ConnectionPool {
         state.headroom.take_if(|it| it.has_expired(now));
         let new = || Headroom::new(state.busy, now);
         let headroom = state.headroom.get_or_insert_with(new);
-        headroom.observe(lag, state.round_trip, now);
+        headroom.observe(lag, now);
+    }
+
+    /// Whether backlogs fill the link beside a live partition.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let state = self.shared.state.lock();
+        state.headroom.as_ref().is_some_and(|it| it.is_crowded)
     }
 
     /// Backlogs get only the connections and the bandwidth that live partitions leave.
@@ -310,7 +316,7 @@ impl ConnectionPool {
         let has_spare = state.idle.len() > reserved_for_live(state.open());
         state.headroom.take_if(|it| it.has_expired(now));
         let headroom = state.headroom.as_mut();
-        headroom.is_none_or(|it| it.admits(state.busy, now) && has_spare)
+        headroom.is_none_or(|it| it.admits(state.busy, state.round_trip, now) && has_spare)
     }
 
     /// An idle connection, if the pool has been open since this time.
@@ -519,6 +525,15 @@ impl Lease {
     pub(crate) fn received(&self, bytes: usize) -> Option<()> {
         self.generation.state()?.sample.bytes += bytes as u64;
         Some(())
+    }
+
+    /// The response has begun so long after its request.
+    pub(crate) fn waited(&self, wait: Duration) {
+        if let Some(mut state) = self.generation.state()
+            && let Some(headroom) = &mut state.headroom
+        {
+            headroom.observe_wait(wait);
+        }
     }
 
     pub(crate) fn give_back(mut self, connection: Connection) {

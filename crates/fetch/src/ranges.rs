@@ -343,6 +343,8 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             .values()
             .map(remaining)
             .fold(0, usize::saturating_add);
+        let live = self.reads.values().filter(|it| it.is_live);
+        let live_backlog = live.map(remaining).fold(0, usize::saturating_add);
         // Leaves room for the margin of a range.
         let configured = self.options.response_bytes_max.unsigned_abs() as usize / 8 * 7;
         let bytes = self.pool.request_bytes(backlog).min(configured);
@@ -350,16 +352,20 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             bytes,
             bytes_max: self.pool.enlarged_request_bytes().min(configured),
         };
+        let live_size = RangeSize::fixed(self.pool.request_bytes(live_backlog).min(configured));
+        let is_crowded = self.pool.is_crowded();
         let now = Instant::now();
         self.reads.retain(|id, active| {
-            let end = active.end(open_since, backlog < bytes, now);
+            // After a lost packet, a fetcher's one connection would take long to catch up.
+            let stays = is_crowded && active.is_live;
+            let end = active.end(open_since, backlog < bytes && !stays, now);
             // What has arrived is delivered first, unless the broker may have changed.
             let end = end.filter(|&it| it != RangeEnd::Complete || !self.arrived.contains(id));
             self.ended.extend(end.map(|end| (active.key.clone(), end)));
             end.is_none()
         });
         while self.pool.has_idle() {
-            let parts = self.next_parts(size);
+            let parts = self.next_parts(size, live_size);
             let open_since = open_since.filter(|_| !parts.is_empty());
             let Some(leased) = open_since.and_then(|since| self.pool.take(since)) else {
                 return;
@@ -376,16 +382,15 @@ impl<K: RangeKey + Clone> RangeReader<K> {
         }
     }
 
-    /// The ranges of the next request. Those that are needed soonest go first.
-    fn next_parts(&self, size: RangeSize) -> Vec<Part> {
+    /// The ranges of the next request. Those that are needed soonest go first. A live partition
+    /// would wait for the whole response, so it shares no request with a backlog.
+    fn next_parts(&self, size: RangeSize, live_size: RangeSize) -> Vec<Part> {
         let turn = Turn::new(self.options.order, self.requests_sent);
         let serves_backlogs = turn.is_for_oldest || self.pool.has_idle_for_backlogs();
         let mut candidates: Vec<(u64, &ActiveRead<K>, Wanted)> = Vec::new();
         for (&id, active) in &self.reads {
             let wanted = if active.is_live {
-                active
-                    .plan
-                    .wanted(RangeSize::fixed(size.bytes), self.density)
+                active.plan.wanted(live_size, self.density)
             } else {
                 let wanted = active.plan.wanted(size, self.density);
                 wanted.filter(|_| serves_backlogs)
@@ -403,9 +408,14 @@ impl<K: RangeKey + Clone> RangeReader<K> {
         let mut parts = Vec::new();
         let mut named = BTreeSet::new();
         let mut total = 0;
+        let mut is_for_live = None;
         for (id, active, wanted) in candidates {
+            if is_for_live.is_some_and(|it| it != active.is_live) {
+                continue;
+            }
+            let room = if active.is_live { live_size } else { size };
             let is_full =
-                total + wanted.bytes > size.bytes || parts.len() == REQUEST_PARTITIONS_MAX;
+                total + wanted.bytes > room.bytes || parts.len() == REQUEST_PARTITIONS_MAX;
             if is_full && !parts.is_empty() {
                 break;
             }
@@ -414,6 +424,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
                 && named.insert((&*active.read.topic, active.read.partition))
             {
                 total += wanted.bytes;
+                is_for_live = Some(active.is_live);
                 parts.push(Part {
                     id,
                     read: active.read.clone(),
@@ -439,12 +450,7 @@ impl<K: RangeKey> ActiveRead<K> {
         }
     }
 
-    fn end(
-        &self,
-        open_since: Option<Instant>,
-        fits_one_request: bool,
-        now: Instant,
-    ) -> Option<RangeEnd> {
+    fn end(&self, open_since: Option<Instant>, may_return: bool, now: Instant) -> Option<RangeEnd> {
         let has_begun = self.plan.density.is_some();
         if self.plan.remaining.is_empty() {
             Some(RangeEnd::Complete)
@@ -452,7 +458,7 @@ impl<K: RangeKey> ActiveRead<K> {
             Some(RangeEnd::Unavailable)
         } else if self.plan.has_requests() {
             None
-        } else if self.read.follows && has_begun && fits_one_request {
+        } else if self.read.follows && has_begun && may_return {
             Some(RangeEnd::Complete)
         } else {
             (now - self.served_at > STARVED_AFTER).then_some(RangeEnd::Unavailable)

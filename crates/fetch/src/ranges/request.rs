@@ -134,10 +134,14 @@ async fn receive(connection: &mut Connection, lease: &Lease, parts: &mut [Part])
     let mut throttle_ms = 0;
     let mut current = 0;
     let mut keeps_records = false;
+    let sent = Instant::now();
     loop {
         match connection.next_fetch_event(limits).await.ok()? {
             FetchEvent::Header(header) if header.error_code != 0 => return None,
-            FetchEvent::Header(header) => throttle_ms = header.throttle_time_ms,
+            FetchEvent::Header(header) => {
+                lease.waited(sent.elapsed());
+                throttle_ms = header.throttle_time_ms;
+            }
             FetchEvent::Topic { .. } => {}
             FetchEvent::PartitionStart(start) => {
                 let is_open = |part: &Part| part.start.is_none() && part.matches(&start);
