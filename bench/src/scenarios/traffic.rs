@@ -62,6 +62,7 @@ impl Scenario for Traffic {
          live partition gets 1 MB/s over a link of 12 MB/s, beside the copy and then the \
          verification of 300 MB in 48 partitions. The week has days of 8 s with 16 MB each, seven \
          days of retention, and the file of setup with a verification interval of one such day. \
+         It begins two days after the first copy, whose sample is not counted. \
          The first consistent point is timed from the creation of the mirror, with 82 MB of \
          commits in __consumer_offsets."
     }

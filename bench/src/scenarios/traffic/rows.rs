@@ -30,6 +30,8 @@ const LIVE_SETTLE: Duration = Duration::from_secs(3);
 const DAY_MS: u64 = 8_000;
 const DAY_BYTES: u64 = 16_000_000;
 const WEEK_DAYS: i64 = 7;
+/// The sample of the first copy belongs to the first week, and can take a short day or two.
+const UNCOUNTED_DAYS: i64 = 2;
 const OFFSETS_BYTES: u64 = 82_000_000;
 /// Kafka's default number of partitions of `__consumer_offsets`.
 const OFFSETS_PARTITIONS: i32 = 50;
@@ -102,7 +104,7 @@ fn longest_lag(
     Ok(reader.stop(&window)?.quantile_ms(1.0) / 1e3)
 }
 
-/// The bytes sent for each produced byte in the second of two short weeks.
+/// The bytes sent for each produced byte in a short week, once the mirror has settled.
 pub(super) fn week(ctx: &Ctx, wan: &Wan) -> Result<Vec<Sample>> {
     let source = Source::current(ctx, wan);
     let port = source.kafka.port();
@@ -123,15 +125,17 @@ pub(super) fn week(ctx: &Ctx, wan: &Wan) -> Result<Vec<Sample>> {
     site.await_records(&topic, WEEK_DAYS * day_records)?;
     thread::sleep(DRAIN);
 
-    let before = site.received_bytes();
-    for day in 1..=WEEK_DAYS {
+    let pass_day = |day: i64| -> Result<()> {
         let morning = Instant::now();
         produce_day()?;
         let expired = day * day_records / i64::from(topic.partitions);
         wire::delete_records(&mut source.connect()?, &topic, expired)?;
         thread::sleep(Duration::from_millis(day_ms).saturating_sub(morning.elapsed()));
-    }
-    site.await_records(&topic, 2 * WEEK_DAYS * day_records)?;
+        site.await_records(&topic, (WEEK_DAYS + day) * day_records)
+    };
+    (1..=UNCOUNTED_DAYS).try_for_each(pass_day)?;
+    let before = site.received_bytes();
+    (1..=WEEK_DAYS).try_for_each(|day| pass_day(UNCOUNTED_DAYS + day))?;
     let sent = (site.received_bytes() - before) as f64;
     let produced = WEEK_DAYS as f64 * day_bytes as f64;
     Ok(vec![Sample::new(
