@@ -36,6 +36,7 @@ const OFFSETS_BYTES: u64 = 82_000_000;
 /// Kafka's default number of partitions of `__consumer_offsets`.
 const OFFSETS_PARTITIONS: i32 = 50;
 const GROUPS: u32 = 100;
+const HISTORY_READ: &str = "read the source's history of transactions";
 
 /// Copies a topic of one partition, and returns the bytes sent for each byte of its log.
 pub(super) fn sent_per_byte(
@@ -176,11 +177,13 @@ pub(super) fn first_point(ctx: &Ctx, wan: &Wan) -> Result<Vec<Sample>> {
     ];
     for (case, shape) in distances {
         wan.set_shape(shape);
-        let site = Site::start(wan)?;
+        let mut site = Site::start(wan)?;
         let bootstrap = site.tarn.bootstrap();
         let started = Instant::now();
         site.create_mirror(&source)?;
         site.run(&format!("add {MIRROR} {}", small.name))?;
+        // A dry run interrupts the reads of the source, so it is not polled before.
+        site.await_log(HISTORY_READ);
         wan.inside(|| commands::await_point(&bootstrap))?;
         samples.push(Sample::new(
             GOAL,

@@ -83,6 +83,13 @@ impl<'a> Site<'a> {
         Ok(())
     }
 
+    pub(super) fn await_log(&mut self, text: &str) {
+        wait::until(COPY_LIMIT, text, || {
+            let is_logged = self.tarn.process().output().contains(text);
+            is_logged.then_some(()).ok_or_else(|| "not logged".into())
+        });
+    }
+
     /// The bytes that have crossed the link towards this site or an earlier one.
     pub(super) fn received_bytes(&self) -> u64 {
         self.wan.traffic().inward_bytes

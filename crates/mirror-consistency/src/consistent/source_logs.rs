@@ -32,9 +32,10 @@ const FENCED_LIST_OFFSETS: VersionRange = VersionRange::new(4..=i16::MAX);
 /// A list of all topics is reused for this time per partition in it, up to the maximum.
 const LISTING_VALID_PER_PARTITION: Duration = Duration::from_millis(1);
 const LISTING_VALID_MAX: Duration = Duration::from_secs(30);
-/// The size of a Fetch response adapts to the link within these bounds.
+/// The size of a Fetch response adapts to the link within these bounds. The first one fits into one
+/// round trip of a new connection, because parallel ranges begin only after it.
 const FETCH_SIZE: FetchSize = FetchSize {
-    bytes: 512 << 10,
+    bytes: 64 << 10,
     bytes_min: 16 << 10,
     ..FetchSize::up_to(4 << 20)
 };

@@ -270,6 +270,7 @@ impl Cycle<'_> {
         };
         let topics = &follower.topics()[usize::from(only_state)..];
         let now_ms = self.round.broker.now_ms();
+        let was_live = follower.is_live();
         let read = follower.read(&mut self.logs, &mut self.backlogs, topics, now_ms);
         let progress = match read.await {
             Ok(progress) => progress,
@@ -278,6 +279,10 @@ impl Cycle<'_> {
                 return false;
             }
         };
+        if follower.tracks && follower.is_live() && !was_live {
+            let mirror = self.round.mirror;
+            tracing::info!(%mirror, "read the source's history of transactions");
+        }
         if !only_state && follower.is_at_end(Internal::Offsets) {
             follower.tracker.offsets_caught_up();
             if follower.is_at_end(Internal::State) {

@@ -151,6 +151,11 @@ impl Reader<'_> {
         Ok(read)
     }
 
+    /// A plain commit in the history matters only if it replaces an offset of a transaction.
+    fn is_history(&self) -> bool {
+        self.history_partitions.is_some()
+    }
+
     fn batch(&mut self, batch: &BatchView<'_>, from: i64) -> Result<(), Malformed> {
         batch.check_crc()?;
         let header = &batch.header;
@@ -158,6 +163,10 @@ impl Reader<'_> {
             id: header.producer_id,
             epoch: header.producer_epoch,
         });
+        let is_plain = self.topic == Internal::Offsets && producer.is_none();
+        if is_plain && self.is_history() && !self.tracker.has_groups() {
+            return Ok(());
+        }
         for record in batch.records(DECOMPRESSED_BYTES_MAX)? {
             let record = record?;
             match (self.topic, producer) {
@@ -195,6 +204,9 @@ impl Reader<'_> {
             return Ok(());
         };
         let key = OffsetCommitKey::decode(&mut key, 0)?;
+        if producer.is_none() && self.is_history() && !self.tracker.has_group(&key.group) {
+            return Ok(());
+        }
         let value = decode_value(record, OffsetCommitValue::decode_with_suffix)?;
         let value = value.filter(|it| it.offset >= 0);
         if let (Some(producer), Some(value)) = (producer, &value) {

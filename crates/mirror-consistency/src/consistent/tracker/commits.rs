@@ -161,6 +161,16 @@ impl Tracker {
         }
     }
 
+    /// Whether any group has committed an offset in a transaction.
+    pub(crate) fn has_groups(&self) -> bool {
+        !self.offsets.is_empty()
+    }
+
+    /// Whether this group has.
+    pub(crate) fn has_group(&self, group: &str) -> bool {
+        self.offsets.contains_key(group)
+    }
+
     /// A plain commit of `offset`, or a tombstone. Earlier transactions still need their offsets
     /// if the point ends before it.
     pub(crate) fn offset_replaced(

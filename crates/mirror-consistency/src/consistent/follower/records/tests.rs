@@ -233,3 +233,33 @@ fn a_search_vouches_only_for_whole_and_intact_batches() {
     *bytes.last_mut().unwrap() ^= 1;
     assert_eq!(search_id(&bytes, 3, "other"), None);
 }
+
+#[test]
+fn a_plain_commit_in_the_history_counts_only_for_a_group_with_transactions() {
+    let plain = batch(BatchBuilder::new(), &offset_record(3));
+    for (group, expected_commits) in [(None, 0), (Some("other"), 0), (Some("g"), 1)] {
+        let mut tracker = Tracker::default();
+        let input = tracker.log_id("t", 0);
+        if let Some(group) = group {
+            let committed = Committed {
+                offset: 9,
+                leader_epoch: -1,
+                metadata: String::new(),
+                position: 0,
+                is_replaced: false,
+            };
+            tracker.offset_added((0, 5), (group, input), committed);
+        }
+        let mut progress = Progress::default();
+        let mut reader = Reader {
+            tracker: &mut tracker,
+            topic: Internal::Offsets,
+            partition: 0,
+            history_partitions: Some(1),
+            now_ms: 0,
+            progress: &mut progress,
+        };
+        assert_eq!(reader.read(&plain, 0).unwrap().next_offset, 1);
+        assert_eq!(progress.plain.len(), expected_commits, "{group:?}");
+    }
+}
