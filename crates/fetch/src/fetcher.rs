@@ -111,9 +111,35 @@ impl Lagging {
     }
 }
 
+/// The partitions whose requests the policy wants renewed before the next scan.
+#[derive(Default)]
+struct Renewals {
+    indices: BTreeSet<usize>,
+    /// The earliest time that one of them asked for.
+    at: Option<Instant>,
+}
+
+impl Renewals {
+    fn add(&mut self, index: usize, at: Instant) {
+        self.indices.insert(index);
+        self.at = Some(self.at.map_or(at, |known| known.min(at)));
+    }
+
+    /// Moves all of them to `touched` once the first is due.
+    fn take_due(&mut self, now: Instant, touched: &mut Vec<usize>) {
+        if self.at.take_if(|at| *at <= now).is_some() {
+            touched.extend(std::mem::take(&mut self.indices));
+            touched.sort_unstable();
+            touched.dedup();
+        }
+    }
+}
+
 /// When all partitions are scanned.
 struct Scan {
     at: Instant,
+    /// [`FetchPolicy::local_changes`] at the last one.
+    changes_seen: Option<u64>,
     /// The nudges seen at the last one.
     nudges_seen: u64,
     /// The number of the latest response at the last one.
@@ -142,6 +168,7 @@ pub(crate) struct Fetcher<P: FetchPolicy> {
     told: Told,
     lagging: Lagging,
     scan: Scan,
+    renewals: Renewals,
     sizing: Sizing,
     size_limits: SizeLimits,
     /// The partitions that the policy reads itself.
@@ -175,11 +202,13 @@ impl<P: FetchPolicy> Fetcher<P> {
             lagging: Lagging::default(),
             scan: Scan {
                 at: now,
+                changes_seen: None,
                 nudges_seen: 0,
                 response_seen: 0,
                 renew_all_at: now,
                 complete_sent: None,
             },
+            renewals: Renewals::default(),
             handed_over: BTreeSet::new(),
             sent: Sent {
                 at: now,
@@ -250,6 +279,8 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// Sends the next Fetch; false when there is nothing to ask for.
     async fn ask(&mut self, connection: &mut Connection, negotiated: i16) -> Result<bool, P> {
         self.scan(connection).await?;
+        self.renewals
+            .take_due(Instant::now(), &mut self.told.touched);
         self.ask_bounds(connection).await?;
         let (by_id, version) = self.version(negotiated);
         if by_id != self.told.by_id {
@@ -357,6 +388,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.told.session.reset();
             self.told.requests = PartitionRequests::new(count);
             self.told.touched.clear();
+            self.renewals = Renewals::default();
             self.handed_over.clear();
             self.lagging = Lagging::all(count);
             self.response.forget(count);
@@ -392,12 +424,15 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.scan.renew_all_at = now + RENEW_ALL_EVERY;
         }
         // A follower's request also carries its log start offset, which moves without a nudge.
-        let acknowledges = self.policy.options().acknowledges;
+        let changes = self.policy.local_changes();
+        let is_unchanged = changes.is_some() && changes == self.scan.changes_seen;
+        let may_be_outdated = self.policy.options().acknowledges && !is_unchanged;
         let is_kept =
-            |index: usize| self.is_idle(index) && !(acknowledges && self.is_outdated(index));
+            |index: usize| self.is_idle(index) && !(may_be_outdated && self.is_outdated(index));
         let due = (0..count).filter(|&index| renews_all || !is_kept(index));
         let due: Vec<usize> = due.collect();
         self.scan.at = now + scan_every(count);
+        self.scan.changes_seen = changes;
         self.scan.nudges_seen = nudges;
         self.scan.response_seen = self.response.number();
         self.find_starts(&due, connection).await?;
@@ -475,6 +510,22 @@ mod tests {
         assert_eq!(scan_every(1), SCAN_EVERY);
         assert_eq!(scan_every(1_500), SCAN_EVERY * 3);
         assert_eq!(scan_every(1_000_000), SCAN_EVERY_MAX);
+    }
+
+    #[test]
+    fn renewals_are_due_together_at_the_earliest_time_and_only_once() {
+        let now = Instant::now();
+        let first = now + SCAN_EVERY;
+        let mut renewals = Renewals::default();
+        renewals.add(7, first);
+        renewals.add(2, first + SCAN_EVERY);
+        let mut touched = vec![7];
+        renewals.take_due(now, &mut touched);
+        assert_eq!(touched, [7]);
+        renewals.take_due(first, &mut touched);
+        assert_eq!(touched, [2, 7]);
+        assert_eq!(renewals.at, None);
+        assert!(renewals.indices.is_empty());
     }
 
     #[test]

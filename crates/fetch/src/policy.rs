@@ -221,6 +221,12 @@ pub trait FetchPolicy: Send + Sync + 'static {
         true
     }
 
+    /// A counter that grows after an idle partition may have become [outdated](Self::is_outdated).
+    /// While the counter stays the same, a scan skips idle partitions. `None` = there is no counter.
+    fn local_changes(&self) -> Option<u64> {
+        None
+    }
+
     /// When the next request has to be made again, even if no response mentions the partition. Only
     /// for a policy that [acknowledges](FetchOptions::acknowledges): see [`Self::is_outdated`].
     fn renew_at(&self, partition: &Self::Partition, now: Instant) -> Option<Instant> {

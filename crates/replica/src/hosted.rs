@@ -159,14 +159,19 @@ impl HostedPartitions {
 
     /// Every open partition, in no order.
     pub(crate) fn online(&self) -> Vec<Arc<Partition>> {
+        self.online_where(|_| true)
+    }
+
+    /// The open partitions that `which` selects, in no order.
+    pub(crate) fn online_where(&self, which: impl Fn(&Partition) -> bool) -> Vec<Arc<Partition>> {
         let maps = self.maps.read();
         let all = maps
             .by_id
             .values()
             .flat_map(|topic| topic.partitions.values());
         all.filter_map(|hosted| match hosted {
-            Hosted::Online(partition) => Some(partition.clone()),
-            Hosted::Offline(_) => None,
+            Hosted::Online(partition) if which(partition) => Some(partition.clone()),
+            Hosted::Online(_) | Hosted::Offline(_) => None,
         })
         .collect()
     }

@@ -394,6 +394,25 @@ impl Leadership {
         in_sync.all(|follower| follower.log_start >= log_start)
     }
 
+    /// Whether a check of the ISR would change nothing: everything is committed, no proposal is
+    /// open, and every follower is in the ISR and caught up in its current registration.
+    pub(crate) fn is_steady(
+        &self,
+        epoch_of: impl Fn(NodeId) -> i64,
+        situation: &Situation,
+    ) -> bool {
+        let is_steady = |follower: &Follower| {
+            self.isr.contains(&follower.id)
+                && follower.broker_epoch == epoch_of(follower.id)
+                && follower.is_caught_up(situation)
+        };
+        self.proposed.is_none()
+            && !self.has_eligible
+            && self.isr.len() == self.replicas()
+            && situation.high_watermark >= situation.leader_end
+            && self.followers.iter().all(is_steady)
+    }
+
     /// The ISR to propose, when it should be another one; the leader comes first. In-sync replicas
     /// leave it when they were not caught up for too long; others join at the high watermark, once
     /// they have all from before this leadership.

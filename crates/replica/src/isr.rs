@@ -151,8 +151,9 @@ impl IsrProposer {
         if now >= self.next_check {
             let every = self.manager.config.replica_lag_max / CHECKS_PER_LAG;
             self.next_check = now + every.max(CHECK_EVERY_MIN);
-            due = self.manager.hosted.online();
-            due.retain(|partition| partition.has_followers());
+            let image = self.manager.image();
+            let hosted = &self.manager.hosted;
+            due = hosted.online_where(|partition| partition.needs_isr_check(&image, now));
             due.iter().for_each(|partition| partition.check_joining());
         }
         due

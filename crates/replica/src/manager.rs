@@ -400,8 +400,15 @@ impl ReplicaManager {
         }
         self.progress
             .send_modify(|progress| progress.in_force = image.offset());
-        self.roles_changed.notify_one();
-        self.shared.health_changed.notify_one();
+        // Each of these notifications causes a pass over all partitions.
+        let affects_replicas =
+            !delta.topics.is_empty() || !delta.brokers.is_empty() || delta.features;
+        if affects_replicas || !delta.configs.is_empty() {
+            self.roles_changed.notify_one();
+        }
+        if affects_replicas {
+            self.shared.health_changed.notify_one();
+        }
     }
 
     /// Takes out what a reassignment gave to other brokers. The metadata has to say so: a partition

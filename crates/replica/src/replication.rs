@@ -30,7 +30,7 @@ pub use policy::FollowerPolicy;
 
 /// The first pause before a broker is connected to again.
 const RECONNECT_FIRST: Duration = Duration::from_millis(20);
-/// Fetchers are compared with the metadata so often, whatever was heard.
+/// The fetchers of a small broker are compared with the metadata so often, whatever was heard.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 /// The same on the only broker of a cluster, which has nothing to follow.
 const COMPARE_ALONE_EVERY: Duration = Duration::from_secs(60);
@@ -117,6 +117,7 @@ impl ReplicaManager {
         Arc::new(FollowerPolicy {
             config,
             shared: self.shared.clone(),
+            dirs: self.log_dirs().iter().map(Arc::downgrade).collect(),
             broker_epoch: self.broker_epoch.clone(),
         })
     }
@@ -143,6 +144,30 @@ impl ReplicaManager {
 /// How often the log says that TLS or the login fails; unlike a dead leader, nothing else tells it.
 const REFUSAL_TOLD_EVERY: Duration = Duration::from_secs(60);
 
+/// When the fetchers are compared with the metadata again if there is no news.
+enum Comparison {
+    At(Instant),
+    /// Once a partition has been added or replaced, which is checked at this interval.
+    AfterInsertion {
+        seen: u64,
+        every: Duration,
+    },
+}
+
+impl Comparison {
+    async fn wait(self, manager: &ReplicaManager) {
+        match self {
+            Comparison::At(at) => tokio::time::sleep_until(at).await,
+            Comparison::AfterInsertion { seen, every } => {
+                tokio::time::sleep(every).await;
+                while manager.hosted.insertions() == seen {
+                    tokio::time::sleep(every).await;
+                }
+            }
+        }
+    }
+}
+
 /// The task that keeps the fetchers in line with the metadata.
 struct Followers {
     /// When the log last said that a leader and this broker do not trust each other.
@@ -161,10 +186,11 @@ impl Followers {
             .run_until_cancelled(async {
                 loop {
                     let next = self.assign();
+                    let manager = &self.manager;
                     tokio::select! {
-                        () = self.manager.next_pass(&self.manager.roles_changed) => {}
+                        () = manager.next_pass(&manager.roles_changed) => {}
                         ended = self.fetchers.ended() => self.ended(ended),
-                        () = tokio::time::sleep_until(next) => {}
+                        () = next.wait(manager) => {}
                     }
                 }
             })
@@ -173,7 +199,8 @@ impl Followers {
     }
 
     /// Has everything fetched that this broker follows. Gives the time of the next comparison.
-    fn assign(&mut self) -> Instant {
+    fn assign(&mut self) -> Comparison {
+        let seen = self.manager.hosted.insertions();
         let mut followed = self.manager.hosted.online();
         followed.retain(|partition| partition.followed().is_some());
         let placement = Placement::new(&followed, self.policy.config.fetchers);
@@ -192,8 +219,11 @@ impl Followers {
             compare_every(groups.values().map(Vec::len).sum())
         };
         let latest = Instant::now() + every;
-        let next = self.fetchers.assign(&self.policy, groups);
-        next.map_or(latest, |next| next.min(latest))
+        match self.fetchers.assign(&self.policy, groups) {
+            Some(retry_at) => Comparison::At(retry_at.min(latest)),
+            None if every > COMPARE_EVERY => Comparison::AfterInsertion { seen, every },
+            None => Comparison::At(latest),
+        }
     }
 
     /// A broker that registered again is tried at once.

@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     pub(crate) isr_changed: Notify,
     /// A replica may have to be reported to the controller.
     pub(crate) health_changed: Notify,
+    /// Grows after a replica has got a fault.
+    pub(crate) faults: AtomicU64,
 }
 
 impl Shared {
@@ -84,6 +86,7 @@ impl Shared {
             isr_due: Mutex::default(),
             isr_changed: Notify::new(),
             health_changed: Notify::new(),
+            faults: AtomicU64::new(0),
         })
     }
 

@@ -74,7 +74,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             };
             let partition = &self.assignment.partitions[index];
             if let Some(at) = self.policy.renew_at(partition, now) {
-                self.scan.at = self.scan.at.min(at);
+                self.renewals.add(index, at);
             }
             let request = match self.policy.next_request(partition, limits, now) {
                 NextRequest::Now(request) => Some(request),
@@ -178,10 +178,11 @@ impl<P: FetchPolicy> Fetcher<P> {
         if !options.acknowledges {
             return wait_ms;
         }
-        // What may not be asked for yet is scanned then.
-        let until_scan = self.scan.at.saturating_duration_since(self.sent.at);
-        let until_scan = i32::try_from(until_scan.as_millis()).unwrap_or(i32::MAX);
-        wait_ms.min(until_scan.max(1))
+        // What may not be asked for yet is scanned or renewed then.
+        let due = self.renewals.at.unwrap_or(self.scan.at).min(self.scan.at);
+        let until_due = due.saturating_duration_since(self.sent.at);
+        let until_due = i32::try_from(until_due.as_millis()).unwrap_or(i32::MAX);
+        wait_ms.min(until_due.max(1))
     }
 
     fn fetch_name(&self, index: usize) -> (Str, Uuid) {

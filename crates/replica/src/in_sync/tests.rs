@@ -329,3 +329,28 @@ fn whoever_is_in_the_isr_has_everything_below_the_high_watermark() {
     }
     assert!(joined > 1_000, "{joined} came back");
 }
+
+#[test]
+fn only_a_full_and_current_isr_with_everything_committed_is_steady() {
+    let whole: &[i32] = &[1, 2, 3];
+    for (isr, registered, high_watermark, silence, expected) in [
+        (whole, 7, 10, Duration::ZERO, true),
+        (&whole[..2], 7, 10, Duration::ZERO, false),
+        (whole, 8, 10, Duration::ZERO, false),
+        (whole, 7, 9, Duration::ZERO, false),
+        (whole, 7, 10, LAG_MAX * 2, false),
+    ] {
+        let mut leader = Leader::new(isr);
+        leader.fetched(2, 10);
+        leader.fetched(3, 10);
+        leader.situation.high_watermark = high_watermark;
+        leader.pass(silence);
+        let found = leader
+            .leadership
+            .is_steady(|_| registered, &leader.situation);
+        assert_eq!(
+            found, expected,
+            "{isr:?} {registered} {high_watermark} {silence:?}"
+        );
+    }
+}

@@ -45,6 +45,7 @@ impl Partition {
         if *fault != Some(Fault::Corrupt) {
             *fault = new;
             if !self.has_fault.swap(new.is_some(), Ordering::AcqRel) {
+                self.shared.faults.fetch_add(1, Ordering::Release);
                 self.shared.health_changed.notify_one();
             }
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tarn_metadata::Image;
 use tarn_types::{LeaderEpoch, NodeId};
 use tokio::time::Instant;
 
@@ -329,6 +330,20 @@ impl Partition {
     fn wanted_isr(&self, leadership: &Leadership) -> Option<Vec<NodeId>> {
         let is_eligible = |f: &Follower| self.is_eligible(f.id, f.broker_epoch);
         leadership.wanted_isr(is_eligible, &self.situation())
+    }
+
+    /// Whether the periodic check of the ISR may have work for this partition.
+    pub(crate) fn needs_isr_check(&self, image: &Image, now: Instant) -> bool {
+        if !self.has_followers() {
+            return false;
+        }
+        let epoch_of = |id: NodeId| image.broker(id).map_or(-1, |broker| broker.epoch);
+        match &*self.role() {
+            Role::Leader(leading) => !leading
+                .leadership
+                .is_steady(epoch_of, &self.situation_at(now)),
+            Role::Alone | Role::Follower(_) => false,
+        }
     }
 
     /// Decides whether the ISR should be another one, and notes that it is proposed.

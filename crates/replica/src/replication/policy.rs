@@ -4,8 +4,8 @@
 //! Guards I-1: with durability `disk`, what a Fetch says of this broker's log ends is on its disk,
 //! from the leader's high watermark on.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tarn_client::{ClientError, ConnectFault, Connection, ConnectionOptions, HostPort, Peer};
@@ -13,7 +13,7 @@ use tarn_fetch::{
     AfterError, FetchOptions, FetchPolicy, FetchedPartition, FetcherKey, Finished, HeldBackReason,
     LogBounds, NextRequest, NoOffset, PartitionRequest, RequestLimits, Requested,
 };
-use tarn_log::{MirrorAppendInfo, Urgency};
+use tarn_log::{LogDir, MirrorAppendInfo, Urgency};
 use tarn_types::{LeaderEpoch, NodeId, TimeMs, TopicIdPartition};
 use tarn_wire::fetch_stream::{DivergingEpoch, FetchPartitionEnd, FetchPartitionStart};
 use tarn_wire::{ErrorCode, Str, Uuid};
@@ -44,6 +44,7 @@ const TOLD_FROM: u32 = 8;
 pub struct FollowerPolicy {
     pub(crate) config: ReplicationConfig,
     pub(crate) shared: Arc<Shared>,
+    pub(crate) dirs: Vec<Weak<LogDir>>,
     pub(crate) broker_epoch: Arc<AtomicI64>,
 }
 
@@ -311,6 +312,17 @@ impl FetchPolicy for FollowerPolicy {
             || partition.leader_epoch() != request.current_leader_epoch
             || partition.fault().is_some()
             || log.dir_state().offline_reason().is_some()
+    }
+
+    /// A new leader epoch comes with a nudge, and a new log end with a response.
+    fn local_changes(&self) -> Option<u64> {
+        let mut changes = self.shared.faults.load(Ordering::Acquire);
+        for dir in &self.dirs {
+            let dir = dir.upgrade()?;
+            let state = dir.state();
+            changes += state.start_moves() + u64::from(state.offline_reason().is_some());
+        }
+        Some(changes)
     }
 
     fn renew_at(&self, partition: &Partition, now: Instant) -> Option<Instant> {
