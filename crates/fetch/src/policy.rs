@@ -222,7 +222,7 @@ pub trait FetchPolicy: Send + Sync + 'static {
     }
 
     /// A counter that grows after an idle partition may have become [outdated](Self::is_outdated).
-    /// While the counter stays the same, a scan skips idle partitions. `None` = there is no counter.
+    /// While the counter stays the same, a scan skips idle partitions. `None` = no counter.
     fn local_changes(&self) -> Option<u64> {
         None
     }
