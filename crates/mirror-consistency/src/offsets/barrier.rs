@@ -88,6 +88,8 @@ pub(crate) struct Barrier {
     len: usize,
     /// The offsets that were found in force here, and have had no successor.
     settled: Offsets,
+    /// What `settled` had before it expired. It can postpone a listing, but releases no offset.
+    formerly_settled: Offsets,
     /// The topic that each group waited for at the last release, and since when.
     held: BTreeMap<Str, (Str, Instant)>,
 }
@@ -97,7 +99,9 @@ impl Barrier {
     /// because their output will never be copied.
     pub(crate) fn set_topics(&mut self, topics: &HashMap<Str, Uuid>) {
         // The loop calls this at each poll and metadata change, which limits how old these are.
-        self.settled.clear();
+        if !self.settled.is_empty() {
+            self.formerly_settled = std::mem::take(&mut self.settled);
+        }
         self.forget_copies();
         let left = self
             .topics
@@ -164,6 +168,18 @@ impl Barrier {
         offset: &GroupOffset,
     ) -> bool {
         self.settled.get(group).and_then(|it| it.get(&key)) == Some(offset)
+    }
+
+    /// Whether the source has only repeated offsets that were in force. Those that still are in
+    /// force need no log ends. Any other offset keeps waiting, and makes this false.
+    pub(crate) fn has_only_repeats(&self) -> bool {
+        self.waiting.iter().all(|(group, queues)| {
+            let settled = self.formerly_settled.get(group);
+            queues.iter().all(|(key, queue)| {
+                let former = settled.and_then(|it| it.get(key));
+                queue.iter().all(|it| Some(&it.offset) == former)
+            })
+        })
     }
 
     fn queue(&mut self, group: &Str, key: TopicIdPartition) -> &mut VecDeque<Waiting> {
@@ -366,6 +382,9 @@ impl Barrier {
             queues.retain(|key, it| !it.is_empty() && self.topics.contains_key(&key.topic_id));
             !queues.is_empty()
         });
+        if !self.waiting.is_empty() {
+            self.formerly_settled.clear();
+        }
         let queues = self.waiting.values().flat_map(BTreeMap::values);
         self.len = queues.map(VecDeque::len).sum();
         released

@@ -82,8 +82,12 @@ impl Cycle<'_> {
         self.pace.had_offsets = !self.offsets.barrier.is_empty();
         let scope = self.scope(occasion, self.pace.had_offsets);
         // An election can remove the unreplicated records that something waits for.
-        let needs_ends = is_poll && is_waiting
-            || scope == Scope::All && self.offsets.barrier.needs_source()
+        let is_awaited =
+            is_poll && is_waiting || scope == Scope::All && self.offsets.barrier.needs_source();
+        let is_idle_poll = is_poll
+            && !self.tracker().is_some_and(Tracker::needs_scan)
+            && self.offsets.barrier.has_only_repeats();
+        let needs_ends = is_awaited && !is_idle_poll
             || self
                 .tracker()
                 .is_some_and(|it| it.is_started() && (has_news || it.needs_source()));

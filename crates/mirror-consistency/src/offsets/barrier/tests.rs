@@ -238,3 +238,33 @@ fn a_commit_needs_only_the_partitions_that_have_changed() {
     barrier.copied(out(7), 101);
     assert_eq!(release(&mut barrier, &[], Some(0)), Some(10));
 }
+
+#[test]
+fn a_poll_postpones_the_listing_only_for_offsets_that_are_still_in_force() {
+    let poll = |barrier: &mut Barrier, offset| {
+        barrier.set_topics(&[("in".into(), IN.topic_id), ("out".into(), OUT.topic_id)].into());
+        let offset = GroupOffset {
+            offset,
+            leader_epoch: 0,
+            metadata: Str::EMPTY,
+        };
+        barrier.offer(&"g".into(), IN, offset);
+    };
+    // The polled offset, the offset here, whether it is a repeat, and what is released.
+    for (polled, here, is_repeat, released) in [
+        (10, 10, true, Some(10)),
+        (20, 10, false, None),
+        (10, 5, true, None),
+    ] {
+        let mut barrier = barrier();
+        poll(&mut barrier, 10);
+        assert!(!barrier.has_only_repeats());
+        assert_eq!(release(&mut barrier, &[], Some(10)), Some(10));
+        poll(&mut barrier, polled);
+        assert_eq!(barrier.has_only_repeats(), is_repeat);
+        assert_eq!(release(&mut barrier, &[], Some(here)), released);
+        assert_eq!(barrier.needs_source(), released.is_none());
+        poll(&mut barrier, polled);
+        assert_eq!(barrier.has_only_repeats(), released.is_some());
+    }
+}
