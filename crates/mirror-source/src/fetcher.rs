@@ -277,6 +277,11 @@ impl DataPlane for FetchPlane {
         self.mirror(&partition.mirror)?.progress(partition.key())
     }
 
+    fn position(&self, partition: &MirrorPartition) -> Option<FetchProgress> {
+        let (progress, _) = self.mirror(&partition.mirror)?.position(partition.key())?;
+        Some(progress)
+    }
+
     fn source_log_starts(&self, mirror: &Str) -> HashMap<TopicIdPartition, i64> {
         (self.mirror(mirror)).map_or_else(HashMap::new, |it| it.source_log_starts())
     }

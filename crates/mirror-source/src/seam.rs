@@ -681,6 +681,11 @@ pub trait DataPlane: Send + Sync + 'static {
     }
     /// Last known progress; `None` = never fetched here.
     fn progress(&self, partition: &MirrorPartition) -> Option<FetchProgress>;
+    /// The offsets, times and lags of [`DataPlane::progress`], for passes over all partitions. It
+    /// may lack the throttle, the limit, and the error that describes a stall.
+    fn position(&self, partition: &MirrorPartition) -> Option<FetchProgress> {
+        self.progress(partition)
+    }
     /// The source's last known log start offsets.
     fn source_log_starts(&self, _mirror: &Str) -> HashMap<TopicIdPartition, i64> {
         HashMap::new()

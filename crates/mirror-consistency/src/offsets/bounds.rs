@@ -223,7 +223,7 @@ fn complete_until_ms(image: &Image, data: &dyn DataPlane, key: TopicIdPartition)
         topic_id: key.topic_id,
         partition: key.partition,
     };
-    data.progress(&partition)?.complete_until_ms
+    data.position(&partition)?.complete_until_ms
 }
 
 /// Serves ReadMirrorBounds.

@@ -33,6 +33,12 @@ pub fn is_unknown(image: &Image, mirror: &str, topic: &str) -> bool {
     stored.is_some_and(|keys| keys.get(key.as_str()).is_some())
 }
 
+/// Whether [`is_unknown`] holds for any topic of any mirror.
+pub fn is_any_unknown(image: &Image) -> bool {
+    let mut keys = image.mirrors().flat_map(|(_, configs)| configs.keys());
+    keys.any(|key| key.starts_with(MARK_PREFIX))
+}
+
 /// Sets or clears the mark, if that changes it.
 pub(super) fn mark(image: &Image, mirror: &str, topic: &str, unknown: bool) -> Option<Record> {
     let key = format!("{MARK_PREFIX}{topic}");

@@ -70,7 +70,7 @@ fn measure(readiness: &Readiness, status: &PartitionStatus, is_unreachable: bool
     let progress = readiness
         .describer
         .data
-        .progress(partition)
+        .position(partition)
         .unwrap_or_default();
     if progress.lag_unknown_since_ms.is_none()
         && let Some(source_end) = progress.source_high_watermark

@@ -291,8 +291,8 @@ impl Watched {
         self.settled_at != Some(start_offset)
     }
 
-    /// Whether all that a sample takes from the metadata is as it was in the last sample.
-    fn has_same_metadata(&self, image: &Image) -> bool {
+    /// Whether the config and the role of the replica are as they were in the last sample.
+    fn has_same_metadata(&self) -> bool {
         let Some(Sampled {
             sample,
             config: Some(config),
@@ -306,7 +306,6 @@ impl Watched {
             && sample.is_leader == partition.is_leader()
             && sample.is_mirrored == is_mirrored(partition)
             && self.has_remote_part == partition.log().has_remote_part()
-            && knows_retention(image, partition)
     }
 }
 
@@ -362,8 +361,10 @@ impl Watch {
         partitions.retain(|partition| partition.log().config().archive.is_some());
         let listed = self.watched.iter().map(|it| Arc::as_ptr(&it.partition));
         if listed.eq(partitions.iter().map(Arc::as_ptr)) {
+            let is_any_unknown = retention::is_any_unknown(image);
             for watched in &mut self.watched {
-                if !watched.has_same_metadata(image) {
+                let is_unknown = is_any_unknown && !knows_retention(image, &watched.partition);
+                if is_unknown || !watched.has_same_metadata() {
                     watched.settled_at = None;
                 }
             }
@@ -535,7 +536,7 @@ impl Archive {
         let start_offset = partition.log().log_start_offset();
         let progress = partition.membership().and_then(|member| {
             let name = mirror_partition(&member.mirror, partition);
-            self.groups.data.progress(&name)
+            self.groups.data.position(&name)
         });
         let progress = progress.unwrap_or_default();
         let fetched = progress.last_fetch_ms.zip(progress.source_log_start);

@@ -330,6 +330,9 @@ impl Archive {
                 self.discard(dir, &key, &removal, MIN_FREE_PERCENT)?;
             }
         }
+        if bounds.bytes_max == i64::MAX {
+            return Ok(());
+        }
         let mirrors = self.store.mirrors();
         let bytes_max = bounds.bytes_max.unsigned_abs();
         let mut excess = self.total_bytes().saturating_sub(bytes_max);

@@ -279,7 +279,11 @@ impl MirrorPlane {
         close(all.into_values().filter_map(|a| a.partition).collect())
     }
 
-    pub(super) fn progress(&self, key: TopicIdPartition) -> Option<FetchProgress> {
+    /// The progress without a diagnosis, and the partition if it is being fetched.
+    pub(super) fn position(
+        &self,
+        key: TopicIdPartition,
+    ) -> Option<(FetchProgress, Option<Arc<PartitionFetchState>>)> {
         let tracker = self.trackers.lock().get(&key).cloned()?;
         let partition = self
             .assigned
@@ -287,21 +291,28 @@ impl MirrorPlane {
             .get(&key)
             .and_then(|it| it.partition.clone());
         let Some(partition) = partition.filter(|it| it.is_live()) else {
-            return Some(tracker.lock().snapshot(None, now_ms()));
+            return Some((tracker.lock().snapshot(None, now_ms()), None));
         };
         // A quiet Fetch waits twice as long as configured.
-        let silence_ms_max = SILENCE_MS_MAX + 4 * i64::from(self.settings().fetch.wait_ms_max);
+        let wait_ms = i64::from(self.settings.load().fetch.wait_ms_max);
+        let silence_ms_max = SILENCE_MS_MAX + 4 * wait_ms;
         let mut tracker = tracker.lock();
-        tracker
-            .lag
-            .local_ends_at(partition.local.log().log_end_offset());
-        let mut progress = tracker.snapshot(Some(silence_ms_max), now_ms());
-        let source = progress.source_high_watermark.unwrap_or(-1);
+        // Read under the lock, so that the tracker has no later time or log end.
+        let now_ms = now_ms();
         let local = partition.local.log().log_end_offset();
-        tracker
-            .watchdog
-            .observe(LogEnds { source, local }, now_ms());
+        tracker.lag.local_ends_at(local);
+        let progress = tracker.snapshot(Some(silence_ms_max), now_ms);
+        let source = progress.source_high_watermark.unwrap_or(-1);
+        tracker.watchdog.observe(LogEnds { source, local }, now_ms);
         drop(tracker);
+        Some((progress, Some(partition)))
+    }
+
+    pub(super) fn progress(&self, key: TopicIdPartition) -> Option<FetchProgress> {
+        let (mut progress, partition) = self.position(key)?;
+        let Some(partition) = partition else {
+            return Some(progress);
+        };
         let is_behind = progress.lag_records != Some(0);
         let throttles = self.throttles.load();
         progress.throttle = throttles.shown(partition.name(), is_behind, Instant::now());
