@@ -36,11 +36,12 @@ pub(crate) fn replace(path: &Path, content: &[u8], durable: bool) -> io::Result<
 
 /// `topic partition offset` lines.
 pub(crate) fn format_offsets(offsets: &BTreeMap<(String, i32), i64>) -> Vec<u8> {
-    let mut out = format!("{FORMAT_VERSION}\n{}\n", offsets.len());
+    let mut out = format!("{FORMAT_VERSION}\n{}\n", offsets.len()).into_bytes();
     for ((topic, partition), offset) in offsets {
-        out.push_str(&format!("{topic} {partition} {offset}\n"));
+        // A write to a vector cannot fail.
+        let _ = writeln!(out, "{topic} {partition} {offset}");
     }
-    out.into_bytes()
+    out
 }
 
 /// Reads an offset checkpoint; `Err` says what is wrong with it.

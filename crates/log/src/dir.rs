@@ -27,8 +27,8 @@ use crate::journal::{self, Replay};
 use crate::meta_properties::MetaProperties;
 use crate::names;
 use crate::partition_log::{
-    CHECKPOINT_EVERY_BYTES, PartitionLog, SegmentCheckpoints, checkpoint_journal,
-    discard_stale_entries, in_parallel, remove_folder, snapshot, store_log_starts,
+    CHECKPOINT_EVERY_BYTES, PartitionLog, SegmentCheckpoints, checkpoint_journal, close_all,
+    discard_stale_entries, remove_folder, snapshot, store_log_starts,
 };
 use crate::partition_metadata::PartitionMetadata;
 use crate::private;
@@ -274,6 +274,8 @@ impl LogDir {
             log.note_adopted();
         }
         self.logs.lock().insert(key, Arc::clone(&log));
+        // A pass that ran during the opening has not found the log.
+        self.queue_if_moved(&log);
         Ok(log)
     }
     /// The open log of a partition.
@@ -393,11 +395,16 @@ impl LogDir {
         // The logs are found under the lock of each file: a partition that is deleted meanwhile
         // must not get its line back.
         self.state.replace_recovery_points(|points| {
-            for (k, log) in self.logs.lock().iter() {
-                if log.segment_count() > 0 {
-                    points.insert(k.clone(), log.recovery_point());
-                }
+            let logs = self.logs.lock();
+            let stored = logs.iter().filter(|(_, log)| log.segment_count() > 0);
+            let wanted = stored.map(|(key, log)| (key, Some(log.recovery_point())));
+            let changed = changed_lines(points, wanted);
+            if changed.is_empty() {
+                return None;
             }
+            let mut next = points.clone();
+            set_lines(&mut next, changed);
+            Some(next)
         })?;
         self.write_lines(checkpoint::HIGH_WATERMARKS, &self.high_watermarks, |log| {
             (log.segment_count() > 0).then(|| log.high_watermark())
@@ -414,9 +421,19 @@ impl LogDir {
     /// removes the segments below those that were only raised. Blocks on disk.
     pub fn store_log_starts(&self) -> Result<(), LogError> {
         let _one_at_a_time = self.state.storing_starts.lock();
-        let mut logs: Vec<Arc<PartitionLog>> = self.logs.lock().values().cloned().collect();
+        let queued = self.state.take_queued_starts();
+        let open = |key: &Key| self.logs.lock().get(key).cloned();
+        let mut logs: Vec<Arc<PartitionLog>> = queued.iter().filter_map(open).collect();
         logs.retain(|log| log.has_moved_start());
-        store_log_starts(&self.state, &logs)
+        let stored = store_log_starts(&self.state, &logs);
+        // The next pass tries again what has failed.
+        logs.iter().for_each(|log| self.queue_if_moved(log));
+        stored
+    }
+    fn queue_if_moved(&self, log: &PartitionLog) {
+        if log.has_moved_start() {
+            self.state.queue_start(log.topic(), log.partition());
+        }
     }
     fn write_lines(
         &self,
@@ -425,8 +442,12 @@ impl LogDir {
         line: impl Fn(&PartitionLog) -> Option<i64>,
     ) -> Result<(), LogError> {
         let mut lines = lines.lock();
-        for (k, log) in self.logs.lock().iter() {
-            lines.set(k, line(log));
+        {
+            let logs = self.logs.lock();
+            let wanted = logs.iter().map(|(key, log)| (key, line(log)));
+            let changed = changed_lines(&lines.now, wanted);
+            lines.unwritten |= !changed.is_empty();
+            set_lines(&mut lines.now, changed);
         }
         if !lines.unwritten && self.path.join(file).exists() {
             return Ok(());
@@ -470,9 +491,7 @@ impl LogDir {
 
     fn close_and_mark(&self, broker_epoch: i64) -> Result<(), LogError> {
         let logs: Vec<Arc<PartitionLog>> = self.logs.lock().values().cloned().collect();
-        in_parallel(&logs, PartitionLog::close_clean)
-            .into_iter()
-            .collect::<Result<(), _>>()?;
+        close_all(&self.state, &logs)?;
         self.close_journal()?;
         self.write_checkpoints()?;
         if !self.clean {
@@ -502,19 +521,42 @@ impl Lines {
     fn get(&self, key: &Key) -> i64 {
         self.now.get(key).copied().unwrap_or(0)
     }
-    fn set(&mut self, key: &Key, line: Option<i64>) {
-        if self.now.get(key).copied() != line {
-            self.unwritten = true;
-            match line {
-                Some(offset) => _ = self.now.insert(key.clone(), offset),
-                None => _ = self.now.remove(key),
-            }
-        }
-    }
     fn forget(&mut self, which: impl Fn(&Key) -> bool) {
         let before = self.now.len();
         self.now.retain(|key, _| !which(key));
         self.unwritten |= self.now.len() != before;
+    }
+}
+
+/// The lines of `wanted` that differ from `now`, where `None` stands for no line. `wanted` must be
+/// in key order, because both are walked once.
+fn changed_lines<'a>(
+    now: &Offsets,
+    wanted: impl Iterator<Item = (&'a Key, Option<i64>)>,
+) -> Vec<(&'a Key, Option<i64>)> {
+    let mut present = now.iter().peekable();
+    let mut changed = Vec::new();
+    for (key, line) in wanted {
+        while present.next_if(|&(other, _)| other < key).is_some() {}
+        let found = present.next_if(|&(other, _)| other == key);
+        if found.map(|(_, offset)| *offset) != line {
+            changed.push((key, line));
+        }
+    }
+    changed
+}
+
+fn set_lines(offsets: &mut Offsets, lines: Vec<(&Key, Option<i64>)>) {
+    for (key, line) in lines {
+        let Some(offset) = line else {
+            offsets.remove(key);
+            continue;
+        };
+        if let Some(present) = offsets.get_mut(key) {
+            *present = offset;
+        } else {
+            offsets.insert(key.clone(), offset);
+        }
     }
 }
 

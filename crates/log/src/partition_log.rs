@@ -9,6 +9,7 @@
 mod aborted;
 mod append;
 mod clean;
+mod close;
 mod end;
 mod flush;
 mod flush_state;
@@ -44,8 +45,9 @@ pub use resume::SegmentCheckpoints;
 pub use scrub::{Damage, ScrubStep};
 pub use transactions::{Marker, ScannedTransaction, TransactionScan};
 
+pub(crate) use close::close_all;
+pub(crate) use flush::TOGETHER_MIN;
 pub use flush::flush_all;
-pub(crate) use flush::{TOGETHER_MIN, in_parallel};
 pub(crate) use journaled::{checkpoint_journal, commit, discard_entries, discard_stale_entries};
 pub(crate) use maintain::remove_folder;
 pub use produce::{CheckedBatch, PRODUCED_BYTES_MAX};
@@ -191,6 +193,7 @@ impl PartitionLog {
     fn publish_start(&self, offset: i64) {
         if self.log_start.swap(offset, Ordering::AcqRel) != offset {
             self.state.note_start_move();
+            self.state.queue_start(&self.topic, self.partition);
         }
     }
     /// The high watermark.

@@ -5,6 +5,7 @@ mod aborted;
 mod append;
 mod buffering;
 mod cleaning;
+mod closing;
 mod directory;
 mod identity;
 mod journal;

@@ -20,6 +20,10 @@ use crate::topic_config;
 /// How long log starts that move are gathered before the checkpoint is written.
 const LOG_START_GATHER_MS: u64 = 100;
 
+/// For each open log, the pause after the checkpoints were written for a moved log start. The files
+/// list every log, so this keeps their share of the time constant.
+const CHECKPOINT_PAUSE_PER_LOG_MS: u64 = 1;
+
 /// The pause after raised log starts could not be stored.
 const LOG_START_RETRY: Duration = Duration::from_secs(1);
 
@@ -142,7 +146,7 @@ impl ReplicaManager {
     }
 
     /// Writes the checkpoints soon after a log start moved by order, once for all that move
-    /// together.
+    /// together. No acknowledgement waits for them, because each log stores its own start.
     async fn keep_log_starts(self: Arc<Self>) {
         let job = self.job(ReplicaManager::write_checkpoints_of);
         while self
@@ -153,6 +157,10 @@ impl ReplicaManager {
         {
             tokio::time::sleep(Duration::from_millis(LOG_START_GATHER_MS)).await;
             self.for_each_dir(&job);
+            let logs: usize = self.dirs.iter().map(|dir| dir.open_count()).sum();
+            let pause = Duration::from_millis(logs as u64 * CHECKPOINT_PAUSE_PER_LOG_MS);
+            let paused = tokio::time::sleep(pause);
+            self.cancel.run_until_cancelled(paused).await;
         }
     }
 

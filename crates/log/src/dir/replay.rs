@@ -141,10 +141,12 @@ impl LogDir {
     /// Opening these logs then fails, as after any other loss of synced data.
     fn raise_recovery_points(&self, ends: &[(Key, i64)]) -> Result<(), LogError> {
         self.state.replace_recovery_points(|points| {
+            let mut next = points.clone();
             for (key, end) in ends {
-                let point = points.entry(key.clone()).or_default();
+                let point = next.entry(key.clone()).or_default();
                 *point = (*point).max(*end);
             }
+            (next != *points).then_some(next)
         })
     }
 

@@ -109,6 +109,8 @@ pub struct LogDirState {
     syncing_file_system: Mutex<()>,
     removals: Removals,
     start_moves: AtomicU64,
+    /// The partitions whose log start offset may have to be stored.
+    queued_starts: Mutex<BTreeSet<(String, i32)>>,
     /// Whether recovery has dropped data that may have been acknowledged.
     pub dropped_data: DroppedData,
     #[cfg(test)]
@@ -183,6 +185,14 @@ impl LogDirState {
     pub(crate) fn note_start_move(&self) {
         self.start_moves.fetch_add(1, Ordering::Release);
     }
+    /// Has the next [`crate::LogDir::store_log_starts`] look at this partition.
+    pub(crate) fn queue_start(&self, topic: &str, partition: i32) {
+        let key = (topic.to_owned(), partition);
+        self.queued_starts.lock().insert(key);
+    }
+    pub(crate) fn take_queued_starts(&self) -> BTreeSet<(String, i32)> {
+        std::mem::take(&mut *self.queued_starts.lock())
+    }
     pub(crate) fn attached(
         dir: &Path,
         recovery_points: BTreeMap<(String, i32), i64>,
@@ -234,6 +244,7 @@ impl LogDirState {
             dropped_data: DroppedData::default(),
             removals: Removals::new(dir),
             start_moves: AtomicU64::new(0),
+            queued_starts: Mutex::default(),
             #[cfg(test)]
             faults: Faults::default(),
         }
@@ -558,22 +569,18 @@ impl LogDirState {
     }
 
     /// Replaces the recovery points on disk by what `collect` makes of the present ones, under the
-    /// lock that [`Self::lower_recovery_point`] takes.
+    /// lock that [`Self::lower_recovery_point`] takes. `None` leaves them as they are.
     pub(crate) fn replace_recovery_points(
         &self,
-        collect: impl FnOnce(&mut BTreeMap<(String, i32), i64>),
+        collect: impl FnOnce(&BTreeMap<(String, i32), i64>) -> Option<BTreeMap<(String, i32), i64>>,
     ) -> Result<(), LogError> {
         let Some(points) = &self.recovery else {
             return Ok(());
         };
         let mut on_disk = points.on_disk.lock();
-        let before = on_disk.clone();
-        collect(&mut on_disk);
-        if *on_disk != before
-            && let Err(e) = self.write_recovery_points(&on_disk)
-        {
-            *on_disk = before;
-            return Err(e);
+        if let Some(next) = collect(&on_disk) {
+            self.write_recovery_points(&next)?;
+            *on_disk = next;
         }
         Ok(())
     }

@@ -72,12 +72,12 @@ pub fn flush_all(logs: &[Arc<PartitionLog>]) -> Vec<Result<i64, LogError>> {
 }
 
 /// Runs `work`, which syncs files, for every log, and returns the outcome of each in order.
-pub(crate) fn in_parallel(
+pub(crate) fn in_parallel<T: Clone + Default + Send>(
     logs: &[Arc<PartitionLog>],
-    work: impl Fn(&PartitionLog) -> Result<(), LogError> + Sync,
-) -> Vec<Result<(), LogError>> {
+    work: impl Fn(&PartitionLog) -> Result<T, LogError> + Sync,
+) -> Vec<Result<T, LogError>> {
     let next = AtomicUsize::new(0);
-    let outcomes = Mutex::new(vec![Ok(()); logs.len()]);
+    let outcomes = Mutex::new(vec![Ok(T::default()); logs.len()]);
     let run = || loop {
         let index = next.fetch_add(1, Ordering::Relaxed);
         let Some(log) = logs.get(index) else { return };

@@ -1,4 +1,4 @@
-//! Truncation, moves of the log start, retention, close and deletion of one log.
+//! Truncation, moves of the log start, retention and deletion of one log.
 
 use std::fs;
 use std::io;
@@ -416,38 +416,6 @@ impl PartitionLog {
             repaired += 1;
         }
         Ok(repaired)
-    }
-
-    /// Flushes, writes the producer snapshot and closes; later writes answer `Closed`.
-    pub fn close_clean(&self) -> Result<(), LogError> {
-        {
-            let mut w = self.lock_writer();
-            if w.closed {
-                return Ok(());
-            }
-            self.check_writable(&w)?;
-            self.supersede_mirror(&mut w)?;
-            w.closed = true;
-            w.epochs_unsynced |= std::mem::take(&mut w.epochs_behind);
-            if let Some(active) = self.active() {
-                active.seal()?;
-                active.give_back()?;
-                w.new_files |= active.txns.crc_is_unsynced();
-                let end = self.log_end_offset();
-                if !w.snapshots.contains(&end) {
-                    self.write_snapshot(&mut w, end, true)?;
-                }
-            }
-        }
-        self.flush()?;
-        // A clean start believes the epoch checkpoint, so without space for it this is none.
-        if std::mem::take(&mut self.lock_writer().epochs_unsynced) {
-            self.write_epochs(true)?;
-        }
-        self.segments
-            .load()
-            .iter()
-            .try_for_each(|s| s.sync_indexes_and_release())
     }
 
     /// Closes without writing anything more (the directory is offline, or goes away).
