@@ -34,8 +34,8 @@ const PROBE_TICK: Duration = Duration::from_millis(20);
 const COMMITS: i64 = 5;
 /// Not a multiple of a second, so that the commits fall at different points of a periodic task.
 const COMMIT_PAUSE: Duration = Duration::from_millis(1_370);
-/// For the first verification, and for the syncs of the new logs.
-const SETTLE_MS: u64 = 45_000;
+/// For the first verification, and for the next checkpoint, which syncs the new logs.
+const SETTLE_MS: u64 = 75_000;
 /// The interval of a mirror's metadata refresh, so that every window has one.
 const IDLE_MS: u64 = 30_000;
 /// The followers move their log starts after the leaders.
@@ -67,7 +67,7 @@ impl Scenario for Partitions {
         "Three new nodes mirror 2,000 or 20,000 partitions with three replicas and the file that \
          their own setup command writes. The source is one Tarn, with topics of 100 \
          partitions, a record in each partition, a group for each topic and a transactional id. \
-         45 s after the copy has caught up, the idle CPU of all nodes is measured for 30 s. Five \
+         75 s after the copy has caught up, the idle CPU of all nodes is measured for 30 s. Five \
          offset commits are timed until OffsetFetch returns them. The source then deletes the \
          records of all partitions, while a probe topic gets 50 records per second; their longest \
          lag counts until 15 s after all leaders have moved their log starts. One node is stopped \

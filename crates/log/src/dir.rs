@@ -391,6 +391,9 @@ impl LogDir {
     /// starts to where they are believed. Lines of partitions that are not open are kept as they
     /// were read.
     pub fn write_checkpoints(&self) -> Result<(), LogError> {
+        // A first segment can begin below a start offset that has not moved.
+        let logs: Vec<Arc<PartitionLog>> = self.logs.lock().values().cloned().collect();
+        logs.iter().for_each(|log| self.queue_if_moved(log));
         let stored = self.store_log_starts();
         // The logs are found under the lock of each file: a partition that is deleted meanwhile
         // must not get its line back.

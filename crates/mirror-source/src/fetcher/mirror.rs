@@ -5,6 +5,8 @@
 //! an answer or met a problem. The fetcher manager goes through this state again and again, so
 //! nothing depends on having seen an event.
 
+mod progress;
+
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,7 +37,7 @@ use super::partition_state::{
     LogEnds, PartitionFetchState, ProgressTracker, SourceLeader, close, last_epoch,
 };
 use super::throttles::Throttles;
-use crate::seam::{FetchEvents, FetchFailure, FetchProgress, PartitionAssignment, SourceTopic};
+use crate::seam::{FetchEvents, FetchFailure, PartitionAssignment, SourceTopic};
 use crate::source::SourceClient;
 
 /// How long "another cluster answers" is believed before the source is asked again.
@@ -47,10 +49,6 @@ const EPOCH_BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duratio
 /// An answer may begin beyond its own high watermark only by a race, which the next one does not
 /// have: so often in a row is a lie.
 const BEYOND_TIMES_MAX: u32 = 3;
-
-/// The source's end is unknown when no answer has confirmed it for so long, beyond the waits of two
-/// quiet Fetches. A fetcher takes note of partitions without news every 5 s at the latest.
-const SILENCE_MS_MAX: i64 = 8_000;
 
 /// The shortest time between two passes of the fetcher manager for refreshes that changed nothing:
 /// a minute for each thousand partitions, five at most. Such a pass only makes up for a missed
@@ -277,52 +275,6 @@ impl MirrorPlane {
     pub(super) fn close_all(&self) -> BoxFuture<'static, ()> {
         let all = std::mem::take(&mut *self.assigned.lock());
         close(all.into_values().filter_map(|a| a.partition).collect())
-    }
-
-    /// The progress without a diagnosis, and the partition if it is being fetched.
-    pub(super) fn position(
-        &self,
-        key: TopicIdPartition,
-    ) -> Option<(FetchProgress, Option<Arc<PartitionFetchState>>)> {
-        let tracker = self.trackers.lock().get(&key).cloned()?;
-        let partition = self
-            .assigned
-            .lock()
-            .get(&key)
-            .and_then(|it| it.partition.clone());
-        let Some(partition) = partition.filter(|it| it.is_live()) else {
-            return Some((tracker.lock().snapshot(None, now_ms()), None));
-        };
-        // A quiet Fetch waits twice as long as configured.
-        let wait_ms = i64::from(self.settings.load().fetch.wait_ms_max);
-        let silence_ms_max = SILENCE_MS_MAX + 4 * wait_ms;
-        let mut tracker = tracker.lock();
-        // Read under the lock, so that the tracker has no later time or log end.
-        let now_ms = now_ms();
-        let local = partition.local.log().log_end_offset();
-        tracker.lag.local_ends_at(local);
-        let progress = tracker.snapshot(Some(silence_ms_max), now_ms);
-        let source = progress.source_high_watermark.unwrap_or(-1);
-        tracker.watchdog.observe(LogEnds { source, local }, now_ms);
-        drop(tracker);
-        Some((progress, Some(partition)))
-    }
-
-    pub(super) fn progress(&self, key: TopicIdPartition) -> Option<FetchProgress> {
-        let (mut progress, partition) = self.position(key)?;
-        let Some(partition) = partition else {
-            return Some(progress);
-        };
-        let is_behind = progress.lag_records != Some(0);
-        let throttles = self.throttles.load();
-        progress.throttle = throttles.shown(partition.name(), is_behind, Instant::now());
-        progress.limit = is_behind.then(|| self.copy_limit(&partition)).flatten();
-        if progress.error.is_none()
-            && let Some((text, since_ms)) = self.stall_reason(&partition, &progress)
-        {
-            (progress.error, progress.error_since_ms) = (Some(text), Some(since_ms));
-        }
-        Some(progress)
     }
 
     pub(super) fn source_log_starts(&self) -> HashMap<TopicIdPartition, i64> {

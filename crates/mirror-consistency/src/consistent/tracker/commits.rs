@@ -161,12 +161,7 @@ impl Tracker {
         }
     }
 
-    /// Whether any group has committed an offset in a transaction.
-    pub(crate) fn has_groups(&self) -> bool {
-        !self.offsets.is_empty()
-    }
-
-    /// Whether this group has.
+    /// Whether this group has committed offsets in a transaction.
     pub(crate) fn has_group(&self, group: &str) -> bool {
         self.offsets.contains_key(group)
     }
