@@ -293,35 +293,13 @@ impl Kafka {
         Self::start_each(&vec![settings.to_vec(); nodes])
     }
 
-    /// As [`Kafka::start_cluster`], every node as [`Kafka::start_measured`] starts it.
-    ///
-    /// # Panics
-    /// When one does not come up.
-    #[must_use]
-    pub fn start_cluster_measured(nodes: usize, settings: &[(&str, &str)]) -> Vec<Self> {
-        Self::start_cluster_as(Jvm::Measured, &vec![settings.to_vec(); nodes])
-    }
-
     /// As [`Kafka::start_cluster`], with one node for each element of `settings`.
     ///
     /// # Panics
     /// When one does not come up.
     #[must_use]
     pub fn start_each(settings: &[Vec<(&str, &str)>]) -> Vec<Self> {
-        Self::start_cluster_as(Jvm::Fast, settings)
-    }
-
-    /// As [`Kafka::start_each`], every node as [`Kafka::start_measured`] starts it.
-    ///
-    /// # Panics
-    /// When one does not come up.
-    #[must_use]
-    pub fn start_each_measured(settings: &[Vec<(&str, &str)>]) -> Vec<Self> {
-        Self::start_cluster_as(Jvm::Measured, settings)
-    }
-
-    fn start_cluster_as(jvm: Jvm, settings: &[Vec<(&str, &str)>]) -> Vec<Self> {
-        Self::start_placed(jvm, None, &placements(settings.len()), settings)
+        Self::start_placed(Jvm::Fast, None, &placements(settings.len()), settings)
     }
 
     /// As [`Kafka::start_each`], with each node on the host of `network` that has its id.
