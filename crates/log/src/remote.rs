@@ -37,6 +37,8 @@ pub struct RemoteLog {
     pub bytes: u64,
     /// The result of [`crate::PartitionLog::timestamp_bounds`] at their upload, if it is known.
     pub timestamps: Vec<TimestampBound>,
+    /// A backfill may still need the segments that leave the disk, so the archive must get them.
+    pub awaits_backfill: bool,
     /// `None` if this broker has no bucket.
     pub reader: Option<Arc<dyn RemoteReader>>,
 }

@@ -56,6 +56,7 @@ impl ReplicaManager {
                 epochs: epochs.collect(),
                 bytes: record.tier.bytes.unsigned_abs(),
                 timestamps: bounds.collect(),
+                awaits_backfill: record.awaits_backfill(),
                 reader: storage.map(|it| it.reader(image, record, Arc::new(wake))),
             })
         });

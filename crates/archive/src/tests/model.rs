@@ -194,6 +194,7 @@ impl World {
             epochs: Vec::new(),
             bytes: 0,
             timestamps: Vec::new(),
+            awaits_backfill: false,
             reader: Some(
                 self.downloads
                     .reader(self.folder.clone(), id, Arc::new(|| ())),

@@ -115,6 +115,7 @@ impl Site {
             epochs: Vec::new(),
             bytes: 0,
             timestamps: log.timestamp_bounds(-1).unwrap(),
+            awaits_backfill: false,
             reader: Some(self.commit(0, &self.upload(0, Manifest::default()))),
         }));
         assert!(log.evict(log.generation(), offset, TimeMs(0)).unwrap());

@@ -704,7 +704,8 @@ fn a_replica_that_returns_keeps_the_objects_from_its_absence() {
 }
 
 /// The log is empty at the mark, so its released segments could pass for offsets that it skipped.
-/// They are released while the undo runs.
+/// They are released while the undo runs. Later, a replica that has restarted its log becomes the
+/// leader, and its first upload lets the others delete the segment that its manifest needs.
 #[test]
 fn an_undo_takes_released_records_from_the_bucket() {
     check_seed(918, "Undo(Kill, 24)");

@@ -93,6 +93,7 @@ impl PartitionLog {
             RemovalKind::Deleted => {
                 doomed.offsets.end <= self.deleted_below.load(Ordering::Acquire)
                     || !self.is_remote(doomed.offsets.end)
+                    || self.awaits_backfill()
             }
             RemovalKind::Compacted => true,
             RemovalKind::Truncated => doomed.bytes() > 0,

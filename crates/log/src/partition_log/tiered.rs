@@ -72,6 +72,12 @@ impl PartitionLog {
         remote.as_ref().is_some_and(|it| offset <= it.offsets.end)
     }
 
+    /// See [`RemoteLog::awaits_backfill`].
+    pub(super) fn awaits_backfill(&self) -> bool {
+        let remote = self.remote.load();
+        remote.as_ref().is_some_and(|it| it.awaits_backfill)
+    }
+
     /// `None` unless `offset` is in the remote part.
     pub(super) fn read_remote(
         &self,

@@ -135,6 +135,12 @@ impl PartitionArchive {
         Some(self.tier.offsets.clone()).filter(|offsets| !offsets.is_empty())
     }
 
+    /// Whether a leader has uploaded the state of a time that it may have missed. The objects of
+    /// later states are then not valid at that time, until a backfill has compared their batches.
+    pub fn awaits_backfill(&self) -> bool {
+        !self.unverified.is_empty() && self.unverified.start <= self.contents.captured_ms
+    }
+
     /// The partition under whose name the objects are stored.
     pub fn owner(&self) -> TopicIdPartition {
         match self.state {
