@@ -49,6 +49,8 @@ const THROTTLE_MAX: Duration = Duration::from_secs(2);
 /// How long a pool stays closed after a failed request, and after it met a limit of the broker.
 const CLOSED_AFTER_FAILURE: Duration = Duration::from_secs(5);
 const CLOSED_AFTER_LIMIT: Duration = Duration::from_secs(60);
+/// A fetcher that has not been behind for this long gives its next backlog to the pool.
+const ALONE_UNUSED_MAX: Duration = Duration::from_secs(30);
 
 type Connect = dyn Fn() -> BoxFuture<'static, Option<Connection>> + Send + Sync;
 
@@ -88,6 +90,8 @@ struct State {
     /// Present while there are live partitions.
     headroom: Option<Headroom>,
     route: Route,
+    /// When the route last had a backlog, or was last free to choose.
+    route_used_at: Option<Instant>,
     limit: Option<PoolLimit>,
     request_bytes: usize,
     sample: Sample,
@@ -122,6 +126,18 @@ impl State {
         self.set_busy(self.busy);
         self.discarded = 0;
         std::mem::take(&mut self.sample)
+    }
+
+    /// A choice that was made for an earlier backlog, or without a live partition, ends.
+    fn alone_bytes_max(&mut self) -> Option<i32> {
+        let bytes_max = self.route.alone_bytes_max()?;
+        let is_used = |at: Instant| at.elapsed() < ALONE_UNUSED_MAX;
+        self.headroom.take_if(|it| it.has_expired(Instant::now()));
+        if self.route_used_at.is_some_and(is_used) && self.headroom.is_none() {
+            return Some(bytes_max);
+        }
+        self.route = Route::default();
+        None
     }
 
     fn close_surplus(&mut self) {
@@ -171,13 +187,14 @@ impl ConnectionPool {
     pub fn observe_behind(&self, fetcher: i32, answer: Answer) {
         let state = &mut *self.shared.state.lock();
         state.round_trip = state.round_trip.min(answer.waited);
+        state.route_used_at = Some(Instant::now());
         state.route.answered(fetcher, answer, state.round_trip);
     }
 
     /// The limit for a fetcher's responses, while fetchers should keep their backlogs because one
     /// connection may store more than the pool.
     pub fn alone_bytes_max(&self) -> Option<i32> {
-        self.shared.state.lock().route.alone_bytes_max()
+        self.shared.state.lock().alone_bytes_max()
     }
 
     /// The broker has throttled a response, on any connection.
@@ -361,6 +378,7 @@ impl Shared {
             is_distance_proven: state.is_distance_proven,
             generation: state.generation + 1,
             route: state.route.after_close(),
+            route_used_at: state.route_used_at,
             paused_until: is_by_broker.then(|| Instant::now() + CLOSED_AFTER_LIMIT),
             limit,
             ..State::default()
@@ -428,6 +446,9 @@ impl Generation {
             discarded,
             has_live: state.headroom.is_some(),
         };
+        if state.alone_bytes_max().is_none() {
+            state.route_used_at = Some(Instant::now());
+        }
         state.route.sampled(traffic);
         sample.is_wasteful = discarded > sample.bytes / WASTEFUL_SHARE;
         sample.bytes = sample.bytes.saturating_sub(discarded);

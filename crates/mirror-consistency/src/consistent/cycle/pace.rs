@@ -98,6 +98,11 @@ impl Pace {
         self.listing_due = Some(now + pause);
     }
 
+    /// An offset that turns out to need the listing gets it in the next step.
+    pub(super) fn listing_was_skipped(&mut self) {
+        self.listing_due = None;
+    }
+
     /// Whether requests keep interrupting the reads of the source.
     pub(super) fn is_starved(self) -> bool {
         self.unread_requests > UNREAD_REQUESTS_MAX

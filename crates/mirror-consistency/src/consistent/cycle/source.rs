@@ -87,6 +87,9 @@ impl Cycle<'_> {
         let is_idle_poll = is_poll
             && !self.tracker().is_some_and(Tracker::needs_scan)
             && self.offsets.barrier.has_only_repeats();
+        if is_awaited && is_idle_poll {
+            self.pace.listing_was_skipped();
+        }
         let needs_ends = is_awaited && !is_idle_poll
             || self
                 .tracker()
