@@ -140,6 +140,9 @@ impl LogDir {
         }
         let archive = dir.state.removals().load();
         archive.map_err(failed("cannot read the archive in"))?;
+        if !clean && !recovery_points_missing {
+            dir.state.write_back();
+        }
         dir.replay_journal()?;
         Ok(Arc::new(dir))
     }

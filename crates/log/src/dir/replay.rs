@@ -68,9 +68,6 @@ impl LogDir {
             );
             self.state.dropped_data.set();
         }
-        if replay.pending.len() >= TOGETHER_MIN {
-            self.state.write_back();
-        }
         let all = Vec::from_iter(replay.pending.iter().cloned());
         let restored_bytes = self.apply(&mut replay, all)?;
         if replay.pending.is_empty() {
