@@ -455,7 +455,7 @@ impl LogDirState {
     }
     /// Writes out what an earlier process left in the page cache, so that syncing many of its files
     /// is quick. This also takes the write errors from before the start, which would fail the first
-    /// shared sync. The result is ignored, because recovery rewrites and syncs what was not durable.
+    /// shared sync. The result is ignored, because recovery rewrites what was not durable.
     pub(crate) fn write_back(&self) {
         if let Some(dir) = &self.file_system {
             let _ = tarn_os::system().sync_file_system(dir);
