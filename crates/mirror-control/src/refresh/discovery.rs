@@ -46,12 +46,17 @@ impl Refresher {
         if fresh.is_empty() {
             return Ok(());
         }
-        if has_taken_over(image, mirror) {
-            self.keep_unjoined(mirror, &fresh, found);
-            return Ok(());
+        if !has_taken_over(image, mirror) {
+            self.join(mirror, source, (config, image), &fresh, found)
+                .await?;
         }
-        self.join(mirror, source, (config, image), &fresh, found)
-            .await
+        // A failover can also end during the join, which then reports nothing.
+        let latest = self.broker.image();
+        if has_taken_over(image, mirror) || has_taken_over(&latest, mirror) {
+            fresh.retain(|t| latest.membership(&t.name).is_none());
+            self.keep_unjoined(mirror, &fresh, found);
+        }
+        Ok(())
     }
 
     /// Keeps the notices of the topics that could not join before the failover, for its reports.
