@@ -230,7 +230,9 @@ impl MirrorService {
             let throttles =
                 ThrottleSettings::of(&image, &self.broker.settings, &self.broker.replicas);
             self.data.throttle(throttles);
-            self.life.apply(&image);
+            if image.has_changed_since(&before) {
+                self.life.apply(&image);
+            }
             self.recovery.losses.apply(&image);
             self.recovery.timeline.apply(&image);
             if delta.mirrors().next().is_some() || before.mirrors().next().is_none() {

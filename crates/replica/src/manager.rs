@@ -6,7 +6,7 @@
 //! What lies on disk without being in the image at start is set aside under another name.
 
 use std::path::PathBuf;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -142,10 +142,11 @@ pub struct Progress {
     pub complete: i64,
 }
 
-/// Changes after a partition has been opened or removed, or has got another leader or config.
+/// Changes after a partition has been opened, and after each image for which
+/// [`Image::has_changed_since`] holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revision {
-    in_force: i64,
+    metadata_changes: u64,
     insertions: u64,
 }
 
@@ -226,7 +227,7 @@ impl ReplicaManager {
     /// Read it before [`Self::partitions`]. The list is current until the revision changes.
     pub fn revision(&self) -> Revision {
         Revision {
-            in_force: self.progress.borrow().in_force,
+            metadata_changes: self.shared.metadata_changes.load(Ordering::Acquire),
             insertions: self.hosted.insertions(),
         }
     }
@@ -397,6 +398,10 @@ impl ReplicaManager {
             let led = self.hosted.online().into_iter();
             led.filter(|partition| partition.has_followers())
                 .for_each(|partition| partition.check_joining());
+        }
+        // The first delta of a subscription names all topics, also if the image is the same.
+        if !delta.topics.is_empty() || image.has_changed_since(&before) {
+            self.shared.metadata_changes.fetch_add(1, Ordering::Release);
         }
         self.progress
             .send_modify(|progress| progress.in_force = image.offset());

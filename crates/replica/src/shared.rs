@@ -63,6 +63,8 @@ pub(crate) struct Shared {
     pub(crate) health_changed: Notify,
     /// Grows after a replica has got a fault.
     pub(crate) faults: AtomicU64,
+    /// Grows after an image is in force that may have changed a replica.
+    pub(crate) metadata_changes: AtomicU64,
 }
 
 impl Shared {
@@ -87,6 +89,7 @@ impl Shared {
             isr_changed: Notify::new(),
             health_changed: Notify::new(),
             faults: AtomicU64::new(0),
+            metadata_changes: AtomicU64::new(0),
         })
     }
 

@@ -129,6 +129,28 @@ fn nothing_expires_beyond_the_limit_and_the_limit_ends_with_the_last_window() {
     assert_eq!(image.expiry_limit_ms(), None);
 }
 
+#[test]
+fn only_the_limit_of_the_expiry_does_not_count_as_a_change() {
+    let window = |ms| ArchiveChange::Retention("m".into(), Retention::fixed(ms));
+    let upload = |sequence| ArchiveChange::Partition(uploaded(Open, sequence, 20));
+    let first = [window(1_000), upload(1), ArchiveChange::ExpiryLimit(1)];
+    let (earlier, _) = Image::default()
+        .apply(&first.map(Record::from), 9, 1)
+        .unwrap();
+    for (change, expected) in [
+        (ArchiveChange::ExpiryLimit(2), false),
+        (window(2_000), true),
+        (upload(2), true),
+        (ArchiveChange::Purge(TOPIC, Purge::default().erase(5)), true),
+        (ArchiveChange::Departure(TOPIC, "m".into(), Some(5)), true),
+    ] {
+        let records = [Record::from(change)];
+        let (image, _) = earlier.apply(&records, 10, 1).unwrap();
+        assert_eq!(image.has_changed_since(&earlier), expected, "{records:?}");
+    }
+    assert!(Image::default().has_changed_since(&Image::default()));
+}
+
 /// The retention after each change, given as its time and the new window.
 fn after(changes: &[(i64, i64)]) -> Retention {
     let mut retention = Retention::default();

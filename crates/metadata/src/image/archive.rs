@@ -31,6 +31,25 @@ pub(super) struct Archives {
 }
 
 impl Archives {
+    pub(super) fn is_same_except_expiry(&self, other: &Archives) -> bool {
+        let Archives {
+            identity,
+            purges,
+            retentions,
+            expiry_limit_ms: _,
+            departures,
+            partitions,
+        } = other;
+        // A partition's key is part of its state.
+        let mut pairs = partitions.values().zip(self.partitions.values());
+        *identity == self.identity
+            && *purges == self.purges
+            && *retentions == self.retentions
+            && *departures == self.departures
+            && partitions.len() == self.partitions.len()
+            && pairs.all(|(left, right)| Arc::ptr_eq(left, right))
+    }
+
     /// The changes that build this state.
     pub(super) fn changes(&self) -> Vec<ArchiveChange> {
         let mut changes = Vec::from_iter(self.identity.map(ArchiveChange::Identity));

@@ -163,6 +163,40 @@ impl Image {
         self.epoch
     }
 
+    /// Whether anything but the offset and the limit of the archive's expiry, which moves every
+    /// minute, may differ from `earlier`. Equal images that were built separately count as changed.
+    pub fn has_changed_since(&self, earlier: &Image) -> bool {
+        let Image {
+            offset: _,
+            epoch: _,
+            topics,
+            configs,
+            brokers,
+            controllers,
+            features,
+            memberships,
+            producer_ids,
+            acls,
+            quotas,
+            local_quotas,
+            scram_users,
+            archives,
+        } = earlier;
+        let is_same = Arc::ptr_eq(topics, &self.topics)
+            && Arc::ptr_eq(configs, &self.configs)
+            && Arc::ptr_eq(brokers, &self.brokers)
+            && Arc::ptr_eq(controllers, &self.controllers)
+            && Arc::ptr_eq(features, &self.features)
+            && Arc::ptr_eq(memberships, &self.memberships)
+            && *producer_ids == self.producer_ids
+            && Arc::ptr_eq(acls, &self.acls)
+            && Arc::ptr_eq(quotas, &self.quotas)
+            && Arc::ptr_eq(local_quotas, &self.local_quotas)
+            && Arc::ptr_eq(scram_users, &self.scram_users)
+            && archives.is_same_except_expiry(&self.archives);
+        !is_same
+    }
+
     /// All topics.
     pub fn topics(&self) -> &Topics {
         &self.topics

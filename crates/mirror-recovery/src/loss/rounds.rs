@@ -16,6 +16,7 @@ use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::Task;
 use tarn_mirror_source::seam::{Reachability, SourceError};
+use tarn_replica::Revision;
 use tarn_types::{Counter, TimeMs};
 use tarn_wire::Str;
 use tokio::task::JoinSet;
@@ -64,10 +65,11 @@ const LAST_WRITES_WAIT: Duration = Duration::from_millis(500);
 /// What must change for an idle broker to have news: its metadata, or the counters and the
 /// reachability of a mirror. Reading it does not visit any partition.
 #[derive(PartialEq)]
-struct Activity(i64, Vec<([u64; 3], bool)>);
+struct Activity(Revision, Vec<([u64; 3], bool)>);
 
 impl Activity {
     fn of(losses: &Losses) -> Activity {
+        let revision = losses.broker.replicas.revision();
         let image = losses.broker.image();
         let mirrors = image.mirrors().map(|(mirror, _)| {
             let counters = losses.data.counters(mirror).unwrap_or_default();
@@ -76,7 +78,7 @@ impl Activity {
             let counts = [&counters.bytes, &counters.errors, &counters.changes];
             (counts.map(Counter::get), is_reachable)
         });
-        Activity(image.offset(), mirrors.collect())
+        Activity(revision, mirrors.collect())
     }
 
     /// Resolves when it has changed, or after `limit`.

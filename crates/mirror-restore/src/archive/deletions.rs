@@ -314,8 +314,8 @@ impl Watched {
 #[derive(Default)]
 pub(super) struct Watch {
     watched: Vec<Watched>,
-    /// The metadata offset and the revision of the replicas when they were listed.
-    listed_at: Option<(i64, Revision)>,
+    /// The revision of the replicas when they were listed.
+    listed_at: Option<Revision>,
     checked_ms: i64,
     /// The moves of local log starts before a round that found no partition due or tiered. Until
     /// another move or new metadata, each further round would find the same.
@@ -327,7 +327,7 @@ impl Watch {
         let broker = &archive.broker;
         let now_ms = broker.now_ms();
         let checked_ms = std::mem::replace(&mut self.checked_ms, now_ms);
-        let current = (broker.image().offset(), broker.replicas.revision());
+        let current = broker.replicas.revision();
         if self.listed_at.replace(current) != Some(current) {
             self.quiet_at = None;
             self.list(&broker.image(), broker.replicas.partitions());

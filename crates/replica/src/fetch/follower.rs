@@ -3,6 +3,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
@@ -68,9 +69,9 @@ fn renew_every(partitions: usize) -> Duration {
     RENEW_EVERY_MAX.min(LIFETIME_PER_PARTITION * partitions)
 }
 
-fn image_offset(reads: &[FetchRead]) -> Option<i64> {
+fn metadata_changes(reads: &[FetchRead]) -> Option<u64> {
     let shared = reads.first()?.partition.shared();
-    Some(shared.image.load().offset())
+    Some(shared.metadata_changes.load(Ordering::Acquire))
 }
 
 fn log_start(read: &FetchRead) -> i64 {
@@ -101,8 +102,8 @@ pub struct FollowerReads {
     expires_at: Instant,
     /// When all partitions are read again at the latest.
     renew_at: Instant,
-    /// The offset of the metadata when they were last read.
-    image_offset: Option<i64>,
+    /// The count of metadata changes when they were last read.
+    metadata_changes: Option<u64>,
 }
 
 /// One partition of the response that is being built.
@@ -158,7 +159,7 @@ impl FollowerReads {
             log_starts: reads.iter().map(log_start).collect(),
             expires_at: expiry(&reads),
             renew_at: Instant::now() + renew_every(reads.len()),
-            image_offset: image_offset(&reads),
+            metadata_changes: metadata_changes(&reads),
             due: (0..reads.len() as u32).collect(),
             left_out: 0,
             places: Vec::new(),
@@ -175,7 +176,7 @@ impl FollowerReads {
 
     /// Whether only [`Self::renew`] will do. New metadata may let the follower join an ISR.
     pub fn needs_full_renewal(&self) -> bool {
-        Instant::now() >= self.renew_at || image_offset(&self.reads) != self.image_offset
+        Instant::now() >= self.renew_at || metadata_changes(&self.reads) != self.metadata_changes
     }
 
     /// Makes the next request read the partitions whose log start has moved.
@@ -201,7 +202,7 @@ impl FollowerReads {
         self.due.extend(idle);
         self.due.extend(served);
         self.renew_at = Instant::now() + renew_every(self.reads.len());
-        self.image_offset = image_offset(&self.reads);
+        self.metadata_changes = metadata_changes(&self.reads);
         self.expires_at = expiry(&self.reads);
     }
 
