@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::private;
 
@@ -103,6 +103,8 @@ pub struct ArchiveFailure {
 pub struct Removals {
     root: PathBuf,
     all: Mutex<BTreeMap<LogKey, Vec<Removal>>>,
+    /// The result of [`Self::oldest_ms`] until the next change. Locked after `all`.
+    oldest_ms: Mutex<Option<i64>>,
     failure: Mutex<Option<ArchiveFailure>>,
     lost_ms: AtomicI64,
     /// Held while a partition's directory is changed.
@@ -130,6 +132,7 @@ impl Removals {
         Removals {
             root: log_dir.join(FOLDER),
             all: Mutex::default(),
+            oldest_ms: Mutex::default(),
             failure: Mutex::default(),
             lost_ms: AtomicI64::new(0),
             changing: Mutex::default(),
@@ -158,7 +161,7 @@ impl Removals {
         }
         all.values_mut()
             .for_each(|it| it.sort_by_key(|it| it.time_ms));
-        *self.all.lock() = all;
+        *self.edit() = all;
         Ok(())
     }
 
@@ -205,6 +208,21 @@ impl Removals {
         self.all.lock().iter().for_each(|(key, it)| read(key, it));
     }
 
+    /// The time of the oldest removal, or `i64::MAX`. It visits the partitions only after a change.
+    pub fn oldest_ms(&self) -> i64 {
+        let all = self.all.lock();
+        let times = all.values().flatten().map(|removal| removal.time_ms);
+        let mut known = self.oldest_ms.lock();
+        *known.get_or_insert_with(|| times.min().unwrap_or(i64::MAX))
+    }
+
+    /// Locks the removals for a change.
+    fn edit(&self) -> MutexGuard<'_, BTreeMap<LogKey, Vec<Removal>>> {
+        let all = self.all.lock();
+        *self.oldest_ms.lock() = None;
+        all
+    }
+
     /// The last time that segments could not be kept.
     pub fn last_failure(&self) -> Option<ArchiveFailure> {
         self.failure.lock().clone()
@@ -247,11 +265,7 @@ impl Removals {
             let _ = fs::remove_dir_all(&work);
             return Err(error);
         }
-        self.all
-            .lock()
-            .entry(key.clone())
-            .or_default()
-            .push(removal);
+        self.edit().entry(key.clone()).or_default().push(removal);
         // Of the partition, the mirror, the archive and the log directory.
         let mut parents = done.ancestors().skip(1).take(if is_first { 4 } else { 1 });
         parents.try_for_each(|folder| File::open(folder)?.sync_all())
@@ -279,12 +293,39 @@ impl Removals {
     }
 
     fn forget(&self, key: &LogKey, removal: &Removal) {
-        let mut all = self.all.lock();
+        let mut all = self.edit();
         if let Some(of_log) = all.get_mut(key) {
             of_log.retain(|it| it != removal);
             if of_log.is_empty() {
                 all.remove(key);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_time_follows_each_change() {
+        let dir = tempfile::tempdir().unwrap();
+        let removals = Removals::new(dir.path());
+        let key = |partition: i32| ("t".to_owned(), partition);
+        assert_eq!(removals.oldest_ms(), i64::MAX);
+        for (partition, time_ms, expected) in [(0, 20, 20), (0, 30, 20), (1, 10, 10)] {
+            let name = format!("{time_ms}.deleted.0.1.0.0");
+            let removal = Removal::parse(&Arc::from("m"), &name).unwrap();
+            removals.add(&key(partition), removal, |_| Ok(())).unwrap();
+            assert_eq!(removals.oldest_ms(), expected);
+        }
+        let reopened = Removals::new(dir.path());
+        assert_eq!(reopened.oldest_ms(), i64::MAX);
+        reopened.load().unwrap();
+        assert_eq!(reopened.oldest_ms(), 10);
+        for (partition, time_ms, expected) in [(1, 10, 20), (0, 20, 30), (0, 30, i64::MAX)] {
+            removals.discard(&key(partition), time_ms).unwrap();
+            assert_eq!(removals.oldest_ms(), expected);
         }
     }
 }

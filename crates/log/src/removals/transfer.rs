@@ -75,7 +75,7 @@ impl Removals {
         for parent in done.ancestors().skip(1).take(4) {
             File::open(parent)?.sync_all()?;
         }
-        let mut all = self.all.lock();
+        let mut all = self.edit();
         let of_log = all.entry(key.clone()).or_default();
         of_log.push(removal);
         of_log.sort_by_key(|removal| removal.time_ms);

@@ -105,6 +105,12 @@ impl Image {
         self.purge(topic_id).through_ms()
     }
 
+    /// The highest [`Self::purged_ms`] of any topic.
+    pub fn latest_purged_ms(&self) -> i64 {
+        let purges = self.archives.purges.values();
+        purges.map(|purge| purge.through_ms()).fold(0, i64::max)
+    }
+
     /// This cluster's archive in the bucket; `None` until the first upload.
     pub fn archive_identity(&self) -> Option<Identity> {
         self.archives.identity

@@ -113,6 +113,14 @@ fn is_beyond_horizon(
     removal.time_ms <= horizon_ms
 }
 
+/// No removal after this time is beyond its horizon, if no topic is purged beyond `purged_ms`.
+fn latest_horizon_ms(retentions: &BTreeMap<Str, Retention>, purged_ms: i64, expiry: TimeMs) -> i64 {
+    let horizons = retentions
+        .values()
+        .map(|it| it.horizon_ms(purged_ms, expiry));
+    horizons.fold(purged_ms, i64::max)
+}
+
 /// The logs that may have needless removals. Removals are discarded from the oldest on, and only if
 /// they are beyond the horizon or in the bucket.
 fn logs_to_tidy(
@@ -121,6 +129,10 @@ fn logs_to_tidy(
     dir: &LogDirState,
     expiry: TimeMs,
 ) -> Vec<LogKey> {
+    let horizon_ms = latest_horizon_ms(retentions, image.latest_purged_ms(), expiry);
+    if image.archives().next().is_none() && dir.removals().oldest_ms() > horizon_ms {
+        return Vec::new();
+    }
     let mut names = Vec::new();
     let mut topic = String::new();
     let mut purged_ms = 0;
@@ -389,5 +401,27 @@ impl Archive {
             }
             summary.discarded_ms = summary.discarded_ms.max(time_ms);
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shortest_window_or_the_latest_purge_bounds_what_expires() {
+        let table: [(&[i64], i64, i64); 5] = [
+            (&[], 0, 0),
+            (&[], 40, 40),
+            (&[300], 0, 700),
+            (&[300, 100], 0, 900),
+            (&[300, 100], 950, 950),
+        ];
+        for (windows, purged_ms, expected) in table {
+            let retention = |ms: &i64| (Str::from(ms.to_string().as_str()), Retention::fixed(*ms));
+            let retentions = BTreeMap::from_iter(windows.iter().map(retention));
+            let found = latest_horizon_ms(&retentions, purged_ms, TimeMs(1_000));
+            assert_eq!(found, expected, "{windows:?} {purged_ms}");
+        }
     }
 }
