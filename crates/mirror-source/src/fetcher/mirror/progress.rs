@@ -19,19 +19,19 @@ impl MirrorPlane {
         &self,
         key: TopicIdPartition,
     ) -> Option<(FetchProgress, Option<Arc<PartitionFetchState>>)> {
-        let tracker = self.trackers.lock().get(&key).cloned()?;
         let partition = self
             .assigned
             .lock()
             .get(&key)
             .and_then(|it| it.partition.clone());
         let Some(partition) = partition.filter(|it| it.is_live()) else {
+            let tracker = self.trackers.lock().get(&key).cloned()?;
             return Some((tracker.lock().snapshot(None, now_ms()), None));
         };
         // A quiet Fetch waits twice as long as configured.
         let wait_ms = i64::from(self.settings.load().fetch.wait_ms_max);
         let silence_ms_max = SILENCE_MS_MAX + 4 * wait_ms;
-        let mut tracker = tracker.lock();
+        let mut tracker = partition.tracker.lock();
         // Read under the lock, so that the tracker has no later time or log end.
         let now_ms = now_ms();
         let local = partition.local.log().log_end_offset();
