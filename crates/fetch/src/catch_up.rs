@@ -69,6 +69,8 @@ struct Backlog {
     was_large: bool,
     /// It lacked only recent offsets after its last records.
     is_live: bool,
+    /// It was handed over since its last records, so `offsets` is outdated.
+    was_away: bool,
 }
 
 /// See the module. Partitions are indices into the fetcher's assignment.
@@ -150,9 +152,11 @@ impl CatchUp {
         let left_before = self.backlogs[index].offsets;
         self.backlogs[index].offsets = served.offsets_left;
         if served.offsets > 0 {
-            // Before its first records, a backlog cannot be told from new records.
-            let is_known = self.backlogs[index].bytes_per_offset.is_some();
-            self.backlogs[index].is_live = is_known && is_live(left_before, served);
+            // Without an earlier count, a backlog cannot be told from new records.
+            if !std::mem::take(&mut self.backlogs[index].was_away) {
+                let is_known = self.backlogs[index].bytes_per_offset.is_some();
+                self.backlogs[index].is_live = is_known && is_live(left_before, served);
+            }
             self.backlogs[index].was_large = served.bytes >= BACKLOG_BYTES_MIN;
             self.bytes_per_offset = served.bytes as f64 / served.offsets as f64;
             self.backlogs[index].bytes_per_offset = Some(self.bytes_per_offset);
@@ -163,6 +167,12 @@ impl CatchUp {
         if served.offsets_left > 0 && !self.admitted.contains(&index) {
             self.behind.push(index);
         }
+    }
+
+    /// Another reader takes the partition for a while.
+    pub(crate) fn hand_over(&mut self, index: usize) {
+        self.served(index, Served::default());
+        self.backlogs[index].was_away = true;
     }
 
     /// The partition neither waits nor takes room in the window until a response finds it behind.
@@ -328,6 +338,20 @@ mod tests {
             [(0, 0, true), (2, 3, true), (1, 0, false), (90, 90, false)]
         {
             assert_eq!(is_live(before, left(after)), expected, "{before} {after}");
+        }
+    }
+
+    #[test]
+    fn a_partition_that_returns_is_live_only_if_it_was_live_before() {
+        for (lacks, expected) in [([500, 499, 400, 399], false), ([2, 3, 2, 3], true)] {
+            let mut queue = CatchUp::new(1);
+            queue.served(0, left(lacks[0]));
+            queue.served(0, left(lacks[1]));
+            queue.hand_over(0);
+            for offsets in &lacks[2..] {
+                queue.served(0, left(*offsets));
+                assert_eq!(queue.is_live(0), expected, "{lacks:?}");
+            }
         }
     }
 

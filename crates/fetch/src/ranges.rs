@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use crate::CatchUpOrder;
 use crate::pool::ConnectionPool;
 use memory::{Account, BUDGET, Reservation};
+pub use order::LIVE_LAG_MAX;
 use order::{Candidate, Turn, Writes};
 pub use plan::Predecessor;
 use plan::{Density, Discontinuous, Plan, Wanted};
@@ -216,7 +217,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             plan: Plan::new(read.offsets.clone(), read.predecessor),
             served_at: Instant::now(),
             high_watermark: -1,
-            is_live: read.is_live,
+            is_live: read.is_live && self.options.order == CatchUpOrder::SmallLagFirst,
             sent: read.confirmed_at,
             read,
         };

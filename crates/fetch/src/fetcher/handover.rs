@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::{Fetcher, Result};
 use crate::pool::ping;
 use crate::sizing::Answer;
-use crate::{Behind, CatchUpOrder, FetchPolicy, Served};
+use crate::{Behind, CatchUpOrder, FetchPolicy};
 
 /// While partitions are handed over, no wait is longer than this, because they may return.
 pub(super) const RETURN_WAIT: Duration = Duration::from_millis(50);
@@ -45,7 +45,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             .policy
             .hand_over(self.key, behind, self.sent.at, answer);
         for index in taken {
-            self.own.catch_up.served(index, Served::default());
+            self.own.catch_up.hand_over(index);
             self.lagging.set(index, false);
             self.handed_over.insert(index);
         }

@@ -1,6 +1,7 @@
 //! Decides whether a backlog is read by the pool or by its fetcher alone. Pure.
 //!
-//! Ranges discard bytes and a fetcher does not, so a fetcher that can fill the link stores more.
+//! Ranges discard bytes, wait for each other and compete for the link, so a fetcher that can fill
+//! the link stores more.
 //! The pool always starts, because its rate is the only measure of the link. The fetcher then gets
 //! a trial, and keeps the backlog for as long as it matches what the pool has stored.
 
@@ -13,8 +14,6 @@ use crate::sizing::Answer;
 const WIDE_WINDOW_BYTES: f64 = (240 << 10) as f64;
 /// The share of a round trip by which a response may be early.
 const ROUND_TRIP_TOLERANCE: f64 = 0.25;
-/// A trial cannot gain enough unless the pool discards this share of its bytes.
-const DISCARDED_SHARE_MIN: f64 = 1.0 / 16.0;
 /// The weight that earlier samples keep with each new one.
 const DECAY: f64 = 0.75;
 /// The pool's samples before a trial. After a failed trial, their number doubles within limits.
@@ -91,7 +90,7 @@ impl Route {
         let discarded_share = self.discarded / self.received;
         let is_due = self.samples >= self.retry_samples.max(SAMPLES_FIRST);
         let is_candidate = self.has_wide_window && self.fetchers.len() == 1;
-        if !is_due || !is_candidate || !(DISCARDED_SHARE_MIN..1.0).contains(&discarded_share) {
+        if !is_due || !is_candidate || discarded_share >= 1.0 {
             return;
         }
         let stored = traffic.received as f64 * (1.0 - discarded_share);
@@ -188,11 +187,12 @@ mod tests {
     }
 
     #[test]
-    fn a_trial_needs_a_wide_window_waste_one_fetcher_and_no_live_partition() {
+    fn a_trial_needs_a_wide_window_one_fetcher_and_no_live_partition() {
         for (receiving_ms, discarded_share, fetchers, has_live, expected) in [
             (30, 0.13, 1, false, Some(3)),
             (95, 0.13, 1, false, None),
-            (30, 0.05, 1, false, None),
+            (30, 0.0, 1, false, Some(3)),
+            (30, 1.0, 1, false, None),
             (30, 0.13, 2, false, None),
             (30, 0.13, 0, false, None),
             (30, 0.13, 1, true, None),

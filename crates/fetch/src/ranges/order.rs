@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::CatchUpOrder;
 
 /// A partition is live if its producers have written all that it lacks within this time.
-const LIVE_LAG_MAX: Duration = Duration::from_secs(10);
+pub const LIVE_LAG_MAX: Duration = Duration::from_secs(10);
 /// One request in this many serves the partitions that have waited longest, whatever the order.
 const OLDEST_EVERY: u64 = 4;
 

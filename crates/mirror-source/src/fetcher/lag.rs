@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::time::Duration;
 
 use tarn_fetch::Moment;
 use tarn_log::MirrorAppendInfo;
@@ -97,6 +98,12 @@ impl Lag {
     /// When the source last told or confirmed its end.
     pub(super) fn source_end_ms(&self) -> Option<i64> {
         self.newest.map(|end| end.valid_ms)
+    }
+
+    /// The time since the source last had no more than what is here now.
+    pub(super) fn since_complete(&self, now_ms: i64) -> Option<Duration> {
+        let elapsed_ms = now_ms.saturating_sub(self.complete_until_ms?);
+        u64::try_from(elapsed_ms).ok().map(Duration::from_millis)
     }
 
     /// The source told its high watermark.
@@ -252,6 +259,18 @@ mod tests {
         assert_eq!(shown(&lag, true, 201_000).lag_ms, None);
         lag.timestamp = Some(1_000);
         assert_eq!(shown(&lag, true, 201_000).lag_ms, Some(200_000));
+    }
+
+    #[test]
+    fn only_a_copy_that_has_reached_an_end_of_the_source_was_ever_complete() {
+        let mut lag = Lag::default();
+        lag.source_ends_at(50, Exchange::at(1_000));
+        lag.local_ends_at(49);
+        assert_eq!(lag.since_complete(2_000), None);
+        lag.local_ends_at(50);
+        lag.source_ends_at(90, Exchange::at(2_000));
+        assert_eq!(lag.since_complete(3_000), Some(Duration::from_secs(2)));
+        assert_eq!(lag.since_complete(999), None);
     }
 
     #[test]

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tarn_client::REMOTE_READ_WAIT_MS;
 use tarn_fetch::{
-    Behind, Chunk, ConnectionPool, FetchedPartition, PoolLimit, Predecessor, RangeEnd, RangeKey,
-    RangeOptions, RangeRead, RangeReader, Requested,
+    Behind, Chunk, ConnectionPool, FetchedPartition, LIVE_LAG_MAX, PoolLimit, Predecessor,
+    RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader, Requested,
 };
 use tarn_mirror_model::config::Isolation;
 use tarn_mirror_model::limit::CopyLimit;
@@ -224,6 +224,9 @@ impl Job {
                 .map(Predecessor::Repeated)
                 .ok_or(Declined::Briefly)?,
         };
+        // A fetcher forgets which partitions are live when its assignment changes.
+        let lag = partition.tracker.lock().lag.since_complete(now_ms());
+        let is_live = behind.is_live || lag.is_some_and(|it| it <= LIVE_LAG_MAX);
         partition.with(|s| {
             if s.ranges.rests_until > Some(now) {
                 return Err(Declined::Unsuitable);
@@ -242,7 +245,7 @@ impl Job {
                 offsets: backlog.clone(),
                 predecessor,
                 follows: true,
-                is_live: behind.is_live,
+                is_live,
                 confirmed_at: sent,
             };
             let handover = Arc::new(Handover {
@@ -305,10 +308,10 @@ async fn run(
             biased;
             jobs = queue.recv() => {
                 let Some(jobs) = jobs else { return };
+                copier.configure();
                 for Job { handover, read } in jobs {
                     copier.reader.add(handover, read);
                 }
-                copier.configure();
                 has_work = true;
             }
             _ = reviews.tick(), if has_work => copier.review(),
