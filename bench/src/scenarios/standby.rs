@@ -6,7 +6,7 @@ mod source;
 use anyhow::Result;
 
 use self::destination::{Destination, Kind};
-use self::source::Source;
+use self::source::{Source, SourceMeter};
 use super::java_client::JavaClient;
 use crate::disk;
 use crate::goals::{STANDBY_CASES, measure};
@@ -41,8 +41,9 @@ macro_rules! about {
              at twice the rate. Each row has a new topic. After 8 s, 20 s give the CPU of both \
              sides and the disk bytes per replica. For 6 s more, a Java consumer of the \
              destination measures the lag from the scheduled send time. Then 10 s without the \
-             destination give the source's own CPU. Tarn's copies are compared byte for byte, and \
-             MirrorMaker 2's by their record counts."
+             destination give the source's own CPU. The source's CPU leaves out its JIT compiler \
+             threads. Tarn's copies are compared byte for byte, and MirrorMaker 2's by their \
+             record counts."
         )
     };
 }
@@ -233,7 +234,6 @@ impl Load {
     ) -> Result<(f64, Vec<(&'static str, f64)>)> {
         let topic = self.open_topic(ctx, partitions)?;
         let pids = to.pids();
-        let source_pids = vec![self.source.pid()];
         to.follow(ctx, &self.source, &topic)?;
         if matches!(to, Destination::SetUp(_)) {
             self.send(ctx, WARM_UP_RATE, TARN_WARM_UP_MS)?;
@@ -241,9 +241,11 @@ impl Load {
         ctx.warm_cache(ctx.scaled(RATE * (COST_MS + LAG_MS) * (1 + to.replicas()), 0))?;
         self.send(ctx, RATE, FOLLOW_MS)?;
         let written_before = disk::written_bytes()?;
-        let meters = [&pids, &source_pids].map(|pids| Meter::start(pids));
+        let meter = Meter::start(&pids);
+        let source_meter = SourceMeter::start(&self.source);
         let bytes = ctx.profiled(Some(pids[0]), profile, || self.send(ctx, RATE, COST_MS))?;
-        let [cpu, source_cpu] = meters.map(|meter| meter.read().0 * 1e9 / bytes);
+        let cpu = meter.read().0 * 1e9 / bytes;
+        let source_cpu = source_meter.seconds() * 1e9 / bytes;
         let written = (disk::written_bytes()? - written_before) as f64 / to.replicas() as f64;
         let mut figures = vec![
             (measure::PROCESSOR_S_PER_GB, cpu),
@@ -252,9 +254,9 @@ impl Load {
         figures.extend(self.lag(ctx, to, &topic)?);
         to.detach(&self.source, &topic)?;
         self.send(ctx, RATE, SETTLE_MS)?;
-        let meter = Meter::start(&source_pids);
+        let source_meter = SourceMeter::start(&self.source);
         let bytes = self.send(ctx, RATE, BASELINE_MS)?;
-        let alone = meter.read().0 * 1e9 / bytes;
+        let alone = source_meter.seconds() * 1e9 / bytes;
         figures.push((measure::SOURCE_ALONE_S_PER_GB, alone));
         figures.push((measure::SOURCE_ADDED_S_PER_GB, source_cpu - alone));
         to.delete(&self.source, &topic)?;

@@ -2,7 +2,7 @@
 
 use std::slice;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use tarn_tests::cluster::TarnCluster;
 use tarn_tests::raw::RawClient;
 use tarn_tests::{segments, wait};
@@ -171,12 +171,12 @@ impl Destination {
         let name = topic.name.as_str();
         match self {
             Self::Tarn(cluster) => {
-                compare(cluster, source, topic)?;
+                compare(cluster, source, topic);
                 cluster.mirrors_ok(&["--remove", "--mirror", MIRROR, "--topic", name, "--wait"]);
                 cluster.check_healthy();
             }
             Self::SetUp(cluster) => {
-                compare(cluster, source, topic)?;
+                compare(cluster, source, topic);
                 cluster.check_healthy();
                 cluster.ids().for_each(|id| cluster.node(id).kill());
             }
@@ -196,13 +196,16 @@ impl Destination {
     }
 }
 
-fn compare(cluster: &TarnCluster, source: &Source, topic: &Topic) -> Result<()> {
+fn compare(cluster: &TarnCluster, source: &Source, topic: &Topic) {
     let name = topic.name.as_str();
     cluster.assert_same_bytes(name, topic.partitions);
     for partition in 0..topic.partitions {
         let copy = cluster.partition_dir(1, name, partition);
-        segments::same(&source.partition_dir(name, partition), &copy)
-            .with_context(|| format!("{name}-{partition} differs from the source"))?;
+        let original = source.partition_dir(name, partition);
+        // The last batches reach their segment a moment after the journal.
+        let what = format!("{name}-{partition} equals the source");
+        wait::until(SETTLE_LIMIT, &what, || {
+            segments::same(&original, &copy).map_err(|error| format!("{error:#}"))
+        });
     }
-    Ok(())
 }
