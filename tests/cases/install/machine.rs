@@ -85,7 +85,10 @@ impl Machine {
     /// Copies a file of the real machine into it, and returns its path there.
     pub(super) fn upload(&self, file: &Path) -> String {
         let path = format!("/mnt/{}", file.file_name().unwrap().display());
-        fs::copy(file, self.path(&path)).unwrap();
+        // A program cannot start while a child of another test has inherited the open copy.
+        let mut copy = Command::new("cp");
+        copy.arg("--preserve=mode").arg(file).arg(self.path(&path));
+        assert!(copy.status().unwrap().success(), "{copy:?}");
         path
     }
 
