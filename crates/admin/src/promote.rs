@@ -597,12 +597,36 @@ impl<'a> Promotion<'a> {
         }
         let is_equal = late.is_empty();
         self.report(Phase::Verify { tails, late });
-        is_equal.then_some(()).ok_or_else(|| {
-            AdminError::Differs(
-                "These offsets are only at the source. Stop their producers, and produce the \
-                 records to the destination again."
-                    .into(),
-            )
-        })
+        let is_brief = self.plan.brief_warnings.is_some();
+        let error = || AdminError::Differs(late_records_text(&self.plan.mirror, is_brief));
+        is_equal.then_some(()).ok_or_else(error)
+    }
+}
+
+/// What to do about records that only the source has. Scripts get the released text.
+fn late_records_text(mirror: &str, is_brief: bool) -> String {
+    let remedy = match is_brief {
+        true => format!("then save the records: tarn mirror salvage {mirror} --all"),
+        false => "produce the records to the destination again.".to_owned(),
+    };
+    format!("These offsets are only at the source. Stop their producers, and {remedy}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_person_is_advised_to_salvage_late_records() {
+        for (is_brief, ending) in [
+            (
+                true,
+                "and then save the records: tarn mirror salvage m --all",
+            ),
+            (false, "and produce the records to the destination again."),
+        ] {
+            let text = late_records_text("m", is_brief);
+            assert!(text.ends_with(ending), "{text}");
+        }
     }
 }

@@ -113,6 +113,11 @@ fn write_facts(html: &mut Html, entry: &Entry) {
         EntryKind::Truncation | EntryKind::Skip => "The mirror, automatically".into(),
         _ => "Not recorded".into(),
     };
+    // The authors have undone or accepted the deletion. Tarn does not know who deleted.
+    let authors_label = match entry.kind {
+        EntryKind::SourceDeletion => "Handled by",
+        _ => "By",
+    };
     let mut length = length(entry);
     if let Some(end_ms) = entry.end_ms {
         length += &format!(", until {}", time(end_ms));
@@ -121,7 +126,7 @@ fn write_facts(html: &mut Html, entry: &Entry) {
     for (name, value) in [
         ("Outcome", outcome_text(entry.outcome)),
         ("Duration", length.as_str()),
-        ("By", authors.as_str()),
+        (authors_label, authors.as_str()),
     ] {
         html.element("dt", name);
         html.element("dd", value);

@@ -260,6 +260,24 @@ fn the_page_of_a_round_trip_does_not_grow_with_its_partitions() {
 }
 
 #[test]
+fn the_author_of_an_undo_is_not_shown_as_the_author_of_the_deletion() {
+    for (act, label) in [
+        (Act::BeginUndo, "Handled by"),
+        (Act::Accept, "Handled by"),
+        (Act::DeleteSaved, "By"),
+    ] {
+        let events = vec![did(60, ANN, act, &[("orders", 1)])];
+        let report = AuditReport {
+            entries: entries::entries(&events),
+            ..first_hour("prod")
+        };
+        let page = report.html().replace('\n', "");
+        let fact = format!("<dt>{label}</dt><dd>{ANN}</dd>");
+        assert!(page.contains(&fact), "{fact}");
+    }
+}
+
+#[test]
 fn sampled_days_show_the_compared_share() {
     let sampled = |hour, compared| HistoryEvent {
         verified: Some(VerifiedCounts {

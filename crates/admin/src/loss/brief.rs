@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tarn_mirror_model::brief::{by_topic, names};
 use tarn_mirror_model::words::count;
 
-use super::report::Loss;
+use super::report::{Loss, PartitionLoss};
 use crate::findings::brief_finding_lines;
 use crate::format::utc;
 
@@ -36,7 +36,13 @@ impl Loss {
             ));
         }
         lines.extend(self.unfinished().lines());
-        lines.extend(self.readers_of_lost_records());
+        let ahead = self.partitions().filter(|row| row.groups_ahead > Some(0));
+        let (lossy, others): (Vec<_>, Vec<_>) = ahead.partition(|row| row.lost > Some(0));
+        lines.extend(groups_line(&lossy, "have consumed lost records"));
+        lines.extend(groups_line(
+            &others,
+            "have offsets beyond the end of the copy",
+        ));
         lines.extend(self.notes.iter().cloned());
         let warnings = brief_finding_lines(&self.findings);
         lines.extend(warnings.iter().map(|text| format!("Warning: {text}")));
@@ -60,20 +66,56 @@ impl Loss {
             by_topic(rows.map(|row| (row.topic.as_str(), row.lost.unwrap_or(0))))
         ))
     }
+}
 
-    fn readers_of_lost_records(&self) -> Option<String> {
-        let rows = Vec::from_iter(self.partitions().filter(|row| row.groups_ahead > Some(0)));
-        if rows.is_empty() {
-            return None;
+/// What the groups that are ahead in these partitions have in common.
+fn groups_line(rows: &[&PartitionLoss], predicate: &str) -> Option<String> {
+    if rows.is_empty() {
+        return None;
+    }
+    let topics = names(BTreeSet::from_iter(rows.iter().map(|row| &row.topic)));
+    let groups = names(BTreeSet::from_iter(rows.iter().flat_map(|row| &row.groups)));
+    let examples = match groups.is_empty() {
+        true => String::new(),
+        false => format!(", such as {groups},"),
+    };
+    Some(format!("Groups{examples} {predicate} of {topics}."))
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_wire::messages::DescribeMirrorLossResponse;
+    use tarn_wire::messages::describe_mirror_loss_response::{
+        MirrorLossPartition, MirrorLossTopic,
+    };
+
+    use super::*;
+
+    #[test]
+    fn only_a_known_loss_is_said_to_be_consumed() {
+        let consumed = "Groups, such as g, have consumed lost records of t.";
+        let beyond = "Groups, such as g, have offsets beyond the end of the copy of t.";
+        for (source_end, expected) in [(100, consumed), (90, beyond), (-1, beyond)] {
+            let row = MirrorLossPartition {
+                state: "STOPPED".into(),
+                local_end: 90,
+                source_end,
+                group_count: 1,
+                groups: vec!["g".into()],
+                ..Default::default()
+            };
+            let mut response = DescribeMirrorLossResponse::default();
+            response.topics.push(MirrorLossTopic {
+                name: "t".into(),
+                partition_count: 1,
+                partitions: vec![row],
+                ..Default::default()
+            });
+            let mut loss = Loss::default();
+            loss.add(response);
+            let mut lines = loss.brief();
+            lines.retain(|line| line.starts_with("Groups, such as"));
+            assert_eq!(lines, [expected]);
         }
-        let topics = names(BTreeSet::from_iter(rows.iter().map(|row| &row.topic)));
-        let groups = names(BTreeSet::from_iter(rows.iter().flat_map(|row| &row.groups)));
-        let examples = match groups.is_empty() {
-            true => String::new(),
-            false => format!(", such as {groups},"),
-        };
-        Some(format!(
-            "Groups{examples} have consumed lost records of {topics}."
-        ))
     }
 }

@@ -70,7 +70,11 @@ impl ChangePlan {
         }
         let shown = self.brief_cost(&self.expected, Stage::Result);
         let cost = self.brief_cost(report, Stage::Result).into_iter();
-        let mut lines = vec![heading];
+        let has_topics = !report.topics.is_empty() || !report.unchanged.is_empty();
+        let mut lines = Vec::new();
+        if has_topics || report.outcome(self.change.action).is_ok() {
+            lines.push(heading);
+        }
         lines.extend(cost.filter(|line| !shown.contains(line)));
         let steps = (1..).zip(report.next_steps.iter().map(|step| reworded(step)));
         lines.extend(steps.map(|(number, step)| format!("Step {number}: {step}")));
@@ -178,6 +182,7 @@ mod tests {
     use super::*;
     use crate::action::{Action, TopicChange};
     use crate::consistent::TruncatedPartition;
+    use crate::error::AdminError;
     use crate::loss::Loss;
     use crate::topics::Topics;
 
@@ -257,6 +262,25 @@ mod tests {
             "Step 1: rewind only those above the end of the copy to that end",
         ] {
             assert!(text.contains(phrase), "{phrase} is not in:\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_failover_that_has_only_an_error_has_no_heading() {
+        let plan = ChangePlan {
+            expected: ChangeReport::default(),
+            change: TopicChange::new("m", Action::Failover, Topics::All),
+            absent: BTreeSet::new(),
+            fenced: BTreeSet::new(),
+        };
+        for (topic, has_error, expected) in [
+            (None, true, ""),
+            (None, false, "Failed over 0 topics of mirror m."),
+            (Some("a"), true, "Failed over 1 topic of mirror m: a."),
+        ] {
+            let mut result = ChangeReport::of_topics(Vec::from_iter(topic.map(String::from)));
+            result.error = has_error.then_some(AdminError::Interrupted);
+            assert_eq!(plan.brief_result(&result).concat(), expected);
         }
     }
 
