@@ -2,6 +2,7 @@
 //! and tables of keys. Each workflow has its own appender and its own checkpoints. A failback must
 //! be the only writer of its partitions, and an undo appends while applications write.
 
+pub(crate) mod access;
 pub(crate) mod addition;
 pub(crate) mod batch_limit;
 pub(crate) mod batches;

@@ -92,6 +92,7 @@ mod uncounted;
 mod unmirrored;
 mod usage;
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tarn_admin::brokers::Result;
@@ -101,6 +102,7 @@ use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_security::ClientSecurity;
 
 pub use self::advice::RESTART_CLIENTS;
+pub use self::fence::check_release;
 pub use self::limits::{LimitsPlan, Removal, Removed, TopicAddition};
 pub use self::members::MemberOnKafka;
 use self::phase::Activity;
@@ -213,8 +215,7 @@ impl Failback<'_> {
         if self.copy.is_none() {
             return Ok(());
         }
-        let resumes = self.context.options.resume_mirroring;
-        self.context.fence.check_rights(resumes).await
+        self.context.fence.check_rights().await
     }
 
     /// Runs the failback. After any error it can be planned and run again.
@@ -268,7 +269,9 @@ impl Failback<'_> {
             let prepared = context.prepare_resumption(copy);
             let resumed = cancellation.unless_aborted(prepared).await?;
             let level = copy.known.format_level;
-            late = context.resume(&resumed, level, began, cancellation).await?;
+            let outcome = context.resume(&resumed, level, began, cancellation).await;
+            context.report.has_failed_to_resume = resumed.has_failed_to_add.load(Ordering::Relaxed);
+            late = outcome?;
             context.report.resumed = true;
         } else {
             context.forecast_resumption(copy).await;

@@ -56,6 +56,7 @@ mod log_copy;
 mod losses;
 mod marks;
 mod obstacle;
+mod permissions;
 mod reader;
 mod regular_expiry;
 mod remains;
@@ -122,21 +123,6 @@ pub struct Undo<'a> {
     report: UndoReport,
 }
 
-/// Announces an undo of no topics, which only a broker of an earlier release does not know.
-/// Returns the denial that a run would get, if the caller lacks ALTER on the mirror.
-async fn probe(admin: &Admin, mirror: &str) -> Result<Option<AdminError>> {
-    let unsupported = AdminError::Unsupported("an undo");
-    if !admin.is_tarn() {
-        return Err(unsupported);
-    }
-    let request = request(mirror, ArchiveAction::Undone);
-    match admin.call_own(&request).await {
-        Err(AdminError::Unsupported(_)) => Err(unsupported),
-        Err(error) if error.is_unknown_action() => Err(unsupported),
-        outcome => Ok(outcome.err().filter(AdminError::is_denial)),
-    }
-}
-
 /// Finds what the topics have lost, and checks that it can be returned. Changes no topic.
 pub async fn plan<'a>(
     admin: &'a Admin,
@@ -144,7 +130,7 @@ pub async fn plan<'a>(
     topics: &Topics,
     options: UndoOptions,
 ) -> Result<Undo<'a>> {
-    let denial = probe(admin, mirror).await?;
+    let denial = marks::probe(admin, mirror).await?;
     let row = admin.list(Some(mirror)).await?.remove(0);
     let description = admin.describe(Some(mirror)).await?;
     let mut stored = read_stored(admin, mirror, &options).await?;
@@ -278,6 +264,14 @@ impl Undo<'_> {
             .readers
             .review(context, &self.topics, Review::Plan)
             .await?;
+        let check = permissions::check(
+            context,
+            &self.topics,
+            &current,
+            &self.readers,
+            &report.groups,
+        );
+        Box::pin(check).await?;
         report.announce(&self.topics, &context.options);
         replay::add_to(&mut report.plan, context, &self.topics, &self.readers).await?;
         let sizes = Sizes {

@@ -176,6 +176,31 @@ fn fail_back_as_a_reader(standby: &Standby) {
         .produce_many("c", 1, 3, 10, json!({}));
     let failback = "tarn mirror failback prod c --yes --quiet-period 100ms \
                     --to-command-config source-admin.properties --json";
+    let owner = add_user(
+        standby,
+        "owner",
+        &[&acls[..], &["allow alter mirror prod"]].concat(),
+    );
+    let is_denied = |line: &str, user: &str, words: &str| {
+        let output = standby.exits(1, &format!("{line} {user}"));
+        assert!(output.stderr.contains(words), "{line}: {output:?}");
+    };
+    let release = "tarn mirror failback prod c --release --dry-run";
+    let resumption = "--resume-mirroring --to-command-config source-admin.properties";
+    let resume = format!("tarn mirror failback prod c {resumption}");
+    let script = format!(
+        "tarn mirrors --bootstrap-server $TARN_BOOTSTRAP_SERVER --failback --mirror prod \
+         --topic c {resumption}"
+    );
+    let to_resume = "on Tarn: ALTER_CONFIGS on topic c, DELETE on group tarn-failback-prod";
+    is_denied(release, &reader, "needs ALTER on mirror prod");
+    is_denied(release, &owner, "on Tarn: ALTER_CONFIGS on topic c");
+    standby.exits(0, release);
+    for line in [&resume, &script] {
+        let dry_run = format!("{line} --dry-run");
+        is_denied(&dry_run, &reader, "needs ALTER on mirror prod");
+        is_denied(&dry_run, &owner, to_resume);
+    }
     let output = standby.exits(0, &format!("{failback} {reader}"));
     assert!(output.stderr.contains("Without ALTER on mirror prod"));
     let report: Value = serde_json::from_str(&output.stdout).unwrap();
@@ -187,4 +212,9 @@ fn fail_back_as_a_reader(standby: &Standby) {
     );
     standby.exits(0, failback);
     assert_eq!(standby.verdict()["situation"], "failedBack");
+    is_denied(
+        &format!("{resume} --yes"),
+        &owner,
+        "leave out --resume-mirroring",
+    );
 }

@@ -221,6 +221,9 @@ impl Session<'_> {
             self.console.report(&fields, text);
             return Ok(());
         }
+        if arguments.confirm.dry_run {
+            Box::pin(failback::check_release(&self.admin, mirror, &topics)).await?;
+        }
         let names = topics.join(", ");
         let plan = format!(
             "Release these topics from their failback: {names}\nA running failback stops, and \

@@ -68,6 +68,7 @@ impl Session<'_> {
         let console = self.console;
         let mut plan = undos.report();
         if confirm.dry_run {
+            Box::pin(undos.check_rights()).await?;
             plan.plan.command = console.command_without_dry_run();
         }
         let text = render::undo::abandonment(&plan, console.layout);

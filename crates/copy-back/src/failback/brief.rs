@@ -133,6 +133,9 @@ impl FailbackReport {
     fn brief_outcome(&self, is_ok: bool) -> String {
         let records = self.amount_of(|row| row.copied_records, "record");
         let records = records.unwrap_or_else(|| count(0, "record"));
+        if self.has_failed_to_resume {
+            return format!("Copied and verified {records}. Mirroring has not resumed.");
+        }
         match self.verified && (is_ok || self.resumed) {
             true => format!("Copied and verified {records}."),
             false => format!("The failback is incomplete. So far it has copied {records}."),
@@ -278,5 +281,20 @@ mod tests {
         let text = result.brief_result(&plan, false);
         assert!(text.starts_with("The failback is incomplete."), "{text}");
         assert!(!text.contains("Start the applications"), "{text}");
+    }
+
+    #[test]
+    fn a_brief_failback_that_only_fails_to_resume_reports_its_copy_as_verified() {
+        let plan = report(1);
+        let mut result = plan.clone();
+        result.verified = true;
+        result.has_failed_to_resume = true;
+        let text = result.brief_result(&plan, false);
+        let outcome = text.lines().next().unwrap();
+        assert!(
+            outcome.starts_with("Copied and verified 10 records"),
+            "{text}"
+        );
+        assert!(outcome.ends_with(". Mirroring has not resumed."), "{text}");
     }
 }

@@ -6,19 +6,24 @@ use std::time::Duration;
 
 use tarn_admin::brokers::{Brokers, Key, Result, Retry};
 use tarn_admin::failback_marks::FailbackMarks;
+use tarn_admin::failback_state::checkpoint_group;
 use tarn_admin::{Admin, AdminError};
 use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::failback::{ConsentChange, FailbackAction};
+use tarn_security::acl::Operation;
 use tarn_types::now_ms;
 use tarn_wire::messages::FailbackMirrorTopicsRequest;
 use tarn_wire::messages::failback_mirror_topics_request::VerifiedOffsets;
 use tarn_wire::{Str, Uuid};
 
+use crate::copy::access::{Need, Needs};
+
 /// A confirmation that took longer is repeated, because the process may have been suspended.
 const CONFIRMATION_AGE_MAX_MS: i64 = 2_000;
 /// How long a failed run tries to learn whether it was fenced.
 const EXPLANATION_LIMIT: Duration = Duration::from_secs(5);
+const COPY_ONLY: &str = "To fail back without resuming, leave out --resume-mirroring";
 
 /// A topic that has failed over, or is in no mirror.
 #[derive(Clone, Copy, Default)]
@@ -50,6 +55,7 @@ impl Fence {
         tarn: &Brokers,
         mirror: &str,
         keep_offsets: Option<bool>,
+        resumes: bool,
     ) -> Result<Fence> {
         let mut fence = Fence {
             admin: admin.through(tarn.with_own_connections().cluster),
@@ -66,7 +72,8 @@ impl Fence {
             Err(AdminError::Unsupported(_)) => return Ok(fence),
             response => response?,
         };
-        if response.lacks_alter {
+        // With `resumes`, the plan is rejected instead.
+        if response.lacks_alter && !resumes {
             admin.events().warn(format!(
                 "Without ALTER on mirror {mirror}, this run copies but is not recorded as \
                  finished: Kafka's new records count as a split brain, and standby listeners stay \
@@ -88,14 +95,25 @@ impl Fence {
         Ok(fence)
     }
 
-    /// Fails if Tarn would deny the registration, or the resumption of mirroring. Changes nothing.
-    pub(super) async fn check_rights(&self, resumes: bool) -> Result<()> {
-        if resumes && self.lacks_alter {
+    /// Fails if Tarn would deny the resumption of mirroring. Changes nothing.
+    pub(super) async fn check_resumption(&self, tarn: &Brokers, topics: &[String]) -> Result<()> {
+        if self.lacks_alter {
             return Err(AdminError::Precondition(format!(
-                "--resume-mirroring needs ALTER on mirror {}",
+                "--resume-mirroring needs ALTER on mirror {} on Tarn. {COPY_ONLY}",
                 self.mirror
             )));
         }
+        let mut needs = needs_to_change(topics);
+        let group = checkpoint_group(&self.mirror);
+        needs.on_group(Need::Certain, Operation::Delete, &group);
+        let events = self.admin.events();
+        needs
+            .check(tarn, events, "--resume-mirroring", Some(COPY_ONLY))
+            .await
+    }
+
+    /// Fails if Tarn would deny the registration. Changes nothing.
+    pub(super) async fn check_rights(&self) -> Result<()> {
         let confirmation = self.send(FailbackAction::Confirm, &[], FailbackMarks::default());
         match tokio::time::timeout(EXPLANATION_LIMIT, confirmation).await {
             Ok(Err(error)) if error.is_denial() => Err(error),
@@ -277,6 +295,36 @@ impl Fence {
             ..Default::default()
         }
     }
+}
+
+/// What a release or a resumption needs on its topics.
+fn needs_to_change(topics: &[String]) -> Needs {
+    let mut needs = Needs::default();
+    for topic in topics {
+        needs.on_topic(Need::Certain, Operation::AlterConfigs, &Str::from(topic));
+    }
+    needs
+}
+
+/// For a dry run: fails if Tarn would deny the release of the topics. Changes nothing.
+pub async fn check_release(admin: &Admin, mirror: &str, topics: &[String]) -> Result<()> {
+    let request = FailbackMirrorTopicsRequest {
+        mirror_name: mirror.into(),
+        action: FailbackAction::Describe as i8,
+        ..Default::default()
+    };
+    if admin
+        .call_own(&request)
+        .await
+        .is_ok_and(|response| response.lacks_alter)
+    {
+        let text = format!("--release needs ALTER on mirror {mirror} on Tarn");
+        return Err(AdminError::Precondition(text));
+    }
+    let cluster = admin.cluster().with_leader_view();
+    let tarn = Brokers::new("Tarn", cluster, Vec::new(), Duration::ZERO);
+    let needs = needs_to_change(topics);
+    needs.check(&tarn, admin.events(), "--release", None).await
 }
 
 fn fenced(reason: &str) -> AdminError {

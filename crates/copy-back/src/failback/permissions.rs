@@ -13,22 +13,15 @@ use std::sync::Arc;
 use tarn_admin::brokers::{Brokers, Key, Offsets, Result};
 use tarn_admin::overlap::overlap;
 use tarn_admin::{AdminError, Events, some_of};
-use tarn_client::operations::RESOURCES_PER_REQUEST_MAX;
 use tarn_security::acl::Operation;
-use tarn_types::NodeId;
-use tarn_wire::messages::metadata_request::MetadataRequestTopic;
-use tarn_wire::messages::{DescribeGroupsRequest, MetadataRequest};
-use tarn_wire::{ErrorCode, Str, VersionRange};
+use tarn_wire::{ErrorCode, Str};
 
 use super::lanes::Lanes;
 use super::partition::Partition;
+use crate::copy::access::{Access, Need, group_access, topic_access};
 use crate::copy::groups::Groups;
 use crate::copy::target::{TargetTopics, Topic};
 
-/// The versions of Metadata with the authorized operations of topics.
-const METADATA_VERSIONS: VersionRange = VersionRange::new(8..=12);
-/// A later version of DescribeGroups omits the operations of a missing or non-classic group.
-const DESCRIBE_GROUPS_VERSIONS: VersionRange = VersionRange::new(3..=5);
 /// What the run may need on a topic. The creation of a topic is validated separately.
 const TOPIC_OPERATIONS: [Operation; 4] = [
     Operation::Read,
@@ -36,42 +29,6 @@ const TOPIC_OPERATIONS: [Operation; 4] = [
     Operation::Alter,
     Operation::DescribeConfigs,
 ];
-
-/// What the principal may do with one resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Access {
-    Unknown,
-    /// It may not even describe the resource.
-    Hidden,
-    /// One bit for each allowed operation.
-    Operations(i32),
-}
-
-impl Access {
-    /// Given the authorized operations of a resource that Kafka has described. If they lack
-    /// DESCRIBE, then the broker has not filled them in.
-    fn reported(operations: i32) -> Access {
-        match operations & (1 << Operation::Describe.code()) {
-            0 => Access::Unknown,
-            _ => Access::Operations(operations),
-        }
-    }
-
-    fn denies(self, operation: Operation) -> bool {
-        match self {
-            Access::Unknown => false,
-            Access::Hidden => true,
-            Access::Operations(bits) => bits & (1 << operation.code()) == 0,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Need {
-    Certain,
-    Possible,
-    Never,
-}
 
 /// What the run does with one topic.
 #[derive(Clone, Copy, Debug, Default)]
@@ -152,7 +109,7 @@ impl PermissionCheck<'_> {
     }
 
     async fn missing_on_topics(&self) -> Result<Vec<Missing>> {
-        let access = topic_access(self.kafka, self.topics).await;
+        let access = topic_access(self.kafka, self.topics.keys()).await;
         let mut unwritable = BTreeSet::new();
         for (name, access) in &access {
             if access.denies(Operation::Read) || access.denies(Operation::Write) {
@@ -294,87 +251,10 @@ async fn first_new_offset(tarn: &Brokers, partition: &Partition) -> Result<Optio
     Ok(Some((partition.key.clone(), offset)))
 }
 
-/// Kafka also reports the operations of a topic that does not exist yet.
-async fn topic_access(kafka: &Brokers, topics: &TargetTopics) -> BTreeMap<Str, Access> {
-    let requested = |name: &Str| MetadataRequestTopic {
-        name: Some(name.clone()),
-        ..Default::default()
-    };
-    let request = MetadataRequest {
-        topics: Some(topics.keys().map(requested).collect()),
-        allow_auto_topic_creation: false,
-        include_topic_authorized_operations: true,
-        ..Default::default()
-    };
-    let mut access = BTreeMap::new();
-    if let Ok(response) = kafka.cluster.ask_any(&request, METADATA_VERSIONS).await {
-        for topic in response.topics {
-            let reported = Access::reported(topic.topic_authorized_operations);
-            access.insert(topic.name.unwrap_or_default().detach(), reported);
-        }
-    }
-    access
-}
-
-/// Sends the groups to every broker, and each reports those that it coordinates. FindCoordinator
-/// would make a new Kafka cluster create its offsets topic.
-async fn group_access(kafka: &Brokers, ids: &[Str]) -> Result<BTreeMap<Str, Access>> {
-    let mut requests = Vec::new();
-    for broker in kafka.cluster.view().brokers.into_keys() {
-        for ids in ids.chunks(RESOURCES_PER_REQUEST_MAX) {
-            requests.push(group_access_at(kafka, broker, ids));
-        }
-    }
-    Ok(overlap(requests).await?.into_iter().flatten().collect())
-}
-
-async fn group_access_at(
-    kafka: &Brokers,
-    broker: NodeId,
-    ids: &[Str],
-) -> Result<Vec<(Str, Access)>> {
-    let request = DescribeGroupsRequest {
-        groups: ids.to_vec(),
-        include_authorized_operations: true,
-        ..Default::default()
-    };
-    let broker = kafka.cluster.broker(broker).await?;
-    let response = broker
-        .call_within(&request, DESCRIBE_GROUPS_VERSIONS)
-        .await?;
-    let mut found = Vec::new();
-    for group in response.groups {
-        let access = match ErrorCode(group.error_code) {
-            ErrorCode::NONE => Access::reported(group.authorized_operations),
-            ErrorCode::GROUP_AUTHORIZATION_FAILED => Access::Hidden,
-            _ => continue,
-        };
-        found.push((group.group_id.detach(), access));
-    }
-    Ok(found)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::Need::{Certain, Never, Possible};
     use super::*;
-
-    #[test]
-    fn operations_that_kafka_has_not_filled_in_deny_nothing() {
-        const READ: i32 = 1 << 3;
-        const WRITE: i32 = 1 << 4;
-        const DESCRIBE: i32 = 1 << 8;
-        for (operations, denies_write) in [
-            (i32::MIN, false),
-            (0, false),
-            (DESCRIBE | WRITE, false),
-            (DESCRIBE | READ, true),
-            (DESCRIBE, true),
-        ] {
-            let access = Access::reported(operations);
-            assert_eq!(access.denies(Operation::Write), denies_write, "{access:?}");
-        }
-    }
+    use crate::copy::access::Need::{Certain, Never, Possible};
 
     #[test]
     fn a_group_is_certain_to_move_if_it_has_read_a_new_record_or_kafka_lacks_its_offset() {

@@ -109,7 +109,14 @@ pub async fn plan<'a>(
     );
     tarn.retrying(|| admin.check_listeners_for_failback(mirror))
         .await?;
-    let fence = Fence::plan(admin, &tarn, mirror, options.keep_offsets).await?;
+    let fence = Fence::plan(
+        admin,
+        &tarn,
+        mirror,
+        options.keep_offsets,
+        options.resume_mirroring,
+    )
+    .await?;
     let (rows, has_new_topics) = select(admin, mirror, topics, &fence, &options).await?;
     let mut report = FailbackReport {
         mirror: mirror.to_owned(),
@@ -135,6 +142,12 @@ pub async fn plan<'a>(
         let kafka = context.plan_topics(topics).await?;
         if !context.report.topics.is_empty() {
             copy = Some(context.plan_copy(kafka).await?);
+            if context.options.resume_mirroring {
+                let check = context
+                    .fence
+                    .check_resumption(&context.tarn, &context.report.topics);
+                Box::pin(check).await?;
+            }
         }
     }
     if let Some(copy) = &copy {

@@ -21,6 +21,9 @@ pub struct FailbackReport {
     /// For the commands that it advises.
     #[serde(skip)]
     pub(super) mirror: String,
+    /// The failback has finished, and only adding its topics to the mirror has failed.
+    #[serde(skip)]
+    pub(super) has_failed_to_resume: bool,
     /// Kafka's bootstrap servers.
     pub target: String,
     /// `None` if there was nothing to copy, so that Kafka was not contacted.

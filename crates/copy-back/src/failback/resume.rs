@@ -17,6 +17,7 @@
 //!    left, and which records were verified.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_admin::failback_state::checkpoint_group;
@@ -50,6 +51,8 @@ pub(super) struct Resumed {
     pub(super) unsaved: BTreeSet<Key>,
     /// An interrupted run has added them, perhaps with `mirror.allow.full.truncation`.
     pub(super) is_leftover: bool,
+    /// [`Resume::run`] sets it. After any other error of that function, mirroring has resumed.
+    pub(super) has_failed_to_add: AtomicBool,
 }
 
 impl Resumed {
@@ -127,6 +130,9 @@ impl Resume<'_> {
         cancellation: &Cancellation,
     ) -> Result<usize> {
         let added = self.add_with_consent(resumed, cancellation).await;
+        resumed
+            .has_failed_to_add
+            .store(added.is_err(), Ordering::Relaxed);
         let change = match added {
             Ok(()) => ConsentChange::End,
             Err(_) => ConsentChange::Withdraw,

@@ -24,6 +24,7 @@ use tarn_admin::brokers::{Result, TopicInfo};
 use tarn_admin::cluster_plan::{Append, ClusterPlan, ResourceKind};
 use tarn_admin::{Admin, AdminError, Archive, Cancellation, Description, Topics, format_level};
 use tarn_mirror_model::words::count;
+use tarn_security::acl::Operation;
 use tarn_wire::{Str, Uuid};
 
 use super::checkpoint::Returned;
@@ -37,6 +38,7 @@ use super::remains::{self, Copies, Fate, Recorded};
 use super::table_copy::Repair;
 use super::tally::{rewound, tally};
 use super::{marks, staging, target};
+use crate::copy::access::{Need, Needs};
 use crate::copy::configs::TopicConfigs;
 
 /// What abandoning undos will do, or has done.
@@ -395,6 +397,41 @@ impl<'a> Abandonment<'a> {
     /// What is known so far. Before [`Abandonment::run`], it is the plan.
     pub fn report(&self) -> AbandonReport {
         self.report.clone()
+    }
+
+    /// For a dry run: fails if a cluster would deny a request of the run. The run does not check
+    /// this first, because its steps before a denial can already repair keys and resume compaction.
+    pub async fn check_rights(&self) -> Result<()> {
+        const ACTION: &str = "Giving up the undo";
+        if self.leftovers.is_empty() {
+            return Ok(());
+        }
+        let context = &self.tarn.context;
+        let events = context.admin.events();
+        if let Ok(Some(denial)) = marks::probe(context.admin, &context.mirror).await {
+            return Err(denial);
+        }
+        for side in self.sides() {
+            let mut needs = Needs::default();
+            for leftover in &self.leftovers {
+                if side.resumption(&leftover.name).is_some() {
+                    needs.on_topic(Need::Certain, Operation::AlterConfigs, &leftover.name);
+                }
+            }
+            needs
+                .check(&side.context.target, events, ACTION, None)
+                .await?;
+        }
+        let mut needs = Needs::default();
+        for leftover in &self.leftovers {
+            let need = match leftover.staging {
+                Some((_, Fate::Deleted)) => Need::Certain,
+                Some((_, Fate::DeletedOnceMirrored | Fate::DeletedIfUnused)) => Need::Possible,
+                Some((_, Fate::Kept)) | None => Need::Never,
+            };
+            needs.on_topic(need, Operation::Delete, &staging_name(&leftover.name));
+        }
+        needs.check(&context.tarn, events, ACTION, None).await
     }
 
     /// Gives the undos up. After any error it can be planned and run again.

@@ -74,6 +74,11 @@ pub(super) fn suspends(configs: &TopicConfigs) -> bool {
     is_suspended(configs) || pause.iter().any(|(name, _)| name.as_str() == SIZE_LIMIT)
 }
 
+/// Whether a pause changes the topic with these configs.
+pub(super) fn needs_pause(configs: &TopicConfigs) -> bool {
+    !changes(configs, Change::Pause).is_empty()
+}
+
 /// What a resumption does to the topic with these configs. `None` if nothing of a pause is left.
 pub(super) fn resumption(configs: &TopicConfigs) -> Option<&'static str> {
     let is_paused = !changes(configs, Change::RestoreLags).is_empty();

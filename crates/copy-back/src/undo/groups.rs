@@ -157,6 +157,8 @@ pub(super) struct Readers {
     pub(super) groups: Groups,
     /// The groups of the target whose offsets the last review could not read.
     pub(super) unreadable: Vec<String>,
+    /// The groups that had no valid offset in a partition at some review.
+    pub(super) without_valid_offset: BTreeSet<Str>,
     /// The offsets that the first reported deletion has removed from each partition.
     pub(super) first_deletions: BTreeMap<Key, Range<i64>>,
     positions: BTreeMap<Key, BTreeMap<Str, Position>>,
@@ -167,6 +169,7 @@ impl Readers {
         Readers {
             groups,
             unreadable: Vec::new(),
+            without_valid_offset: BTreeSet::new(),
             first_deletions: BTreeMap::new(),
             positions: BTreeMap::new(),
         }
@@ -294,6 +297,11 @@ impl Readers {
                         state,
                     };
                     effects.extend(partition.review(context, positions, review).await?);
+                    let invalid = positions
+                        .iter()
+                        .filter(|(_, position)| position.valid(&partition.log).is_none());
+                    self.without_valid_offset
+                        .extend(invalid.map(|(group, _)| group.clone()));
                 }
             }
         }

@@ -13,9 +13,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
-use tarn_admin::Description;
 use tarn_admin::archive::request;
 use tarn_admin::brokers::{Offsets, Result};
+use tarn_admin::{Admin, AdminError, Description};
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::notice::Cause;
 use tarn_wire::messages::MirrorArchiveRequest;
@@ -25,6 +25,21 @@ use super::checkpoint::{Checkpoint, Mistake, Receipt, Returned};
 use super::context::{Context, STAGING_PREFIX, Step, TopicUndo, parse, staging_name};
 use super::obstacle::Obstacle;
 use super::rollback_text;
+
+/// Announces an undo of no topics, which only a broker of an earlier release does not know.
+/// Returns the denial that a run would get, if the caller lacks ALTER on the mirror.
+pub(super) async fn probe(admin: &Admin, mirror: &str) -> Result<Option<AdminError>> {
+    let unsupported = AdminError::Unsupported("an undo");
+    if !admin.is_tarn() {
+        return Err(unsupported);
+    }
+    let request = request(mirror, ArchiveAction::Undone);
+    match admin.call_own(&request).await {
+        Err(AdminError::Unsupported(_)) => Err(unsupported),
+        Err(error) if error.is_unknown_action() => Err(unsupported),
+        outcome => Ok(outcome.err().filter(AdminError::is_denial)),
+    }
+}
 
 /// The topics whose undo the brokers report as unfinished.
 pub(super) fn reported(description: &Description) -> BTreeSet<Str> {

@@ -22,14 +22,13 @@ const ON_TARN: [&str; 7] = [
     "allow alter_configs topic t-lost-*",
     "allow all topic tarn-undo.*",
 ];
-const ON_KAFKA: [&str; 8] = [
+/// [`grant_on_kafka`] adds the others.
+const ON_KAFKA: [&str; 6] = [
     "allow read topic t-*",
-    "allow write topic t-*",
-    "allow read group readers",
+    "allow describe group readers",
     "allow create topic t-lost-deleted",
     "allow alter topic t-lost-recreated",
     "allow alter_configs topic t-lost-recreated",
-    "allow alter_configs topic t-table",
     "allow describe_configs topic t-*",
 ];
 
@@ -62,6 +61,57 @@ fn grant_on_tarn(tarn: &Tarn, port: u16) {
         let response = call(ann, "MirrorArchive", 0, request(action as i8));
         assert_eq!(error(&response), CLUSTER_DENIED, "{action:?}: {response}");
     }
+}
+
+/// Waits, because a broker applies an ACL or a config after it has responded.
+fn await_exit(at: &str, line: &str, code: i32, words: &str) {
+    wait::until(2 * SOON, &format!("{line} reports {words:?}"), || {
+        let output = run(at, line);
+        let is_expected = output.code == code && output.stderr.contains(words);
+        is_expected.then_some(()).ok_or(format!("{output:?}"))
+    });
+}
+
+/// Grants the permissions that only a run uses, and checks that the plan is rejected before each.
+fn grant_on_kafka(kafka: &Kafka, at: &str, as_ann: &str, before: &str) {
+    let admin = &mut RawClient::connect(kafka.port()).unwrap();
+    let rollback = format!("t-table --to {before}");
+    for (selection, missing, acl) in [
+        (
+            "t-emptied",
+            "WRITE on topic t-emptied",
+            "allow write topic t-*",
+        ),
+        (
+            "t-emptied",
+            "READ on group readers",
+            "allow read group readers",
+        ),
+        (
+            rollback.as_str(),
+            "ALTER_CONFIGS on topic t-table",
+            "allow alter_configs topic t-table",
+        ),
+    ] {
+        let line = format!("undo m {selection} {as_ann}");
+        let words = format!("lacks these permissions on the source: {missing}");
+        await_exit(at, &format!("{line} --dry-run"), 1, &words);
+        fails(at, &format!("{line} --yes"), &words);
+        grant(admin, "ann", &[acl]);
+    }
+    await_exit(at, &format!("undo m {rollback} {as_ann} --dry-run"), 0, "");
+}
+
+/// The options of a user who has the permissions of ann, except ALTER on the mirror.
+fn without_alter(tarn: &Tarn, file_of_ann: &Path, as_ann: &str) -> String {
+    let admin = &mut RawClient::connect(tarn.port()).unwrap();
+    let reading = ["allow describe mirror m", "allow read topic t-*"];
+    grant(admin, "bob", &[&ON_TARN[..], &reading].concat());
+    let properties = std::fs::read_to_string(file_of_ann).unwrap();
+    let file = file_of_ann.with_file_name("bob.properties");
+    std::fs::write(file, properties.replace("\"ann\"", "\"bob\"")).unwrap();
+    // The first file is the one for Tarn.
+    as_ann.replacen("ann.properties", "bob.properties", 1)
 }
 
 /// Leaves an offset of the group `readers` pending in a topic that no undo selects. Returns the
@@ -115,7 +165,7 @@ fn the_documented_permissions_allow_each_undo() {
             json!({"group": "readers", "topic": topic, "offset": 4}),
         );
     }
-    let settings = guarded(&["ann"]);
+    let settings = guarded(&["ann", "bob"]);
     let mut tarn = mirror_of(&kafka, settings.clone(), ARCHIVE, &TOPICS);
     grant_on_tarn(&tarn, settings.port("USERS"));
     await_offset(&tarn.cluster(), "readers", prices, 4);
@@ -141,8 +191,15 @@ fn the_documented_permissions_allow_each_undo() {
         offered(&tarn.bootstrap(), &TOPICS[..3]),
         format!("undo m {prices} --to {before} --yes"),
     ];
+    let at = &settings.bootstrap("USERS");
+    grant_on_kafka(&kafka, at, &as_ann, &before);
+    let as_bob = without_alter(&tarn, &file, &as_ann);
+    let dry_run = format!("undo m {deleted} --dry-run {as_bob}");
+    await_exit(at, &dry_run, 1, "needs ALTER on");
+    let abandon = format!("undo m {prices} --abandon --dry-run");
+    succeeds(at, &format!("{abandon} {as_bob}"));
     let producer = leave_unrelated_offset_pending(source);
-    let undo = |line: &str| succeeds(&settings.bootstrap("USERS"), &format!("{line} {as_ann}"));
+    let undo = |line: &str| succeeds(at, &format!("{line} {as_ann}"));
     let announced = [
         [
             "create it with 2 partitions",
@@ -166,6 +223,8 @@ fn the_documented_permissions_allow_each_undo() {
     // An abandoned undo leaves this value behind.
     let lag = "min.compaction.lag.ms";
     set(source, prices, lag, *PAUSED_COMPACTION_LAGS_MS.start());
+    await_exit(at, &format!("{abandon} {as_bob}"), 1, "needs ALTER on");
+    undo(&abandon);
     let plan = undo(&lines[1])["plan"].to_string();
     assert!(plan.contains("resume its compaction"), "{plan}");
     await_config(source, prices, lag, "0");
