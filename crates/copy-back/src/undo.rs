@@ -264,13 +264,8 @@ impl Undo<'_> {
             .readers
             .review(context, &self.topics, Review::Plan)
             .await?;
-        let check = permissions::check(
-            context,
-            &self.topics,
-            &current,
-            &self.readers,
-            &report.groups,
-        );
+        let moves = &report.groups;
+        let check = permissions::check(context, &self.topics, &current, &self.readers, moves);
         Box::pin(check).await?;
         report.announce(&self.topics, &context.options);
         replay::add_to(&mut report.plan, context, &self.topics, &self.readers).await?;
