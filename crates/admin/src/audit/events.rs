@@ -81,7 +81,7 @@ pub(super) struct VerifiedDays {
     pub(super) partly_equal: i64,
     pub(super) different: i64,
     pub(super) uncompared: i64,
-    /// Both are 0 for passes below format level 6.
+    /// Both leave out the passes that compared everything, and those below format level 6.
     compared_offsets: i64,
     unsampled_offsets: i64,
 }
@@ -97,6 +97,7 @@ impl VerifiedDays {
         } else {
             VerifyResult::Equal
         };
+        let is_sample = counts.share.unsampled > 0;
         VerifiedDays {
             first_ms: time_ms,
             last_ms: time_ms,
@@ -105,7 +106,7 @@ impl VerifiedDays {
             partly_equal: counts.partly_equal.into(),
             different: counts.different.into(),
             uncompared: counts.uncompared.into(),
-            compared_offsets: counts.share.compared,
+            compared_offsets: if is_sample { counts.share.compared } else { 0 },
             unsampled_offsets: counts.share.unsampled,
         }
     }

@@ -290,7 +290,7 @@ fn sampled_days_show_the_compared_share() {
         }),
         ..event(hour, "verify", "")
     };
-    let events = history(vec![sampled(1, 10), sampled(25, 20)]);
+    let events = history(vec![sampled(1, 10), sampled(2, 1_000), sampled(25, 20)]);
     let mut report = first_hour("m");
     report.verifications = Verifications::new(EventList::new(events, START_MS));
     assert!(
