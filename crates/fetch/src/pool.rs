@@ -30,8 +30,6 @@ use width::{Sample, Width, reserved_for_live};
 const DISTANT_FROM: Duration = Duration::from_millis(10);
 /// Behind a proxy the TCP handshake is fast. This many slow requests then prove the distance.
 const PROBES: usize = 8;
-/// So many more are opened and closed again, to see that the broker has room for other clients.
-const SPARE_CONNECTIONS: usize = 2;
 /// The time for new connections to leave TCP's slow start.
 const SETTLE_ROUND_TRIPS: u32 = 4;
 /// The duration of a sample, and the intended duration of a request.
@@ -72,6 +70,8 @@ struct State {
     max: usize,
     /// The shortest one so far.
     round_trip: Duration,
+    /// The shortest time that opening a connection has taken.
+    opening_time: Option<Duration>,
     is_distance_proven: bool,
     /// Rises when the pool is closed.
     generation: u64,
@@ -97,6 +97,8 @@ struct State {
     sample: Sample,
     /// The bytes that readers have discarded since the last sample.
     discarded: u64,
+    /// A reader has received a part of an uneven log since the last sample.
+    is_uneven: bool,
     sampled_until: Option<Instant>,
 }
 
@@ -181,6 +183,12 @@ impl ConnectionPool {
     pub fn observe_round_trip(&self, time: Duration) {
         let mut state = self.shared.state.lock();
         state.round_trip = state.round_trip.min(time);
+    }
+
+    /// A connection like those of the pool was opened within this time.
+    pub fn observe_opening(&self, time: Duration) {
+        let mut state = self.shared.state.lock();
+        state.opening_time = Some(state.opening_time.map_or(time, |it| it.min(time)));
     }
 
     /// A response has left the fetcher with this index behind.
@@ -301,8 +309,10 @@ impl ConnectionPool {
     }
 
     /// So many received bytes were of no use. They do not count as a gain.
-    pub(crate) fn discarded(&self, bytes: usize) {
-        self.shared.state.lock().discarded += bytes as u64;
+    pub(crate) fn discarded(&self, bytes: usize, is_uneven: bool) {
+        let mut state = self.shared.state.lock();
+        state.discarded += bytes as u64;
+        state.is_uneven |= is_uneven;
     }
 
     pub(crate) fn has_idle(&self) -> bool {
@@ -375,6 +385,7 @@ impl Shared {
         *state = State {
             max: state.max,
             round_trip: state.round_trip,
+            opening_time: state.opening_time,
             is_distance_proven: state.is_distance_proven,
             generation: state.generation + 1,
             route: state.route.after_close(),
@@ -444,6 +455,7 @@ impl Generation {
             elapsed: sample.elapsed,
             received: sample.bytes,
             discarded,
+            is_uneven: std::mem::take(&mut state.is_uneven),
             has_live: state.headroom.is_some(),
         };
         if state.alone_bytes_max().is_none() {
@@ -490,8 +502,11 @@ impl Generation {
 
     async fn grow(&self, count: usize, width: &mut Width) -> Option<()> {
         let room = self.state()?.max.saturating_sub(width.connections);
-        let attempts = count + room.min(SPARE_CONNECTIONS);
-        let (mut opened, end) = opening::open(attempts, || (self.shared.connect)()).await;
+        // The spare ones are closed again. They prove that the broker has room for other clients.
+        let attempts = count + room.min(opening::SPARE_CONNECTIONS);
+        let opening_time = self.state()?.opening_time;
+        let connect = || (self.shared.connect)();
+        let (mut opened, end) = opening::open(attempts, opening_time, connect).await;
         let existing = self.state()?.open();
         if end == opening::End::Limited {
             width.rejected(existing + opened.len());

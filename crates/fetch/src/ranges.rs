@@ -279,7 +279,8 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             };
             let popped = active.plan.pop();
             let discarded = active.plan.waste.take_discarded();
-            self.pool.discarded(discarded);
+            self.pool
+                .discarded(discarded, active.plan.waste.is_uneven());
             active.key.discarded(discarded);
             match popped {
                 Ok(None) => {}

@@ -37,6 +37,7 @@ impl SourceClient {
         let timeout_ms = u64::try_from(settings.connection.socket_timeout_ms).unwrap_or(0);
         let timeout = Duration::from_millis(timeout_ms.max(SOCKET_TIMEOUT_MS_MIN));
         let cluster = self.cluster().map_err(AskError::from)?;
+        let began = Instant::now();
         let mut connection = cluster.open_dedicated(node, client_id, timeout).await?;
         let request = MetadataRequest {
             topics: Some(Vec::new()),
@@ -50,8 +51,9 @@ impl SourceClient {
         let sent = Instant::now();
         let response = connection.call_at(&request, version).await?;
         self.check_cluster_id(response.cluster_id.as_deref())?;
-        self.pool_or_new(node, settings)
-            .observe_round_trip(sent.elapsed());
+        let pool = self.pool_or_new(node, settings);
+        pool.observe_round_trip(sent.elapsed());
+        pool.observe_opening(began.elapsed());
         Ok(connection)
     }
 
