@@ -71,7 +71,7 @@ impl Session<'_> {
             Box::pin(undos.check_rights()).await?;
             plan.plan.command = console.command_without_dry_run();
         }
-        let text = render::undo::abandonment(&plan, console.layout);
+        let text = render::undo::abandonment(&plan, console.layout, console.is_brief);
         let asks = confirm.dry_run || !plan.topics.is_empty();
         if asks && !console.ask("Give up the undo?", confirm, &plan, &text)? {
             return Ok(());
@@ -83,7 +83,10 @@ impl Session<'_> {
             .run(&Interrupts::listen_with_hangup()?.cancellation)
             .await?;
         let report = undos.report();
-        console.report(&report, &render::undo::abandoned(&report, console.layout));
+        console.report(
+            &report,
+            &render::undo::abandoned(&report, console.layout, console.is_brief),
+        );
         Ok(())
     }
 
@@ -134,7 +137,7 @@ impl Session<'_> {
         let is_brief = console.is_brief && !plan.topics.is_empty();
         let text = match is_brief {
             true => plan.brief_plan(),
-            false => render::undo::plan(&plan, console.layout),
+            false => render::undo::plan(&plan, console.layout, console.is_brief),
         };
         let asks = arguments.confirm.dry_run || !plan.topics.is_empty();
         if asks && !console.ask("Append these records?", &arguments.confirm, &plan, &text)? {
@@ -153,7 +156,7 @@ impl Session<'_> {
         self.warn_of_undo(&report, &plan.warnings);
         let text = match is_brief {
             true => report.brief_result(&plan),
-            false => render::undo::result(&report, console.layout),
+            false => render::undo::result(&report, console.layout, console.is_brief),
         };
         console.report(&report, &text);
         Ok(outcome?)

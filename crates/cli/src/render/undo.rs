@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use tarn_copy_back::undo::{AbandonReport, GroupEffect, UndoReport, UndonePartition};
 use tarn_mirror_model::archive::UNDO_TOPIC_PREFIX;
+use tarn_mirror_model::brief::names;
 use tarn_mirror_model::words::count;
 
 use super::table::{Layout, number};
@@ -67,8 +68,16 @@ fn tables(report: &UndoReport, layout: Layout) -> String {
     format!("\n{partitions}\n{groups}")
 }
 
-pub(crate) fn plan(report: &UndoReport, layout: Layout) -> String {
-    let unchanged = layout.lines("Nothing to undo: ", &report.unchanged);
+/// A line for each topic, or one line for all of them in a brief report.
+fn topic_lines(lead: &str, topics: &[String], layout: Layout, is_brief: bool) -> String {
+    match is_brief && !topics.is_empty() {
+        true => layout.lines(lead, [names(topics)]),
+        false => layout.lines(lead, topics),
+    }
+}
+
+pub(crate) fn plan(report: &UndoReport, layout: Layout, is_brief: bool) -> String {
+    let unchanged = topic_lines("Nothing to undo: ", &report.unchanged, layout, is_brief);
     if report.topics.is_empty() {
         return match report.plan.reconfigures.is_empty() {
             true => unchanged,
@@ -95,9 +104,9 @@ pub(crate) fn plan(report: &UndoReport, layout: Layout) -> String {
     )
 }
 
-pub(crate) fn result(report: &UndoReport, layout: Layout) -> String {
+pub(crate) fn result(report: &UndoReport, layout: Layout, is_brief: bool) -> String {
     if report.topics.is_empty() {
-        return plan(report, layout);
+        return plan(report, layout, is_brief);
     }
     let records: i64 = report.partitions.iter().map(|row| row.records).sum();
     let returned = format!(
@@ -112,8 +121,8 @@ pub(crate) fn result(report: &UndoReport, layout: Layout) -> String {
     }
 }
 
-pub(crate) fn abandonment(report: &AbandonReport, layout: Layout) -> String {
-    let unchanged = layout.lines("No unfinished undo: ", &report.unchanged);
+pub(crate) fn abandonment(report: &AbandonReport, layout: Layout, is_brief: bool) -> String {
+    let unchanged = topic_lines("No unfinished undo: ", &report.unchanged, layout, is_brief);
     if report.topics.is_empty() {
         return unchanged;
     }
@@ -134,9 +143,9 @@ pub(crate) fn abandonment(report: &AbandonReport, layout: Layout) -> String {
     )
 }
 
-pub(crate) fn abandoned(report: &AbandonReport, layout: Layout) -> String {
+pub(crate) fn abandoned(report: &AbandonReport, layout: Layout, is_brief: bool) -> String {
     if report.topics.is_empty() {
-        return abandonment(report, layout);
+        return abandonment(report, layout, is_brief);
     }
     let kept = report
         .topics
@@ -148,4 +157,25 @@ pub(crate) fn abandoned(report: &AbandonReport, layout: Layout) -> String {
         count(report.topics.len(), "topic"),
         layout.lines("Kept on Tarn, because it may be the last copy: ", kept)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_brief_report_has_one_line_for_its_unchanged_topics() {
+        let topics = ["a", "b", "c", "d", "e"].map(String::from);
+        for (length, is_brief, expected) in [
+            (5, true, "Nothing to undo: a, b, c, d and 1 more\n"),
+            (2, false, "Nothing to undo: a\nNothing to undo: b\n"),
+            (0, true, ""),
+        ] {
+            let report = UndoReport {
+                unchanged: topics[..length].to_vec(),
+                ..UndoReport::default()
+            };
+            assert_eq!(result(&report, Layout::Summary, is_brief), expected);
+        }
+    }
 }
