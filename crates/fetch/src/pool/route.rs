@@ -14,8 +14,6 @@ use crate::sizing::Answer;
 const WIDE_WINDOW_BYTES: f64 = (240 << 10) as f64;
 /// The share of a round trip by which a response may be early.
 const ROUND_TRIP_TOLERANCE: f64 = 0.25;
-/// In even logs, a trial cannot gain enough unless the pool discards this share of its bytes.
-const DISCARDED_SHARE_MIN: f64 = 1.0 / 16.0;
 /// The weight that earlier samples keep with each new one.
 const DECAY: f64 = 0.75;
 /// The pool's samples before a trial. After a failed trial, their number doubles within limits.
@@ -38,7 +36,7 @@ pub(super) struct Traffic {
     pub(super) elapsed: Duration,
     pub(super) received: u64,
     pub(super) discarded: u64,
-    /// An uneven log is read far ahead, so its overlaps are found only much later.
+    /// The ranges of an even log waste too little to make up for a trial that fails.
     pub(super) is_uneven: bool,
     /// Live partitions slow the pool on purpose, and a failed trial would delay them.
     pub(super) has_live: bool,
@@ -94,8 +92,7 @@ impl Route {
         let discarded_share = self.discarded / self.received;
         let is_due = self.samples >= self.retry_samples.max(SAMPLES_FIRST);
         let is_candidate = self.has_wide_window && self.fetchers.len() == 1;
-        let is_wasteful = traffic.is_uneven || discarded_share >= DISCARDED_SHARE_MIN;
-        if !is_due || !is_candidate || !is_wasteful || discarded_share >= 1.0 {
+        if !is_due || !is_candidate || !traffic.is_uneven || discarded_share >= 1.0 {
             return;
         }
         let stored = traffic.received as f64 * (1.0 - discarded_share);
@@ -180,7 +177,7 @@ mod tests {
             elapsed: PERIOD,
             received: received as u64,
             discarded: (received * discarded_share) as u64,
-            is_uneven: false,
+            is_uneven: true,
             has_live: false,
         }
     }
@@ -193,38 +190,27 @@ mod tests {
     }
 
     #[test]
-    fn a_trial_needs_a_wide_window_waste_one_fetcher_and_no_live_partition() {
-        for (receiving_ms, discarded_share, fetchers, has_live, expected) in [
-            (30, 0.13, 1, false, Some(3)),
-            (95, 0.13, 1, false, None),
-            (30, 0.05, 1, false, None),
-            (30, 1.0, 1, false, None),
-            (30, 0.13, 2, false, None),
-            (30, 0.13, 0, false, None),
-            (30, 0.13, 1, true, None),
+    fn a_trial_needs_a_wide_window_an_uneven_log_one_fetcher_and_no_live_partition() {
+        for (receiving_ms, is_uneven, fetchers, has_live, expected) in [
+            (30, true, 1, false, Some(3)),
+            (95, true, 1, false, None),
+            (30, false, 1, false, None),
+            (30, true, 2, false, None),
+            (30, true, 0, false, None),
+            (30, true, 1, true, None),
         ] {
             let mut route = Route::default();
             for fetcher in 0..fetchers {
                 route.answered(fetcher, small(receiving_ms), ROUND_TRIP);
             }
             let traffic = Traffic {
+                is_uneven,
                 has_live,
-                ..traffic(25.0 * MB, discarded_share)
+                ..traffic(25.0 * MB, 0.0)
             };
             assert_eq!(samples_until_trial(&mut route, traffic), expected);
             assert_eq!(route.after_close().alone.is_some(), expected.is_some());
         }
-    }
-
-    #[test]
-    fn an_uneven_log_gets_a_trial_before_any_waste_is_known() {
-        let mut route = Route::default();
-        route.answered(0, small(30), ROUND_TRIP);
-        let traffic = Traffic {
-            is_uneven: true,
-            ..traffic(25.0 * MB, 0.0)
-        };
-        assert_eq!(samples_until_trial(&mut route, traffic), Some(3));
     }
 
     #[test]
