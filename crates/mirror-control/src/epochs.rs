@@ -39,6 +39,15 @@ const MARGIN_CEILING: LeaderEpoch = LeaderEpoch(2_000_000_000);
 /// How long a caller waits for its epoch before it fails and is retried.
 const WAIT_MS_MAX: u64 = 10_000;
 
+/// A failover changes the metadata this many times less often than [`pace::after_change`] allows.
+/// Otherwise the passes after each change would take the CPU from the partitions that are left.
+const FAILOVER_PAUSES: u32 = 4;
+
+/// How long a broker with so many partitions gathers the metadata changes of a failover.
+pub(crate) fn failover_pause(partitions: usize) -> Duration {
+    pace::after_change(partitions) * FAILOVER_PAUSES
+}
+
 /// The leader epochs that the epoch of a failover must exceed, besides those in the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EpochsBeforeFailover {
@@ -177,9 +186,25 @@ impl EpochBumper {
         }
     }
 
+    /// Waits for as long as further partitions begin their failover, within a limit.
+    async fn gather_failovers(&self) {
+        let partitions = self.broker.replicas.partition_count();
+        let deadline = tokio::time::Instant::now() + failover_pause(partitions);
+        let mut seen = 0;
+        loop {
+            let count = self.failovers.lock().len();
+            if count == seen || tokio::time::Instant::now() >= deadline {
+                return;
+            }
+            seen = count;
+            tokio::time::sleep(pace::after_change(partitions)).await;
+        }
+    }
+
     async fn run(self: Arc<Self>, task: Task) {
         loop {
             task.idle(self.wake.notified()).await;
+            self.gather_failovers().await;
             let mut wanted: Vec<_> = self.wanted.lock().drain().collect();
             let failovers: Vec<_> = self.failovers.lock().drain().collect();
             wanted.extend(failovers.iter().map(|(key, it)| (*key, it.epoch.plus(-1))));

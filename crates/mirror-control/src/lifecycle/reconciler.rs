@@ -21,6 +21,7 @@ use super::partition_state::{JobKind, PartitionState, REASSIGN_MS_MAX, Work};
 use super::{LifeCycle, LifeCycleHooks};
 use crate::commands::set_stopped;
 use crate::durable;
+use crate::epochs::failover_pause;
 use crate::error::MirrorError;
 use crate::history::transitions::Transitions;
 use crate::store::table::{Entry, StateKey, Write};
@@ -332,6 +333,10 @@ impl LifeCycle {
                 .await
             {
                 debug!(%error, "cannot mark topics as stopped; retrying at the next scan");
+            }
+            let pause = failover_pause(life.broker.replicas.partition_count());
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
             }
         };
         self.broker.tasks.spawn(mark);
