@@ -9,28 +9,30 @@
 
 mod consistent;
 mod jobs;
+mod led;
 mod partition_state;
 mod reconciler;
 mod stale_replicas;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
-use tarn_coordinator::Leadership;
-use tarn_metadata::{DesiredState, Image, Membership};
+use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition};
 use tarn_mirror_model::transition::{Event, PartitionRecord};
 use tarn_mirror_source::seam::{
     CutError, DataPlane, FetchEvents, FetchFailure, PersistIntent, PlannedCut, Shortfall,
 };
-use tarn_types::{BoxFuture, LeaderEpoch, NodeId, TopicIdPartition};
+use tarn_types::{BoxFuture, LeaderEpoch, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
+use self::led::{changed_topics, led_partitions};
 use self::partition_state::{Job, JobKind, Now, PartitionState};
 use crate::broker::Broker;
 use crate::cuts::Truncations;
@@ -96,6 +98,8 @@ pub struct LifeCycle {
     pub(crate) bumper: Arc<EpochBumper>,
     pub(crate) history: History,
     partitions: Mutex<PartitionStates>,
+    /// The image that the states follow.
+    applied: Mutex<Option<Arc<Image>>>,
     wake: Notify,
     generations: AtomicU64,
     /// Keys of mirrors or topics that are gone may be in the store.
@@ -132,6 +136,7 @@ impl LifeCycle {
             bumper,
             history,
             partitions: Mutex::default(),
+            applied: Mutex::default(),
             wake: Notify::new(),
             generations: AtomicU64::new(1),
             sweep: AtomicBool::new(false),
@@ -173,23 +178,25 @@ impl LifeCycle {
 
     /// Brings the states in line with the image: which partitions are led here, and what is desired
     /// of them. A leadership that may have been lost in between begins anew, with what is stored.
-    pub fn apply(self: &Arc<Self>, image: &Image) {
+    pub fn apply(self: &Arc<Self>, image: &Arc<Image>) {
         let at = self.at();
-        let led = led_partitions(image, self.broker.id());
+        let changed = self.topics_to_visit(image);
+        let led = led_partitions(image, self.broker.id(), &changed);
         let (mut gone, mut regained) = (Vec::new(), Vec::new());
         {
             let mut partitions = self.partitions.lock();
-            partitions.retain(|key, state| {
-                let goes_on = led.get(key).is_some_and(|led| {
+            let has_ended = |key: &TopicIdPartition, state: &mut PartitionState| {
+                !led.get(key).is_some_and(|led| {
                     led.member.mirror == state.partition.mirror
                         && state.leadership.is_unbroken_until(&led.leadership)
-                });
-                if !goes_on {
+                })
+            };
+            for topic_id in changed {
+                for (_, mut state) in partitions.extract_if(keys_of(topic_id), has_ended) {
                     state.abandon();
                     gone.push(state.partition.clone());
                 }
-                goes_on
-            });
+            }
             for (key, led) in led {
                 let member = &led.member;
                 let source_id = Some(member.source_topic_id).filter(|id| !id.is_zero());
@@ -217,6 +224,7 @@ impl LifeCycle {
                 true
             });
         }
+        *self.applied.lock() = Some(image.clone());
         for (key, generation, cancel) in regained {
             let life = self.clone();
             self.broker.tasks.spawn(async move {
@@ -230,6 +238,17 @@ impl LifeCycle {
             self.broker.tasks.spawn(self.clone().release(gone));
         }
         self.wake.notify_one();
+    }
+
+    /// The topics whose states may differ from `image`. After a panic in [`Self::apply`], the
+    /// states follow no image, so all topics are visited.
+    fn topics_to_visit(&self, image: &Image) -> BTreeSet<Uuid> {
+        if let Some(applied) = self.applied.lock().take() {
+            return changed_topics(image, &applied);
+        }
+        let mut all = changed_topics(image, &Image::default());
+        all.extend(self.partitions.lock().keys().map(|key| key.topic_id));
+        all
     }
 
     /// Marks a job of the partition as running.
@@ -269,10 +288,8 @@ impl LifeCycle {
     /// Makes every active partition of a topic FAILED (deleted or re-created at the source).
     pub(crate) fn fail_topic(&self, topic_id: Uuid, kind: FailureKind, text: &str) {
         let at = self.at();
-        let at_number = |number| TopicIdPartition::new(topic_id, number);
-        let of_topic = at_number(i32::MIN)..=at_number(i32::MAX);
         let mut partitions = self.partitions.lock();
-        for (_, state) in partitions.range_mut(of_topic) {
+        for (_, state) in partitions.range_mut(keys_of(topic_id)) {
             state.fail(
                 FetchFailure {
                     kind,
@@ -382,33 +399,9 @@ impl LifeCycle {
     }
 }
 
-/// A mirrored partition that a broker leads.
-struct Led {
-    topic: Str,
-    member: Arc<Membership>,
-    leadership: Leadership,
-}
-
-/// The partitions of mirrors that `node` leads and that are not failed over yet.
-fn led_partitions(image: &Image, node: NodeId) -> BTreeMap<TopicIdPartition, Led> {
-    let mut led = BTreeMap::new();
-    let members = image.memberships().iter();
-    for (name, member) in members.filter(|(_, m)| !m.stopped && !m.is_wanted()) {
-        let Some(topic) = image.topic_by_id(&member.topic_id) else {
-            continue;
-        };
-        for (index, partition) in topic.partitions.iter().enumerate() {
-            if let Some(leadership) = Leadership::of(topic, partition, node) {
-                let partition = Led {
-                    topic: name.clone(),
-                    member: member.clone(),
-                    leadership,
-                };
-                led.insert(TopicIdPartition::new(topic.id, index as i32), partition);
-            }
-        }
-    }
-    led
+/// The keys of all partitions of a topic.
+fn keys_of(topic_id: Uuid) -> RangeInclusive<TopicIdPartition> {
+    TopicIdPartition::new(topic_id, i32::MIN)..=TopicIdPartition::new(topic_id, i32::MAX)
 }
 
 impl FetchEvents for LifeCycle {

@@ -208,6 +208,8 @@ impl Rounds {
     async fn await_next_round(&self, mut round: Round, task: &Task) {
         let ended = Instant::now();
         let mut backoff = IDLE_PAUSE;
+        // The metadata with which every partition was found to be verified.
+        let mut complete_with: Option<Arc<Image>> = None;
         loop {
             let interval = match round.has_compared_nothing() {
                 true => self.schedule.interval.min(RETRY_PAUSE_MAX),
@@ -224,11 +226,22 @@ impl Rounds {
             for (key, truncation) in self.truncations() {
                 if round.verified.get(&key) != Some(&Some(truncation)) {
                     round.verified.remove(&key);
+                    complete_with = None;
                 }
             }
+            let image = self.verifier.broker.image();
+            complete_with.take_if(|earlier| image.has_changed_since(earlier));
+            if complete_with.is_some() {
+                continue;
+            }
+            let is_unverified = |it: &MirrorPartition| !round.verified.contains_key(&it.key());
+            if self.led_here(is_unverified).is_empty() {
+                complete_with = Some(image);
+                continue;
+            }
+            drop(image);
             let missed = self.led_here(|partition| {
-                !round.verified.contains_key(&partition.key())
-                    && self.has_caught_up(partition) == Some(true)
+                is_unverified(partition) && self.has_caught_up(partition) == Some(true)
             });
             if missed.is_empty() {
                 continue;
