@@ -34,6 +34,8 @@ const WINDOW_S: u64 = 10;
 const FIRST_BYTE_LIMIT: Duration = Duration::from_secs(60);
 const FILL_LIMIT: Duration = Duration::from_secs(600);
 const COMPARE_BYTES: usize = 1 << 20;
+const EVEN_ROW: &str = "even";
+const UNEVEN_ROW: &str = "uneven";
 
 /// One case of the goal.
 #[derive(Clone, Copy, Debug)]
@@ -97,6 +99,10 @@ impl Scenario for WanLink {
         None
     }
 
+    fn rows(&self) -> Vec<&'static str> {
+        vec![EVEN_ROW, UNEVEN_ROW]
+    }
+
     fn about(&self) -> &'static str {
         "The source Kafka runs in a network namespace behind two TUN devices and a forwarder of \
          the harness (50 ms each way, 50 MB/s, a queue of one bandwidth-delay product, 0.1 % of \
@@ -129,7 +135,8 @@ impl Scenario for WanLink {
             ],
         );
         let bytes = ctx.scaled(TOPIC_BYTES, 60_000_000);
-        for case in EVEN.iter().filter(|c| c.congestion_control == "bbr") {
+        let is_filled = |case: &&Case| case.congestion_control == "bbr" && ctx.runs_row(EVEN_ROW);
+        for case in EVEN.iter().filter(is_filled) {
             ctx.progress(format!("filling {} with {bytes} bytes", case.topic));
             source
                 .cluster()
@@ -137,7 +144,7 @@ impl Scenario for WanLink {
             fill(&source, case.topic, bytes / RECORD_BYTES);
         }
         let mut client = RawClient::connect_to(source.address())?;
-        Uneven::Documents.fill(&mut client, UNEVEN.topic, bytes / 2)?;
+        Uneven::Documents.fill(&mut client, UNEVEN.topic, bytes)?;
         Ok(Box::new(Line { wan, source }))
     }
 }
@@ -151,8 +158,10 @@ struct Line {
 impl Rounds for Line {
     fn round(&mut self, ctx: &Ctx, _side: Side) -> Result<Vec<Sample>> {
         let mut samples = Vec::new();
-        for case in EVEN.into_iter().chain([UNEVEN]) {
-            samples.push(self.copy(ctx, case)?);
+        for (row, cases) in [(EVEN_ROW, &EVEN[..]), (UNEVEN_ROW, &[UNEVEN])] {
+            for case in cases.iter().filter(|_| ctx.runs_row(row)) {
+                samples.push(self.copy(ctx, *case)?);
+            }
         }
         Ok(samples)
     }

@@ -231,6 +231,14 @@ impl<K: RangeKey + Clone> RangeReader<K> {
         self.ended.retain(|(key, _)| keep(key));
     }
 
+    /// Drops the reads that lose little by it. The broker would send too much of the others again.
+    pub fn abandon_large_reads(&mut self) {
+        let is_cheap = |_: &u64, it: &mut ActiveRead<K>| it.plan.is_cheap_to_abandon();
+        for (_, active) in self.reads.extract_if(.., is_cheap) {
+            active.key.discarded(active.plan.pending_bytes());
+        }
+    }
+
     /// The next chunk of any read, or its end. `None` if no read is left. Cancel safe.
     pub async fn next(&mut self) -> Option<(K, Result<Chunk, RangeEnd>)> {
         let pool = self.pool.clone();

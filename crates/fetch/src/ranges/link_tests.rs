@@ -19,6 +19,8 @@ const SIZE: RangeSize = RangeSize {
     bytes_max: 16 << 20,
 };
 const OVERHEAD_BYTES: usize = 100;
+/// A pool has three samples after so many round trips at the earliest.
+const SAMPLED_AFTER: usize = 25 * WINDOW_BYTES;
 
 /// The records and the bytes of each batch.
 type Shape = Vec<(usize, usize)>;
@@ -130,6 +132,8 @@ impl Log {
 struct Outcome {
     sent: usize,
     rate: usize,
+    /// The highest share of the log that the plan would have abandoned, after the pool's samples.
+    abandoned: Option<usize>,
 }
 
 /// Copies all but the first batch.
@@ -145,6 +149,7 @@ fn copy(log: &Log, has_topic_id: bool) -> Outcome {
     let mut now = 0;
     let mut sent = 0;
     let mut copied = first.size();
+    let mut abandoned = None;
     while !plan.remaining.is_empty() {
         while in_flight.len() < CONNECTIONS
             && let Some(wanted) = plan.wanted(SIZE, Density::GUESS)
@@ -163,11 +168,15 @@ fn copy(log: &Log, has_topic_id: bool) -> Outcome {
             assert_eq!(next.records.as_ptr(), log.bytes[copied..].as_ptr());
             copied += next.records.len();
         }
+        if now >= SAMPLED_AFTER && plan.is_cheap_to_abandon() {
+            abandoned = abandoned.max(Some(plan.pending_bytes() * 100 / log.bytes.len()));
+        }
     }
     assert_eq!(copied, log.bytes.len());
     Outcome {
         sent: sent * 100 / copied,
         rate: copied * 100 / now,
+        abandoned,
     }
 }
 
@@ -186,10 +195,24 @@ fn a_backlog_of_any_shape_is_sent_little_more_than_once() {
     for (name, shape, rates_min) in cases {
         let log = Log::new(&shape);
         for (has_topic_id, rate_min) in [true, false].into_iter().zip(rates_min) {
-            let Outcome { sent, rate } = copy(&log, has_topic_id);
+            let Outcome { sent, rate, .. } = copy(&log, has_topic_id);
             let case = format!("{name}, topic ID {has_topic_id}: sent {sent}%, rate {rate}%");
             println!("{case}");
             assert!(sent < 120 && rate >= rate_min, "{case}");
+        }
+    }
+}
+
+#[test]
+fn only_a_backlog_that_is_much_larger_than_its_pending_ranges_is_abandoned() {
+    let large = Log::new(&documents().repeat(8));
+    assert!(copy(&large, true).abandoned.is_some_and(|it| it <= 15));
+    for shape in [documents(), alternating(), random_runs(2), random_runs(5)] {
+        let log = Log::new(&shape);
+        for has_topic_id in [true, false] {
+            let abandoned = copy(&log, has_topic_id).abandoned;
+            println!("topic ID {has_topic_id}: {abandoned:?}");
+            assert!(abandoned <= Some(15), "{abandoned:?}");
         }
     }
 }

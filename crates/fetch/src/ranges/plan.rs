@@ -43,6 +43,8 @@ const DIVIDING_BYTES: usize = 32 << 10;
 /// The end of a lane shortens a range by at most this factor, since the estimate may be too low.
 const SHORTENED_MAX: usize = 8;
 const SHORTENED_REPEATING_MAX: usize = 2;
+/// A read may be given up if so many bytes remain for each byte that would be sent again.
+const REMAINING_PER_ABANDONED: f64 = 10.0;
 
 /// What is known of the batch before the first offset of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,6 +172,26 @@ impl<T> Plan<T> {
     pub(super) fn remaining_bytes(&self, guess: Density) -> usize {
         let offsets = self.remaining.end.saturating_sub(self.remaining.start);
         self.density.unwrap_or(guess).bytes(offsets)
+    }
+
+    /// The bytes that are requested or received, and not delivered yet.
+    pub(super) fn pending_bytes(&self) -> usize {
+        self.slots.iter().map(|slot| slot.bytes).sum()
+    }
+
+    /// Whether the pending bytes are few compared to the rest of the read. One response says little
+    /// about an uneven log, so the rest is estimated from all responses that wait.
+    pub(super) fn is_cheap_to_abandon(&self) -> bool {
+        let received = self.slots.iter().filter(|slot| slot.response.is_some());
+        let bytes: f64 = received.clone().map(|slot| slot.bytes as f64).sum();
+        let span = |offsets: &Range<i64>| offsets.end.abs_diff(offsets.start) as f64;
+        let offsets: f64 = received.map(|slot| span(&slot.offsets)).sum();
+        let offset_bytes = match offsets > 0.0 {
+            true => bytes / offsets,
+            false => self.density.unwrap_or(Density::GUESS).offset_bytes(),
+        };
+        let remaining_bytes = span(&self.remaining) * offset_bytes;
+        self.pending_bytes() as f64 * REMAINING_PER_ABANDONED <= remaining_bytes
     }
 
     /// The range to request next, of about this size at most.

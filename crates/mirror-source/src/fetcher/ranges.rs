@@ -364,10 +364,12 @@ impl Copier {
         self.configure();
         let elapsed = std::mem::replace(&mut self.reviewed_at, Instant::now()).elapsed();
         let is_bound = std::mem::take(&mut self.appending) > elapsed.mul_f64(APPEND_SHARE_MAX);
-        let is_recalled = self.pool.alone_bytes_max().is_some();
+        if self.pool.alone_bytes_max().is_some() {
+            self.reader.abandon_large_reads();
+        }
         self.reader.retain(|it| {
             it.partition.with(|s| s.ranges.is_append_bound = is_bound);
-            !is_recalled && it.is_valid()
+            it.is_valid()
         });
         self.mirror.note_waiting_partitions();
     }
