@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::sizing::Answer;
 
-/// Kafka's default socket buffer cannot deliver so many bytes in one round trip.
+/// A trial requires that one connection has delivered so many bytes in a round trip.
 const WIDE_WINDOW_BYTES: f64 = (240 << 10) as f64;
 /// The share of a round trip by which a response may be early.
 const ROUND_TRIP_TOLERANCE: f64 = 0.25;
