@@ -112,6 +112,11 @@ fn remove_named_member(tarn: &Tarn, kafka: &Kafka, group: &str, report: &Value) 
         let address = kafka.bootstrap();
         let script = format!("$TARN group describe {group} --bootstrap-server {address} --json");
         let output = shell(tarn, &script);
+        let description: Value = serde_json::from_str(&output.stdout).unwrap();
+        // Kafka periodically deletes the groups that have neither members nor offsets.
+        if description["error"]["kind"] == "notFound" {
+            return false;
+        }
         assert_eq!(output.code, 0, "{output:?}");
         output.stdout.contains(id)
     };
