@@ -87,6 +87,15 @@ fn mixed_batches() -> Shape {
     })
 }
 
+/// A producer with a batch size of 256 kB fills half of its batches.
+fn partly_filled_batches() -> Shape {
+    let mut random = Random(4);
+    shape(600_000_000, || {
+        let records = (1 + random.below(512)).min(256);
+        vec![(records, records * 1_000 + OVERHEAD_BYTES)]
+    })
+}
+
 /// A plan reads only the headers of batches, so all other bytes are zero.
 struct Log {
     bytes: Bytes,
@@ -186,6 +195,7 @@ fn a_backlog_of_any_shape_is_sent_little_more_than_once() {
     let cases = [
         ("even", vec![(16, 16_000); 12_000], [1_900, 1_900]),
         ("large batches", vec![(100, 1_000_000); 200], [1_900, 400]),
+        ("partly filled", partly_filled_batches(), [2_200, 1_400]),
         ("documents", documents(), [800, 800]),
         ("alternating", alternating(), [900, 900]),
         ("random runs", random_runs(2), [600, 80]),

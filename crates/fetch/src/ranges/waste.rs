@@ -8,9 +8,12 @@ const DELIVERED_PER_WASTED: f64 = 8.0;
 /// So much more may be discarded, which lets a read begin in parallel.
 const ALLOWANCE_BYTES: f64 = 4_194_304.0;
 /// Ranges are enlarged if fewer bytes are delivered for each discarded one.
-const ENLARGE_BELOW: f64 = 12.0;
-/// An enlarged range has room for so many large batches, since up to two of them are discarded.
-const LARGE_BATCHES_PER_RANGE: f64 = 32.0;
+const ENLARGE_BELOW: f64 = 16.0;
+/// An enlarged range has room for so many large batches, since a part of one is discarded. Larger
+/// ranges would fill the memory for reading ahead before all connections are busy.
+const LARGE_BATCHES_PER_RANGE: f64 = 10.0;
+/// A range that repeats a batch discards up to two.
+const LARGE_BATCHES_PER_REPEATING_RANGE: f64 = 32.0;
 /// What each response leaves of the size of earlier large batches, and of their differences.
 const LARGE_BATCH_DECAY: f64 = 0.875;
 /// The density of a smaller response, such as one transaction marker, says little about the log.
@@ -122,7 +125,11 @@ impl Waste {
         if !repeats_batch && self.discarded * ENLARGE_BELOW <= self.delivered {
             return size.bytes;
         }
-        let enlarged = (self.large_batch_bytes * LARGE_BATCHES_PER_RANGE) as usize;
+        let batches = match repeats_batch {
+            true => LARGE_BATCHES_PER_REPEATING_RANGE,
+            false => LARGE_BATCHES_PER_RANGE,
+        };
+        let enlarged = (self.large_batch_bytes * batches) as usize;
         enlarged.min(size.bytes_max).max(size.bytes)
     }
 
