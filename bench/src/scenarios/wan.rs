@@ -24,13 +24,14 @@ pub(super) const LINK_BYTES_PER_S: f64 = 50e6;
 /// Decides which packets are lost.
 const SEED: u64 = 20_261_129;
 /// Bytes of each topic in a full run: more than the link carries before and in the window.
-const TOPIC_BYTES: u64 = 1_200_000_000;
+const TOPIC_BYTES: u64 = 2_000_000_000;
 const RECORD_BYTES: u64 = 1_000;
 /// From the first byte at the destination to the window: congestion control and answer sizes find
 /// the link.
 const RAMP_S: u64 = 6;
-/// Length of the window in a full run.
-const WINDOW_S: u64 = 10;
+/// Length of the window in a full run. Ranges that are read ahead can hold four seconds of the
+/// link's bytes in memory, which would dominate a short window.
+const WINDOW_S: u64 = 30;
 const FIRST_BYTE_LIMIT: Duration = Duration::from_secs(60);
 const FILL_LIMIT: Duration = Duration::from_secs(600);
 const COMPARE_BYTES: usize = 1 << 20;
@@ -112,7 +113,7 @@ impl Scenario for WanLink {
          default of 100 KiB one connection carries about 2 MB/s whatever the reader does; what \
          its kernel learned of one case's connections is not kept for the next \
          (tcp_no_metrics_save). Measured are the bytes of the .log files at the destination over \
-         10 s, from 6 s after the first byte on; 50 MB/s counts headers, so that 96.5 % is the \
+         30 s, from 6 s after the first byte on; 50 MB/s counts headers, so that 96.5 % is the \
          most that record bytes can reach. The case with cubic at the source is a bound, not a \
          goal. The uneven partition has log-normal record sizes, and crosses a link of 25 MB/s \
          without loss. The copy is compared byte by byte with the source afterwards."
@@ -143,8 +144,10 @@ impl Scenario for WanLink {
                 .create_topic(case.topic, case.partitions, json!({}));
             fill(&source, case.topic, bytes / RECORD_BYTES);
         }
-        let mut client = RawClient::connect_to(source.address())?;
-        Uneven::Documents.fill(&mut client, UNEVEN.topic, bytes)?;
+        if ctx.runs_row(UNEVEN_ROW) {
+            let mut client = RawClient::connect_to(source.address())?;
+            Uneven::Documents.fill(&mut client, UNEVEN.topic, bytes)?;
+        }
         Ok(Box::new(Line { wan, source }))
     }
 }
