@@ -266,14 +266,10 @@ impl Worker {
             .set("enable.auto.commit", "false")
             .set("auto.offset.reset", "earliest")
             .create()?;
-        let mut inputs = TopicPartitionList::new();
-        for topic in COPIERS[0].1 {
-            inputs.add_partition_range(topic, 0, PARTITIONS - 1);
-        }
-        consumer.assign(&inputs)?;
+        consumer.assign(&start_positions(&consumer)?)?;
         let (mut values, mut offsets) = (Vec::new(), TopicPartitionList::new());
         while self.is_running() {
-            // The consumer recovers from its errors.
+            // The consumer recovers from its fetch errors.
             while let Some(Ok(message)) = consumer.poll(Duration::ZERO) {
                 let (topic, partition) = (message.topic(), message.partition());
                 let value = String::from_utf8_lossy(message.payload().unwrap_or_default());
@@ -308,6 +304,26 @@ impl Worker {
         }
         Ok(())
     }
+}
+
+/// Where the copier continues. If librdkafka looks up the committed offsets itself and the request
+/// fails, it never reads the partitions. An error here restarts the copier instead.
+fn start_positions(consumer: &BaseConsumer) -> Result<TopicPartitionList> {
+    let mut inputs = TopicPartitionList::new();
+    for topic in COPIERS[0].1 {
+        inputs.add_partition_range(topic, 0, PARTITIONS - 1);
+    }
+    let committed = consumer.committed_offsets(inputs, CALL_LIMIT)?;
+    let mut positions = TopicPartitionList::new();
+    for input in committed.elements() {
+        input.error()?;
+        let position = match input.offset() {
+            Offset::Invalid => Offset::Beginning,
+            offset => offset,
+        };
+        positions.add_partition_offset(input.topic(), input.partition(), position)?;
+    }
+    Ok(positions)
 }
 
 /// An abort waits until another thread has polled the delivery reports of the records it drops.
