@@ -51,7 +51,7 @@ use tracing::warn;
 pub use self::continuous::Verification;
 pub use self::offline::{ComparedLogs, Directories, LogExtent};
 use self::pass::Pass;
-use self::results::{Outcomes, Results, is_from_start};
+use self::results::{Outcomes, Reach, Results};
 use crate::history::HistoryLog;
 
 /// Passes of callers on one broker at a time.
@@ -159,7 +159,8 @@ impl Verifier {
             });
         }
         let mirror = scope.mirror_name.detach();
-        let (from_start, is_tail) = (is_from_start(&scope), scope.tail_offsets >= 0);
+        let reach = Reach::of(&scope);
+        let is_tail = scope.tail_offsets >= 0;
         let (own, mut pass) = (self.clone(), Pass::new(self, scope));
         let (steps, mut asked): (Steps, _) = mpsc::channel(1);
         passes.insert((mirror.clone(), pass.id()), steps.clone());
@@ -168,7 +169,7 @@ impl Verifier {
             let mut counts = outcomes.counts(partitions);
             while let Ok(Some(caller)) = tokio::time::timeout(IDLE_MAX, asked.recv()).await {
                 let response = pass.step().await;
-                outcomes.add(&own.broker.image(), &response.partitions, from_start);
+                outcomes.add(&own.broker.image(), &response.partitions, reach);
                 let share = counts.share + Totals::of(&response.partitions).share();
                 counts = outcomes.counts(partitions);
                 counts.share = share;

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use super::budget::Budget;
 use super::pass::Pass;
-use super::results::{Outcomes, is_nearly_complete};
+use super::results::{Outcomes, Reach, is_nearly_complete};
 use super::{SIDES, Totals, VerifiedPartition, Verifier, difference_text};
 
 /// How often a broker looks for partitions that it has not verified yet.
@@ -304,6 +304,14 @@ impl Rounds {
         }
     }
 
+    fn reach(&self) -> Reach {
+        match self.schedule.budget_percent {
+            // The budget chooses the windows, and the pass makes every check in them.
+            Some(_) => Reach::Full,
+            None => Reach::of(&self.scope(Vec::new())),
+        }
+    }
+
     /// The results of one step, which are on show at once.
     async fn step(&self, pass: &mut Pass) -> Vec<VerifiedPartition> {
         let mut results = pass.step().await.partitions;
@@ -365,7 +373,7 @@ impl Rounds {
         truncations: &Truncations,
     ) -> Vec<TopicIdPartition> {
         let (broker, mut outcomes) = (&self.verifier.broker, Outcomes::default());
-        outcomes.add(&broker.image(), results, true);
+        outcomes.add(&broker.image(), results, self.reach());
         let settings = broker.config(&self.mirror).check_settings();
         let pause_ms = SAME_EVENT_MS_MIN.min(settings.verify_age_ms_max / 4);
         let is_due = |(last, at_ms): &(Outcomes, i64)| {
@@ -411,7 +419,7 @@ impl Rounds {
         let key = (result.topic.clone(), result.partition_index);
         let known = findings.differences.get(&key).map(|it| it.0);
         // Within a budget, every pass compares the log from a known difference on.
-        let has_looked = result.unsampled_offsets == 0 || self.schedule.budget_percent.is_some();
+        let has_looked = self.reach().is_complete(result) || self.schedule.budget_percent.is_some();
         if let Some(difference) = result.differences.first() {
             if known != Some(difference.offset) {
                 let (name, text) = (
@@ -462,7 +470,7 @@ impl Rounds {
             text.push_str(&format!("; {}-{}: {reason}", it.topic, it.partition_index));
         }
         let mut outcomes = Outcomes::default();
-        outcomes.add(&self.verifier.broker.image(), results, true);
+        outcomes.add(&self.verifier.broker.image(), results, self.reach());
         let mut counts = outcomes.counts(results.len());
         // A sample may have passed over a known difference.
         counts.different = counts.different.max(totals.different as i32);

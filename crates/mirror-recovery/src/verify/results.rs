@@ -17,7 +17,7 @@ use tarn_mirror_consistency::topics::decode;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::EventKind;
 use tarn_mirror_model::task::blocking;
-use tarn_mirror_model::verify::{Share, VerifiedCounts};
+use tarn_mirror_model::verify::{ALL_PPM, Share, VerifiedCounts};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Uuid;
 use tarn_wire::messages::{MirrorEventValue, VerifyMirrorRequest};
@@ -55,9 +55,37 @@ struct Record {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Outcomes(BTreeMap<TopicIdPartition, Outcome>);
 
-/// Whether a pass begins at the log start offset.
-pub(super) fn is_from_start(scope: &VerifyMirrorRequest) -> bool {
-    scope.from_offset <= 0 && scope.from_timestamp_ms < 0 && scope.tail_offsets < 0
+/// How much of a log a pass can judge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// The pass may begin after the log start offset.
+    Range,
+    /// The pass does not check whether compaction explains a missing record.
+    Sample,
+    /// The pass makes every check on the offsets that it reads.
+    Full,
+}
+
+impl Reach {
+    pub(super) fn of(scope: &VerifyMirrorRequest) -> Reach {
+        if scope.from_offset > 0 || scope.from_timestamp_ms >= 0 || scope.tail_offsets >= 0 {
+            Reach::Range
+        } else if scope.sample_ppm < ALL_PPM {
+            Reach::Sample
+        } else {
+            Reach::Full
+        }
+    }
+
+    /// Whether the pass would have found every difference that a full verification finds.
+    pub(super) fn is_complete(self, result: &VerifiedPartition) -> bool {
+        let has_read_all = result.unsampled_offsets == 0;
+        match self {
+            Reach::Range => false,
+            Reach::Sample => has_read_all && result.unchecked_records == 0,
+            Reach::Full => has_read_all,
+        }
+    }
 }
 
 /// Whether the copy had at least 90 % of the source's offsets. Under load it never has all.
@@ -89,12 +117,12 @@ impl Outcomes {
 
     /// A partition that could not be compared has no outcome, and neither has a match of a copy
     /// that had not caught up.
-    pub(super) fn add(&mut self, image: &Image, results: &[VerifiedPartition], from_start: bool) {
+    pub(super) fn add(&mut self, image: &Image, results: &[VerifiedPartition], reach: Reach) {
         self.0.extend(results.iter().filter_map(|it| {
             let outcome = match it.error_code {
                 _ if !it.differences.is_empty() => Outcome::Different,
                 0 if !is_caught_up(it) => return None,
-                0 if from_start && it.unsampled_offsets == 0 => Outcome::Equal,
+                0 if reach.is_complete(it) => Outcome::Equal,
                 0 => Outcome::PartlyEqual,
                 _ => return None,
             };
@@ -247,6 +275,34 @@ mod tests {
         };
         assert!(is_caught_up(0..0, 0) && is_caught_up(7..7, 7) && is_caught_up(0..30_000, 29_900));
         assert!(!is_caught_up(0..30_000, 0) && !is_caught_up(90_000..100_000, 95_000));
+    }
+
+    #[test]
+    fn a_sample_that_leaves_records_unchecked_is_not_complete() {
+        let scope = |sample_ppm, from_offset| VerifyMirrorRequest {
+            sample_ppm,
+            from_offset,
+            ..Default::default()
+        };
+        for (scope, unsampled_offsets, unchecked_records, expected) in [
+            (scope(ALL_PPM, -1), 0, 0, true),
+            // A full verification does not check transaction markers that compaction has removed.
+            (scope(ALL_PPM, -1), 0, 3, true),
+            (scope(ALL_PPM, -1), 1, 0, false),
+            (scope(ALL_PPM, 1), 0, 0, false),
+            (scope(ALL_PPM - 1, -1), 0, 0, true),
+            (scope(ALL_PPM - 1, -1), 0, 1, false),
+            (scope(ALL_PPM - 1, -1), 1, 0, false),
+            (scope(ALL_PPM - 1, 1), 0, 0, false),
+        ] {
+            let result = VerifiedPartition {
+                unsampled_offsets,
+                unchecked_records,
+                ..Default::default()
+            };
+            let is_complete = Reach::of(&scope).is_complete(&result);
+            assert_eq!(is_complete, expected, "{scope:?} {result:?}");
+        }
     }
 
     #[test]

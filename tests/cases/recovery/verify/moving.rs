@@ -1,13 +1,14 @@
 //! No false differences: compaction, retention, lag, transactions, failover, and logs and leaders
 //! that move during a pass.
 
-use std::thread;
+use std::path::Path;
+use std::{fs, thread};
 
 use serde_json::{Value, json};
 use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
 use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
-use tarn_tests::tarn::Tarn;
+use tarn_tests::tarn::{Tarn, run_mirror};
 use tarn_tests::wait;
 
 use super::{filled, offline, online};
@@ -139,6 +140,67 @@ fn compaction_on_either_side_is_no_difference_and_a_missed_tombstone_is_one() {
             .then(|| print!("{}", said.stdout))
             .ok_or(format!("{said:?}"))
     });
+}
+
+fn remove_second_batch(partition_dir: &Path) {
+    let file = |extension| partition_dir.join(format!("{:020}.{extension}", 0));
+    let mut segment = fs::read(file("log")).unwrap();
+    let batch_end = |start: usize| {
+        let length = segment[start + 8..start + 12].try_into().unwrap();
+        start + 12 + u32::from_be_bytes(length) as usize
+    };
+    let start = batch_end(0);
+    let end = batch_end(start);
+    segment.drain(start..end);
+    fs::write(file("log"), segment).unwrap();
+    fs::remove_file(file("index")).unwrap();
+}
+
+/// The sample is large enough to read every batch, but it cannot judge a record that one side lacks.
+#[test]
+fn a_sample_does_not_clear_a_lost_key() {
+    let source = Kafka::shared();
+    let topic = unique("verify-sampled");
+    let cluster = source.cluster();
+    cluster.create_topic(&topic, 1, json!({"cleanup.policy": "compact"}));
+    for key in ["a", "b", "c"] {
+        write(&cluster, &topic, key, Some("only"));
+    }
+    let mut tarn = mirrored(source, &[(&topic, 1)]);
+    tarn.stop();
+    remove_second_batch(&tarn.partition_dir(&topic, 0));
+    tarn.restart();
+    tarn.await_caught_up(&cluster, &topic, 1, SOON);
+
+    let bootstrap = tarn.bootstrap();
+    let assert_check_fails = || {
+        let check = run_mirror(&bootstrap, "check m");
+        assert!(check.stdout.contains("1 partition differs"), "{check:?}");
+    };
+    online(&bootstrap, &[], 3);
+    assert_check_fails();
+
+    let sampled = online(&bootstrap, &["--sample", "99%"], 0);
+    assert_eq!(sampled["unsampledOffsets"], 0, "{sampled}");
+    assert_check_fails();
+
+    let await_status = |text: &str| {
+        wait::until(SOON, text, || {
+            let status = tarn.mirrors(&["--describe"]).stderr;
+            status
+                .contains(text)
+                .then_some(status.clone())
+                .ok_or(status)
+        })
+    };
+    let continuous = ["--continuous", "--interval", "200ms"];
+    online(&bootstrap, &continuous, 0);
+    await_status("1 of 1 partition differs");
+    let sampling = [&continuous[..], &["--sample", "99%"]].concat();
+    online(&bootstrap, &sampling, 0);
+    let status = await_status("records in compacted batches");
+    assert!(status.contains("1 of 1 partition differs"), "{status}");
+    assert_check_fails();
 }
 
 /// The three nodes in the middle of a chain are the destination of one pass and the source of
