@@ -156,7 +156,7 @@ fn remove_second_batch(partition_dir: &Path) {
     fs::remove_file(file("index")).unwrap();
 }
 
-/// The sample is large enough to read every batch, but it cannot judge a record that one side lacks.
+/// The sample reads every batch, but it cannot judge a record that one side lacks.
 #[test]
 fn a_sample_does_not_clear_a_lost_key() {
     let source = Kafka::shared();
