@@ -5,6 +5,7 @@ mod audit;
 mod claims;
 mod cluster;
 mod comparison;
+mod distance;
 mod failback;
 mod failover;
 mod faults;
@@ -58,6 +59,9 @@ fn run_plan(primary: &Primary, plan: &Plan) {
     println!("seed {}: {:?}", plan.seed, plan.setup);
     let mut scene = Scene::start(primary, plan);
     scene.standby.await_copy(&scene.kafka, &scene.tarn);
+    if distance::is_distant() {
+        distance::copy_backlog_in_ranges(&mut scene);
+    }
     for (index, trip) in plan.trips.iter().enumerate() {
         println!("seed {}, trip {index}: {trip:?}", plan.seed);
         let started = Instant::now();

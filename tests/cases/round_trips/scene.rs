@@ -1,7 +1,6 @@
 //! The processes of a run: a Kafka cluster and a JVM for all seeds, and a Tarn cluster for each.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use serde_json::json;
 use tarn_tests::driver::Driver;
@@ -15,6 +14,7 @@ use tarn_tests::ports::free_port;
 use super::audit::Auditor;
 use super::claims::Claims;
 use super::cluster::Cluster;
+use super::distance;
 use super::names::Names;
 use super::plan::{Plan, Side};
 use super::standby::{Standby, common_settings};
@@ -94,7 +94,7 @@ impl<'a> Scene<'a> {
         let brokers = BROKERS.map(|id| primary.hosts.address(id));
         let earlier_seeds = primary.cluster("Kafka", brokers, "trip-");
         earlier_seeds.delete_topics(&earlier_seeds.topics());
-        primary.set_links(Condition::Up(Duration::ZERO));
+        primary.set_links(Condition::Up(distance::delay()));
         let prefix = unique("trip") + "-";
         let kafka = primary.cluster("Kafka", brokers, &prefix);
         kafka.set_defaults(&plan.setup.kafka);
@@ -141,7 +141,7 @@ impl<'a> Scene<'a> {
     }
 
     pub(super) fn reconnect_kafka(&self) {
-        self.primary.set_links(Condition::Up(Duration::ZERO));
+        self.primary.set_links(Condition::Up(distance::delay()));
     }
 }
 

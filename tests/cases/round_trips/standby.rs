@@ -14,6 +14,7 @@ use tarn_tests::tarn::{mirror_command, run_under};
 use tarn_tests::{process, wait};
 
 use super::cluster::{Cluster, LIMIT};
+use super::distance;
 use super::names::Names;
 use super::plan::Setup;
 use super::snapshot::{Snapshot, now_ms};
@@ -58,12 +59,16 @@ pub(super) fn common_settings() -> Settings {
 
 impl Standby {
     pub(super) fn start(setup: &Setup, names: &Names, network: &Network, source: &str) -> Standby {
-        let settings = common_settings()
+        let mut settings = common_settings()
             .with("", setup.tarn.configs())
             .set("mirror.state.topic.num.partitions", 2)
             .set("log.roll.min.interval.ms", 0)
             .set("mirror.fetch.backoff.ms", 100)
             .set("mirror.truncation.backoff.ms", 100);
+        if distance::is_distant() {
+            let listener = format!("http://:{}", distance::METRICS_PORT);
+            settings = settings.set("metrics.listener", listener);
+        }
         let second_mirror = setup.second_mirror.iter().map(|topic| names.topic(*topic));
         let places = placements_at(&network.addresses()[TARN_HOSTS_AFTER as usize..]);
         let mut nodes = TarnCluster::start_at(places, &settings.pairs(), |place, dir| {

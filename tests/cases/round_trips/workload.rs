@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tarn_tests::process::Scratch;
 
 use super::cluster::Cluster;
+use super::distance;
 use super::names::{Group, Names, Topic};
 use super::plan::{DAY_MS, PROFILES, Setup, Step};
 use super::snapshot::{Acl, Partition, Snapshot, Table, TopicState, now_ms};
@@ -193,10 +194,12 @@ impl Workload {
         let (state, now) = (&snapshot.topics[&name], now_ms());
         let is_old = topic == Topic::Archive && state.expiry(now) < now - ARCHIVE_AGE_MS;
         let timestamp = if is_old { now - ARCHIVE_AGE_MS } else { now };
+        let is_uneven = distance::is_distant() && matches!(topic, Topic::Events | Topic::Archive);
         let records = (0..count).map(|_| {
             let number = self.next_number();
             let partition = number % state.logs.len() as i64;
-            json!({"partition": partition, "value": number, "timestamp": timestamp})
+            let key = is_uneven.then(|| distance::uneven_key(number));
+            json!({"partition": partition, "key": key, "value": number, "timestamp": timestamp})
         });
         produce(cluster, &name, records.collect());
     }
