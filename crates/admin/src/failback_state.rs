@@ -71,7 +71,7 @@ pub(crate) struct CopyPosition {
     kafka_only: KafkaOnlyEnd,
     replacement: Option<IgnoredAny>,
     returned_at: Option<i64>,
-    differing_keys: Option<i64>,
+    kept: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
@@ -100,11 +100,15 @@ impl CopyPosition {
         self.replacement.is_some()
     }
 
-    /// Whether this is a table that differs, and Kafka has accepted records after its copy.
-    pub(crate) fn is_too_late_to_reconcile(&self, kafka_end: Option<i64>) -> bool {
+    /// Whether the copy has Tarn's offsets.
+    pub(crate) fn keeps_offsets(&self) -> bool {
+        self.kept.is_some()
+    }
+
+    /// Whether Kafka has accepted records after the complete copy.
+    pub(crate) fn has_later_records_on_kafka(&self, kafka_end: Option<i64>) -> bool {
         let has_read_later_records = self.returned_at.is_some_and(|end| self.kafka_only.to > end);
-        let has_grown = kafka_end > Some(self.kafka_next);
-        self.differing_keys > Some(0) && (has_read_later_records || has_grown)
+        has_read_later_records || kafka_end > Some(self.kafka_next)
     }
 }
 
@@ -171,10 +175,13 @@ pub(crate) async fn differing_keys(tarn: &Brokers, mirror: &str) -> Result<BTree
     Ok(counts)
 }
 
-/// The topics that have failed over, and those that were created since and are not copied yet.
+/// The topics that have failed over, and those that were created since and are not released.
 fn returnable_topics(description: &Description) -> BTreeSet<&str> {
     let failed_over = description.rows.iter().filter(|row| row.is_removed());
     let mut topics = BTreeSet::from_iter(failed_over.map(|row| row.topic.as_str()));
+    for memory in description.memories.values() {
+        topics.extend(memory.progress.keys().map(String::as_str));
+    }
     for row in &description.notices {
         if row.notice.cause == Cause::NewTopic {
             topics.insert(row.notice.item.as_str());
@@ -199,7 +206,7 @@ impl Admin {
     }
 
     /// The selected topics that have failed over, or were created after a failover and are not
-    /// copied yet. [`Admin::release_failback`] can release them.
+    /// released. [`Admin::release_failback`] can release them.
     pub async fn releasable_topics(&self, mirror: &str, topics: &Topics) -> Result<Vec<String>> {
         let description = self.describe(Some(mirror)).await?;
         let mut releasable = returnable_topics(&description);

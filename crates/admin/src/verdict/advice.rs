@@ -120,7 +120,10 @@ impl Facts<'_> {
             Diagnosis::Unsalvaged => self.save_lost_records(),
             Diagnosis::Fenced => self.lift_fence(),
             Diagnosis::FailedOver => self.fail_back(),
-            Diagnosis::FailingBack => self.repeat_failback(),
+            Diagnosis::FailingBack if self.has_notice(Cause::FailbackUnfinished) => {
+                self.repeat_failback()
+            }
+            Diagnosis::FailingBack => self.copy_late_records(),
             Diagnosis::TablesDiffer => self.offer_table_choice(),
             Diagnosis::Rebuilt => self.mirror_anew(),
             Diagnosis::FailedBack => self.resume_mirroring(),

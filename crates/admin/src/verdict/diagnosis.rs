@@ -48,17 +48,17 @@ pub enum Diagnosis {
     NewTopics,
     /// The source has not responded since the failover, or the final loss is unknown.
     AwaitingSource,
-    /// Nothing was written to some failed-over topics on Tarn, and the source has more of them.
+    /// No failed-over topic was used on Tarn, and the source has more of their records.
     MirrorAgain,
     /// The source can mirror, so a mirror there returns the topics.
     ReverseMirror,
     /// The source has accepted writes since the failover, and is not fenced.
     SplitBrain,
-    /// A failback has begun and not finished.
+    /// A failback has begun and not finished, or Tarn has accepted records since its copy.
     FailingBack,
     /// A failback has left compacted topics with other values on Kafka.
     TablesDiffer,
-    /// A failback has recreated the topics on Kafka, so mirroring cannot resume.
+    /// A failback has created the topics on Kafka, so they must be mirrored from the start.
     Rebuilt,
     /// Topics are back on Kafka, and not mirrored yet.
     FailedBack,
@@ -104,16 +104,16 @@ impl Diagnosis {
             Diagnosis::Stalled
         } else if facts.has_health(Health::Paused) {
             Diagnosis::Paused
-        } else if facts.has_notice(Cause::SplitBrain) {
+        } else if facts.leads_with_way_back() {
             Diagnosis::after_failover(facts)
-        } else if !facts.failing_ids().is_empty() && !facts.fails_due_to_failover() {
+        } else if !facts.unjoined_copies().is_empty() && facts.failed_over_topics().is_empty() {
+            Diagnosis::Rebuilt
+        } else if !facts.failing_ids().is_empty() {
             Diagnosis::NotReady
         } else if facts.is_lagging() {
             Diagnosis::Lagging
-        } else if facts.has_problem() && !facts.are_problems_due_to_failover() {
+        } else if facts.has_problem() {
             Diagnosis::Problems
-        } else if !facts.failed_over_topics().is_empty() {
-            Diagnosis::after_failover(facts)
         } else if facts.has_notice(Cause::NewTopic) {
             Diagnosis::NewTopics
         } else {
@@ -124,6 +124,7 @@ impl Diagnosis {
     /// The next step of the topics that have failed over.
     pub(super) fn after_failover(facts: &Facts<'_>) -> Diagnosis {
         let (verified, marks) = facts.failback(Cause::FailbackVerified);
+        let tables = facts.topics_awaiting_table_choice();
         let is_awaited = !facts.awaited_topics().is_empty();
         let have_all_returned =
             facts.topics_with_notice(Cause::FailbackVerified) == facts.failed_over_topics();
@@ -133,12 +134,12 @@ impl Diagnosis {
             Diagnosis::MirrorAgain
         } else if facts.has_open_split() && !is_awaited {
             Diagnosis::SplitBrain
-        } else if facts.has_notice(Cause::FailbackUnfinished) {
+        } else if facts.has_notice(Cause::FailbackUnfinished) || facts.needs_another_copy() {
             Diagnosis::FailingBack
-        } else if marks.left(Difference::Tables) && !facts.has_written_tables_on_kafka() {
-            Diagnosis::TablesDiffer
-        } else if have_all_returned && facts.has_notice(Cause::NewTopic) {
+        } else if have_all_returned && !facts.new_topics_to_copy().is_empty() {
             Diagnosis::NewTopics
+        } else if !tables.is_empty() && !facts.has_written_on_kafka(&tables) {
+            Diagnosis::TablesDiffer
         } else if marks.left(Difference::TopicIds) {
             Diagnosis::Rebuilt
         } else if !verified.is_empty() {

@@ -23,6 +23,8 @@ const LIVE_ITEMS: [Item; 2] = [Item::Partitions, Item::Rpo];
 const CURRENT_LAG_MS_MAX: i64 = 5_000;
 
 pub(super) type TopicSet<'a> = BTreeSet<&'a str>;
+/// For each topic, the groups of the source that are further on this cluster, or have members here.
+pub(super) type GroupsAhead = BTreeMap<String, BTreeSet<String>>;
 
 /// Why brokers cannot use the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,9 +86,10 @@ pub(super) struct Facts<'a> {
     pub topics_with_known_checkpoints: TopicSet<'a>,
     /// From the checkpoints of the failback. `None` if they were not read.
     pub copy_positions: Option<BTreeMap<Key, CopyPosition>>,
-    /// For each topic, the groups that are further on this cluster than at the source. `None` if
-    /// the offsets were not compared.
-    pub groups_ahead: Option<BTreeMap<String, BTreeSet<String>>>,
+    /// The high watermarks on this cluster of the topics whose failback has finished.
+    pub local_ends: BTreeMap<Key, i64>,
+    /// `None` if the offsets were not compared.
+    pub groups_ahead: Option<GroupsAhead>,
     /// The brokers are the KIP's prototype, which reports no loss and has no failback.
     pub is_prototype: bool,
 }
@@ -110,6 +113,7 @@ impl<'a> Facts<'a> {
             differing_keys: None,
             topics_with_known_checkpoints: TopicSet::new(),
             copy_positions: None,
+            local_ends: BTreeMap::new(),
             groups_ahead: None,
             is_prototype: false,
         }
@@ -204,31 +208,11 @@ impl<'a> Facts<'a> {
         self.notices.iter().any(NoticeRow::is_problem)
     }
 
-    /// Whether topics have failed over, and their way back precedes the remedy of every problem.
-    /// The ACL sync stops until they have returned. A topic that was created during the outage
-    /// cannot join the mirror from the moment that a failback creates it on Kafka.
-    pub(super) fn are_problems_due_to_failover(&self) -> bool {
-        let mut problems = self.notices.iter().filter(|row| row.is_problem());
+    /// Whether topics have failed over, and their way back precedes the lag and the problems of the
+    /// others. A check that has just run and fails leads with its own remedy.
+    pub(super) fn leads_with_way_back(&self) -> bool {
         !self.failed_over_topics().is_empty()
-            && problems.all(|row| matches!(row.notice.cause, Cause::AclSync | Cause::Unjoined))
-    }
-
-    /// Whether the last check fails only in items that a partial failover breaks. A check that has
-    /// just run leads with its own remedy.
-    ///
-    /// That result can be minutes older than the notices, so `topics` counts without `unjoined`.
-    /// Groups that have moved to this cluster cannot be synced until they return.
-    pub(super) fn fails_due_to_failover(&self) -> bool {
-        let mut items = vec![Item::Topics, Item::Groups];
-        if self.has_notice(Cause::AclSync) {
-            items.push(Item::Acls);
-        }
-        let ids = self.failing_ids();
-        let is_due = |id: &String| items.iter().any(|item| item.id() == id.as_str());
-        self.check.is_none()
-            && !ids.is_empty()
-            && ids.iter().all(is_due)
-            && self.are_problems_due_to_failover()
+            && (self.failing_item().is_none() || self.has_notice(Cause::SplitBrain))
     }
 
     /// Whether the mirror has topics, and all of them have failed over.
@@ -253,7 +237,7 @@ impl<'a> Facts<'a> {
         self.is_after_failover() && matches!(notice, None | Some(Cause::SplitBrain))
     }
 
-    fn notices_of(&self, cause: Cause) -> impl Iterator<Item = &'a Notice> {
+    pub(super) fn notices_of(&self, cause: Cause) -> impl Iterator<Item = &'a Notice> {
         let notices = self.notices.iter().map(|row| &row.notice);
         notices.filter(move |notice| notice.cause == cause)
     }

@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tarn_client::Bound;
 use tarn_mirror_model::notice::Cause;
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorGroupsRequest;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::diagnosis::Diagnosis;
-use super::facts::{Facts, FailingItem, FailoverCost, TopicSet};
+use super::facts::{Facts, FailingItem, FailoverCost, GroupsAhead, TopicSet};
 use super::report::MirrorVerdict;
-use crate::brokers::Brokers;
+use crate::brokers::{Brokers, Key};
 use crate::client::Admin;
+use crate::consistent::some_of;
 use crate::describe::Description;
 use crate::error::AdminError;
 use crate::failback_state::{checkpoint_group, differing_keys};
@@ -102,7 +104,7 @@ impl Admin {
                 .await;
         }
         self.read_checkpoints(&mut facts).await;
-        if !facts.topics_to_mirror_again().is_empty() {
+        if !facts.topics_ahead_on_kafka().is_empty() {
             facts.groups_ahead = self.groups_ahead(mirror).await;
         }
         let undecided = facts.topics_awaiting_table_choice();
@@ -115,47 +117,95 @@ impl Admin {
         MirrorVerdict::of(&facts)
     }
 
-    /// If the read fails, it stays unknown whether a deletion has begun.
+    /// If the read fails, it stays unknown whether a deletion has begun, and whether Tarn has
+    /// accepted records since a copy.
     async fn read_checkpoints(&self, facts: &mut Facts<'_>) {
-        let mut topics = facts.topics_with_possible_checkpoints();
-        topics.extend(facts.topics_awaiting_table_choice());
+        let verified = facts.topics_with_notice(Cause::FailbackVerified);
+        let finished = match verified.is_empty() {
+            true => names(facts.unjoined_copies()),
+            false => names(&verified | &facts.copied_new_topics()),
+        };
+        let possible = facts.topics_with_possible_checkpoints();
+        let mut topics = BTreeSet::from_iter(possible.into_iter().map(Str::from));
+        topics.extend(finished.iter().map(Str::from));
         if topics.is_empty() {
             return;
         }
-        let topics = Vec::from_iter(topics.into_iter().map(Str::from));
+        let topics = Vec::from_iter(topics);
         let tarn = Brokers::new("Tarn", self.cluster.clone(), topics, CHECKPOINTS_WAIT_MAX);
         let group = checkpoint_group(facts.mirror);
         let read = async {
             // This fails for a topic that the caller may not describe. OffsetFetch would omit it.
-            tarn.topics().await?;
-            tarn.committed(&group).await
+            let described = tarn.topics().await?;
+            Ok::<_, AdminError>((described, tarn.committed(&group).await?))
         };
-        if let Ok(Ok(checkpoints)) = timeout(CHECKPOINTS_WAIT_MAX, read).await {
-            facts.add_checkpoints(&checkpoints);
+        let Ok(Ok((described, checkpoints))) = timeout(CHECKPOINTS_WAIT_MAX, read).await else {
+            return;
+        };
+        facts.add_checkpoints(&checkpoints);
+        let mut keys = Vec::<Key>::new();
+        for (topic, info) in described {
+            if finished.binary_search(&topic.to_string()).is_ok() {
+                keys.extend((0..info.partitions).map(|index| (topic.clone(), index)));
+            }
+        }
+        let read = timeout(FACT_WAIT_MAX, tarn.offsets(&keys, Bound::HighWatermark)).await;
+        if let Ok(Ok(ends)) = read {
+            facts.local_ends = keys.into_iter().zip(ends).collect();
         }
     }
 
-    /// For each topic, the groups whose progress on this cluster a new mirroring would discard.
-    /// `None` if no such group was found, but some offsets could not be read.
-    async fn groups_ahead(&self, mirror: &str) -> Option<BTreeMap<String, BTreeSet<String>>> {
+    /// `None` if no such group was found, but some groups could not be read.
+    async fn groups_ahead(&self, mirror: &str) -> Option<GroupsAhead> {
         let request = DescribeMirrorGroupsRequest {
             mirror_name: mirror.into(),
             ..Default::default()
         };
-        let response = timeout(FACT_WAIT_MAX, self.call_own(&request)).await;
+        let tarn = Brokers::new("Tarn", self.cluster.clone(), vec![], FACT_WAIT_MAX);
+        let (listed, response) = tokio::join!(
+            timeout(FACT_WAIT_MAX, tarn.groups()),
+            timeout(FACT_WAIT_MAX, self.call_own(&request)),
+        );
         let response = response.ok()?.ok()?;
-        let mut ahead = BTreeMap::<String, BTreeSet<String>>::new();
+        let listed = listed.ok().and_then(Result::ok);
+        let running = listed.iter().flatten().filter(|group| group.has_members);
+        let running = BTreeSet::from_iter(running.map(|group| group.id.as_str()));
+        let mut ahead = GroupsAhead::new();
         for described in response.groups {
             let group = GroupOffsets::from(described);
+            let is_running = running.contains(group.group.as_str());
             for row in group.offsets {
                 // A group that the source does not have reads only the standby.
-                if row.source_offset.is_some() && row.offset > row.source_offset {
+                if row.source_offset.is_some() && (is_running || row.offset > row.source_offset) {
                     let groups = ahead.entry(row.topic).or_default();
                     groups.insert(group.group.clone());
                 }
             }
         }
-        (response.problems.is_empty() || !ahead.is_empty()).then_some(ahead)
+        let is_complete = response.problems.is_empty() && listed.is_some();
+        (is_complete || !ahead.is_empty()).then_some(ahead)
+    }
+
+    /// The groups that have read topics on this cluster which a failback of the sorted `selected`
+    /// topics leaves out, such as `billing (orders)`. `None` if that is unknown.
+    pub async fn groups_left_out(&self, mirror: &str, selected: &[String]) -> Option<Vec<String>> {
+        let description = self.describe(Some(mirror)).await.ok()?;
+        let facts = self.facts(mirror, &description);
+        let returned = facts.topics_with_notice(Cause::FailbackVerified);
+        let mut left_out = names(&facts.topics() - &returned);
+        left_out.retain(|topic| selected.binary_search(topic).is_err());
+        if left_out.is_empty() {
+            return Some(Vec::new());
+        }
+        let ahead = self.groups_ahead(mirror).await?;
+        let mut topics_of = BTreeMap::<&str, Vec<String>>::new();
+        for topic in left_out {
+            for group in ahead.get(&topic).into_iter().flatten() {
+                topics_of.entry(group).or_default().push(topic.clone());
+            }
+        }
+        let label = |(group, topics): (_, Vec<_>)| format!("{group} ({})", some_of(&topics));
+        Some(topics_of.into_iter().map(label).collect())
     }
 
     /// `None` if the checkpoints of the failback are gone, or the caller may not read them.

@@ -49,7 +49,7 @@ impl Situation {
             // The situation does not depend on `--strict`.
             Diagnosis::NotReady => facts.failing_item().is_none_or(|item| !item.is_warning),
             // The way back precedes this failing check, but does not make the mirror ready.
-            _ => facts.fails_due_to_failover(),
+            _ => facts.leads_with_way_back() && !facts.failing_ids().is_empty(),
         };
         match facts.source_fault() {
             Some(SourceFault::Rejected) => Situation::Rejected,

@@ -1,5 +1,6 @@
 //! Which cluster the applications have used since a failover, and what follows from that. Pure.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use serde::Serialize;
@@ -44,7 +45,8 @@ pub struct TopicUsage {
     pub written_on_kafka: Option<i64>,
     /// What the source has and Tarn lacks, from before and after the failover.
     pub only_on_kafka: Option<i64>,
-    /// The groups that are further on Tarn than at the source, if the offsets were compared.
+    /// The groups that are further on Tarn than at the source, or have members on Tarn. `None` if
+    /// the offsets were not compared.
     pub groups_ahead_on_tarn: Option<Vec<String>>,
 }
 
@@ -183,8 +185,22 @@ impl<'a> Facts<'a> {
         states.any(|state| matches!(state, SourceState::Tarn | SourceState::MirrorsBack))
     }
 
-    /// The topics that a failback has nothing to return of, and of which the source has more.
+    /// Empty if applications use Tarn, because they may read or write any of the topics there.
     pub(super) fn topics_to_mirror_again(&self) -> TopicSet<'a> {
+        let returned = self.topics_with_notice(Cause::FailbackVerified);
+        let mut usage = self.usage();
+        usage.retain(|topic| !returned.contains(topic.topic.as_str()));
+        let is_unused = usage.iter().all(TopicUsage::is_untouched_on_tarn)
+            && !self.has_notice(Cause::NewTopic)
+            && !self.needs_another_copy();
+        match is_unused {
+            true => self.topics_ahead_on_kafka(),
+            false => TopicSet::new(),
+        }
+    }
+
+    /// The topics that a failback has nothing to return of, and of which the source has more.
+    pub(super) fn topics_ahead_on_kafka(&self) -> TopicSet<'a> {
         if !self.awaited_topics().is_empty() {
             return TopicSet::new();
         }
@@ -198,6 +214,7 @@ impl<'a> Facts<'a> {
         let usage = self.usage();
         // After a broken link, the records that count as lost include the source's later writes.
         let has_stayed = usage.iter().all(TopicUsage::is_untouched_on_tarn)
+            && !self.has_notice(Cause::NewTopic)
             && usage.iter().any(|topic| topic.only_on_kafka > Some(0))
             && topics == self.failed_over_topics()
             && topics == self.topics_without_failback();
@@ -229,11 +246,11 @@ impl<'a> Facts<'a> {
             .then_some(position)
     }
 
-    /// Whether a run has chosen to replace a log on Kafka, according to the checkpoints.
-    pub(super) fn has_chosen_replacement(&self) -> bool {
+    /// Whether the `condition` holds for a checkpoint of a failed-over partition.
+    pub(super) fn has_checkpoint(&self, condition: fn(&CopyPosition) -> bool) -> bool {
         let rows = self.recorded_loss.partitions();
         let mut positions = rows.filter_map(|row| self.copy_position(row));
-        positions.any(CopyPosition::has_replacement)
+        positions.any(condition)
     }
 
     /// The offsets of these topics that the failback has yet to copy, according to its checkpoints.
@@ -265,14 +282,84 @@ impl<'a> Facts<'a> {
         total(rows.map(uncopied))
     }
 
-    /// Whether Kafka has grown beyond the finished copy of a table. A failback then rejects
-    /// `--reconcile-tables`, which would replace the new values.
-    pub(super) fn has_written_tables_on_kafka(&self) -> bool {
-        self.recorded_loss.partitions().any(|row| {
+    /// Whether Kafka is known to have grown beyond the finished copy of one of these topics.
+    pub(super) fn has_written_on_kafka(&self, topics: &TopicSet<'_>) -> bool {
+        let rows = self.recorded_loss.partitions();
+        let mut rows = rows.filter(|row| topics.contains(row.topic.as_str()));
+        rows.any(|row| {
             let is_at_source = !self.marks_of(&row.topic).has(StoredOption::OtherAddress);
             let kafka_end = row.usage.current_source_end.filter(|_| is_at_source);
             let position = self.copy_position(row);
-            position.is_some_and(|position| position.is_too_late_to_reconcile(kafka_end))
+            position.is_some_and(|position| position.has_later_records_on_kafka(kafka_end))
         })
+    }
+
+    /// The offsets that Tarn has accepted since the finished copy of these topics.
+    pub(super) fn late_offsets(&self, topics: &TopicSet<'_>) -> Option<i64> {
+        let positions = self.copy_positions.as_ref()?;
+        let ends = self.local_ends.iter();
+        let ends = ends.filter(|((topic, _), _)| topics.contains(topic.as_str()));
+        total(ends.map(|(key, end)| Some((end - positions.get(key)?.next_offset()).max(0))))
+    }
+
+    /// Whether a failback has finished, and nothing shows that its applications have left Tarn.
+    fn awaits_applications_on_kafka(&self) -> bool {
+        let returned = self.topics_with_notice(Cause::FailbackVerified);
+        let is_resuming = |topic: &&str| self.marks_of(topic).has(StoredOption::ResumeMirroring);
+        !returned.iter().all(is_resuming) && !self.has_written_on_kafka(&returned)
+    }
+
+    /// A failback ends after a quiet period, which does not show that applications have stopped.
+    pub(super) fn needs_another_copy(&self) -> bool {
+        let returned = self.topics_with_notice(Cause::FailbackVerified);
+        self.late_offsets(&returned) > Some(0) && self.awaits_applications_on_kafka()
+    }
+
+    /// The topics that are in no mirror, and that a failback has copied.
+    pub(super) fn copied_new_topics(&self) -> TopicSet<'_> {
+        let mut topics = TopicSet::from_iter(self.memory.progress.keys().map(String::as_str));
+        topics.retain(|topic| self.progress_of(topic).phase == FailbackPhase::Finished);
+        &topics - &self.topics()
+    }
+
+    /// Those of them that the mirror includes. They cannot join it, because Kafka's ID differs.
+    pub(super) fn unjoined_copies(&self) -> TopicSet<'_> {
+        &self.copied_new_topics() & &self.topics_with_notice(Cause::Unjoined)
+    }
+
+    /// The topics that were created on Tarn, and have records to copy.
+    pub(super) fn uncopied_new_topics(&self) -> TopicSet<'_> {
+        let mut topics = TopicSet::new();
+        if self.awaits_applications_on_kafka() {
+            topics = self.copied_new_topics();
+            topics.retain(|topic| self.late_offsets(&TopicSet::from([*topic])) > Some(0));
+        }
+        &topics | &self.topics_with_notice(Cause::NewTopic)
+    }
+
+    /// Those of them that the next failback names. Empty once each has had its own attempt.
+    ///
+    /// One topic can have a run rejected, which marks all of its topics with the same time. They
+    /// are then tried alone and in order, so the times of the topics that were tried ascend.
+    pub(super) fn new_topics_to_copy(&self) -> TopicSet<'_> {
+        // An earlier rejection can be due to the topics that have failed over.
+        let notices = self.notices_of(Cause::FailbackVerified);
+        let verified_ms = notices.filter_map(|notice| notice.since_ms).max();
+        let rejected_ms = |topic: &str| {
+            let at_ms = self.progress_of(topic).rejection.map(|it| it.at_ms);
+            at_ms.filter(|at_ms| Some(*at_ms) > verified_ms)
+        };
+        let topics = self.uncopied_new_topics().into_iter();
+        let (untried, rejected): (Vec<_>, Vec<_>) =
+            topics.partition(|topic| rejected_ms(topic).is_none());
+        if !untried.is_empty() {
+            return TopicSet::from_iter(untried);
+        }
+        let next = |pair: &[_]| match rejected_ms(pair[0]).cmp(&rejected_ms(pair[1])) {
+            Ordering::Less => None,
+            Ordering::Equal => Some(pair[0]),
+            Ordering::Greater => Some(pair[1]),
+        };
+        TopicSet::from_iter(rejected.windows(2).find_map(next))
     }
 }

@@ -7,7 +7,7 @@
 
 use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::notice::Cause;
-use tarn_mirror_model::remedy::{Command, NAMED_TOPICS_MAX, Subcommand};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::usage::SourceState;
 use tarn_mirror_model::words::{count, subject};
 
@@ -16,7 +16,7 @@ use super::facts::{Facts, TopicSet};
 use super::usage::{TopicUsage, UsedSide};
 use crate::consistent::some_of;
 use crate::failback_marks::{Difference, MAX_PADDING_DEFAULT, StoredOption};
-use crate::failback_state::checkpoint_group;
+use crate::failback_state::{CopyPosition, checkpoint_group};
 use crate::format::utc;
 use crate::table_choice::table_choice;
 
@@ -82,7 +82,7 @@ impl Failback {
         text.0.extend(self.doubts.iter().cloned());
         match self.doubts.is_empty() {
             true => purpose,
-            false => "To see the plan of the failback:",
+            false => "To see the plan, which ends with the command that starts the failback:",
         }
     }
 
@@ -207,6 +207,16 @@ impl Facts<'_> {
 
     pub(super) fn end_split(&self) -> Advice {
         let mut text = Text(Vec::from_iter(both_sides(&self.usage())));
+        let on_kafka = self.topics_ahead_on_kafka();
+        if !on_kafka.is_empty() {
+            text.add(format!(
+                "Applications have used Tarn, but only the source has new records of {}. If no \
+                 application on Tarn reads or writes these topics, you can mirror them again with \
+                 {}.",
+                names(&on_kafka),
+                self.on_mirror(Subcommand::Add).on_topics(on_kafka.clone())
+            ));
+        }
         text.add(format!(
             "If the applications belong on the source, mirror.allow.full.truncation lets you add \
              the topics again, which sets Tarn's new records aside, and resets the groups on Tarn \
@@ -287,21 +297,15 @@ impl Facts<'_> {
     /// The failback of all failed-over topics. Adds the reasons for its options to the `text`.
     fn first_failback(&self, text: &mut Text) -> Failback {
         let topics = self.failed_over_topics();
-        let mut options = Vec::new();
         let new_topics = self.topics_with_notice(Cause::NewTopic);
         if !new_topics.is_empty() {
-            let is_included = self.with_new_topics(&topics).is_some();
-            options.extend(is_included.then_some(StoredOption::CopyNewTopics));
-            let when = match is_included {
-                true => "--copy-new-topics copies them too",
-                false => "A second failback copies them, before the applications start on Kafka",
-            };
             text.add(format!(
-                "These topics were created on Tarn after the failover: {}. {when}.",
+                "These topics were created on Tarn after the failover: {}. A second failback \
+                 copies them, before the applications start on Kafka.",
                 names(&new_topics)
             ));
         }
-        let mut failback = self.advised_failback(&topics, &options);
+        let mut failback = self.failback_on(&topics, &[]);
         self.keep_offsets(&mut failback, text);
         let at_risk = self.topics_at_risk_of_displacement();
         if !at_risk.is_empty() {
@@ -334,9 +338,8 @@ impl Facts<'_> {
         let rows = self.recorded_loss.partitions();
         let gaps = rows.map(|row| i64::from(row.offset_gap));
         let markers = gaps.fold(0, i64::saturating_add);
-        let topics = self.failed_over_topics();
-        let has_copied = |topic: &&str| self.progress_of(topic).phase >= FailbackPhase::Copying;
-        let is_too_late = topics.iter().any(has_copied) || self.has_chosen_replacement();
+        let is_too_late = self.has_begun_copy(&self.failed_over_topics())
+            || self.has_checkpoint(CopyPosition::has_replacement);
         if markers == 0 || !self.memory.records_steps || is_too_late {
             return;
         }
@@ -356,11 +359,9 @@ impl Facts<'_> {
         }
     }
 
-    /// These topics and the new ones, if there are new ones and one command can name them all. With
-    /// `--all`, a failback would also copy the topics that were on Tarn before the failover.
-    fn with_new_topics<'t>(&'t self, topics: &TopicSet<'t>) -> Option<TopicSet<'t>> {
-        let all = topics | &self.topics_with_notice(Cause::NewTopic);
-        (all.len() > topics.len() && all.len() <= NAMED_TOPICS_MAX).then_some(all)
+    fn has_begun_copy(&self, topics: &TopicSet<'_>) -> bool {
+        let mut phases = topics.iter().map(|topic| self.progress_of(topic).phase);
+        phases.any(|phase| phase >= FailbackPhase::Copying)
     }
 
     fn failback_on(&self, topics: &TopicSet<'_>, options: &[StoredOption]) -> Failback {
@@ -389,13 +390,6 @@ impl Facts<'_> {
         }
     }
 
-    /// With `--copy-new-topics`, the command also names the new topics.
-    fn advised_failback(&self, topics: &TopicSet<'_>, options: &[StoredOption]) -> Failback {
-        let all = self.with_new_topics(topics);
-        let all = all.filter(|_| options.contains(&StoredOption::CopyNewTopics));
-        self.failback_on(all.as_ref().unwrap_or(topics), options)
-    }
-
     fn unknown_deletion(&self) -> String {
         let group = checkpoint_group(self.mirror);
         format!(
@@ -407,8 +401,10 @@ impl Facts<'_> {
 
     pub(super) fn repeat_failback(&self) -> Advice {
         let (topics, marks) = self.failback(Cause::FailbackUnfinished);
-        let options = marks.options_among(&StoredOption::ALL);
-        let failback = self.advised_failback(&topics, &options);
+        let mut options = marks.options_among(&StoredOption::ALL);
+        // New topics follow in their own step, because one of them can have a run rejected.
+        options.retain(|option| *option != StoredOption::CopyNewTopics);
+        let failback = self.failback_on(&topics, &options);
         let mut text = self.copy_progress();
         let effects = destructive_effects(&options);
         if !effects.is_empty() {
@@ -470,45 +466,125 @@ impl Facts<'_> {
         )
     }
 
+    pub(super) fn copy_late_records(&self) -> Advice {
+        let topics = self.topics_with_notice(Cause::FailbackVerified);
+        let (_, marks) = self.failback(Cause::FailbackVerified);
+        let mut text = Text(Vec::from_iter(self.late_records(&topics)));
+        text.add(
+            "Do not start them on Kafka yet. If they already run there, add --resume-mirroring, \
+             which saves the records that it cannot copy.",
+        );
+        let failback = self.failback_on(&topics, &marks.options_among(&LASTING_OPTIONS));
+        failback.advise(text, "To copy the records:")
+    }
+
+    fn late_records(&self, topics: &TopicSet<'_>) -> Option<String> {
+        let offsets = self.late_offsets(topics).filter(|offsets| *offsets > 0)?;
+        Some(format!(
+            "Kafka lacks {} that Tarn has accepted since the copy. Stop the applications on Tarn.",
+            count(offsets, "offset")
+        ))
+    }
+
     pub(super) fn copy_new_topics(&self) -> Advice {
         let mut text = Text::default();
-        let new_topics = self.topics_with_notice(Cause::NewTopic);
+        let new_topics = self.uncopied_new_topics();
         text.add(format!(
             "These topics were created on Tarn after the failover, and Kafka lacks their records: \
-             {}. To leave them on Tarn, name them in a failback with --release.",
+             {}.",
             names(&new_topics)
         ));
         let (_, marks) = self.failback(Cause::FailbackVerified);
         let mut options = vec![StoredOption::CopyNewTopics];
         options.extend(marks.options_among(&LASTING_OPTIONS));
-        let listed = TopicSet::from_iter(new_topics.into_iter().take(LISTED_TOPICS_MAX));
-        let failback = self.failback_on(&listed, &options);
+        let next = self.new_topics_to_copy();
+        if next.is_empty() {
+            let copy = self.failback_on(&new_topics, &options).command;
+            let release = self.on_topics(Subcommand::Failback, &new_topics);
+            text.add(format!(
+                "Their copy was rejected. Once the obstacle is gone, repeat {copy}. To leave them \
+                 on Tarn instead: {}",
+                release.with("--release")
+            ));
+            return text.say();
+        }
+        text.add("To leave them on Tarn, name them in a failback with --release.");
+        let listed = TopicSet::from_iter(next.into_iter().take(LISTED_TOPICS_MAX));
+        let mut command = self.failback_on(&listed, &options).command;
+        if self.has_checkpoint(CopyPosition::keeps_offsets) && !self.has_begun_copy(&listed) {
+            command = command.with("--keep-offsets");
+        }
         let purpose = "To copy them, which must be done before their applications start on Kafka:";
-        let last = failback.explain(&mut text, purpose);
-        text.run_in_full(last, failback.command())
+        text.run_in_full(purpose, command)
     }
 
+    /// Starts the applications of these returned topics, if Kafka has all of their records.
+    fn start_on_kafka(&self, topics: &TopicSet<'_>) -> Text {
+        let mut text = Text(Vec::from_iter(self.late_records(topics)));
+        match self.late_offsets(topics) {
+            Some(0) => text.add(
+                "Start the applications of these topics on Kafka. If one still runs on Tarn, first \
+                 stop it, and check the status again.",
+            ),
+            Some(_) => {}
+            None => text.add(
+                "It is unknown whether Tarn has accepted records since the copy. Unless the \
+                 applications run on Kafka already, repeat the failback before they start there.",
+            ),
+        }
+        let returned = self.topics_with_notice(Cause::FailbackVerified);
+        let others = &(&self.failed_over_topics() - &returned) | &self.uncopied_new_topics();
+        if !others.is_empty() {
+            text.add(format!(
+                "On Kafka, an application misses what it has done on Tarn in these topics, which \
+                 have not returned: {}.",
+                names(&others)
+            ));
+        }
+        text
+    }
+
+    /// It has no action, because it deletes topics on Tarn.
     pub(super) fn mirror_anew(&self) -> Advice {
-        let (topics, _) = self.failback(Cause::FailbackVerified);
-        Advice::say(format!(
-            "Start the applications on Kafka. To mirror the topics that are new there ({}), \
-             delete them on this cluster and add them again, as the failback has printed.",
-            names(&topics)
-        ))
+        let (mut topics, _) = self.failback(Cause::FailbackVerified);
+        let mut text = Text::default();
+        if topics.is_empty() {
+            topics = self.unjoined_copies();
+            text.0.extend(self.late_records(&topics));
+        } else {
+            text = self.start_on_kafka(&topics);
+            text.add("If Kafka is a new cluster, it needs a new mirror.");
+        }
+        if self.late_offsets(&topics) != Some(0) {
+            text.add("Save any records that Kafka lacks, because the deletion loses them.");
+        }
+        let listed = || topics.iter().copied().take(LISTED_TOPICS_MAX);
+        let delete = Command::new(Subcommand::DeleteTopic).on_topics(listed());
+        let add = self.on_mirror(Subcommand::Add).on_topics(listed());
+        text.add(format!(
+            "The failback has created {} on Kafka. To mirror these topics, delete them on this \
+             cluster and add them: {}; {}",
+            names(&topics),
+            delete.full_line(),
+            add.full_line()
+        ));
+        text.say()
     }
 
     pub(super) fn resume_mirroring(&self) -> Advice {
         let (topics, marks) = self.failback(Cause::FailbackVerified);
         let mut options = marks.options_among(&LASTING_OPTIONS);
         options.push(StoredOption::ResumeMirroring);
-        let mut text = Text::default();
-        text.add(match marks.left(Difference::Tables) {
-            true => {
+        let mut text = self.start_on_kafka(&topics);
+        if self.late_offsets(&topics) > Some(0) {
+            text.add("The command saves those records in a file if it cannot copy them.");
+        }
+        if marks.left(Difference::Tables) {
+            text.add(
                 "Applications have written to these topics on Kafka since the failback, so the \
-                 keys that differed keep Kafka's values."
-            }
-            false => "Start the applications of these topics on Kafka.",
-        });
+                 keys that differed keep Kafka's values.",
+            );
+        }
         let failback = self.failback_on(&topics, &options);
         failback.advise(text, "To mirror them again:")
     }

@@ -270,7 +270,7 @@ impl Losses {
         .await
     }
 
-    /// The source's ends of the tables that may still be reconciled. The polls have ended by then.
+    /// The source's ends of the topics whose failback has finished. The polls have ended by then.
     async fn current_source_ends(
         &self,
         image: &Image,
@@ -279,12 +279,8 @@ impl Losses {
     ) -> LogEndsByPartition {
         let mut names = Vec::from_iter(stopped.iter().map(|led| &led.partition.topic));
         names.dedup();
-        names.retain(|topic| {
-            let state = FailbackState::of(image, mirror, topic);
-            state.phase == FailbackPhase::Finished
-                && state.differences != 0
-                && self.broker.replicas.is_compacted(image, topic)
-        });
+        let phase_of = |topic: &str| FailbackState::of(image, mirror, topic).phase;
+        names.retain(|topic| phase_of(topic) == FailbackPhase::Finished);
         let topics = Vec::from_iter(names.into_iter().map(|topic| (topic.clone(), None)));
         let source = self.refresher.source(mirror);
         let Some(source) = source.filter(|_| !topics.is_empty()) else {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use tarn_client::text_cut;
-use tarn_metadata::failback::FailbackState;
+use tarn_metadata::failback::{FailbackPhase, FailbackState};
 use tarn_metadata::{DesiredState, Image, Membership, PARTIAL_FAILURE_FORMAT};
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::commands::new_topics;
@@ -167,6 +167,13 @@ impl MirrorService {
         let failed_over = members.filter(|(_, member)| member.desired == DesiredState::Stopped);
         let mut topics = Vec::from_iter(failed_over.map(|(topic, _)| topic));
         let created = new_topics::list(image, name).into_iter();
+        let copied = image.topics().iter().filter(|topic| {
+            let state = || FailbackState::of(image, name, &topic.name);
+            image.membership(&topic.name).is_none()
+                && state().phase == FailbackPhase::Finished
+                && !state().is_released
+        });
+        let created = created.chain(copied.map(|topic| &**topic));
         let created = created.map(|topic| &topic.name);
         topics.extend(created.filter(|topic| is_topic_visible(rights, topic)));
         for topic in topics {

@@ -513,10 +513,14 @@ impl World<'_> {
         self.expect_exit(&format!("failover {MIRROR} --all --offset-gap 50 --yes"), 0)?;
         self.put(B, ORDERS, 1)?;
         self.create_with_record(B, "dlq")?;
-        let line = self.advised("failedOver")?;
-        let expected = "dlq orders --copy-new-topics --keep-offsets --yes";
-        Claim::Advice.require(line == format!("failback {MIRROR} {expected}"), &line)?;
-        self.expect_exit(&line, 0)?;
+        for (diagnosis, expected) in [
+            ("failedOver", "--all --keep-offsets --yes"),
+            ("newTopics", "dlq --copy-new-topics --keep-offsets --yes"),
+        ] {
+            let line = self.advised(diagnosis)?;
+            Claim::Advice.require(line == format!("failback {MIRROR} {expected}"), &line)?;
+            self.expect_exit(&line, 0)?;
+        }
         self.expect_values(A, "dlq", &self.values(B, "dlq")?)?;
         self.follow("failedBack")?;
         self.expect_mirrored(ORDERS)?;
@@ -531,10 +535,11 @@ impl World<'_> {
         self.create_with_record(B, "later")?;
         let both = self.advised_with("newTopics", " audit taken --copy-new-topics")?;
         self.expect_exit(&both, 1)?;
-        self.await_words("newTopics", "was rejected at")?;
+        let alone = self.advised_with("newTopics", " audit --copy-new-topics")?;
+        self.expect_exit(&alone, 0)?;
+        self.await_words("newTopics", &format!("{MIRROR} taken --release"))?;
+        self.await_no_action("newTopics")?;
         self.expect_exit(&format!("failback {MIRROR} taken --release --yes"), 0)?;
-        self.await_words("newTopics", " audit --copy-new-topics")?;
-        self.expect_exit(&self.previewed("newTopics")?, 0)?;
         self.expect_values(A, "audit", &self.values(B, "audit")?)?;
         self.expect_mirrored(ORDERS)
     }

@@ -57,7 +57,8 @@ fn the_way_back_depends_on_the_side_that_each_topic_was_used_on() {
         ([used(1, [999, 0]), idle()], [Kafka, Neither], "add m a b"),
         // The source's first response already includes what was written after the failover.
         ([used(1_000, [0, 0]), idle()], [Unknown, Neither], "add m a b"),
-        ([used(0, [9, 0]), used(0, [0, 4])], [Kafka, Tarn], "add m a"),
+        ([used(0, [9, 0]), used(0, [0, 4])], [Kafka, Tarn], "failback m --all"),
+        ([used(0, [9, 0]), used(0, [0, -1])], [Kafka, Unknown], "failback m --all"),
         ([used(2, [0, 0]), used(0, [0, 4])], [Unknown, Tarn], "salvage m --all"),
         ([used(2, [9, 4]), idle()], [Both, Neither], "salvage m --all"),
         ([used(0, [0, 4]), idle()], [Tarn, Neither], "failback m --all"),
@@ -113,6 +114,32 @@ fn a_topic_that_was_used_on_both_clusters_has_both_counts_and_both_choices() {
         ] {
             assert!(verdict.advice.contains(words), "{verdict}");
         }
+    }
+}
+
+#[test]
+fn a_topic_without_writes_on_tarn_is_only_a_choice_while_applications_use_tarn() {
+    let split = ("a", Cause::SplitBrain);
+    let new_topic = ("dlq", Cause::NewTopic);
+    let returned = ("b", Cause::FailbackVerified);
+    // What Tarn has accepted in b, the notices, whether a group has read b there, and the step.
+    for (written, causes, is_read, expected) in [
+        (0, vec![split], false, Diagnosis::MirrorAgain),
+        (4, vec![split], false, Diagnosis::SplitBrain),
+        (0, vec![split], true, Diagnosis::SplitBrain),
+        (0, vec![split, new_topic], false, Diagnosis::SplitBrain),
+        (4, vec![split, returned], false, Diagnosis::MirrorAgain),
+    ] {
+        let topics = [("a", used(0, [9, 0])), ("b", used(0, [0, written]))];
+        let verdict = after_failover(&topics, &causes, |facts| {
+            let groups = BTreeSet::from_iter(is_read.then(|| "billing".to_owned()));
+            facts.groups_ahead = Some(BTreeMap::from([("b".to_owned(), groups)]));
+        });
+        assert_eq!(verdict.diagnosis, expected, "{verdict}");
+        let is_split = expected == Diagnosis::SplitBrain;
+        assert_eq!(command(&verdict) == "salvage m --all", is_split);
+        let is_choice = verdict.advice.contains("with tarn mirror add m a.");
+        assert_eq!(is_choice, is_split, "{verdict}");
     }
 }
 
@@ -396,23 +423,100 @@ fn a_table_that_applications_have_written_on_kafka_is_no_longer_a_choice() {
 }
 
 #[test]
+fn the_applications_start_on_kafka_only_while_it_has_everything_that_tarn_has_accepted() {
+    const AGAIN: &str = "failback m --all";
+    const RESUME: &str = "failback m --all --resume-mirroring";
+    const START: &str = "Start the applications";
+    const LACKS: &str = "Kafka lacks 2 offsets";
+    let verified = [("a", Cause::FailbackVerified)];
+    let resuming = [StoredOption::ResumeMirroring];
+    // The ends on Tarn and on Kafka, the options of the latest run, and the advice.
+    for (on_tarn, on_kafka, options, expected, words) in [
+        (Some(100), 50, &[][..], RESUME, START),
+        (Some(102), 50, &[], AGAIN, LACKS),
+        (Some(102), -1, &[], AGAIN, LACKS),
+        (Some(102), 51, &[], RESUME, LACKS),
+        (Some(102), 50, &resuming, RESUME, LACKS),
+        (None, 50, &[], RESUME, "It is unknown whether"),
+    ] {
+        let partition = MirrorLossPartition {
+            current_source_end: on_kafka,
+            ..with_source(SourceState::NotPolled, used(0, [0, 4]))
+        };
+        let verdict = after_failover(&[("a", partition)], &verified, |facts| {
+            let stored = marks(options, &[]);
+            facts.memory.failbacks.insert("a".into(), stored);
+            facts.add_checkpoints(&checkpoint_at(100));
+            let ends = on_tarn.map(|end| (("a".into(), 0), end));
+            facts.local_ends.extend(ends);
+        });
+        assert_eq!(command(&verdict), expected, "{verdict}");
+        assert!(verdict.advice.contains(words), "{verdict}");
+        assert_eq!(verdict.advice.contains(START), words == START, "{verdict}");
+    }
+}
+
+#[test]
 fn a_new_topic_is_copied_before_the_applications_start_on_kafka_and_is_not_forgotten() {
     const ALONE: &str = "failback m dlq --copy-new-topics";
     let topics = [("a", used(0, [0, 4]))];
     let new_topic = ("dlq", Cause::NewTopic);
     let first = after_failover(&topics, &[new_topic], |_| {});
-    assert_eq!(command(&first), "failback m a dlq --copy-new-topics");
+    assert_eq!(command(&first), "failback m --all");
+
+    let causes = [new_topic, ("a", Cause::FailbackUnfinished)];
+    let repeated = after_failover(&topics, &causes, |facts| {
+        let stored = marks(&[StoredOption::CopyNewTopics], &[]);
+        facts.memory.failbacks.insert("a".into(), stored);
+        facts.add_checkpoints(&Offsets::new());
+    });
+    assert_eq!(command(&repeated), "failback m --all");
 
     let causes = [new_topic, ("a", Cause::FailbackVerified)];
-    let second = after_failover(&topics, &causes, |_| {});
-    assert_eq!(command(&second), ALONE);
-    assert!(!second.advice.contains("Start the applications"));
+    for differences in [&[][..], &[Difference::Tables], &[Difference::TopicIds]] {
+        let second = after_failover(&topics, &causes, |facts| {
+            let stored = marks(&[], differences);
+            facts.memory.failbacks.insert("a".into(), stored);
+        });
+        assert_eq!(command(&second), ALONE);
+        assert!(!second.advice.contains("Start the applications"));
+    }
 
     let rows = [row("a", MirrorState::Mirroring)];
     let notices = [notice_of("dlq", Cause::NewTopic)];
     let resumed = MirrorVerdict::new("m", &rows, &notices, "dr:9092");
     assert_eq!(resumed.diagnosis, Diagnosis::NewTopics);
     assert_eq!(command(&resumed), ALONE);
+}
+
+#[test]
+fn a_new_topic_whose_copy_is_rejected_holds_up_no_other_topic() {
+    let rows = [row("a", MirrorState::Stopped)];
+    let mut notices = Vec::from(["x", "y"].map(|topic| notice_of(topic, Cause::NewTopic)));
+    notices.push(notice_of("a", Cause::FailbackVerified));
+    notices[2].notice.since_ms = Some(10);
+    // When the copies of x and y were rejected, and the step.
+    for (times_ms, expected) in [
+        ([None, None], "x y --copy-new-topics"),
+        ([Some(5), Some(5)], "x y --copy-new-topics"),
+        ([Some(20), None], "y --copy-new-topics"),
+        ([Some(20), Some(20)], "x --copy-new-topics"),
+        ([Some(30), Some(20)], "y --copy-new-topics"),
+        ([Some(30), Some(40)], "--all --resume-mirroring"),
+    ] {
+        let mut facts = Facts::new("m", &rows, &notices);
+        for (topic, at_ms) in ["x", "y"].into_iter().zip(times_ms) {
+            let options = StoredOption::CopyNewTopics as i16;
+            let progress = FailbackProgress {
+                rejection: at_ms.map(|at_ms| Rejection { at_ms, options }),
+                ..FailbackProgress::default()
+            };
+            facts.memory.progress.insert(topic.into(), progress);
+        }
+        let verdict = MirrorVerdict::of(&facts);
+        assert_eq!(command(&verdict), format!("failback m {expected}"));
+        assert!(verdict.advice.contains(": x, y."), "{verdict}");
+    }
 }
 
 #[test]
@@ -435,52 +539,39 @@ fn later_steps_do_not_promise_that_groups_resume_at_their_synced_offsets() {
 }
 
 #[test]
-fn a_problem_that_the_failover_causes_does_not_hide_the_way_back() {
+fn a_problem_of_other_topics_does_not_hide_the_way_back() {
     use MirrorState::{Mirroring, Stopped};
-    for (state, cause, expected) in [
-        (Stopped, Cause::AclSync, Diagnosis::FailedOver),
-        (Stopped, Cause::Unjoined, Diagnosis::FailedOver),
-        (Stopped, Cause::HeldGroups, Diagnosis::Problems),
-        (Mirroring, Cause::AclSync, Diagnosis::Problems),
-        (Mirroring, Cause::Unjoined, Diagnosis::Problems),
+    // The notice and the item that fails in the last check, and the diagnosis without a failover.
+    for (cause, item, without_failover) in [
+        (Some(Cause::AclSync), None, Diagnosis::Problems),
+        (Some(Cause::Unjoined), None, Diagnosis::Problems),
+        (Some(Cause::HeldGroups), None, Diagnosis::Problems),
+        (Some(Cause::Unjoined), Some("topics"), Diagnosis::NotReady),
+        (None, Some("topics"), Diagnosis::NotReady),
+        (None, Some("groups"), Diagnosis::NotReady),
+        (None, Some("acls"), Diagnosis::NotReady),
+        (None, Some("disk"), Diagnosis::NotReady),
     ] {
-        let rows = [row("a", Mirroring), row("b", state)];
-        let notices = [notice_of("c", cause)];
-        let mut facts = Facts::new("m", &rows, &notices);
-        facts.recorded_loss.add(report_of("b", used(0, [0, 4])));
-        let verdict = MirrorVerdict::of(&facts);
-        assert_eq!(verdict.diagnosis, expected, "{verdict}");
-        assert_eq!(verdict.situation, Situation::NeedsAttention, "{verdict}");
+        let way_back = Diagnosis::FailedOver;
+        for (state, expected) in [(Stopped, way_back), (Mirroring, without_failover)] {
+            let rows = [row("a", Mirroring), row("b", state)];
+            let notices = Vec::from_iter(cause.map(|cause| notice_of("c", cause)));
+            let mut facts = Facts::new("m", &rows, &notices);
+            facts.memory.failing_items.extend(item.map(String::from));
+            facts.recorded_loss.add(report_of("b", used(0, [0, 4])));
+            let verdict = MirrorVerdict::of(&facts);
+            assert_eq!(verdict.diagnosis, expected, "{verdict}");
+            assert_eq!(verdict.situation, Situation::NeedsAttention, "{verdict}");
+            let named = item.unwrap_or("has problems");
+            assert!(verdict.state.contains(named), "{verdict}");
+        }
     }
 }
 
 #[test]
-fn a_check_that_fails_for_the_same_reason_does_not_hide_the_way_back() {
-    for (items, causes, expected) in [
-        (
-            &["topics"][..],
-            &[Cause::Unjoined][..],
-            Diagnosis::FailedOver,
-        ),
-        (&["topics", "disk"], &[Cause::Unjoined], Diagnosis::NotReady),
-        // The notice has ended since the check.
-        (&["topics"], &[Cause::AclSync], Diagnosis::FailedOver),
-        (&["topics"], &[], Diagnosis::FailedOver),
-        (&["topics"], &[Cause::HeldGroups], Diagnosis::NotReady),
-        (&["topics", "groups"], &[], Diagnosis::FailedOver),
-        (&["acls"], &[Cause::AclSync], Diagnosis::FailedOver),
-        (&["acls"], &[], Diagnosis::NotReady),
-    ] {
-        let rows = [
-            row("a", MirrorState::Mirroring),
-            row("b", MirrorState::Stopped),
-        ];
-        let notices = Vec::from_iter(causes.iter().map(|cause| notice_of("c", *cause)));
-        let mut facts = Facts::new("m", &rows, &notices);
-        facts.memory.failing_items = items.iter().map(ToString::to_string).collect();
-        facts.recorded_loss.add(report_of("b", used(0, [0, 4])));
-        let verdict = MirrorVerdict::of(&facts);
-        assert_eq!(verdict.diagnosis, expected, "{verdict}");
-        assert_eq!(verdict.situation, Situation::NeedsAttention, "{verdict}");
-    }
+fn the_lag_of_other_topics_does_not_hide_the_way_back() {
+    let verdict = verdict(&[row("a", MirrorState::Stopped), behind(9_000)], &[]);
+    assert_eq!(command(&verdict), "failback m a");
+    assert_eq!(verdict.situation, Situation::Lagging);
+    assert!(verdict.state.contains("has not caught up"), "{verdict}");
 }
