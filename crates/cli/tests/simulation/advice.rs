@@ -2,9 +2,9 @@
 
 use tarn_admin::Diagnosis;
 use tarn_model::incident::Shape::{Combined, Single};
-use tarn_model::incident::{Command, Plan, Step, Story};
+use tarn_model::incident::{Command, Plan, Printed, Step, Story};
 
-use crate::{child, steps_of};
+use crate::{child, judge_script, steps_of};
 
 macro_rules! stories {
     ($($test:ident: $story:ident reaches $($diagnosis:ident)|+;)+) => {
@@ -65,4 +65,133 @@ fn follow(story: Story, diagnoses: &[Diagnosis]) {
         let line = format!("it is {}", serde_json::json!(diagnosis));
         assert!(steps.contains(&line), "{diagnosis:?} was not reached");
     }
+}
+
+const FAILED_OVER: &str = "
+run create m --config-file mirror.properties
+A create out
+A write t 0
+A commit 1
+run add m t out
+await healthy
+run failover m --all --consistent=false --yes
+";
+
+/// Runs a script after a failover. Each command that it prints must have its words.
+fn expect_after_failover(script: &str, expected: &[&str]) {
+    judge_script(&format!("{FAILED_OVER}{script}"), |printed| {
+        assert_eq!(printed.len(), expected.len());
+        for (Printed { text, .. }, words) in printed.iter().zip(expected) {
+            assert!(text.contains(words), "no {words:?} in:\n{text}");
+        }
+    });
+}
+
+#[test]
+fn records_that_follow_a_finished_copy_are_copied_before_the_applications_start_on_kafka() {
+    let script = "
+B write t 1
+run failback m --all --yes
+B write t 2
+B write t 3
+await failingBack
+print status m
+run failback m --all --yes
+await failedBack
+print status m
+A expect-distinct t 4
+B write t 4
+A write out 0
+await failedBack
+print status m
+run failback m --all --resume-mirroring --yes
+A expect-distinct t 5
+await healthy
+";
+    let expected = [
+        "To copy the records: tarn mirror failback m --all\n",
+        "Start the applications of these topics on Kafka.",
+        "Kafka lacks 1 offset that Tarn has accepted since the copy.",
+    ];
+    expect_after_failover(script, &expected);
+}
+
+/// Kafka has another topic with the name `logs`.
+#[test]
+fn new_topics_hold_up_no_failback_and_are_mirrored_afterwards() {
+    let script = "
+run config m --set mirror.topics.include=t,out,orders-dlq --yes
+A create logs
+A write logs 0
+B create logs
+B write logs 0
+B create orders-dlq
+B write orders-dlq 0
+B write t 1
+await failedOver
+print status m
+run failback m --all --yes
+await newTopics
+print status m
+exit 1 failback m logs orders-dlq --copy-new-topics --yes
+print status m
+exit 1 failback m logs --copy-new-topics --yes
+print status m
+run failback m orders-dlq --copy-new-topics --yes
+await failedBack
+B write orders-dlq 1
+await newTopics
+print status m
+run failback m orders-dlq --copy-new-topics --yes
+A expect-distinct orders-dlq 2
+await failedBack
+print status m
+run failback m --all --resume-mirroring --yes
+await rebuilt
+print status m
+B write orders-dlq 2
+print status m
+B delete orders-dlq
+run add m orders-dlq
+await newTopics
+print status m
+run failback m logs --release --yes
+await healthy
+B expect-distinct orders-dlq 2
+";
+    let expected = [
+        "To return to Kafka: tarn mirror failback m --all\n",
+        "tarn mirror failback m logs orders-dlq --copy-new-topics\n",
+        "tarn mirror failback m logs --copy-new-topics\n",
+        "tarn mirror failback m orders-dlq --copy-new-topics\n",
+        "tarn mirror failback m orders-dlq --copy-new-topics\n",
+        "have not returned: logs. To mirror them again",
+        "tarn topic delete orders-dlq; tarn mirror add m orders-dlq\n",
+        "Kafka lacks 1 offset",
+        "tarn mirror failback m logs --release\n",
+    ];
+    expect_after_failover(script, &expected);
+}
+
+/// An application on Tarn reads `t` and writes `out`. An old producer writes to `t` on Kafka.
+#[test]
+fn an_input_is_mirrored_again_only_by_choice_and_a_failback_then_names_its_readers() {
+    let script = "
+B write out 0
+await failedOver
+A write t 1
+await splitBrain
+print status m
+run add m t --yes
+await failedOver
+print failback m out --dry-run
+B consumer join
+print failback m out --dry-run
+";
+    judge_script(&format!("{FAILED_OVER}{script}"), |printed| {
+        let [status, unread, read] = [0, 1, 2].map(|index| &printed[index].text);
+        assert!(status.contains("with tarn mirror add m t."), "{status}");
+        assert!(!unread.contains("leaves out"), "{unread}");
+        assert!(read.contains("repeat that work on Kafka: g (t)."), "{read}");
+    });
 }

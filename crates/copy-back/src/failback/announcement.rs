@@ -44,6 +44,7 @@ impl Context<'_> {
         let unmirrored = self.find_unmirrored(copy).await;
         let report = self.report_with(copy).await;
         let readers = Readers::read(self, copy).await;
+        let left_out = Box::pin(self.admin.groups_left_out(&report.mirror, &report.topics)).await;
         let mut plan = ClusterPlan::new(&report.target);
         plan.time = self.estimate_time(copy).await;
         plan.space = space::summary(&report.limits.disks);
@@ -84,6 +85,7 @@ impl Context<'_> {
         report.abridge_notes(&mut plan, self.options.resume_mirroring);
         add_offset_notes(&mut plan, &partitions);
         plan.notes.extend(self.unknown_definitions(copy));
+        add_groups_left_out(&mut plan, left_out);
         let weaker = report.weaker_topics.iter();
         plan.notes
             .extend(weaker.map(|it| format!("Warning: {it}.")));
@@ -278,6 +280,21 @@ fn uncounted_records(unfinished: &[&Partition]) -> Option<String> {
             some_of(&names)
         )
     })
+}
+
+fn add_groups_left_out(plan: &mut ClusterPlan, groups: Option<Vec<String>>) {
+    match groups {
+        Some(groups) if groups.is_empty() => {}
+        Some(groups) => plan.notes.push(format!(
+            "These groups have read topics on Tarn that this failback leaves out, so they can \
+             repeat that work on Kafka: {}.",
+            groups.join(", ")
+        )),
+        None => {
+            let what = "what the groups repeat in the topics that this failback leaves out";
+            plan.unchecked.push(what.to_owned());
+        }
+    }
 }
 
 fn add_findings(plan: &mut ClusterPlan, limits: &LimitsPlan) {
