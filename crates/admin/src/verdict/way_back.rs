@@ -240,7 +240,16 @@ impl Facts<'_> {
     }
 
     pub(super) fn save_lost_records(&self) -> Advice {
-        self.sides().run("Save the lost records:", self.salvage())
+        let mut text = self.sides();
+        let growing = self.topics_with_notice(Cause::SplitBrain);
+        if !growing.is_empty() {
+            text.add(format!(
+                "First stop the producers of {} on the source, because a fence does not stop \
+                 super users.",
+                names(&growing)
+            ));
+        }
+        text.run("Save the lost records:", self.salvage())
     }
 
     pub(super) fn lift_fence(&self) -> Advice {

@@ -242,6 +242,17 @@ fn the_unfence_is_advised_with_the_failback_and_the_producers_to_stop() {
 }
 
 #[test]
+fn a_salvage_that_a_fenced_source_outgrows_comes_with_the_producers_to_stop() {
+    let fence = ("a", Cause::Fence);
+    for causes in [vec![fence], vec![fence, ("a", Cause::SplitBrain)]] {
+        let verdict = after_failover(&[("a", used(2, [9, 4]))], &causes, |_| {});
+        assert_eq!(command(&verdict), "salvage m --all");
+        let stops = verdict.advice.contains("stop the producers of a");
+        assert_eq!(stops, causes.len() == 2, "{verdict}");
+    }
+}
+
+#[test]
 fn a_source_that_is_tarn_gets_a_reverse_mirror() {
     for (state, words) in [
         (SourceState::Tarn, "tarn mirror add back a"),
