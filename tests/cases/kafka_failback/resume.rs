@@ -6,6 +6,16 @@ use super::guards::{failed_over, member};
 use super::*;
 use crate::fixture::leave_open;
 
+/// Waits until the status reports the late record, and advises this command for it.
+fn await_advice_for_late_record(tarn: &Tarn, command: &str) {
+    wait::until(SOON, command, || {
+        let verdict = run(tarn, "status m")["mirrors"][0]["verdict"].take();
+        let is_advised = verdict["action"]["command"] == command
+            && verdict["advice"].to_string().contains("lacks 1 offset");
+        is_advised.then_some(()).ok_or(verdict.to_string())
+    });
+}
+
 #[test]
 fn forgotten_clients_on_tarn_do_not_stop_production_on_kafka() {
     let kafka = Kafka::shared();
@@ -22,6 +32,7 @@ fn forgotten_clients_on_tarn_do_not_stop_production_on_kafka() {
     leave_open(&target, &topic, &application, 1);
     let on_kafka = member(&kafka.bootstrap(), &topic, &topic);
     dr.produce(&topic, json!([{"value": "forgotten"}]), json!({}));
+    await_advice_for_late_record(&tarn, "tarn mirror failback m --all --resume-mirroring");
     commit(&dr, &topic, first, 41);
     let on_tarn = member(&tarn.bootstrap(), &topic, &topic);
     run(&tarn, "config m --set mirror.cut.max.bytes=5000");
@@ -56,6 +67,7 @@ fn resuming_waits_for_the_applications_on_tarn_until_a_producer_writes_to_kafka(
     commit(&dr, &topic, (&topic, 0), 15);
     failback(&tarn, "--all");
     dr.produce(&topic, json!([{"value": "late"}]), json!({}));
+    await_advice_for_late_record(&tarn, "tarn mirror failback m --all");
     let consumer = member(&tarn.bootstrap(), &topic, &topic);
     let mut running = start_failback(&tarn, "--all --resume-mirroring");
     await_end(&target, &topic, 21);
