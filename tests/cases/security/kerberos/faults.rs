@@ -81,6 +81,34 @@ fn a_wrong_config_gets_an_error_that_names_it() {
     tarn.check_healthy();
 }
 
+/// With the library's defaults, `127.0.0.1` stands for an alias of `localhost`.
+#[test]
+fn a_login_that_fails_for_a_resolved_name_names_the_principal_and_the_setting() {
+    let Some(kdc) = kdc_with(HOUR, &["alice"]) else {
+        return;
+    };
+    let settings = broker(&kdc);
+    let _tarn = start(&kdc, &settings);
+    let alice = client(&kdc, "alice", &settings).set("sasl.kerberos.service.name", "other");
+    let address = format!("127.0.0.1:{}", settings.port(LISTENER));
+    let arguments = ["list", "--command-config", &file_of(&kdc, &alice)];
+    let setting = "dns_canonicalize_hostname=false";
+    let error = tool(&kdc, &address, &arguments).stderr;
+    assert!(
+        error.contains("other/127.0.0.1") && !error.contains(setting),
+        "{error}"
+    );
+
+    let config = fs::read_to_string(kdc.config()).unwrap();
+    let defaults = config.replace("dns_canonicalize_hostname = false\n rdns = false", "");
+    fs::write(kdc.config(), defaults).unwrap();
+    let error = tool(&kdc, &address, &arguments).stderr;
+    assert!(
+        error.contains("requests other/localhost") && error.contains(setting),
+        "{error}"
+    );
+}
+
 #[test]
 fn without_the_library_only_kerberos_fails() {
     let Some(kdc) = kdc_with(HOUR, &["mirror"]) else {

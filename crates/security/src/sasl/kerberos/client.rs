@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_gssapi::{Context, Credential, Initiator, Name};
+use tokio::time::{Instant, timeout_at};
 
 use super::tickets::{TicketKey, TicketSlot};
 use super::{LAYER_MESSAGE, NO_SECURITY_LAYER, SERVICE_NAME};
@@ -99,10 +100,17 @@ impl KerberosClient {
         &self,
         host: &str,
     ) -> Result<(KerberosExchange, Vec<u8>), LoginError> {
+        let deadline = Instant::now() + self.timeout;
         let initiate = self.initiate(format!("{}@{host}", self.service));
-        let reason = match tokio::time::timeout(self.timeout, initiate).await {
+        let reason = match timeout_at(deadline, initiate).await {
             Ok(Ok(begun)) => return Ok(begun),
-            Ok(Err(reason)) => reason,
+            Ok(Err(reason)) => match timeout_at(deadline, self.renamed(host)).await {
+                Ok(Some(principal)) => format!(
+                    "{reason}; the Kerberos library requests {principal}, because it resolves the \
+                     host name; to prevent that, set dns_canonicalize_hostname=false in krb5.conf"
+                ),
+                Ok(None) | Err(_) => reason,
+            },
             Err(_) => format!(
                 "the KDC did not respond within {} ms ({TIMEOUT})",
                 self.timeout.as_millis()
@@ -113,6 +121,17 @@ impl KerberosClient {
             self.tickets.owner(),
             self.service
         )))
+    }
+
+    /// The broker's principal, if the library has replaced `host` by another of its names.
+    async fn renamed(&self, host: &str) -> Option<String> {
+        let service = format!("{}@{host}", self.service);
+        let full = on_thread(move || Name::service(&service)?.full())
+            .await
+            .ok()?;
+        let (requested, _realm) = full.split_once('@')?;
+        let expected = format!("{}/{}", self.service, host.trim_end_matches('.'));
+        (!requested.eq_ignore_ascii_case(&expected)).then(|| requested.to_owned())
     }
 
     async fn initiate(&self, service: String) -> Result<(KerberosExchange, Vec<u8>), String> {
