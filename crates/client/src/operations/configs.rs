@@ -1,5 +1,7 @@
 //! Describes and alters configs.
 
+use std::collections::BTreeSet;
+
 use tarn_metadata::ResourceType;
 use tarn_wire::Str;
 use tarn_wire::messages::describe_configs_request::DescribeConfigsResource;
@@ -72,12 +74,28 @@ pub async fn describe_configs<R: Route>(
             include_mirror_defaults: query.include_mirror_defaults,
             ..Default::default()
         };
-        for found in route.send(&request).await?.results {
+        for mut found in route.send(&request).await?.results {
+            found.configs.iter_mut().for_each(drop_repeated_policies);
             let configs = result(found.error_code, found.error_message, found.configs);
             results.push((found.resource_name, configs));
         }
     }
     Ok(by_name(names, results))
+}
+
+/// Kafka 3 accepts `compact,compact`, and reads it as a set. Tarn rejects a list with duplicates.
+fn drop_repeated_policies(config: &mut DescribedConfig) {
+    let is_policy = config.name == "cleanup.policy";
+    let Some(value) = config.value.as_mut().filter(|_| is_policy) else {
+        return;
+    };
+    let mut policies = Vec::from_iter(value.split(',').map(str::trim));
+    let count = policies.len();
+    let mut seen = BTreeSet::new();
+    policies.retain(|policy| seen.insert(*policy));
+    if policies.len() < count {
+        *value = policies.join(",").into();
+    }
 }
 
 /// As [`describe_configs`], for one resource.
