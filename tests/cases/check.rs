@@ -4,6 +4,7 @@ mod configs;
 mod kafka;
 mod local_changes;
 mod nodes;
+mod permissions;
 pub(crate) mod remedies;
 mod standby;
 

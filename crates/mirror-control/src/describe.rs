@@ -152,9 +152,8 @@ impl Describer {
 /// One notice for each topic, beyond [`NOTICES_MAX`] too: a promote must not miss any.
 fn unknown_retention(image: &Image, mirror: &str) -> Vec<Notice> {
     const TEXT: &str = "the source's retention is unknown, so every record is kept after a \
-        failover unless you set the topic's retention; if the source denies reading it, grant \
-        DESCRIBE_CONFIGS there, or add retention.ms to mirror.topic.properties.exclude to use the \
-        local retention";
+        failover unless you set the topic's retention; to use the local retention, add \
+        retention.ms to mirror.topic.properties.exclude";
     let members = image.members_of(mirror);
     members
         .filter(|(_, member)| member.desired != DesiredState::Stopped)

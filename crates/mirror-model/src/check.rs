@@ -187,6 +187,12 @@ impl Problem<'_> {
         }
     }
 
+    /// The same problem with the advice for the cause that was observed.
+    #[must_use]
+    pub const fn advising(self, advice: &'static str, remedy: Remedy<'static>) -> Problem<'static> {
+        self.item.problem(self.status, self.summary, advice, remedy)
+    }
+
     /// One occurrence, as a broker reports it to the mirror's coordinator. The second detail names
     /// the topic that a caller must be allowed to describe; without it, that is the cluster.
     pub fn to_wire(self, topic: Option<&Str>, detail: String) -> MirrorCheckItem {

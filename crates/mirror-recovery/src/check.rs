@@ -20,6 +20,7 @@ mod harms;
 mod internal_topics;
 mod local;
 mod notices;
+mod permissions;
 mod report;
 mod requests;
 mod security;
@@ -237,6 +238,7 @@ impl Checks {
                 principal: grants::own_principal(&facts),
             };
             let mut report = Report::new(rights, names);
+            report.is_every_node_up = facts.is_every_node_up();
             evaluate(&facts, &mut report);
             let ignored = &facts.settings.ignored_items;
             let prediction = Prediction::new(&facts, report.take_failures(ignored, facts.now_ms));

@@ -325,8 +325,8 @@ pub trait Source: Send + Sync + 'static {
     fn api_versions(&self) -> BoxFuture<'_, Result<Versions, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("ApiVersions".into())) })
     }
-    /// Whether it has a transactional id that the mirror may describe.
-    fn has_transactional_ids(&self) -> BoxFuture<'_, Result<bool, SourceError>> {
+    /// Its transactional ids that the mirror may describe.
+    fn transactional_ids(&self) -> BoxFuture<'_, Result<BTreeSet<Str>, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("ListTransactions".into())) })
     }
     /// The open transactions that include one of `topics`, as far as the mirror may describe them.

@@ -517,8 +517,8 @@ impl Source for SourceClient {
         Box::pin(transactions::abort(self, open))
     }
 
-    fn has_transactional_ids(&self) -> BoxFuture<'_, Result<bool, SourceError>> {
-        Box::pin(inventory::has_transactional_ids(self))
+    fn transactional_ids(&self) -> BoxFuture<'_, Result<BTreeSet<Str>, SourceError>> {
+        Box::pin(inventory::transactional_ids(self))
     }
 
     fn trace(

@@ -23,6 +23,7 @@ mod trust;
 pub use causes::{cause_at_client, cause_at_listener};
 pub use client::ClientTls;
 pub(crate) use client::client_config;
+pub use mapping::KEY as CERTIFICATE_RULES;
 pub use server::ServerTls;
 pub(crate) use stores::read_file;
 pub use suites::provider;

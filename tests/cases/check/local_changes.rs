@@ -57,6 +57,22 @@ fn a_group_that_is_reset_on_the_destination_fails_the_check_until_it_is_restored
 }
 
 #[test]
+fn a_failover_names_a_group_that_was_deleted_at_the_source() {
+    let (mut source, _tarn, tool) = mirrored();
+    let named = "Group g resumes at offsets that the source no longer had";
+    let preview = tool.run("failover m --all --dry-run");
+    assert!(!format!("{preview:?}").contains(named), "{preview:?}");
+    run(&source, "group delete g --yes");
+    tool.expect_details("", &[("groups", "that the source does not have")]);
+    source.kill();
+    let result = tool.run("failover m --all --yes");
+    assert!(
+        result.code == 0 && format!("{result:?}").contains(named),
+        "{result:?}"
+    );
+}
+
+#[test]
 fn a_truncated_partition_needs_a_new_verification() {
     let (_source, tarn, tool) = mirrored();
     tool.set("mirror.allow.full.truncation=true");

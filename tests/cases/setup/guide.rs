@@ -156,7 +156,8 @@ fn run_the_page(standby: &Standby, source: &Source) {
         .replace("localhost:9094", &standby.address)
         .replace("localhost:9092", &source.address)
         .replace("--wait 1h", "--wait 2m");
-    standby.exits(0, &script);
+    let waited = standby.exits(0, &script).stderr;
+    assert!(!waited.contains("Remedy for"), "{waited}");
     assert!(!standby.read("prod.yaml").contains(PASSWORD));
 }
 

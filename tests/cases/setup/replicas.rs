@@ -22,6 +22,8 @@ const CHECK: &str = "mirror check prod --strict --wait 80s";
 fn exits(node: &Tarn, code: i32, line: &str) -> String {
     let output = shell(node, &format!("$TARN {line}"));
     assert_eq!(output.code, code, "{line}: {output:?}");
+    // A check that passes by itself has nothing to advise.
+    assert!(!output.stderr.contains("Remedy for"), "{line}: {output:?}");
     output.stdout
 }
 

@@ -100,6 +100,8 @@ pub enum Purpose {
 pub enum Risk {
     /// No group of the source loses anything.
     None,
+    /// A group lacks offsets that a later sync writes.
+    Pending,
     /// A group may resume at other offsets.
     MayDiffer,
     /// A group cannot get its offsets.
@@ -120,7 +122,9 @@ impl From<GroupFinding> for Finding {
     fn from(finding: GroupFinding) -> Finding {
         match finding.risk {
             Risk::NotSynced => Finding::blocker(FindingKind::Group, finding.text),
-            Risk::None | Risk::MayDiffer => Finding::warning(FindingKind::Group, finding.text),
+            Risk::None | Risk::Pending | Risk::MayDiffer => {
+                Finding::warning(FindingKind::Group, finding.text)
+            }
         }
     }
 }
@@ -276,6 +280,32 @@ fn harms(
     harms
 }
 
+/// The harm to a group whose synced offsets the source has since deleted or expired.
+fn outdated(image: &Image, sides: &BothSides, id: &str) -> Option<GroupHarm> {
+    if matches!(sides.source.groups.get(id), Some(SourceGroup::Skipped(_))) {
+        return None;
+    }
+    let mut topics = BTreeSet::new();
+    for (key, pair) in sides.pairs(id) {
+        let is_synced = pair
+            .here
+            .is_some_and(|it| it.mirrored && it.source_offset >= 0);
+        if is_synced && pair.source.is_none() {
+            topics.extend(image.topic_by_id(&key.topic_id).map(|it| it.name.clone()));
+        }
+    }
+    let text = format!(
+        "Group {} resumes at offsets that the source no longer had. If it was meant to start \
+         again, run tarn group reset before its consumers start",
+        text_cut(id)
+    );
+    (!topics.is_empty()).then(|| GroupHarm {
+        group: id.into(),
+        topics,
+        text,
+    })
+}
+
 fn finding(
     image: &Image,
     sides: &BothSides,
@@ -296,7 +326,7 @@ fn finding(
             "share groups are disabled on the destination",
         ),
         _ if purpose == Purpose::Readiness && pairs.values().any(|it| it.here.is_none()) => (
-            Risk::MayDiffer,
+            Risk::Pending,
             "some of its partitions have no offset on the destination yet",
         ),
         // It was deleted at the source, or reads only on the destination.
@@ -313,7 +343,7 @@ fn finding(
     let text = format!("Group {name} is not synced: {reason}");
     let harms = match &obstacle {
         Some(obstacle) => harms(image, sides, bounds, id, obstacle),
-        None => Vec::new(),
+        None => Vec::from_iter(outdated(image, sides, id)),
     };
     Some(GroupFinding { risk, text, harms })
 }

@@ -139,7 +139,7 @@ pub enum Effect {
     RejectsWrites,
     /// Producers or consumers with settings that were accepted are rejected.
     RejectsClients,
-    /// Kerberos principals are mapped to user names by other rules.
+    /// Kerberos principals or certificates are mapped to user names by other rules.
     RenamesUsers,
     /// The committed offsets or the producer state of an idle client are removed earlier.
     ExpiresStateEarlier,
@@ -175,7 +175,7 @@ impl fmt::Display for Effect {
             Effect::DropsTombstonesEarlier => "remove tombstones earlier",
             Effect::RejectsWrites => "reject writes that were accepted",
             Effect::RejectsClients => "reject clients that rely on the other value",
-            Effect::RenamesUsers => "map Kerberos clients by other rules than their ACLs assume",
+            Effect::RenamesUsers => "name users by other rules than their ACLs assume",
             Effect::ExpiresStateEarlier => "expire the state of idle clients earlier",
             Effect::LacksFeature => "lack a feature that applications can rely on",
             Effect::LessDurable => "protect acknowledged writes against fewer failures",

@@ -5,6 +5,9 @@ use crate::check::{CheckStatus, Item, Problem};
 use crate::findings::FindingKind;
 use crate::remedy::Remedy;
 
+/// For a notice that has several possible reasons. Its text names the one that was observed.
+const CORRECT: &str = "Correct what the text names.";
+
 /// How the status shows a notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attention {
@@ -206,9 +209,7 @@ causes! {
         promote: Promote::Stops,
         follows_source_fault: true,
         summary: "Steps of the metadata refresh that fail:",
-        advice: "If the source denies the step, grant the mirror's principal DESCRIBE and \
-                 DESCRIBE_CONFIGS on what it reads. If it times out, restore the source's brokers \
-                 or this cluster's quorum. Until then, a promote needs --force.",
+        advice: "Correct what the text names. Until then, a promote needs --force.",
         remedy: Remedy::ResolveError,
     }
     AclSync = "acl-sync" {
@@ -217,9 +218,7 @@ causes! {
         check: Some((Item::Acls, CheckStatus::Warn)),
         follows_source_fault: true,
         summary: "The ACL sync is failing",
-        advice: "Both clusters need an authorizer, and the mirror's principal needs DESCRIBE on \
-                 the source cluster. After a partial failover, fail over or return the other \
-                 topics.",
+        advice: CORRECT,
         remedy: Remedy::ResolveError,
     }
     InvalidConfig = "invalid-config" {
@@ -239,8 +238,7 @@ causes! {
         visibility: Visibility::Topic,
         promote: Promote::Stops,
         summary: "Topics that cannot be refreshed:",
-        advice: "Grant the mirror's principal READ on them at the source, and restore their \
-                 leaders. To add their new partitions, this cluster needs enough live brokers.",
+        advice: CORRECT,
         remedy: Remedy::ResolveError,
     }
     OldFormat = "old-format" {
@@ -262,7 +260,7 @@ causes! {
         failover: Some(FindingKind::Configs),
         promote: Promote::Warns,
         summary: "Topics with configs that are not synced:",
-        advice: "To accept a difference, add the config to mirror.topic.properties.exclude.",
+        advice: CORRECT,
         remedy: Remedy::CorrectMirror,
     }
     Unjoined = "unjoined" {
@@ -273,9 +271,8 @@ causes! {
         failover: Some(FindingKind::Join),
         promote: Promote::Stops,
         summary: "Included topics that cannot be mirrored:",
-        advice: "If this cluster has another topic of that name, save its records and run tarn \
-                 topic delete. If it lacks brokers, start them. To do without the topic, add it \
-                 to mirror.topics.exclude.",
+        advice: "Correct what the text names. To do without the topic, add it to \
+                 mirror.topics.exclude.",
         remedy: Remedy::ResolveError,
     }
     Quota = "quota" {
@@ -313,8 +310,7 @@ causes! {
         failover: Some(FindingKind::Group),
         promote: Promote::Warns,
         summary: "Group configs that are not synced:",
-        advice: "Grant the mirror's principal DESCRIBE_CONFIGS on the groups. If this cluster \
-                 rejects a value, widen the brokers' group.* limits or change it at the source.",
+        advice: CORRECT,
         remedy: Remedy::ResolveError,
     }
     DisabledProtocol = "disabled-protocol" {
@@ -347,7 +343,7 @@ causes! {
         failover: Some(FindingKind::Retention),
         promote: Promote::Stops,
         summary: "Topics whose retention at the source is unknown:",
-        advice: "Grant the mirror's principal DESCRIBE_CONFIGS on them at the source. To use this \
+        advice: "Resolve the error that tarn mirror check shows for their configs. To use this \
                  cluster's retention, add retention.ms to mirror.topic.properties.exclude.",
         remedy: Remedy::ConfigureSource,
     }

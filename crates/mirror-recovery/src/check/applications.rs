@@ -1,5 +1,6 @@
 //! The item `applications`: software that keeps its position outside a consumer group.
 
+use tarn_mirror_consistency::consistent::status::NoPoint;
 use tarn_mirror_model::config::applications::{SCHEMA_TOPICS, SPARK_GROUPS, is_connect_offsets};
 use tarn_mirror_model::config::patterns::{Patterns, escaped};
 use tarn_security::acl::Resource;
@@ -84,15 +85,16 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
 
 fn topics(facts: &Facts, report: &mut Report) {
     let offsets = Patterns::shared(&facts.config.connect_offsets_topics()).unwrap_or_default();
-    let has_no_point = (facts.sync_status.as_ref()).is_some_and(|it| it.point.is_err());
+    let problem = match facts.sync_status.as_ref().map(|it| &it.point) {
+        Some(Err(NoPoint::NotEstablished(_))) => {
+            NOT_REWOUND.advising("Wait for the consistent point.", Remedy::Wait)
+        }
+        Some(Err(_)) => NOT_REWOUND,
+        Some(Ok(_)) | None => Applications.note(),
+    };
     for topic in &facts.mirrored {
         let named = &[Resource::topic(topic)];
         if is_connect_offsets(&facts.image, &offsets, topic) {
-            let problem = if has_no_point {
-                NOT_REWOUND
-            } else {
-                Applications.note()
-            };
             let text = format_args!("Only a failover with --consistent moves {topic} back");
             report.add(problem, named, text);
         } else if SCHEMA_TOPICS.contains(&topic.as_str()) {

@@ -30,8 +30,9 @@ const REJECTS: Problem<'_> = Configs.fail(
     Remedy::ConfigureBrokers,
 );
 const RENAMES: Problem<'_> = Configs.fail(
-    "Kerberos rules that differ from the source's:",
-    ALIGN,
+    "Rules for user names that differ from the source's:",
+    "Set the source's rules on every broker, and restart it. To accept the difference, add the \
+     config's name to mirror.check.ignore.names.",
     Remedy::ConfigureBrokers,
 );
 const KEEPS_LESS: Problem<'_> = Configs.warn(

@@ -8,6 +8,7 @@ use tarn_mirror_model::notice::{Cause, PartitionRule};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words;
 use tarn_security::acl::Resource;
+use tarn_wire::Str;
 
 use super::facts::Facts;
 use super::report::Item::{Partitions, Rpo, Source};
@@ -17,6 +18,10 @@ const EMPTY: Problem<'_> = Partitions.fail(
     "The mirror has no topic to fail over",
     "Add topics with tarn mirror add.",
     Remedy::Decide,
+);
+const UNDISCOVERED: Problem<'_> = EMPTY.advising(
+    "Wait until the included topics have joined the mirror.",
+    Remedy::Wait,
 );
 const RETURN: &str = "Follow tarn mirror status to return the topics, or add them to \
                       mirror.check.ignore.names.";
@@ -38,6 +43,8 @@ const NOT_FETCHING: Problem<'_> = Partitions.warn(
     "Wait until they have started. They need a leader on both clusters.",
     Remedy::Wait,
 );
+const STALLED: Problem<'_> =
+    NOT_FETCHING.advising("Resolve the error of each partition.", Remedy::ResolveError);
 const NO_STATE: Problem<'_> = Partitions.unknown(
     "Partitions in an unknown state:",
     "Start the brokers that lead them.",
@@ -67,7 +74,19 @@ pub(super) fn source(facts: &Facts, report: &mut Report) {
     }
 }
 
+/// Whether topics were added by name, or the patterns select any that the source may have.
+fn awaits_topics(facts: &Facts) -> bool {
+    let (include, exclude) = facts.config.topic_patterns().unwrap_or_default();
+    let is_selected = |name: &Str| include.matches(name) && !exclude.matches(name);
+    let has_selected = match facts.survey.topics.last() {
+        Some(topics) => topics.keys().any(is_selected),
+        None => !include.is_empty(),
+    };
+    has_selected || facts.image.members_of(&facts.mirror).next().is_some()
+}
+
 pub(super) fn partitions(facts: &Facts, report: &mut Report) {
+    let is_source_up = facts.survey.broker_ids.error.is_none();
     let mut count = 0;
     if facts.mirrored.is_empty() {
         let text = "No topic of the mirror is being mirrored or paused";
@@ -75,6 +94,8 @@ pub(super) fn partitions(facts: &Facts, report: &mut Report) {
         let has_failed_over = members.any(|(_, member)| member.desired == DesiredState::Stopped);
         let problem = if has_failed_over {
             ALL_FAILED_OVER
+        } else if awaits_topics(facts) {
+            UNDISCOVERED
         } else {
             EMPTY
         };
@@ -102,25 +123,34 @@ pub(super) fn partitions(facts: &Facts, report: &mut Report) {
         }
         count += topic.partitions.len();
         for it in &topic.partitions {
+            let is_waiting = it.state.is_fetching() && it.lag_detail.unknown_since_ms.is_some();
             let problem = match it.state {
                 MirrorState::Failed if lost.contains(name) => LOST,
                 MirrorState::Failed => PartitionRule::FAILED.check,
                 MirrorState::Unknown => NO_STATE,
-                state if state.is_fetching() => continue,
-                _ => NOT_FETCHING,
+                state if !state.is_fetching() => NOT_FETCHING,
+                // The item `source` reports a source that does not respond.
+                _ if !is_source_up => continue,
+                _ if it.error.is_some() && it.source_fault.is_none() => STALLED,
+                _ if it.error.is_some() || is_waiting => NOT_FETCHING,
+                _ => continue,
             };
-            let error = it.error.as_ref().map(|error| format!(": {error}"));
+            let error = it.error.as_deref();
+            let error = error.or(is_waiting.then_some("it waits for a response of the source"));
+            let error = error.map(|error| format!(": {error}"));
             let (index, state, error) = (it.partition, it.state, error.unwrap_or_default());
             let text = format_args!("{name}-{index} is {}{error}", state.name());
             report.add(problem, named, text);
         }
     }
-    let (partitions, topics) = (words::count(count, "partition"), facts.mirrored.len());
-    let summary = format!(
-        "Mirroring {partitions} of {}",
-        words::count(topics, "topic")
-    );
-    report.passing(Partitions, summary);
+    let partitions = words::count(count, "partition");
+    let topics = words::count(facts.mirrored.len(), "topic");
+    let lead = if is_source_up {
+        "Mirroring"
+    } else {
+        "The mirror has"
+    };
+    report.passing(Partitions, format!("{lead} {partitions} of {topics}"));
 }
 
 /// The age of the oldest record that a failover could lose. While the source's end offset is

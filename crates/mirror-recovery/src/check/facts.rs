@@ -64,6 +64,12 @@ impl Facts {
         measurements.map(|it| it.value).max()
     }
 
+    /// Whether the quorum and all registered brokers have responded.
+    pub(super) fn is_every_node_up(&self) -> bool {
+        let has_reported = |id| self.brokers.get(id).is_some_and(Result::is_ok);
+        self.quorum_error.is_none() && self.image.brokers().keys().all(has_reported)
+    }
+
     /// Whether the mirrored topics have transactions. Without tracking, only their logs tell.
     pub(super) fn has_transactions(&self) -> bool {
         self.sync_status

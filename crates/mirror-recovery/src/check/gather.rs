@@ -222,7 +222,9 @@ impl Checks {
         let (results, probed) = tokio::join!(results, probe);
         items.extend(probed);
         if let Some(results) = results {
-            items.extend(verified::check(&image, mirror, &results, settings, now_ms));
+            let is_continuous = self.broker.config(mirror).verify_schedule().is_some();
+            let configs = (settings, is_continuous);
+            items.extend(verified::check(&image, mirror, &results, configs, now_ms));
         }
         items
     }

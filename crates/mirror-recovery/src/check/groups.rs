@@ -19,16 +19,16 @@ const SYNC_SLACK_MS: i64 = 30_000;
 /// Maximum number of groups that one command includes.
 const LISTED_MAX: usize = 100;
 
-const LET_SYNC: &str = "Stop the groups' consumers on this cluster, and keep the coordinators of \
-    both clusters available. tarn mirror status --groups shows the offsets.";
+const SEE_DETAILS: &str = "Resolve the cause that tarn mirror check names for each group. tarn \
+    mirror status --groups shows the offsets.";
 const NOT_SYNCED: Problem<'_> = Groups.fail(
     "Groups that cannot be synced:",
-    LET_SYNC,
+    SEE_DETAILS,
     Remedy::ResolveError,
 );
 const DIFFERENT: Problem<'_> = Groups.warn(
     "Groups whose offsets may differ:",
-    LET_SYNC,
+    SEE_DETAILS,
     Remedy::ResolveError,
 );
 const NOT_COMPARED: Problem<'_> = Groups.unknown(
@@ -38,7 +38,7 @@ const NOT_COMPARED: Problem<'_> = Groups.unknown(
 );
 const STALE: Problem<'_> = Groups.warn(
     "The last complete sync is overdue",
-    LET_SYNC,
+    "tarn mirror history shows why the sync fails.",
     Remedy::ResolveError,
 );
 const NOT_INCLUDED: Problem<'_> = Groups.warn(
@@ -109,6 +109,7 @@ pub(super) fn groups(facts: &Facts, report: &mut Report) {
             for finding in findings {
                 let problem = match finding.risk {
                     Risk::None => Groups.note(),
+                    Risk::Pending => DIFFERENT.advising("Wait for the next sync.", Remedy::Wait),
                     Risk::MayDiffer => DIFFERENT,
                     Risk::NotSynced => NOT_SYNCED,
                 };
@@ -191,7 +192,7 @@ pub(super) fn consistent_point(facts: &Facts, report: &mut Report) {
 }
 
 fn no_point(facts: &Facts, reason: &NoPoint, report: &mut Report) {
-    report.passing(ConsistentPoint, "The topics have no transactions");
+    report.passing(ConsistentPoint, "No transaction was seen in the topics");
     let problem = match reason {
         _ if facts.config.flag(CONSISTENT) && !facts.mirrored.is_empty() => NO_CONFIGURED_POINT,
         _ if !facts.has_transactions() => ConsistentPoint.note(),
@@ -232,7 +233,8 @@ fn no_point(facts: &Facts, reason: &NoPoint, report: &mut Report) {
 /// Disabled group protocols are among the notices.
 pub(super) fn features(facts: &Facts, report: &mut Report) {
     let image = &facts.image;
-    report.passing(Features, "The features in use at the source are enabled");
+    let summary = "Transactions and group protocols are enabled if the source uses them";
+    report.passing(Features, summary);
     if !image.allows_format(FORMAT_LATEST) {
         let level = image.feature(FORMAT_VERSION);
         let text = format!("{FORMAT_VERSION} is {level}; this release supports {FORMAT_LATEST}");
@@ -246,10 +248,12 @@ pub(super) fn features(facts: &Facts, report: &mut Report) {
     if image.feature(TRANSACTION_VERSION) > 0 {
         return;
     }
-    let listed = &facts.survey.has_transactional_ids;
+    let listed = &facts.survey.transactional_ids;
     if facts.has_transactions() {
         report.add(NO_TRANSACTIONS, &[], "Mirrored topics have transactions");
-    } else if listed.for_item(report, Features, facts.now_ms) == Some(&true) {
+    } else if let Some(ids) = listed.for_item(report, Features, facts.now_ms)
+        && !ids.is_empty()
+    {
         report.add(NO_TRANSACTIONS, &[], "The source has transactional ids");
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tarn_mirror_consistency::offsets::ahead::GroupHarm;
+use tarn_mirror_consistency::offsets::promotion::Risk;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::words::utc;
 use tarn_security::acl::Operation::Describe;
@@ -31,6 +32,8 @@ enum Harm {
     SeenAtSource(&'static str),
     /// Every check can show that, from the destination and what it remembers of the source.
     SeenAtDestination(&'static str),
+    /// The same, and the check's own advice does not need the source.
+    Local,
 }
 
 fn harm(item: Item) -> Harm {
@@ -71,17 +74,7 @@ fn harm(item: Item) -> Harm {
             "Set the source's values on the destination. Its retention and compaction apply as \
              soon as a topic has failed over",
         ),
-        Item::Replication => Harm::SeenAtDestination(
-            "Start the nodes that are down. If an internal topic cannot be created, lower its \
-             replication factor or add brokers",
-        ),
-        Item::Disk => Harm::SeenAtDestination(
-            "Free or repair the disks, or restore access to the bucket, before the applications \
-             start",
-        ),
-        Item::Certificates => {
-            Harm::SeenAtDestination("Renew the certificates of the listeners that clients use")
-        }
+        Item::Replication | Item::Disk | Item::Certificates => Harm::Local,
         Item::Verify => Harm::SeenAtDestination(
             "Their consumers can read other records than at the source. Keep the source's data, so \
              that you can compare it later",
@@ -97,11 +90,11 @@ fn harm(item: Item) -> Harm {
     }
 }
 
-/// The groups that a check could not sync.
+/// The groups that a check found to differ from the source.
 #[derive(Clone)]
 struct ComparedGroups {
     at_ms: i64,
-    harms: Vec<GroupHarm>,
+    harms: Vec<(Risk, GroupHarm)>,
 }
 
 /// What one check has predicted.
@@ -143,8 +136,13 @@ impl Prediction {
         let harms = if ignored.any(|id| id == Item::Groups.id()) {
             has_reached_source.then(Vec::new)
         } else if let Ok(findings) = &facts.group_findings {
-            let harms = findings.iter().flat_map(|finding| &finding.harms);
-            Some(Vec::from_iter(harms.cloned()))
+            let mut harms = Vec::new();
+            for finding in findings {
+                harms.extend(finding.harms.iter().map(|it| (finding.risk, it.clone())));
+            }
+            // The limit of a report must drop the harmless ones first.
+            harms.sort_by_key(|(risk, _)| *risk != Risk::NotSynced);
+            Some(harms)
         } else {
             None
         };
@@ -203,6 +201,7 @@ impl Prediction {
         let advice = match harm(failure.item) {
             Harm::Nothing | Harm::OfGroups => return None,
             Harm::SeenAtSource(advice) | Harm::SeenAtDestination(advice) => advice,
+            Harm::Local => failure.advice.trim_end_matches('.'),
         };
         let mut details = Vec::new();
         let mut unnamed = failure.omitted;
@@ -235,12 +234,20 @@ impl Prediction {
             findings.extend(self.finding(failure, selected, rights));
         }
         if let Some(groups) = &self.groups {
-            let lead = lead(Item::Groups, groups.at_ms);
+            let failed = lead(Item::Groups, groups.at_ms);
+            let noted = format!("From the check at {}: ", utc(groups.at_ms));
             let harms = groups.harms.iter();
-            let harms =
-                harms.filter(|harm| harm.topics.is_empty() || !harm.topics.is_disjoint(selected));
-            for harm in harms.take(GROUPS_MAX) {
-                findings.push(group_finding(harm, &lead, rights));
+            let harms = harms
+                .filter(|(_, harm)| harm.topics.is_empty() || !harm.topics.is_disjoint(selected));
+            for (risk, harm) in harms.take(GROUPS_MAX) {
+                findings.push(match risk {
+                    Risk::NotSynced => group_finding(harm, &failed, rights),
+                    // Most such groups have expired, and must not hide one that skips records.
+                    _ => Finding {
+                        kind: FindingKind::Group,
+                        ..group_finding(harm, &noted, rights)
+                    },
+                });
             }
         }
         findings

@@ -19,6 +19,7 @@ const DETAILS_MAX: usize = 50;
 const REMEDIED_MAX: usize = 1_000;
 /// Maximum number of occurrences of one failing problem that are remembered for a failover.
 const REMEMBERED_MAX: usize = 1_000;
+const AWAIT_REPLICAS: &str = "No broker is down. Wait until the leaders and replicas are ready.";
 
 /// One occurrence of a problem, whatever the caller may see of it.
 #[derive(Clone)]
@@ -35,6 +36,7 @@ pub(super) struct Failure {
     /// When the check ran, in epoch ms.
     pub at_ms: i64,
     pub summary: String,
+    pub advice: String,
     pub occurrences: Vec<Occurrence>,
     /// The number of further occurrences.
     pub omitted: usize,
@@ -44,7 +46,8 @@ pub(super) struct Failure {
 struct Found {
     status: CheckStatus,
     summary: String,
-    advice: String,
+    /// One for each cause that was observed.
+    advice: Vec<String>,
     remedies: AdviceList,
     count: usize,
     visible: usize,
@@ -82,6 +85,8 @@ pub(super) struct Report {
     rights: Rights,
     names: Names,
     entries: [Entry; ITEM_IDS.len()],
+    /// If so, waiting replaces the remedy of starting nodes.
+    pub is_every_node_up: bool,
 }
 
 impl Report {
@@ -90,6 +95,7 @@ impl Report {
             rights,
             names,
             entries: Default::default(),
+            is_every_node_up: false,
         }
     }
 
@@ -165,13 +171,17 @@ impl Report {
         named: &[Resource<'_>],
         detail: &dyn Display,
     ) -> &mut Found {
+        let (remedy, advice) = match remedy {
+            Remedy::StartNodes if self.is_every_node_up => (Remedy::Wait, AWAIT_REPLICAS),
+            _ => (remedy, advice),
+        };
         let all = &mut self.entries[index].found;
         let at = all.iter().position(|it| it.summary == summary);
         let at = at.unwrap_or_else(|| {
             all.push(Found {
                 status,
                 summary: summary.into(),
-                advice: advice.into(),
+                advice: Vec::new(),
                 remedies: AdviceList::default(),
                 count: 0,
                 visible: 0,
@@ -182,6 +192,9 @@ impl Report {
         });
         let found = &mut all[at];
         found.count += 1;
+        if found.advice.iter().all(|known| known != advice) {
+            found.advice.push(advice.into());
+        }
         if status == CheckStatus::Fail && found.occurrences.len() < REMEMBERED_MAX {
             let named = named.iter().map(|it| (it.kind, Str::from(it.name)));
             found.occurrences.push(Occurrence {
@@ -226,6 +239,7 @@ impl Report {
                         item,
                         at_ms,
                         summary: found.summary.clone(),
+                        advice: found.advice.join(" "),
                         omitted: found.count - occurrences.len(),
                         occurrences,
                     });
@@ -261,8 +275,10 @@ impl Entry {
                 true => format!("{} {}", it.summary, it.count),
                 false => it.summary.clone(),
             });
-            if !remedies.contains(&it.advice.as_str()) {
-                remedies.push(&it.advice);
+            for advice in &it.advice {
+                if !remedies.contains(&advice.as_str()) {
+                    remedies.push(advice);
+                }
             }
         }
         let remedy = (!remedies.is_empty()).then(|| remedies.join(" ").into());
@@ -319,6 +335,24 @@ mod tests {
         assert_eq!(kinds, ["repair-disk", "free-disk-space"]);
         let is_line = |it: &Str| it.len() <= 1_024 && !it.contains('\n');
         assert!(item.details[0] == "b" && item.details.iter().all(is_line));
+    }
+
+    #[test]
+    fn each_observed_cause_has_its_remedy_and_only_a_node_that_is_down_is_to_be_started() {
+        let offline = FULL.advising("Start it.", Remedy::StartNodes);
+        for (is_every_node_up, kind, advice) in [
+            (false, "start-nodes", "Start it."),
+            (true, "wait", AWAIT_REPLICAS),
+        ] {
+            let mut report = Report::new(Rights::ALL, Names::default());
+            report.is_every_node_up = is_every_node_up;
+            report.add(offline, &[], "a");
+            report.add(FULL, &[], "b");
+            let item = report.finish(&[]).swap_remove(Item::Disk as usize);
+            assert_eq!(item.summary, "Full: 2");
+            assert_eq!(item.remedy.unwrap().as_str(), format!("{advice} Free it."));
+            assert_eq!(item.remedies[0].kind, kind);
+        }
     }
 
     #[test]

@@ -116,8 +116,8 @@ pub(super) struct Survey {
     /// Whether the mirror has ALTER on the cluster. Requested only if it is configured to fence.
     pub may_alter: Known<Option<bool>>,
     pub scram_users: Known<ScramMechanisms>,
-    /// Requested only while transactions are disabled on this cluster.
-    pub has_transactional_ids: Known<bool>,
+    /// Requested only if this cluster has an authorizer, or has transactions disabled.
+    pub transactional_ids: Known<BTreeSet<Str>>,
 }
 
 fn or_default<T: Default>(response: Result<T, SourceError>) -> Result<T, SourceError> {
@@ -152,7 +152,7 @@ impl Survey {
                 &mut self.acls.error,
                 &mut self.may_alter.error,
                 &mut self.scram_users.error,
-                &mut self.has_transactional_ids.error,
+                &mut self.transactional_ids.error,
             ];
             return errors.into_iter().for_each(|it| *it = Some(error.clone()));
         }
@@ -166,9 +166,10 @@ impl Survey {
             (topics, groups)
         };
         let transactional_ids = async {
-            match broker.image().feature(TRANSACTION_VERSION) {
-                0 => within(wait_ms, source.has_transactional_ids()).await,
-                _ => Ok(false),
+            if broker.settings.has_authorizer || broker.image().feature(TRANSACTION_VERSION) == 0 {
+                within(wait_ms, source.transactional_ids()).await
+            } else {
+                Ok(BTreeSet::new())
             }
         };
         let may_alter = async {
@@ -178,7 +179,7 @@ impl Survey {
                 Ok(None)
             }
         };
-        let ((topics, groups), acls, may_alter, users, has_ids, versions, addresses) = tokio::join!(
+        let ((topics, groups), acls, may_alter, users, ids, versions, addresses) = tokio::join!(
             topics_and_groups,
             within(wait_ms, source.acls()),
             may_alter,
@@ -201,7 +202,7 @@ impl Survey {
         let acls = or_default(acls).map(|it| it.valid);
         self.acls.update(acls, now_ms);
         self.scram_users.update(or_default(users), now_ms);
-        self.has_transactional_ids.update(has_ids, now_ms);
+        self.transactional_ids.update(ids, now_ms);
     }
 }
 

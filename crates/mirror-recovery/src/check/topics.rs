@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tarn_metadata::DesiredState;
 use tarn_mirror_model::config::SOURCE_CLUSTER_ID;
 use tarn_mirror_model::config::patterns::{Patterns, exactly};
-use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::notice::{Cause, PartitionRule};
 use tarn_mirror_model::words::subject;
 use tarn_security::acl::Resource;
 use tarn_wire::Str;
@@ -35,7 +36,7 @@ const NOT_MIRRORED: Problem<'_> = Topics.warn(
     ADD,
     Remedy::AddTopic,
 );
-const WAIT: &str = "Wait for the next metadata refresh. A paused topic must be resumed first.";
+const WAIT: &str = "Wait for the next metadata refresh.";
 const UNDISCOVERED: Problem<'_> = Topics.warn(
     "Included topics that are not discovered yet:",
     WAIT,
@@ -261,7 +262,13 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             let here = image.topic(name).filter(|_| facts.mirrored.contains(name));
             if let Some(here) = here.map(|it| it.partitions.len()).filter(|it| it < count) {
                 let text = format_args!("{name} has {count} partitions at the source, {here} here");
-                report.add(GROWN, named, text);
+                let problem = match image.membership(name).map(|member| member.desired) {
+                    Some(DesiredState::Paused) => {
+                        GROWN.advising(PartitionRule::PAUSED.advice, Remedy::Resume)
+                    }
+                    _ => GROWN,
+                };
+                report.add(problem, named, text);
             }
         } else if facts.ignored.matches(name) || rejected.contains(name) {
             continue;

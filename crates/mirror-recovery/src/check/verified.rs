@@ -23,6 +23,10 @@ const DIFFERENT: Problem<'_> = Verify.fail(
     Remedy::Verify,
 );
 const NEVER: Problem<'_> = Verify.warn("Topics that were never verified:", RUN, Remedy::Verify);
+const NOT_YET: Problem<'_> = NEVER.advising(
+    "Wait until they have caught up, and continuous verification has compared them.",
+    Remedy::Wait,
+);
 const OLD: Problem<'_> = Verify.warn(
     "Topics that were not verified recently:",
     RUN,
@@ -39,7 +43,7 @@ pub(super) fn check(
     image: &Image,
     mirror: &str,
     results: &HashMap<TopicIdPartition, Verified>,
-    settings: &CheckSettings,
+    (settings, is_continuous): (&CheckSettings, bool),
     now_ms: i64,
 ) -> Vec<MirrorCheckItem> {
     let mut found: [Vec<MirrorCheckItem>; 3] = Default::default();
@@ -65,7 +69,7 @@ pub(super) fn check(
             let partitions = subject(missing, "partition", ["was", "were"]);
             (
                 1,
-                NEVER,
+                if is_continuous { NOT_YET } else { NEVER },
                 format!("{partitions} never verified after catching up"),
             )
         } else if outdated > 0 {

@@ -132,21 +132,20 @@ fn users_of(
     Ok(users.collect())
 }
 
-/// One id is proof, whatever the other brokers return.
-pub(super) async fn has_transactional_ids(client: &SourceClient) -> Result<bool, SourceError> {
+pub(super) async fn transactional_ids(client: &SourceClient) -> Result<BTreeSet<Str>, SourceError> {
     let (cluster, request) = (client.cluster()?, &ListTransactionsRequest::default());
     let ask = |node| async move {
         let response = cluster.call_broker(node, request).await;
         let response = response.map_err(|error| source_error(&error))?;
         accepted("ListTransactions", response.error_code)?;
-        Ok(!response.transaction_states.is_empty())
+        Ok::<_, SourceError>(response.transaction_states)
     };
     let asked = Vec::from_iter(broker_ids(client).await?.into_iter().map(ask));
-    let responses: Vec<Result<bool, SourceError>> = join_all(asked).await;
-    if responses.contains(&Ok(true)) {
-        return Ok(true);
+    let mut ids = BTreeSet::new();
+    for states in join_all(asked).await {
+        ids.extend(states?.iter().map(|it| it.transactional_id.detach()));
     }
-    responses.into_iter().try_fold(false, |_, it| it)
+    Ok(ids)
 }
 
 #[cfg(test)]

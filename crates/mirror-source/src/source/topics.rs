@@ -188,7 +188,7 @@ pub(crate) fn source_topic(topic: &MetadataResponseTopic) -> Result<SourceTopic,
     let code = ErrorCode(topic.error_code);
     if ![ErrorCode::NONE, ErrorCode::LEADER_NOT_AVAILABLE].contains(&code) {
         let what = if is_denial(code) {
-            "not authorized at the source: "
+            "not authorized at the source, where the mirror needs READ: "
         } else if code == ErrorCode::REPLICA_NOT_AVAILABLE {
             "not every source broker confirms that the topic was deleted or recreated: "
         } else {
@@ -268,11 +268,11 @@ fn entries_of(result: ResourceResult<Vec<DescribedConfig>>) -> Result<SourceEntr
     let configs = result.map_err(|error| match error {
         ResourceError::Rejected { code, message } => {
             let text = message.as_deref().filter(|text| !text.is_empty());
-            format!(
-                "{}: {}",
-                code.name(),
-                text_cut(text.unwrap_or(code.message()))
-            )
+            let text = match is_denial(code) {
+                true => "the mirror needs DESCRIBE_CONFIGS on the topic",
+                false => text_cut(text.unwrap_or(code.message())),
+            };
+            format!("{}: {text}", code.name())
         }
         ResourceError::Omitted => "the source's response omits this topic".to_owned(),
     })?;

@@ -6,7 +6,8 @@ use regex::Regex;
 use crate::java_regex::{self, Occurrences};
 use crate::{InvalidKey, Properties};
 
-const KEY: &str = "ssl.principal.mapping.rules";
+/// The name of the config.
+pub const KEY: &str = "ssl.principal.mapping.rules";
 
 /// The rules in their order; the first one that matches decides.
 #[derive(Debug)]

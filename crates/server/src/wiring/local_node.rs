@@ -8,6 +8,7 @@ use tarn_mirror::service::check::{
 use tarn_replica::ReplicaManager;
 use tarn_security::acl::Authorizer;
 use tarn_security::sasl::{Authenticator, KERBEROS_RULES, Mechanism, jaas_options};
+use tarn_security::tls::CERTIFICATE_RULES;
 use tarn_wire::ApiKey;
 
 use super::internal_topics::GROWING;
@@ -33,6 +34,21 @@ impl ThisNode {
             .flat_map(|properties| Authenticator::enabled(&properties).unwrap_or_default())
             .find(|(mechanism, _)| *mechanism == Mechanism::Gssapi)?;
         Some(own.get(KERBEROS_RULES).unwrap_or("DEFAULT").to_owned())
+    }
+
+    /// Those of the first client listener that names its users by their certificates.
+    fn certificate_rules(&self) -> Option<String> {
+        let config = &self.config;
+        let listeners = config.listeners.iter();
+        let own = listeners
+            .filter(|it| it.protocol.has_tls() && !it.protocol.has_sasl())
+            .filter(|it| !config.is_for_nodes_only(it))
+            .map(|it| config.listener_properties(&it.name))
+            .find(|own| {
+                let client_auth = own.get("ssl.client.auth").unwrap_or("none");
+                !client_auth.eq_ignore_ascii_case("none")
+            })?;
+        Some(own.get(CERTIFICATE_RULES).unwrap_or("DEFAULT").to_owned())
     }
 }
 
@@ -73,16 +89,14 @@ impl LocalNode for ThisNode {
     }
 
     fn logins(&self) -> Logins {
-        let (config, mut logins) = (&self.config, Logins::default());
-        let listeners = config.listeners.iter();
+        let config = &self.config;
+        let mut logins = Logins {
+            has_external: self.certificate_rules().is_some(),
+            ..Logins::default()
+        };
+        let listeners = config.listeners.iter().filter(|it| it.protocol.has_sasl());
         for listener in listeners.filter(|it| !config.is_for_nodes_only(it)) {
             let properties = config.listener_properties(&listener.name);
-            if !listener.protocol.has_sasl() {
-                let client_auth = properties.get("ssl.client.auth").unwrap_or("none");
-                logins.has_external |=
-                    listener.protocol.has_tls() && !client_auth.eq_ignore_ascii_case("none");
-                continue;
-            }
             for (mechanism, own) in Authenticator::enabled(&properties).unwrap_or_default() {
                 match mechanism {
                     Mechanism::Scram(hash) => logins.scram_mechanisms.extend([hash as i8]),
@@ -103,6 +117,7 @@ impl LocalNode for ThisNode {
     fn static_config(&self, name: &str) -> Option<String> {
         match name {
             KERBEROS_RULES => self.kerberos_rules(),
+            CERTIFICATE_RULES => self.certificate_rules(),
             _ => self.config.text_by_name(name).map(str::to_owned),
         }
     }

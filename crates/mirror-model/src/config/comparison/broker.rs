@@ -3,6 +3,7 @@
 
 use tarn_metadata::config::split_list;
 use tarn_security::sasl::KERBEROS_RULES;
+use tarn_security::tls::CERTIFICATE_RULES;
 
 use super::{Difference, Effect, EffectiveConfigs};
 
@@ -65,7 +66,7 @@ pub fn compared_broker_configs() -> impl Iterator<Item = &'static str> {
     let harmful = HARMFUL.iter().map(|(name, ..)| *name);
     harmful
         .chain(OBSERVABLE.iter().copied())
-        .chain([KERBEROS_RULES])
+        .chain([KERBEROS_RULES, CERTIFICATE_RULES])
 }
 
 impl Trigger {
@@ -82,8 +83,8 @@ impl Trigger {
 
 /// `None` if the two values mean the same.
 fn effect_of(name: &str, from: &str, to: &str) -> Option<Effect> {
-    if name == KERBEROS_RULES {
-        // A Tarn broker without GSSAPI has no rules. Case matters in a rule.
+    if [KERBEROS_RULES, CERTIFICATE_RULES].contains(&name) {
+        // A Tarn broker without such logins has no rules. Case matters in a rule.
         let differs = !from.is_empty() && !to.is_empty() && split_list(from) != split_list(to);
         return differs.then_some(Effect::RenamesUsers);
     }

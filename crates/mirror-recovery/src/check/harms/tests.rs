@@ -20,11 +20,12 @@ fn check(problems: &[(Item, &str)], ignored: &[String]) -> Prediction {
         let detail = format!("{topic} is broken");
         report.add(problem, &[Resource::topic(topic)], &detail);
         if *item == Item::Groups {
-            harms.push(GroupHarm {
+            let harm = GroupHarm {
                 group: "g".into(),
                 topics: names(topic),
                 text: detail,
-            });
+            };
+            harms.push((Risk::NotSynced, harm));
         }
     }
     Prediction {
@@ -54,6 +55,7 @@ fn texts(predictions: &Predictions, selected: &str) -> Vec<String> {
 fn every_item_that_predicts_harm_is_named_with_the_source_down() {
     let harmless = names("source rpo applications brokers node-ids");
     let needs_source = names("topics related-topics groups features");
+    let local = names("replication disk certificates");
     for item in Item::ALL {
         let id = item.id();
         let is_named = |predictions: &Predictions| {
@@ -62,7 +64,11 @@ fn every_item_that_predicts_harm_is_named_with_the_source_down() {
             for text in &texts {
                 assert!(text.starts_with(&lead), "{text}");
                 assert!(text.contains("a is broken"), "{text}");
-                assert!(!text.contains("Ask the source"), "{text}");
+                assert_eq!(
+                    text.contains("Ask the source"),
+                    local.contains(id),
+                    "{text}"
+                );
             }
             assert!(texts.len() <= 1, "{texts:?}");
             !texts.is_empty()
