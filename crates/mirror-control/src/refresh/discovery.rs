@@ -108,6 +108,11 @@ impl Refresher {
                 for result in results {
                     match result.error {
                         None => self.record(mirror, &result.name, "discovered by pattern"),
+                        Some(error @ MirrorError::InconsistentTopicId(_)) => {
+                            let text =
+                                format!("{error}. Save its records, then run tarn topic delete");
+                            found.note(Cause::Unjoined, &result.name, &text);
+                        }
                         Some(error) => {
                             let text = error.to_string();
                             found.note(Cause::Unjoined, &result.name, &text);
