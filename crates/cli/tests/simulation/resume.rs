@@ -62,6 +62,12 @@ fn a_new_leader_truncates_with_the_stored_consent() {
     });
 }
 
+#[test]
+fn a_withdrawal_that_races_with_the_add_leaves_the_topic_writable_or_mirrored() {
+    let steps = check(&plan(Resumption::WithdrawalDuringAdd));
+    assert!(steps.contains("the add was first"), "{steps}");
+}
+
 /// Seed n kills the command at its request n. The last requests give the consent and add the topic.
 #[test]
 fn a_killed_resumption_saves_exactly_the_late_record() {

@@ -10,7 +10,8 @@
 //! 2. Check what would be truncated, and add the topics. After a kill, the brokers continue to
 //!    truncate and to mirror the topics that were added.
 //! 3. Remove the consent, also after an error. From format level 6, an error leaves it for the
-//!    topics that were added, so that their leaders can finish.
+//!    topics that were added, so that their leaders can finish. Below that level, the first Ctrl-C
+//!    waits for an add that has been sent, and the second one leaves the consent.
 //! 4. Report the records that were written to Tarn after the verification. Tarn has saved them with
 //!    the truncation. After a kill, the next run reports them.
 //! 5. Delete the checkpoints. They are last, because they tell a later run that a consent may be
@@ -22,7 +23,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_admin::failback_state::checkpoint_group;
 use tarn_admin::{
-    Action, Admin, AdminError, Cancellation, ConfigChange, PlannedTruncation, TopicChange, Topics,
+    Action, Admin, AdminError, Cancellation, ChangePlan, ConfigChange, PlannedTruncation,
+    TopicChange, Topics,
 };
 use tarn_mirror_model::failback::{ConsentChange, FailbackAction};
 use tarn_mirror_model::remedy::{Command, Subcommand};
@@ -203,14 +205,14 @@ impl Resume<'_> {
         // An abort waits for the response, or the withdrawal could overtake this request.
         let consent = self.give_consent(resumed);
         cancellation.unless_abandoned(consent).await?;
-        let add = async {
+        let replayed = async {
             match self.has_topic_consent {
-                true => self.tarn.retrying(|| self.await_metadata()).await?,
-                false => self.tarn.retrying(|| self.check_config()).await?,
+                true => self.tarn.retrying(|| self.await_metadata()).await,
+                false => self.tarn.retrying(|| self.check_config()).await,
             }
-            self.tarn.retrying(|| self.add(resumed)).await
         };
-        cancellation.unless_aborted(add).await
+        cancellation.unless_aborted(replayed).await?;
+        self.tarn.retrying(|| self.add(resumed, cancellation)).await
     }
 
     async fn give_consent(&self, resumed: &Resumed) -> Result<()> {
@@ -256,7 +258,21 @@ impl Resume<'_> {
         Ok(())
     }
 
-    async fn add(&self, resumed: &Resumed) -> Result<()> {
+    async fn add(&self, resumed: &Resumed, cancellation: &Cancellation) -> Result<()> {
+        let plan = cancellation.unless_aborted(self.plan_add(resumed)).await?;
+        let add = async {
+            let report = self.admin.apply(&plan, Some(self.tarn.retry_limit)).await;
+            report.outcome(Action::Add)
+        };
+        match self.has_topic_consent {
+            // The controller puts the add and the withdrawal in an order, and both orders are safe.
+            true => cancellation.unless_aborted(add).await,
+            // The leaders need the config until they have truncated.
+            false => cancellation.unless_abandoned(add).await,
+        }
+    }
+
+    async fn plan_add(&self, resumed: &Resumed) -> Result<ChangePlan> {
         let (admin, topics) = (self.admin, Topics::Names(resumed.topics()));
         let rows = admin.partitions_of(self.mirror, &topics).await?;
         let writable = rows.iter().filter(|it| it.is_removed());
@@ -266,8 +282,7 @@ impl Resume<'_> {
         let change = TopicChange::new(self.mirror, Action::Add, topics);
         let plan = admin.plan(change).await?;
         plan.expected.outcome(Action::Add)?;
-        let report = admin.apply(&plan, Some(self.tarn.retry_limit)).await;
-        report.outcome(Action::Add)
+        Ok(plan)
     }
 
     /// Fails if the brokers would truncate a record that must be copied first, or could not save

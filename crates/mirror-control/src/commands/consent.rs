@@ -4,6 +4,8 @@
 //! it afterwards, and the next failover makes it invalid. Further keys hold the offsets that the
 //! failback has verified on Kafka, which a leader truncates without saving them.
 //!
+//! A removal can overtake an add that was checked with the consent. That add is then rejected.
+//!
 //! Guards M-60.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,6 +208,11 @@ pub(super) fn removal_if_outdated(image: &Image, mirror: &str, topic: &str) -> V
         Some(_) => Vec::new(),
         None => removal(image, mirror, topic),
     }
+}
+
+/// Whether a failback of the topic's latest failover has consented.
+pub(crate) fn is_given(image: &Image, mirror: &str, topic: &str) -> bool {
+    given_at(image, mirror, topic).is_some()
 }
 
 /// When the consent was given, if it belongs to the topic's latest failover.

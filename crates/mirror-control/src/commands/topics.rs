@@ -15,7 +15,7 @@ use super::definition::config_record;
 use super::growth::{ConfigChanges, config_records};
 use super::patterns::PatternChange;
 use super::plan::{NewTopic, Planner};
-use super::{Decision, TopicResult, members, retention};
+use super::{Decision, TopicResult, consent, members, retention};
 use crate::error::MirrorError;
 
 /// A topic as its source has it, in what adding it needs.
@@ -52,6 +52,8 @@ pub struct AddTopic {
     pub fresh_id: Uuid,
     /// The topic exists here and holds records, or may do so on another broker.
     pub has_local_data: bool,
+    /// A failback had consented to its truncation when its leaders were asked.
+    pub had_consent: bool,
     /// An error found before (at the source, by the loop check): reported, nothing done.
     pub refused: Option<MirrorError>,
 }
@@ -189,6 +191,14 @@ fn add_one(
     let member = image.membership(&topic.name);
     if let Some(member) = member {
         check_member(member, request, topic)?;
+    }
+    // The leaders would find no consent, and the topic would be neither writable nor mirrored.
+    let is_writable = member.is_some_and(|member| member.desired == DesiredState::Stopped);
+    if topic.had_consent && is_writable && !consent::is_given(image, &request.mirror, &topic.name) {
+        return Err(MirrorError::InvalidRequest(format!(
+            "Topic '{}' was not added and stays writable: the failback has withdrawn its consent",
+            topic.name
+        )));
     }
     let mut records = match image.topic(&topic.name) {
         Some(local) => join(

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Truncations;
 use super::preview::{PREVIEWS_MAX, PREVIEWS_SMALL, preview_all};
-use crate::commands::{AddTopics, DryPlanner, add_topics};
+use crate::commands::{AddTopics, DryPlanner, add_topics, consent};
 use crate::error::MirrorError;
 
 /// Topics that are not checked in this time are rejected. Repeating the add continues with them.
@@ -29,7 +29,11 @@ type Pending = BTreeMap<(Str, i32), Str>;
 impl Truncations {
     /// Marks the writable topics of `request` as rejected unless all their partitions pass.
     pub async fn reject_unsafe(self: &Arc<Self>, request: &mut AddTopics) {
-        let mut pending = writable_partitions(&self.broker.image(), request);
+        let image = self.broker.image();
+        for topic in &mut request.topics {
+            topic.had_consent = consent::is_given(&image, &request.mirror, &topic.name);
+        }
+        let mut pending = writable_partitions(&image, request);
         let mut reasons = BTreeMap::new();
         let deadline = Instant::now() + CHECK_TIME_MAX;
         let mut per_request = PREVIEWS_MAX;

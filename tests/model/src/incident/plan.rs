@@ -210,6 +210,8 @@ pub enum Resumption {
     /// The command is killed after its consent. The source then loses the copy, and an hour later
     /// another command adds the topic.
     AddAfterLossOfCopy,
+    /// The command is killed once it has sent its add, and its consent is withdrawn ever later.
+    WithdrawalDuringAdd,
 }
 
 /// The troubles of a [`Step::Follow`].

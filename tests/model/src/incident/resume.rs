@@ -24,6 +24,9 @@ const SMALL_LIMIT: u64 = 3_000;
 const LARGE_LIMIT: u64 = 1_000_000;
 const UNFINISHED: i32 = 2;
 const DIFFERENT: i32 = 3;
+const ADD_TOPICS_TO_MIRROR: i16 = 95;
+/// The plan of an add sends the first request of that API, as a dry run.
+const COMMITTING_ADD: usize = 1;
 const PREVIEW_MIRROR_CUTS: i16 = 10015;
 /// The plan and the run each measure the partition with this API, before the consent is stored.
 const PREVIEW_AFTER_CONSENT: usize = 2;
@@ -65,6 +68,7 @@ impl World<'_> {
         match resumption {
             Resumption::QuietSource => self.resume_with_quiet_source(&copied),
             Resumption::NoLimitNeeded => self.resume_without_saving(&copied),
+            Resumption::WithdrawalDuringAdd => self.withdraw_during_add(&copied),
             _ => self.resume_with_busy_source(resumption, &copied),
         }
     }
@@ -88,6 +92,32 @@ impl World<'_> {
         self.expect_exit(&failover, 0)?;
         self.write_ids(B, 1)?;
         self.expect_rejected_add()
+    }
+
+    /// The topic stays writable until the add is the first to commit, and is mirrored from then on.
+    fn withdraw_during_add(&mut self, copied: &Ids) -> Result {
+        let distance = Duration::from_millis(50);
+        self.host.stop_stalls();
+        self.set_distance(distance);
+        self.host.count_only(ADD_TOPICS_TO_MIRROR);
+        for steps in 0..20 {
+            self.host
+                .interrupt(Some((Interruption::Kill, COMMITTING_ADD)));
+            self.expect_exit(&resume(), KILLED.into())?;
+            self.host.interrupt(None);
+            self.host.sleep(distance * 5 * steps);
+            self.execute(&format!("failback {MIRROR} --all --release --yes"), "60s")?;
+            // The add ends, and the leader acts on it.
+            self.host.sleep(Duration::from_secs(10));
+            let cluster = self[B].client();
+            if cluster.check_state(MIRROR, TOPIC, "STOPPED").is_err() {
+                self.note(&format!("  the add was first after {steps} steps"));
+                let state = cluster.check_state(MIRROR, TOPIC, "MIRRORING");
+                Claim::Mirroring.require(steps > 0 && state.is_ok(), format_args!("{state:?}"))?;
+                return self.expect_resumed(copied, copied);
+            }
+        }
+        Err(Claim::Mirroring.violated("the add never commits"))
     }
 
     fn resume_with_busy_source(&mut self, resumption: Resumption, copied: &Ids) -> Result {
