@@ -410,7 +410,11 @@ fn a_failover_needs_no_source_and_the_failback_saves_what_it_truncates() {
     fails(old, "truncated export m --output lost.jsonl", (1, "failed"));
     old.cluster().create_topic("recovered", 1, json!({}));
     text(old, "truncated export m --to-topic recovered --dry-run");
-    text(old, "truncated export m --to-topic recovered");
+    let replay = "truncated export m --to-topic recovered";
+    let declined = on_terminal(old, replay, "echo n");
+    assert_eq!(declined.code, 1, "{declined:?}");
+    assert_has(&declined.stdout, "Append to recovered");
+    text(old, replay);
     assert_eq!(old.cluster().end_offset("recovered", 0), 3);
     text(old, "truncated delete m --all --dry-run");
     fails(old, "truncated delete m --all", (1, "notConfirmed"));

@@ -47,6 +47,11 @@ pub(crate) async fn name_cluster_of(broker: &Handle, bootstrap: &str) {
     Console::new(false, Layout::Full).name_cluster(ClusterRole::Connected, &cluster);
 }
 
+/// Whether a person can see a question and answer it.
+pub(crate) fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Asks a question at the terminal. The default answer is no.
 pub(crate) fn is_confirmed(question: &str) -> Result<bool, CliError> {
     eprint!("{question} [y/N] ");
@@ -212,7 +217,7 @@ impl Console {
         }
         eprint!("{plan}");
         self.report_effects();
-        let reason = if io::stdin().is_terminal() && io::stderr().is_terminal() {
+        let reason = if can_ask() {
             if is_confirmed(question)? {
                 return Ok(true);
             }

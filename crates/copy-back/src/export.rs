@@ -3,7 +3,7 @@
 mod loads;
 mod produce;
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::io::Write;
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tarn_admin::cluster_plan::{Append, ClusterPlan};
 use tarn_admin::overlap::{OVERLAP_MAX, overlap};
-use tarn_admin::{Admin, AdminError, Truncation, Truncations};
+use tarn_admin::{Admin, AdminError, Topics, Truncation, Truncations, some_of};
 use tarn_client::Cluster;
 use tarn_mirror_model::words::count;
 use tarn_records::{
@@ -136,6 +136,40 @@ struct Export<'a, 'b> {
     problems: &'b mut Vec<String>,
     seen: Seen,
     report: ExportReport,
+}
+
+/// Fails if `topic` is a topic of the mirror, and would get the records of another topic that the
+/// `selection` does not name. Applications read such a topic, and a record cannot be taken back.
+pub async fn check_export_target(
+    admin: &Admin,
+    list: &Truncations,
+    selection: &Topics,
+    topic: &str,
+) -> Result<(), AdminError> {
+    let mut others = BTreeMap::<&str, BTreeSet<String>>::new();
+    for saved in list.truncations.iter().filter(|saved| saved.records > 0) {
+        if saved.topic != topic && !selection.entries().contains(&saved.topic) {
+            let of_mirror = others.entry(&saved.mirror).or_default();
+            of_mirror.insert(saved.topic.clone());
+        }
+    }
+    for (mirror, names) in others {
+        // Saved records outlive their mirror, and then only they show which topics it had.
+        let mut saved = list.truncations.iter();
+        let is_member = saved.any(|it| it.mirror == mirror && it.topic == topic)
+            || match admin.describe(Some(mirror)).await {
+                Err(AdminError::UnknownMirror(_)) => false,
+                described => described?.rows.iter().any(|row| row.topic == topic),
+            };
+        if is_member {
+            return Err(AdminError::Precondition(format!(
+                "Nothing was produced, because topic {topic} of mirror {mirror} would get the \
+                 records of other topics: {}. Name each topic whose records it should get",
+                some_of(&Vec::from_iter(names))
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// What an export to a topic of the cluster at `address` does. `None` if the list has no record.

@@ -36,6 +36,11 @@ impl ClusterPlan {
         if aborts_transactions {
             let note = "Open transactions are aborted at the source, even if the promote fails.";
             plan.notes.push(note.into());
+            // Kafka shows no authorized operations of a transactional id.
+            let permission = "WRITE on the transactional ids, which the mirror's principal needs \
+                              at the source, and you need here. Without it, the promote waits \
+                              until the transactions end";
+            plan.unchecked.push(permission.into());
         }
         (aborts_transactions || !fenced.is_empty()).then_some(plan)
     }

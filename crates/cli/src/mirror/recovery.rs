@@ -7,15 +7,17 @@ use std::path::Path;
 
 use serde_json::json;
 use tarn_admin::{ErrorKind, HistoryQuery, Truncations, VerifyOptions};
-use tarn_copy_back::export::{ExportTarget, export_plan, export_truncated};
+use tarn_copy_back::export::{ExportTarget, check_export_target, export_plan, export_truncated};
 use tarn_mirror_model::words::count;
 
 use super::arguments::{
     Drill, DrillCreate, DrillDelete, Export, History, Saved, Truncated, TruncatedDelete, Verify,
 };
 use super::session::{Session, within};
+use crate::console::can_ask;
 use crate::drill::{self, DrillTest};
 use crate::error::CliError;
+use crate::options::Confirm;
 use crate::properties;
 use crate::render::{self, Layout};
 use crate::terminal::Interrupts;
@@ -211,6 +213,9 @@ impl Session<'_> {
         let cluster = it.to_bootstrap_server.as_deref().map(client).transpose()?;
         let mut plan = None;
         if let Some(topic) = &it.to_topic {
+            let selection = it.saved.topics.resolve()?;
+            self.step(check_export_target(&self.admin, &list, &selection, topic))
+                .await?;
             let planning = export_plan(&self.admin, &list, topic, cluster.clone(), address);
             plan = within(self.timeout, planning).await?;
         }
@@ -219,7 +224,13 @@ impl Session<'_> {
             console.dry_run(&list, &(self.saved_text("Export", &list) + &plan));
             return Ok(list.outcome()?);
         }
+        // Released scripts export without --yes, so only a person is asked.
+        let confirm = Confirm {
+            dry_run: false,
+            yes: plan.is_empty() || !can_ask(),
+        };
         eprint!("{plan}");
+        console.approve(&confirm, &list, "")?;
         let mut out: BufWriter<Box<dyn Write + Send>> = BufWriter::new(match &it.output {
             Some(path) => Box::new(create_private(path)?),
             None => Box::new(io::stdout()),

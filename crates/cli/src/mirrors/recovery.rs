@@ -9,7 +9,7 @@ use tarn_admin::{
     Admin, AdminError, DEFAULT_DRILL_PREFIX, EVENT_KINDS, HistoryQuery, PromoteOptions,
     Truncations, comma_list,
 };
-use tarn_copy_back::export::{ExportTarget, export_plan, export_truncated};
+use tarn_copy_back::export::{ExportTarget, check_export_target, export_plan, export_truncated};
 
 use super::options::Options;
 use super::query_selected;
@@ -190,6 +190,7 @@ async fn export(options: &Options, admin: &Admin, list: &mut Truncations) -> Res
         export_truncated(admin, list, ExportTarget::JsonLines(&mut out)).await?;
         return Ok(());
     };
+    check_export_target(admin, list, &options.selected(), topic).await?;
     let config = options.own.value("to-command-config").map(Path::new);
     let address = options.own.value("to-bootstrap-server");
     let cluster = address.map(|it| properties::target_client(it, config));

@@ -105,7 +105,8 @@ fn every_change_to_the_source_is_announced_with_its_bounds_and_the_way_out() {
         };
         let denial = "the ACLs of t: deny WRITE to all users";
         let aborts = "Open transactions are aborted";
-        assert_plan(promote, Stream::Output, &[denial, aborts]);
+        let permission = "Not checked: WRITE on the transactional ids";
+        assert_plan(promote, Stream::Output, &[denial, aborts, permission]);
         assert_plan(failover, Stream::Error, &[denial, "tarn mirror unfence"]);
         assert_plan(unfence, Stream::Error, &["Delete ACL: the fence"]);
         check_failback([idle, moved, run, resuming]);
@@ -152,6 +153,46 @@ fn an_undo_and_an_export_state_their_space_and_time() {
         let unknown = ["Not checked: the free disk space", "absent does not exist"];
         assert_plan(absent, Stream::Output, &unknown);
         assert_eq!(plan_of(absent)["space"], Value::Null);
+    });
+}
+
+/// A failover loses one record of `t` and one of `other`. The mirror's topic `whole` loses none.
+const REPLAYS: &str = "
+run create m --config-file mirror.properties
+A create other
+A create whole
+B create separate
+run add m t other whole
+settle
+run failover m --all --consistent=false --yes
+A write t 0
+A write other 0
+settle
+run salvage m --all
+print truncated export m --salvaged --to-topic t
+print truncated export --to-topic t --dry-run
+print truncated export m --regex .* --to-topic t --to-bootstrap-server $A
+print truncated export m --to-topic whole
+B expect-distinct t 0
+A expect-distinct t 1
+run truncated export m --to-topic separate
+B expect-distinct separate 2
+run truncated export m t --to-topic t
+B expect-distinct t 1
+run truncated export m t other --to-topic whole
+B expect-distinct whole 2
+";
+
+#[test]
+fn a_topic_of_the_mirror_gets_the_records_of_another_topic_only_if_that_is_named() {
+    judge_script(REPLAYS, |printed| {
+        let others = ["other", "other", "other", "other, t"];
+        assert_eq!(printed.len(), others.len());
+        for (output, names) in printed.iter().zip(others) {
+            let text = &output.text;
+            assert!(text.starts_with("exit code 1"), "{text}");
+            assert!(text.contains(&format!("other topics: {names}. ")), "{text}");
+        }
     });
 }
 
