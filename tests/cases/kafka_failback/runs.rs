@@ -187,7 +187,7 @@ fn skipped_records_are_announced_before_the_copy_and_a_rebuilt_topic_has_none() 
     let (before, _) = output.stderr.split_once("records copied").unwrap();
     for text in [before, &output.stdout] {
         assert!(
-            text.contains("must process the skipped records"),
+            text.contains("If an application needs the lost records"),
             "{output:?}"
         );
         assert!(!text.contains("--delete-lost-records"), "{output:?}");

@@ -44,6 +44,50 @@ fn only_a_value_from_after_the_failover_stops_the_copy_of_its_key() {
     });
 }
 
+/// The group `g` has read a lost input on the source, and its result in `table` is lost too.
+const LOST_INPUT: &str = "
+run create m --config-file mirror.properties
+A create-table table
+A write t 0
+A write table 0
+A commit 1
+run add m t table
+settle
+run pause m --all
+settle
+A write t 0
+A write table 0
+A commit 2
+kill A1
+run failover m --all --consistent=false --yes
+B write t 0
+B write table 0
+B commit 2
+start A1
+settle
+settle
+print failback m --all --dry-run
+";
+
+#[test]
+fn a_plan_says_that_results_lack_the_lost_input_although_no_group_skips_it() {
+    judge_script(LOST_INPUT, |printed| {
+        let text = &printed[0].text;
+        for words in [
+            "Group g in t: can repeat up to 1 record.",
+            "Results that were computed on Tarn lack the lost input",
+            "Tarn cannot know whether a replay is needed",
+            "Tarn's values can lack the effect of lost records",
+        ] {
+            assert!(text.contains(words), "{words}: {text}");
+        }
+        assert!(
+            !text.contains("can skip") && !text.contains("is right"),
+            "{text}"
+        );
+    });
+}
+
 /// The open transaction stands for a forgotten producer that keeps writing to the destination.
 const LATE_VALUE: &str = "
 run create m --config-file mirror.properties

@@ -35,10 +35,16 @@ Tarn's, so a client that keeps running can stall on Kafka without an error.";
 const OLD_CONSUMERS: &str = "On Kafka 3.9 and older, consumers that use a protocol from before \
 Kafka 0.11 stop at the markers if a fetch returns nothing else. Upgrade them first.";
 
-const SKIPPED_RESULTS: &str = "The results of a group that skips records do not match Kafka's log.";
+const LOST_INPUT: &str = "\
+Results that were computed on Tarn lack the lost input unless you have replayed it, also if a \
+group had read that input on Kafka and skips nothing. Tarn cannot know whether a replay is \
+needed.";
+
+const LOST_INPUT_BRIEF: &str =
+    "Results computed on Tarn lack lost input that was not replayed, even if no group skips it.";
 
 const PROCESS_SKIPPED: &str = "\
-If an application must process the skipped records, rebuild its state from Kafka's log (tarn group
+If an application needs the lost records, rebuild its state from Kafka's log (tarn group
 reset), or replay the salvaged ones once (tarn mirror truncated export --salvaged): on Tarn while
 the applications run there, or on Kafka after the failback. A replay into the same topic leaves them
 on Kafka twice, so replay only inputs that no application has produced again. Never replay a
@@ -63,8 +69,9 @@ impl FailbackReport {
     pub(super) fn plan_notes(&self, plan: &ClusterPlan) -> Vec<String> {
         let mut notes = Vec::new();
         let may_skip = plan.groups.iter().any(|row| row.skips_as_it_is() > 0);
-        if may_skip && self.kafka_only_records() > 0 {
-            notes.push(format!("{SKIPPED_RESULTS} {}", self.skip_choices()));
+        let copies = plan.appends.iter().any(|append| append.records > 0);
+        if (may_skip || copies) && self.kafka_only_records() > 0 {
+            notes.push(format!("{LOST_INPUT} {}", self.skip_choices()));
         }
         if let Some(limit) = &self.batch_limit {
             notes.extend(limit.notes());
@@ -82,9 +89,11 @@ impl FailbackReport {
 
     /// Chooses the short forms of [`FailbackReport::plan_notes`].
     pub(super) fn abridge_notes(&self, plan: &mut ClusterPlan, resumes: bool) {
-        // The plan has the skipped records, and the result has the choices.
-        let skipped = format!("{SKIPPED_RESULTS} {}", self.skip_choices());
-        plan.abridge(&skipped, ShortForm::Omitted);
+        let lost_input = format!("{LOST_INPUT} {}", self.skip_choices());
+        plan.abridge(
+            &lost_input,
+            ShortForm::Sentence(LOST_INPUT_BRIEF.to_owned()),
+        );
         if let Some(resumption) = &self.resumption {
             resumption.abridge_notes(plan, resumes);
         }
