@@ -6,7 +6,7 @@ use tarn_mirror_model::words::subject;
 /// Both alternatives, and what each does to the keys that differ. Their number can be unknown.
 pub fn table_choice(differing_keys: Option<i64>) -> String {
     let keys_have = match differing_keys {
-        Some(keys) => subject(keys, "key", ["has", "have"]),
+        Some(keys) => format!("up to {}", subject(keys, "key", ["has", "have"])),
         None => "some keys have".to_owned(),
     };
     format!(

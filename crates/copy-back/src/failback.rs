@@ -33,6 +33,9 @@
 //!    the consent to truncate these topics. **Below format level 6, it applies to the whole
 //!    mirror.** The next run completes this step, or removes the consent.
 //!
+//! The applications are stopped from the end of step 4 on. In a default failback, no later read may
+//! grow with a log, so step 4 makes those reads before it advises the stop.
+//!
 //! With `--resume-mirroring`, step 4 leaves out the topics whose applications have returned to
 //! Kafka (`returned.rs`).
 
@@ -88,6 +91,7 @@ mod state;
 mod supersession;
 mod survey;
 mod tables;
+mod translation;
 mod uncounted;
 mod unmirrored;
 mod usage;

@@ -45,11 +45,17 @@ pub(super) fn member(bootstrap: &str, group: &str, topic: &str) -> BaseConsumer 
 
 #[test]
 fn a_late_abort_on_tarn_does_not_make_the_applications_on_kafka_stop() {
+    for arguments in ["--all", "--all --keep-offsets"] {
+        resume_after_a_late_abort(arguments);
+    }
+}
+
+fn resume_after_a_late_abort(arguments: &str) {
     let kafka = Kafka::shared();
     let target = kafka.cluster();
     let (tarn, topic) = failed_over(kafka);
     let dr = tarn.cluster();
-    failback(&tarn, "--all");
+    failback(&tarn, arguments);
     leave_open(&dr, &topic, &topic, 1);
     dr.call("txn_abort", json!({"name": topic}));
     dr.call("producer_close", json!({"name": topic}));

@@ -132,8 +132,8 @@ fn compaction_on_tarn_makes_no_group_skip_a_record() {
     let there = read(&target, &topic, 0, false);
     let expected = [content(&copied, 0), content(&here, 6)].concat();
     assert_same_content(&content(&there, 0), &expected, &topic);
-    // Offset 3 would be exact, but nothing shows on which side of it the removed records were.
-    assert_eq!(committed(&target, &topic, first), 2, "{report:#}");
+    // The first run has copied at most three records from there on. The exact number is unknown.
+    assert_eq!(committed(&target, &topic, first), 3, "{report:#}");
     assert_eq!(report["groups"][0]["exact"], false);
 }
 

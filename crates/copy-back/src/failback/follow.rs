@@ -25,7 +25,7 @@ use super::fence::Fence;
 use super::lanes::Lanes;
 use super::phase::{Activity, Wait};
 use super::size_guard::{Budgets, SizeGuard};
-use super::{members, returned};
+use super::{members, returned, tables};
 use crate::copy::groups::Groups;
 use crate::copy::lanes::Meter;
 
@@ -65,6 +65,7 @@ impl PlannedEnds {
 /// What a run has told the operator about stopping the applications.
 #[derive(Default)]
 struct StopAdvice {
+    has_read_ahead: bool,
     caught_up_at: Option<Instant>,
     is_reported: bool,
     has_warned: bool,
@@ -88,7 +89,7 @@ pub(super) struct Follow<'a> {
 
 impl Follow<'_> {
     /// `will_write` makes it check Kafka as for a copy, even if there is nothing to copy.
-    pub(super) async fn run(&self, will_write: bool) -> Result<()> {
+    pub(super) async fn run(&self, will_write: bool, budgets: &mut Budgets) -> Result<()> {
         let progress = self.events.progress("offsets copied and verified");
         let meter = Arc::new(Meter::new(progress.logged()));
         let keys = Vec::from_iter(self.copied_offsets().await.into_keys());
@@ -99,7 +100,6 @@ impl Follow<'_> {
         let mut moved = None;
         let mut has_copied = false;
         let mut advice = StopAdvice::default();
-        let mut budgets = Budgets::default();
         let mut groups_checked_at = Instant::now();
         loop {
             self.fence.confirm(self.topics).await?;
@@ -119,7 +119,7 @@ impl Follow<'_> {
                     groups_checked_at = Instant::now();
                 }
                 has_copied = true;
-                let mut outcome = Box::pin(self.size_guard.admit(&mut budgets)).await;
+                let mut outcome = Box::pin(self.size_guard.admit(budgets)).await;
                 if outcome.is_ok() {
                     outcome = self.copy(&meter).await;
                 }
@@ -145,7 +145,7 @@ impl Follow<'_> {
             if remaining == 0 && !matches!(wait, Wait::QuietTarn) {
                 returned::look_for_producers(self.lanes).await?;
             }
-            self.advise_stopping(&mut advice, &wait).await;
+            self.advise_stopping(&mut advice, &wait, budgets).await?;
             self.wait_for(&meter, wait);
             last = ends;
             if remaining == 0 {
@@ -155,11 +155,25 @@ impl Follow<'_> {
     }
 
     /// Applications that stop before the copy has caught up stand still until it has.
-    async fn advise_stopping(&self, advice: &mut StopAdvice, wait: &Wait) {
+    async fn advise_stopping(
+        &self,
+        advice: &mut StopAdvice,
+        wait: &Wait,
+        budgets: &mut Budgets,
+    ) -> Result<()> {
         let Some(caught_up_at) = advice.caught_up_at else {
-            return;
+            return Ok(());
         };
-        if !advice.is_reported && !matches!(wait, Wait::QuietTarn) {
+        if matches!(wait, Wait::QuietTarn) {
+            return Ok(());
+        }
+        if !advice.has_read_ahead {
+            advice.has_read_ahead = true;
+            // The copy must catch up again afterwards.
+            advice.caught_up_at = None;
+            return Box::pin(self.read_ahead(budgets)).await;
+        }
+        if !advice.is_reported {
             advice.is_reported = self.fence.report_caught_up(self.topics).await;
         }
         if !advice.has_warned && caught_up_at.elapsed() >= self.quiet_period + EXPLAIN_AFTER {
@@ -169,6 +183,15 @@ impl Follow<'_> {
                  and ends once they have stopped"
             ));
         }
+        Ok(())
+    }
+
+    /// Makes the reads that grow with a log, and that would otherwise follow the stop.
+    async fn read_ahead(&self, budgets: &mut Budgets) -> Result<()> {
+        if !self.size_guard.context.options.reconcile_tables {
+            tables::finish_early(self.lanes).await?;
+        }
+        self.size_guard.fill(budgets).await
     }
 
     /// Whether Tarn has appended anything that is not copied.

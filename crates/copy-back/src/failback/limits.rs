@@ -162,6 +162,19 @@ impl<'a> Check<'a> {
         }
     }
 
+    pub(super) fn add(&mut self, partition: &'a Partition, tarn: &'a Brokers, kafka: &'a Brokers) {
+        let (topic, index) = &partition.key;
+        self.pending.push(Pending {
+            partition,
+            tarn,
+            kafka,
+            exists_on_kafka: *index < self.copy.known.topics[topic].kafka_partitions,
+            limits: self.limits_of(topic),
+            depth: Depth::Whole,
+            addition: Addition::default(),
+        });
+    }
+
     pub(super) fn select(
         &mut self,
         partitions: &'a [Partition],
@@ -169,17 +182,7 @@ impl<'a> Check<'a> {
         kafka: &'a Brokers,
     ) {
         for partition in partitions.iter().filter(|partition| partition.is_behind()) {
-            let (topic, index) = &partition.key;
-            let pending = Pending {
-                partition,
-                tarn,
-                kafka,
-                exists_on_kafka: *index < self.copy.known.topics[topic].kafka_partitions,
-                limits: self.limits_of(topic),
-                depth: Depth::Whole,
-                addition: Addition::default(),
-            };
-            self.pending.push(pending);
+            self.add(partition, tarn, kafka);
         }
         // A partition that has nothing to copy now can get records during the run.
         for partition in partitions.iter().filter(|it| !it.has_returned()) {
@@ -408,7 +411,8 @@ impl<'a> Check<'a> {
 }
 
 const UNDATED: &str = "\
-That is right if Kafka accepted those values before the failover, which Tarn cannot confirm";
+Tarn's values can lack the effect of lost records. Kafka's values may be from before the failover, \
+which Tarn cannot confirm";
 
 const AFTER_FAILOVER: &str = "\
 Kafka accepted those values after the failover, so they can be newer than Tarn's";

@@ -13,7 +13,8 @@ use super::markers::marker_of;
 use super::newer_values::NewerValues;
 use super::outcomes::Recorded;
 use super::padding::Padding;
-use super::spanning::{Placement, Spanning};
+use super::spanning::Spanning;
+use super::translation::Sections;
 use crate::copy::batches::{Batch, Digest, TopicRules};
 use crate::copy::intent::{Intent, Position};
 use crate::copy::records::{self, Fetched, batch_at};
@@ -59,8 +60,9 @@ pub(super) struct Partition {
     pub(super) may_have_written: bool,
     /// Until then, Tarn removes no tombstone that has to be copied.
     pub(super) tombstones_held_until_ms: i64,
-    /// How far the copy was when this run last compared the tables.
+    /// How far the copy was when this run last compared the tables. `None` if that result is final.
     pub(super) compared_to: Option<i64>,
+    pub(super) sections: Sections,
     pub(super) padding: Padding,
     /// The checkpoint of a replacement that this run gives up.
     pub(super) abandoned: Option<Checkpoint>,
@@ -212,7 +214,10 @@ impl Partition {
         }
         let verified = self.verify(batch, tarn).await;
         match verified {
-            Ok(copied) => self.advance(&copied, KafkaOffset::reported(header.base_offset)),
+            Ok(copied) => {
+                self.sections.add(&self.state, batch.bytes.len());
+                self.advance(&copied, KafkaOffset::reported(header.base_offset));
+            }
             Err(AdminError::Differs(_)) if self.is_abandoned(batch) => {
                 self.state.skip_duplicate(header);
             }
@@ -362,11 +367,11 @@ impl Partition {
     }
 
     /// Moves a finished copy past the markers and aborted records that follow it. A transaction of
-    /// a stopped producer can time out on Tarn when the applications already run on Kafka.
+    /// a stopped producer can time out on Tarn when the applications already run on Kafka. With
+    /// kept offsets, the partition then lacks only padding, which is no late record.
     pub(super) async fn skip_late_aborts(&mut self, tarn: &Brokers) -> Result<()> {
         let state = &mut self.state;
-        // Kept offsets need a marker on Kafka for each of them.
-        if state.returned_at.is_none() || state.intent.is_some() || state.kept.is_some() {
+        if state.returned_at.is_none() || state.intent.is_some() {
             return Ok(());
         }
         while state.next.offset < self.end {
@@ -470,71 +475,6 @@ impl Partition {
                 None => return Ok(None),
             }
         }
-    }
-
-    /// The offset on Kafka for each of `offsets`, and whether it is exact. One that is not exact
-    /// is too low.
-    pub(super) async fn translate(
-        &self,
-        offsets: &[i64],
-        tarn: &Brokers,
-    ) -> Result<Vec<(KafkaOffset, bool)>> {
-        let (state, end) = (&self.state, self.state.next.offset);
-        let first_copied = match state.replacement {
-            Some(_) => self.spanning.origin,
-            None => self.spanning.first_copied().unwrap_or(state.start),
-        };
-        let inside = offsets
-            .iter()
-            .filter(|it| (first_copied + 1..end).contains(it) && !state.is_aligned_at(**it));
-        // Only a count of the whole copy shows what compaction has removed since.
-        let from = match inside.min() {
-            Some(_) if self.rules.is_compacted => first_copied,
-            lowest => lowest.copied().unwrap_or(end),
-        };
-        let (mut total, mut unread) = (0, vec![0; offsets.len()]);
-        let count = |batch: &Batch| {
-            if !self.spanning.copies(&batch.header) {
-                return Ok(());
-            }
-            total += batch.count_from(from)?;
-            for (offset, unread) in offsets.iter().zip(&mut unread) {
-                *unread += batch.count_from(*offset)?;
-            }
-            Ok(())
-        };
-        let log_start = self.scan(tarn, from..end, count).await?;
-        let first_new = match offsets.iter().any(|offset| *offset > state.start) {
-            true => self.first_new_offset(tarn).await?,
-            false => state.start,
-        };
-        let translate = |(offset, unread): (&i64, i64)| {
-            let read_to = end.min(*offset);
-            let placement = match state.replacement {
-                Some(replacement) if read_to <= first_copied => return (replacement.old_end, true),
-                Some(_) => Placement::InCopy,
-                None => self.spanning.place(read_to, read_to > first_new),
-            };
-            if let Placement::Shared { offset, is_exact } = placement {
-                return (offset, is_exact);
-            }
-            if state.is_aligned_at(read_to) {
-                return (KafkaOffset::shared(read_to), true);
-            }
-            // Records that were copied, may be at or above the offset, and are gone from Tarn.
-            let removed = match *offset {
-                offset if offset >= end => 0,
-                offset if self.rules.is_compacted && (unread > 0 || offset < log_start) => {
-                    (state.records - total).max(0)
-                }
-                offset => self.used_offsets(offset..log_start),
-            };
-            let at_most = (unread + removed).min(self.used_offsets(*offset..end));
-            let (translated, is_exact) = state.translate(at_most.unsigned_abs());
-            let is_count_exact = at_most == unread || unread >= state.records;
-            (translated, is_exact && is_count_exact)
-        };
-        Ok(offsets.iter().zip(unread).map(translate).collect())
     }
 }
 

@@ -237,8 +237,8 @@ impl FailbackReport {
             let keys: Option<i64> = of_topic.iter().map(|(_, keys)| *keys).sum();
             let differ = match keys {
                 Some(0) => continue,
-                Some(1) => "1 key has".to_owned(),
-                Some(keys) => format!("{keys} keys have"),
+                Some(1) => "up to 1 key has".to_owned(),
+                Some(keys) => format!("up to {keys} keys have"),
                 None => {
                     let detail = "it was not compared, because applications have written to it \
                                   on Kafka since the copy";

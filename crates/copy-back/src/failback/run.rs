@@ -16,7 +16,7 @@ use super::phase::{Activity, RunPhase};
 use super::plan::{Context, Transfer, checkpoints};
 use super::replace::Replace;
 use super::report::{GroupOutcome, StateKind};
-use super::size_guard::SizeGuard;
+use super::size_guard::{Budgets, SizeGuard};
 use super::{keeping, members, returned, survey, tables};
 
 pub(super) struct Run<'a, 'admin> {
@@ -50,6 +50,7 @@ impl Run<'_, '_> {
 
     async fn run_phases(&mut self) -> Result<()> {
         let mut phase = RunPhase::PrepareTopics;
+        let mut budgets = Budgets::default();
         loop {
             self.activity.enter(phase);
             phase = match phase {
@@ -62,7 +63,7 @@ impl Run<'_, '_> {
                     RunPhase::Copy
                 }
                 RunPhase::Copy => {
-                    self.copy_records().await?;
+                    self.copy_records(&mut budgets).await?;
                     RunPhase::CompareTables
                 }
                 RunPhase::CompareTables => {
@@ -111,12 +112,12 @@ impl Run<'_, '_> {
     }
 
     /// Copies until the applications on Tarn have stopped.
-    async fn copy_records(&self) -> Result<()> {
+    async fn copy_records(&self, budgets: &mut Budgets) -> Result<()> {
         let lanes = &self.copy.lanes;
         let reconciles = self.context.options.reconcile_tables;
         let differs = lanes.map(|partition| partition.state.differing_keys > Some(0));
         let differs = differs.await.into_values().any(|differs| differs);
-        while let Err(error) = self.follow().run(reconciles && differs).await {
+        while let Err(error) = self.follow().run(reconciles && differs, budgets).await {
             returned::yield_to_producers(lanes, error).await?;
         }
         self.check_partition_count().await?;

@@ -3,7 +3,9 @@
 //!
 //! The first such records of a partition repeat the check of the plan (`displacement.rs`), with the
 //! present offsets of the groups. The room that the check finds is a budget for later records. If
-//! the budget is used up, the check runs again, so groups that keep up do not stop the copy.
+//! the budget is used up, the check runs again, so groups that keep up do not stop the copy. The
+//! check can read much of a log, so the other partitions get their budgets before the applications
+//! are told to stop.
 //!
 //! The comparison of Kafka's retention and compaction with Tarn's (`state.rs`) needs a new record.
 //! It is therefore repeated here until the copy has appended to the partition.
@@ -62,6 +64,18 @@ pub(super) struct Budgets {
     warnings: BTreeSet<String>,
 }
 
+impl Budgets {
+    fn renew(&mut self, checked: &[Pending<'_>], findings: &SizeFindings) {
+        for pending in checked {
+            let budget = Budget {
+                end: pending.partition.end,
+                bytes: findings.room[pending.key()],
+            };
+            self.by_partition.insert(pending.key().clone(), budget);
+        }
+    }
+}
+
 pub(super) struct SizeGuard<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) copy: &'a Transfer,
@@ -114,13 +128,31 @@ impl SizeGuard<'_> {
         if !findings.displaced.is_empty() {
             return Err(self.stop(findings.displaced, check.where_to_raise()));
         }
-        for pending in &due {
-            let budget = Budget {
-                end: pending.partition.end,
-                bytes: findings.room[pending.key()],
-            };
-            budgets.by_partition.insert(pending.key().clone(), budget);
+        budgets.renew(&due, &findings);
+        Ok(())
+    }
+
+    /// Gives a budget to each partition that has none. Call it when they are copied up to their
+    /// `end`. A partition without room stops the copy only if it gets another record.
+    pub(super) async fn fill(&self, budgets: &mut Budgets) -> Result<()> {
+        let limited = &self.context.report.limits.size_limited_ends;
+        let lanes = self.copy.lanes.lock_all().await;
+        let mut check = Check::new(self.context, self.copy);
+        for lane in &lanes {
+            for partition in lane.partitions.iter().filter(|it| !it.has_returned()) {
+                let key = &partition.key;
+                if limited.contains_key(key) && !budgets.by_partition.contains_key(key) {
+                    check.add(partition, &lane.tarn, &lane.kafka);
+                }
+            }
         }
+        let mut due = check.pending;
+        if due.is_empty() || self.context.options.accept_removal {
+            return Ok(());
+        }
+        choose_depth(&mut due);
+        let findings = self.check_sizes(&due, &mut budgets.warnings).await?;
+        budgets.renew(&due, &findings);
         Ok(())
     }
 
@@ -195,14 +227,20 @@ async fn spend(pending: &Pending<'_>, budget: Option<Budget>) -> Result<Option<B
     Ok(budget.after(&late, pending.partition.end))
 }
 
-/// Measures what remains to be copied, and drops the partitions to which nothing is appended.
-async fn measure(due: &mut Vec<Pending<'_>>) -> Result<()> {
+fn choose_depth(due: &mut [Pending<'_>]) {
     let share = READ_BYTES / due.len().max(1) as i64;
-    let mut jobs = Vec::new();
-    for pending in due.iter_mut() {
+    for pending in due {
         if pending.partition.state.kept.is_none() {
             pending.depth = Depth::Sample(share.max(1));
         }
+    }
+}
+
+/// Measures what remains to be copied, and drops the partitions to which nothing is appended.
+async fn measure(due: &mut Vec<Pending<'_>>) -> Result<()> {
+    choose_depth(due);
+    let mut jobs = Vec::new();
+    for pending in due.iter_mut() {
         jobs.push(pending.measure());
     }
     overlap(jobs).await?;

@@ -23,6 +23,7 @@ use super::outcomes::{self, Recorded};
 use super::padding::Padding;
 use super::partition::{Partition, Return, has_last_batch};
 use super::spanning::{Origin, Spanning};
+use super::translation::Sections;
 use crate::copy::batches::TopicRules;
 use crate::copy::intent::Position;
 use crate::copy::target::{TargetTopics, Topic};
@@ -145,6 +146,7 @@ pub(super) async fn partitions(
             may_have_written,
             tombstones_held_until_ms: failover.at_ms.saturating_add(hold_ms),
             compared_to: None,
+            sections: Sections::default(),
             abandoned: None,
             newer_values: OnceLock::new(),
         });

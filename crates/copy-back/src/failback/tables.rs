@@ -102,19 +102,26 @@ impl Selection {
         let Some(compared_to) = partition.compared_to else {
             return false;
         };
-        let is_current = compared_to == partition.state.next.offset;
-        let is_settled = match partition.state.differing_keys {
-            // A spanning transaction is copied after mirrored records that may have replaced it.
-            Some(0) if partition.spanning.first_copied().is_some() => is_current,
-            // The copy cannot have missed a tombstone while Tarn holds them.
-            Some(0) => is_current || self.copied_at_ms < partition.tombstones_held_until_ms,
-            _ => is_current && !self.reconciles,
-        };
-        !is_settled
+        let has_copied = compared_to != partition.state.next.offset;
+        // A spanning transaction is copied after mirrored records that may have replaced it.
+        let may_reorder = partition.spanning.first_copied().is_some();
+        let may_miss_tombstone = self.copied_at_ms >= partition.tombstones_held_until_ms;
+        let must_reconcile = self.reconciles && partition.state.differing_keys != Some(0);
+        must_reconcile || (has_copied && (may_reorder || may_miss_tombstone))
     }
 }
 
-/// Compares the tables after the copy, unless their survey still holds.
+/// For a run that reconciles nothing, once its copy has caught up: makes the last comparison.
+pub(super) async fn finish_early(lanes: &Lanes) -> Result<()> {
+    finish(lanes, false).await?;
+    // An open transaction can still hide a spanning one.
+    let settle = lanes.map(|it| it.compared_to.take_if(|_| !it.spanning.is_provisional));
+    settle.await;
+    Ok(())
+}
+
+/// Compares the tables in which the copy can have made more keys differ, or that are reconciled.
+/// Any other copied record can only make a key equal, so the survey's count is an upper bound.
 pub(super) async fn finish(lanes: &Lanes, reconciles: bool) -> Result<()> {
     let selection = Selection {
         reconciles,
