@@ -203,8 +203,8 @@ groups:
           summary: >-
             Mirror {{ $labels.mirror }} cannot verify {{ $value }} partitions
           description: >-
-            No verification round has completed in three days, or since the broker started. Run
-            `tarn mirror status {{ $labels.mirror }}` for the cause.
+            No round has compared records without an error in three days, or since the broker
+            started. Run `tarn mirror status {{ $labels.mirror }}` for the cause.
 
       - alert: TarnMirrorCopyDiffers
         expr: tarn_mirror_verify_different_partitions > 0

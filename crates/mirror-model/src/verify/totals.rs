@@ -43,7 +43,8 @@ impl Add for Share {
 }
 
 impl Share {
-    /// The compared share, such as `1.42%`, rounded down. `None` unless it is a sample.
+    /// The compared share of the records, such as `at least 1.42%`. It is a lower bound, because
+    /// offsets outside of the sample may have no record. `None` unless it is a sample.
     pub fn percentage(self) -> Option<String> {
         if self.unsampled <= 0 {
             return None;
@@ -51,8 +52,8 @@ impl Share {
         let compared = i128::from(self.compared.max(0));
         let hundredths = compared * 10_000 / (compared + i128::from(self.unsampled));
         Some(match hundredths {
-            0 => "less than 0.01%".to_owned(),
-            _ => format!("{}.{:02}%", hundredths / 100, hundredths % 100),
+            0 => "possibly less than 0.01%".to_owned(),
+            _ => format!("at least {}.{:02}%", hundredths / 100, hundredths % 100),
         })
     }
 }
@@ -76,7 +77,7 @@ pub struct Totals {
     pub unchecked_records: i64,
     /// Offsets that were compared.
     pub compared_offsets: i64,
-    /// Offsets below the log start of one side.
+    /// Offsets below the log start of one side, and those of a sample that compaction has emptied.
     pub deleted_offsets: i64,
     /// Offsets outside of the sample.
     pub unsampled_offsets: i64,
@@ -128,6 +129,11 @@ impl Totals {
         self.batches == 0 && self.compacted_batches == 0 && self.uncopied_offsets > 0
     }
 
+    /// Whether a sample has left out every record, as a round does that repays a debt.
+    pub fn is_empty_sample(&self) -> bool {
+        self.batches == 0 && self.compacted_batches == 0 && self.unsampled_offsets > 0
+    }
+
     /// How much was compared.
     pub fn share(&self) -> Share {
         Share {
@@ -149,6 +155,7 @@ impl Totals {
         let is_singular = self.different == 1 && wording == Wording::Plain;
         let differ = if is_singular { "differs" } else { "differ" };
         match (self.different, self.incomplete) {
+            (0, 0) if self.is_empty_sample() => write!(f, "no record was sampled in {all}"),
             (0, 0) if wording == Wording::Plain && self.lacks_copy() => {
                 write!(f, "nothing to compare yet in {all}")
             }
@@ -165,19 +172,28 @@ impl Totals {
                 self.compacted_batches
             )?;
         }
+        // A result does not show whether the copy lagged, or the source grew in the meantime.
+        let uncopied = match wording {
+            Wording::Plain => "offsets that arrived during the verification or were not copied yet",
+            Wording::Script => "offsets that were not mirrored",
+        };
         let left_out = [
             (self.unchecked_records, "records in compacted batches"),
             (self.deleted_offsets, "offsets that one side has deleted"),
             (self.unsampled_offsets, "offsets outside the sample"),
-            (self.uncopied_offsets, "offsets that were not mirrored"),
+            (self.uncopied_offsets, uncopied),
         ];
         let mut before = "; not compared:";
         for (count, what) in left_out.into_iter().filter(|it| it.0 > 0) {
             write!(f, "{before} {count} {what}")?;
             before = ",";
         }
-        if let (Wording::Plain, Some(percentage)) = (wording, self.share().percentage()) {
-            write!(f, "; {percentage} of the offsets were compared")?;
+        let percentage = self
+            .share()
+            .percentage()
+            .filter(|_| !self.is_empty_sample());
+        if let (Wording::Plain, Some(percentage)) = (wording, percentage) {
+            write!(f, "; {percentage} of the records were compared")?;
         }
         Ok(())
     }
@@ -188,12 +204,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_offsets_of_a_busy_source_do_not_read_like_a_loss() {
+        let totals = Totals::of(&[VerifiedPartition {
+            batches: 1,
+            end_offset: 100,
+            source_end_offset: 126,
+            ..Default::default()
+        }]);
+        for (wording, expected) in [
+            (
+                Wording::Plain,
+                "26 offsets that arrived during the verification",
+            ),
+            (Wording::Script, "26 offsets that were not mirrored"),
+        ] {
+            let text = totals.text(wording);
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+
+    #[test]
     fn only_a_sample_has_a_share_and_it_is_rounded_down() {
         for (unsampled_offsets, expected) in [
             (0, None),
-            (1, Some("99.99%")),
-            (985_800, Some("1.42%")),
-            (999_999, Some("less than 0.01%")),
+            (1, Some("at least 99.99%")),
+            (985_800, Some("at least 1.42%")),
+            (999_999, Some("possibly less than 0.01%")),
         ] {
             let totals = Totals::of(&[VerifiedPartition {
                 start_offset: 100,

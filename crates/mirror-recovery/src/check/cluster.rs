@@ -80,7 +80,12 @@ pub(super) fn brokers(facts: &Facts, report: &mut Report) {
     match facts.measured(Verify) {
         Some(age_ms) => {
             report.set_value(Verify, age_ms);
-            let summary = format!("Every partition matched within the last {}", span(age_ms));
+            let age = span(age_ms);
+            // A round that repays a debt counts for the age, although it reads nothing.
+            let summary = match facts.mirrored.is_empty() {
+                true => "No topic is being mirrored".to_owned(),
+                false => format!("Samples or whole logs matched; verification ran within {age}"),
+            };
             report.passing(Verify, summary);
         }
         None => report.add(

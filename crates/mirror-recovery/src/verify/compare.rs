@@ -94,6 +94,8 @@ pub(super) struct Comparison {
     pub(super) keys: DroppedKeys,
     /// A source may rebuild batches when it serves them. Files must hold the same ones.
     pub(super) may_be_rebatched: bool,
+    /// The records that both sides have, and that match.
+    pub(super) equal_records: i64,
 }
 
 impl Comparison {
@@ -166,6 +168,15 @@ impl Comparison {
         }
     }
 
+    /// Counts the offsets that compaction has emptied as deleted. They cost a sample nothing, and
+    /// would inflate its share.
+    pub(super) fn discount_empty_offsets(&mut self) {
+        let result = &mut self.result;
+        let passed = result.next_offset - result.start_offset;
+        let empty = passed - result.unsampled_offsets - self.equal_records;
+        result.deleted_offsets = result.deleted_offsets.max(empty);
+    }
+
     /// A fault is met again by the walk, which knows what the other side has there.
     fn skip_older(&self, side: &mut impl Batches) {
         while let Ok(Some(BatchView { header, .. })) = side.peek()
@@ -180,6 +191,7 @@ impl Comparison {
         if theirs.bytes == ours.bytes {
             check_crc(None, ours)?;
             self.keys.see(ours)?;
+            self.equal_records += i64::from(ours.header.record_count);
             self.result.batches += 1;
             self.result.bytes += ours.bytes.len() as i64;
             return Ok(());
@@ -250,6 +262,7 @@ impl Comparison {
             }
             if same_offset.len() > 1 {
                 self.keys.see_record(batch, record);
+                self.equal_records += 1;
             } else if record.key.is_none() && self.compaction == Compaction::Unknown {
                 let (side, text) = (Some(holder.other()), "a record is missing");
                 return Err(Stop::differs(record.offset, "missing", side, text));

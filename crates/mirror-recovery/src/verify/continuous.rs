@@ -50,7 +50,7 @@ pub struct Verification {
     pub incomplete_partitions: u64,
     /// End of the last round, epoch ms.
     pub last_round_ms: Option<i64>,
-    /// End of the last round that compared every partition and left no difference, epoch ms.
+    /// End of the last round that compared records, and left no difference or error, epoch ms.
     pub last_equal_ms: Option<i64>,
 }
 
@@ -453,17 +453,17 @@ impl Rounds {
         findings.differences.retain(|key, _| led.contains(key));
         let incomplete: Vec<_> = results.iter().filter(|it| it.error_code != 0).collect();
         let outcome = (findings.differences.len() as u64, incomplete.len() as u64);
-        let counts = &mut findings.counts;
-        counts.rounds_total += 1;
-        (counts.different_partitions, counts.incomplete_partitions) = outcome;
-        counts.last_round_ms = Some(now_ms);
-        if outcome == (0, 0) && !results.is_empty() {
-            counts.last_equal_ms = Some(now_ms);
-        }
         let totals = Totals {
             different: findings.differences.len(),
             ..Totals::of(results)
         };
+        let counts = &mut findings.counts;
+        counts.rounds_total += 1;
+        (counts.different_partitions, counts.incomplete_partitions) = outcome;
+        counts.last_round_ms = Some(now_ms);
+        if outcome == (0, 0) && !results.is_empty() && !totals.is_empty_sample() {
+            counts.last_equal_ms = Some(now_ms);
+        }
         let mut text = totals.to_string();
         if let Some(it) = incomplete.first() {
             let reason = it.error_message.as_deref().unwrap_or_default();

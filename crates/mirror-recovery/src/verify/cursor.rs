@@ -85,6 +85,7 @@ impl Cursor {
             },
             compaction: Compaction::Off,
             may_be_rebatched: true,
+            equal_records: 0,
             keys: DroppedKeys::new(key_room),
         };
         Cursor {
@@ -487,6 +488,9 @@ impl Cursor {
 
     fn finish(&mut self, outcome: Result<(), Stop>) {
         self.status = Status::Finished;
+        if self.is_sample() {
+            self.comparison.discount_empty_offsets();
+        }
         self.comparison.finish(outcome);
     }
 }

@@ -119,6 +119,7 @@ impl Directories {
                 ..Default::default()
             },
             may_be_rebatched: false,
+            equal_records: 0,
             compaction: if is_compacted {
                 Compaction::On
             } else {

@@ -121,6 +121,7 @@ impl Comparison {
                         && ours.header.is_control() == batch.header.is_control() =>
                 {
                     self.keys.see_record(ours, record);
+                    self.equal_records += 1;
                 }
                 _ => {
                     return Err(Stop::differs(

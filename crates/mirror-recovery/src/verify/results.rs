@@ -98,6 +98,12 @@ fn is_caught_up(result: &VerifiedPartition) -> bool {
     is_nearly_complete(end - result.end_offset, result.source_start_offset..end)
 }
 
+/// Whether nothing was compared, although the source has records.
+fn has_missed_all(result: &VerifiedPartition) -> bool {
+    let has_records = result.source_start_offset < result.source_end_offset;
+    has_records && result.batches == 0 && result.compacted_batches == 0
+}
+
 impl Outcomes {
     /// The counts of a pass over this many partitions.
     pub(super) fn counts(&self, partitions: usize) -> VerifiedCounts {
@@ -116,12 +122,13 @@ impl Outcomes {
     }
 
     /// A partition that could not be compared has no outcome, and neither has a match of a copy
-    /// that had not caught up.
+    /// that had not caught up, or of a range without records.
     pub(super) fn add(&mut self, image: &Image, results: &[VerifiedPartition], reach: Reach) {
         self.0.extend(results.iter().filter_map(|it| {
             let outcome = match it.error_code {
                 _ if !it.differences.is_empty() => Outcome::Different,
                 0 if !is_caught_up(it) => return None,
+                0 if reach == Reach::Range && has_missed_all(it) => return None,
                 0 if reach.is_complete(it) => Outcome::Equal,
                 0 => Outcome::PartlyEqual,
                 _ => return None,

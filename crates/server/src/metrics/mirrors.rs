@@ -131,7 +131,7 @@ const VERIFY: &[Metric<Verification>] = &[
     gauge("tarn_mirror_verify_incomplete_partitions", |v| v.incomplete_partitions.into(),
         "Partitions that the last verification round could not compare."),
     gauge("tarn_mirror_last_verified_timestamp_seconds", |v| v.last_equal_ms.map(seconds).into(),
-        "End time of the last round in which every partition matched."),
+        "End time of the last round whose samples or whole logs matched, without an error."),
 ];
 
 #[rustfmt::skip]

@@ -8,11 +8,13 @@ use serde_json::{Value, json};
 use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
 use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
+use tarn_tests::ports::free_port;
 use tarn_tests::tarn::{Tarn, run_mirror};
 use tarn_tests::wait;
 
 use super::{filled, offline, online};
 use crate::fixture::{SOON, leave_open, mirrored, sample_topic, three_transactions, unique};
+use crate::quotas::metric;
 
 fn change(tarn: &Tarn, verb: &str) {
     tarn.mirrors_ok(&[verb, "--mirror", "m", "--all-topics", "--wait"]);
@@ -140,6 +142,55 @@ fn compaction_on_either_side_is_no_difference_and_a_missed_tombstone_is_one() {
             .then(|| print!("{}", said.stdout))
             .ok_or(format!("{said:?}"))
     });
+}
+
+/// Nearly all offsets are in the cleaned part, and nearly all bytes are after it. The first round
+/// exceeds its budget, so the second one reads nothing.
+#[test]
+fn a_round_claims_neither_emptied_offsets_nor_records_that_its_debt_left_out() {
+    let source = Kafka::shared();
+    let (topic, cluster) = (unique("verify-share"), source.cluster());
+    let eager = json!({
+        "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.001", "segment.ms": "100",
+    });
+    cluster.create_topic(&topic, 1, eager);
+    write(&cluster, &topic, &"a".repeat(20_000), Some("old"));
+    await_cleaned(&cluster, &topic, &[0, 19_998]);
+    let value = "v".repeat(1_000);
+    let records = (0..1_000).map(|key| json!({"key": key.to_string(), "value": value}));
+    cluster.produce(&topic, records.collect(), json!({"batch.size": "16384"}));
+    let port = free_port();
+    let tarn = Tarn::start_with(&[("metrics.listener", &format!("http://127.0.0.1:{port}"))]);
+    tarn.create_mirror("m", &source.bootstrap(), &[]);
+    tarn.add_topics("m", &topic);
+    let begin_round = |settings: &str| {
+        tarn.await_caught_up(&cluster, &topic, 1, SOON);
+        let changed = run_mirror(&tarn.bootstrap(), &format!("config m {settings} --yes"));
+        assert_eq!(changed.code, 0, "{changed:?}");
+    };
+    begin_round("--set mirror.verify.continuous=true --set mirror.verify.budget.percent=10");
+    let share = wait::until(SOON, "the report has a sample", || {
+        let page = run_mirror(&tarn.bootstrap(), "report m").stdout;
+        let (_, rest) = page
+            .split_once("Samples equal: at least ")
+            .ok_or(page.clone())?;
+        Ok::<_, String>(rest.split('%').next().unwrap().to_owned())
+    });
+    // The log has about 1 MB, so 10 kB are one percent. The share omits the leader changes.
+    let of_bytes = metric(port, r#"tarn_mirror_verified_bytes_total{mirror="m"}"#) / 10_000.0;
+    let share: f64 = share.parse().unwrap();
+    assert!(5.0 < share && share < of_bytes + 0.5, "{share} {of_bytes}");
+
+    let series = r#"tarn_mirror_last_verified_timestamp_seconds{mirror="m"}"#;
+    let verified_at = metric(port, series);
+    write(&cluster, &topic, "z", Some(&value));
+    begin_round("--set mirror.verify.interval.ms=3600000");
+    wait::until(SOON, "a round has read nothing", || {
+        let status = tarn.mirrors(&["--describe"]).stderr;
+        let is_shown = status.contains("no record was sampled in 1 partition");
+        is_shown.then_some(()).ok_or(status)
+    });
+    assert_eq!(metric(port, series).to_bits(), verified_at.to_bits());
 }
 
 fn remove_second_batch(partition_dir: &Path) {
