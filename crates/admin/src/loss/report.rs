@@ -336,13 +336,21 @@ impl Loss {
         }
     }
 
-    /// The total in one sentence; `None` if the loss of no partition is known.
+    /// The total, and the source's later growth; `None` if the loss of no partition is known.
     pub fn headline(&self) -> Option<String> {
         let sentence = self.lost_offsets()?;
-        Some(match self.lost() {
+        let mut text = match self.lost() {
             Some(0) => self.unfinished().qualify(sentence),
             _ => sentence,
-        })
+        };
+        let growth = self.partitions().filter_map(|row| row.usage.source_growth);
+        let grown = growth.fold(0, i64::saturating_add);
+        // The loss of a partition that was added later can include the growth.
+        if grown > 0 && !self.partitions().any(PartitionLoss::is_added_later) {
+            let offsets = count(grown, "more offset");
+            text += &format!(" Since then, the source has accepted at least {offsets}.");
+        }
+        Some(text)
     }
 
     fn lost_offsets(&self) -> Option<String> {
@@ -466,6 +474,27 @@ mod tests {
             let summary = loss.summary().join("\n");
             assert!(summary.starts_with(expected), "{summary}");
             assert!(summary.contains("includes 100 offsets"), "{summary}");
+        }
+    }
+
+    #[test]
+    fn the_headline_counts_what_the_source_has_accepted_since_its_report() {
+        let at_report = "Only at the source: 860 offsets in 1 of 1 partition, as of \
+                         1970-01-01T00:00:01Z.";
+        let later = " Since then, the source has accepted at least 2500 more offsets.";
+        for (source_growth, addition) in [(-1, ""), (0, ""), (2_500, later)] {
+            let row = MirrorLossPartition {
+                local_end: 40,
+                source_end: 900,
+                source_end_at_ms: 1_000,
+                failed_over_at_ms: 500,
+                source_growth,
+                ..Default::default()
+            };
+            let mut loss = Loss::default();
+            loss.rows
+                .insert(("t".into(), 0), PartitionLoss::new("t", row, 3_000));
+            assert_eq!(loss.headline(), Some(format!("{at_report}{addition}")));
         }
     }
 
