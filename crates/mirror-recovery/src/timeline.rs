@@ -115,7 +115,7 @@ impl Timeline {
             brokers: BTreeMap::new(),
         };
         let expected = Expected::by_mirror(&image);
-        let leaders = combine::leaders(&expected);
+        let leaders = combine::leaders(&expected, previous);
         let requests = Vec::from_iter(leaders.iter().map(|leader| self.sample_at(*leader)));
         for (leader, response) in leaders.into_iter().zip(join_all(requests).await) {
             if let Ok(response) = response {

@@ -41,7 +41,7 @@ impl AuditReport {
                     duration(total.missed_ms)
                 )
             }
-            Status::Met if total.inactive_ms == 0 => "The RPO target was met throughout.".into(),
+            Status::Met if total.inactive_ms == 0 => "Every sample met the RPO target.".into(),
             _ if total.met_ms > 0 => {
                 let share = percent(total.met_ms, total.time_ms..total.end_ms);
                 format!("The RPO target was met for {share} of the period.")
@@ -56,6 +56,16 @@ impl AuditReport {
                 " For {}, no topic was mirrored.",
                 duration(total.inactive_ms)
             );
+        }
+        let failovers = self
+            .entries
+            .iter()
+            .filter(|it| it.kind == EntryKind::Failover);
+        let topics = failovers.flat_map(|entry| entry.topics.values());
+        let losses = topics.filter_map(|topic| topic.lost_offsets);
+        if let lost @ 1.. = losses.fold(0, i64::saturating_add) {
+            let offsets = count(lost, "offset");
+            text += &format!(" At least {offsets} had no copy after a failover.");
         }
         if self
             .verifications
@@ -169,7 +179,7 @@ impl AuditReport {
             ),
             ("Target missed", of_miss, duration(total.missed_ms)),
             ("Unknown", "dd", duration(total.unknown_ms)),
-            ("Worst measured RPO", of_miss, worst),
+            ("Worst sampled RPO", of_miss, worst),
         ] {
             html.markup("<div>");
             html.element("dt", name);
@@ -240,7 +250,7 @@ impl AuditReport {
     fn write_outages(&self, html: &mut Html) {
         html.element("h2", "Outages");
         if self.outages.is_empty() {
-            return html.element("p", "None was recorded.");
+            return html.element("p", "None was recorded. The samples can miss a short one.");
         }
         let caption = format!(
             "Times in which the target was missed or copying was interrupted. Outages within {} \
@@ -360,7 +370,8 @@ fn write_verifications(html: &mut Html, verifications: &Verifications) {
         let result = match days.result {
             VerifyResult::Equal => Text("Equal".into()),
             VerifyResult::PartlyEqual => match days.share().percentage() {
-                Some(share) => Text(format!("Samples equal: {share} of the offsets")),
+                Some(_) if days.share().compared == 0 => Text("No record was sampled".into()),
+                Some(share) => Text(format!("Samples equal: {share} of the records")),
                 None => Text("Samples equal".into()),
             },
             VerifyResult::Incomplete => Text("Incomplete".into()),

@@ -11,7 +11,7 @@ use tarn_wire::messages::read_mirror_timeline_response::StoredMirrorPeriod;
 use tarn_wire::messages::{MirrorEventValue, ReadMirrorTimelineResponse};
 use tarn_wire::{decode_exact, encode_body};
 
-use super::entries::fixture::{ANN, did, drill, round_trip};
+use super::entries::fixture::{ANN, did, drill, loss, round_trip};
 use super::events::VerifyResult;
 use super::markup::{duration, percent};
 use super::timeline::Status;
@@ -290,14 +290,28 @@ fn sampled_days_show_the_compared_share() {
         }),
         ..event(hour, "verify", "")
     };
-    let events = history(vec![sampled(1, 10), sampled(2, 1_000), sampled(25, 20)]);
-    let mut report = first_hour("m");
-    report.verifications = Verifications::new(EventList::new(events, START_MS));
-    assert!(
-        report
-            .html()
-            .contains("Samples equal: 1.50% of the offsets")
-    );
+    for (events, expected) in [
+        (
+            vec![sampled(1, 10), sampled(2, 1_000), sampled(25, 20)],
+            "Samples equal: at least 1.50% of the records",
+        ),
+        (vec![sampled(1, 0)], "No record was sampled"),
+    ] {
+        let mut report = first_hour("m");
+        report.verifications = Verifications::new(EventList::new(history(events), START_MS));
+        assert!(report.html().contains(expected), "{expected}");
+    }
+}
+
+#[test]
+fn the_conclusion_names_a_loss_that_no_sample_shows() {
+    for (lost, is_named) in [(0, false), (2, true)] {
+        let mut report = first_hour("m");
+        report.entries = entries::entries(&[loss([5, 6], "orders", &[lost])]);
+        let text = report.conclusion();
+        let sentence = format!("At least {lost} offsets had no copy after a failover.");
+        assert_eq!(text.ends_with(&sentence), is_named, "{text}");
+    }
 }
 
 #[test]

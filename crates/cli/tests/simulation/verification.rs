@@ -1,6 +1,10 @@
-//! What continuous verification with the file of `setup` costs the source.
+//! What continuous verification with the file of `setup` costs the source, and what the check and
+//! the report claim.
 
-use crate::judge_script;
+use serde_json::json;
+use tarn_model::incident::Shape;
+
+use crate::{judge_script, judge_script_on};
 
 const BATCH_BYTES: usize = 32 << 10;
 const BATCHES_PER_DAY: usize = 64;
@@ -34,17 +38,79 @@ fn a_week_with_the_file_of_setup_sends_at_most_a_fifth_more_than_was_produced() 
         "settle
         expect-fetched A1 {least} {most}
         print history m --kind verify
+        print check m --full
         print verify m"
     );
     judge_script(&script, |printed| {
         let events = &printed[1].json;
         assert!(
-            events.contains("% of the offsets were compared"),
+            events.contains("% of the records were compared"),
             "{events}"
         );
-        let report: serde_json::Value = serde_json::from_str(&printed[2].json).unwrap();
+        let check = &printed[2].text;
+        assert!(check.contains("Samples or whole logs matched"), "{check}");
+        let report: serde_json::Value = serde_json::from_str(&printed[3].json).unwrap();
         let full = &report["stdout"];
         assert_eq!(full["result"], "NO_DIFFERENCE", "{report}");
         assert_eq!(full["batches"], WEEK * BATCHES_PER_DAY, "{report}");
     });
+}
+
+#[test]
+fn the_check_claims_only_what_was_compared() {
+    let script = "
+        A write-dated t old
+        run create m --config-file mirror.properties
+        run add m t
+        settle
+        run verify m --from 30m
+        print check m --full
+        run verify m --from -1
+        print check m --full
+        run failover m --all --yes
+        settle
+        print check m --full
+    ";
+    judge_script(script, |printed| {
+        let expected = [
+            "t: 1 partition was never verified",
+            "verify            Samples or whole logs matched; verification ran within",
+            "verify            No topic is being mirrored",
+        ];
+        assert_eq!(printed.len(), expected.len());
+        for (check, line) in printed.iter().zip(expected) {
+            assert!(check.text.contains(line), "{}", check.text);
+        }
+    });
+}
+
+#[test]
+fn the_report_has_an_outage_only_if_the_source_was_down_at_the_failover() {
+    let cases = [
+        ("kill A1", "", vec![json!(["sourceUnreachable"])]),
+        ("", "kill A1", vec![]),
+    ];
+    for shape in [Shape::Single, Shape::Combined] {
+        for (before, later, expected) in &cases {
+            let script = format!(
+                "A write t 1
+                run create m --config-file mirror.properties
+                run add m t
+                settle
+                settle
+                {before}
+                run failover m --all --yes
+                settle
+                {later}
+                settle
+                print-json report m"
+            );
+            judge_script_on([Shape::Single, shape], &script, |printed| {
+                let report: serde_json::Value = serde_json::from_str(&printed[0].json).unwrap();
+                let outages = report["stdout"]["outages"].as_array().unwrap();
+                let causes = Vec::from_iter(outages.iter().map(|it| it["causes"].clone()));
+                assert_eq!(&causes, expected, "{shape:?} {outages:?}");
+            });
+        }
+    }
 }

@@ -58,10 +58,11 @@ impl Expected {
     }
 }
 
-/// The brokers to sample.
-pub(super) fn leaders(mirrors: &BTreeMap<Str, Expected>) -> BTreeSet<NodeId> {
+/// The brokers to sample, including those that have led partitions in the previous round.
+pub(super) fn leaders(mirrors: &BTreeMap<Str, Expected>, previous: &Round) -> BTreeSet<NodeId> {
     let leaders = mirrors.values().flat_map(|mirror| mirror.leaders.keys());
-    leaders.copied().collect()
+    let former = mirrors.keys().flat_map(|name| previous.measured_by(name));
+    leaders.copied().chain(former).collect()
 }
 
 /// The responses that arrived in one round.
@@ -75,6 +76,13 @@ impl Round {
     fn part(&self, broker: NodeId, mirror: &Str) -> Option<&SampledMirror> {
         let parts = self.brokers.get(&broker)?;
         parts.iter().find(|part| part.mirror_name == *mirror)
+    }
+
+    /// The brokers that have measured a partition of the mirror.
+    fn measured_by(&self, mirror: &Str) -> impl Iterator<Item = NodeId> {
+        let has_measured = |part: &SampledMirror| part.coverage != 0;
+        let brokers = self.brokers.keys().copied();
+        brokers.filter(move |broker| self.part(*broker, mirror).is_some_and(has_measured))
     }
 
     pub(super) fn sample(
@@ -102,6 +110,13 @@ impl Round {
         let is_silent = |leader| !self.brokers.contains_key(leader);
         if expected.has_offline_partition || expected.leaders.keys().any(is_silent) {
             sample.causes.insert(Cause::LeaderUnavailable);
+        }
+        // An outage and its failover can both lie between two samples.
+        if coverage == Coverage::NoTopics {
+            let former = previous.measured_by(mirror);
+            for part in former.filter_map(|broker| self.part(broker, mirror)) {
+                sample.causes.merge(Causes(part.causes));
+            }
         }
         for (leader, partitions) in &expected.leaders {
             let part = self.part(*leader, mirror);

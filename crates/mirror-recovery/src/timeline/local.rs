@@ -43,10 +43,13 @@ fn sample_mirror(readiness: &Readiness, name: &Str) -> SampledMirror {
         ..Default::default()
     };
     let mut causes = Causes::default();
-    for status in readiness.life.statuses(name) {
-        if status.desired == DesiredState::Stopped {
-            continue;
-        }
+    let mut statuses = readiness.life.statuses(name);
+    statuses.retain(|status| status.desired != DesiredState::Stopped);
+    // This counts only in the first sample after a failover.
+    if statuses.is_empty() && is_unreachable {
+        causes.insert(Cause::SourceUnreachable);
+    }
+    for status in statuses {
         let Measurement { rpo_ms, cause } = measure(readiness, &status, is_unreachable);
         if let Some(cause) = cause {
             causes.insert(cause);
