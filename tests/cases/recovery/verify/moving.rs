@@ -144,8 +144,8 @@ fn compaction_on_either_side_is_no_difference_and_a_missed_tombstone_is_one() {
     });
 }
 
-/// Nearly all offsets are in the cleaned part, and nearly all bytes are after it. The first round
-/// exceeds its budget, so the second one reads nothing.
+/// Nearly all offsets are in the cleaned part, and nearly all bytes are after it. The second round
+/// exceeds its budget, so the third one reads nothing.
 #[test]
 fn a_round_claims_neither_emptied_offsets_nor_records_that_its_debt_left_out() {
     let source = Kafka::shared();
@@ -182,9 +182,16 @@ fn a_round_claims_neither_emptied_offsets_nor_records_that_its_debt_left_out() {
     assert!(5.0 < share && share < of_bytes + 0.5, "{share} {of_bytes}");
 
     let series = r#"tarn_mirror_last_verified_timestamp_seconds{mirror="m"}"#;
-    let verified_at = metric(port, series);
-    write(&cluster, &topic, "z", Some(&value));
+    let first_at = metric(port, series);
+    let large = json!({"key": "y", "value": value.repeat(50)});
+    cluster.produce(&topic, json!([large]), json!({}));
     begin_round("--set mirror.verify.interval.ms=3600000");
+    let verified_at = wait::until(SOON, "the second round has ended", || {
+        let at = metric(port, series);
+        (at > first_at).then_some(at).ok_or(at.to_string())
+    });
+    write(&cluster, &topic, "z", Some("small"));
+    begin_round("--set mirror.verify.interval.ms=7200000");
     wait::until(SOON, "a round has read nothing", || {
         let status = tarn.mirrors(&["--describe"]).stderr;
         let is_shown = status.contains("no record was sampled in 1 partition");
