@@ -159,6 +159,13 @@ impl Admin {
         let mut diff = MirrorDiff::of(name, spec, rows.as_deref());
         let before = rows.into_iter().flatten();
         let before = MirrorConfig::new(before.filter_map(|it| Some((it.key, it.value?))));
+        let stored = before.futile_patterns();
+        for futile in diff.wanted.futile_patterns() {
+            if !stored.contains(&futile) {
+                return Err(AdminError::Precondition(futile.to_string()));
+            }
+            self.events.warn(futile.to_string());
+        }
         check_no_failover(&diff, current)?;
         if diff.changes_config(|key| [TOPICS_INCLUDE, TOPICS_EXCLUDE].contains(&key)) {
             self.check_no_rejoin(&before, &diff.wanted, current).await?;

@@ -342,9 +342,6 @@ impl Admin {
         config: &[(String, String)],
         allow_unreachable: bool,
     ) -> Result<(), AdminError> {
-        for (name, value) in config {
-            self.warn_of_joined_rules(name, value);
-        }
         let request = m::CreateMirrorRequest {
             allow_unreachable: allow_unreachable && self.is_tarn(),
             ..create_request(mirror, config)
@@ -389,10 +386,13 @@ impl Admin {
         changes: Vec<ConfigChange>,
         dry_run: bool,
     ) -> Result<(), AdminError> {
-        for change in changes.iter().filter(|_| !dry_run) {
-            if let ConfigChange::Set(name, value) = change {
-                self.warn_of_joined_rules(name, value);
-            }
+        let set = changes.iter().filter_map(|change| match change {
+            ConfigChange::Set(name, value) => Some((name.clone(), value.clone())),
+            ConfigChange::Unset(_) | ConfigChange::Subtract(..) => None,
+        });
+        let warnings = self.check_values(mirror, &Vec::from_iter(set)).await?;
+        for warning in warnings.into_iter().filter(|_| !dry_run) {
+            self.events.warn(warning);
         }
         let configs = changes.into_iter().map(|change| match change {
             ConfigChange::Set(name, value) => {

@@ -19,7 +19,7 @@ use crate::error::AdminError;
 use crate::format_level::format_level;
 use crate::prototype;
 use crate::topics::Topics;
-use crate::units::without_units;
+use crate::units::{check_unit, without_units};
 
 /// What deleting a mirror leaves in place.
 #[derive(Debug, Serialize)]
@@ -54,18 +54,36 @@ impl Admin {
         config: Vec<(String, String)>,
         allow_unreachable: bool,
     ) -> Result<(), AdminError> {
+        for warning in self.check_values(mirror, &config).await? {
+            self.events.warn(warning);
+        }
         let config = prototype::complete_config(self, mirror, without_units(&config)).await?;
         self.create(mirror, &config, allow_unreachable).await
     }
 
-    /// A prototype cluster may accept `||` between ACL rules, but Tarn does not.
-    pub(crate) fn warn_of_joined_rules(&self, key: &str, value: &str) {
-        if self.is_tarn()
-            && config::canonical(key) == ACL_INCLUDE
-            && let Some(warning) = joined_rules_warning(value)
-        {
-            self.events.warn(warning);
+    /// Rejects the mistakes in `configs` that a broker would accept or could not explain, and
+    /// returns warnings. A pattern that cannot match is only a warning if it is already stored.
+    pub async fn check_values(
+        &self,
+        mirror: &str,
+        configs: &[(String, String)],
+    ) -> Result<Vec<String>, AdminError> {
+        let mut warnings = Vec::new();
+        for (key, value) in configs {
+            warnings.extend(check_unit(key, value).map_err(AdminError::Precondition)?);
+            // A prototype cluster may accept `||` between ACL rules, but Tarn does not.
+            if self.is_tarn() && config::canonical(key) == ACL_INCLUDE {
+                warnings.extend(joined_rules_warning(value));
+            }
         }
+        for futile in config::MirrorConfig::new(configs.iter().cloned()).futile_patterns() {
+            let stored = self.mirror_config_of(mirror, &[futile.key]).await;
+            if !stored.is_ok_and(|stored| stored.futile_patterns().contains(&futile)) {
+                return Err(AdminError::Precondition(futile.to_string()));
+            }
+            warnings.push(futile.to_string());
+        }
+        Ok(warnings)
     }
 
     /// Has a broker reject what a create would. With `topics`, the broker also contacts the source
@@ -103,6 +121,10 @@ impl Admin {
         mirror: &str,
         config: &[(String, String)],
     ) -> Result<(), AdminError> {
+        let checked = self.check_values(mirror, config).await;
+        for warning in checked.map_err(|e| AdminError::InvalidArgument(e.to_string()))? {
+            self.events.warn(warning);
+        }
         let config = without_units(config);
         let configs = config
             .iter()

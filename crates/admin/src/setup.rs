@@ -19,7 +19,7 @@ pub use self::permissions::{MIRROR_PERMISSIONS, Permission};
 use crate::apply::check_mirror_name;
 use crate::client::Admin;
 use crate::error::AdminError;
-use crate::units::without_units;
+use crate::units::{check_unit, without_units};
 
 /// A file for `tarn mirror apply`, and what its mirror needs.
 #[derive(Debug, Serialize)]
@@ -47,6 +47,9 @@ pub struct Setup {
 /// Fails where `apply` would reject the file.
 fn validate(request: &SetupRequest) -> Result<(), String> {
     check_mirror_name(&request.mirror)?;
+    for (key, value) in &request.configs {
+        check_unit(key, value)?;
+    }
     let given = MirrorConfig::new(without_units(&request.configs));
     let source = (BOOTSTRAP_SERVERS, request.source.as_str());
     config::validate_all(given.iter().chain([source])).map_err(|error| error.to_string())?;

@@ -5,6 +5,9 @@ use std::time::Duration;
 use tarn_mirror_model::config;
 
 const NANOS_PER_MS: u32 = 1_000_000;
+const DURATIONS: &str = "whole numbers with the units ms, s, m, h and d, such as 7d or 1d12h";
+const SECONDS: &str = "whole numbers with the units s, m, h and d, such as 90s or 1h30m";
+const SIZES: &str = "a positive number with one of the units kB, MB, GB, TB, KiB, MiB, GiB and TiB";
 
 /// Parses `500ms`, `1h30m`, `7d`, or the form of ISO 8601. A day has 24 hours.
 pub fn parse_duration(text: &str) -> Option<Duration> {
@@ -45,22 +48,49 @@ fn parse_whole_ms(text: &str) -> Option<i64> {
     }
 }
 
+/// A warning if the unit of a valid rate is the usual one for bits, as in `50Mb`.
+pub fn bits_warning(text: &str) -> Option<String> {
+    let bytes = parse_rate(text)?;
+    let means_bits = text.trim_end_matches("/s").ends_with('b');
+    means_bits.then(|| format!("{text} is read as {bytes} bytes per second, not as bits"))
+}
+
+/// The value in the unit of the config's name; `None` if either has no unit. The error says what
+/// is accepted.
+fn convert(key: &str, text: &str) -> Option<Result<i64, &'static str>> {
+    if !text.ends_with(char::is_alphabetic) {
+        return None;
+    }
+    let (number, expected) = match config::canonical(key).rsplit('.').next()? {
+        "ms" => (parse_whole_ms(text), DURATIONS),
+        "seconds" => {
+            let ms = parse_whole_ms(text).filter(|ms| ms % 1000 == 0);
+            (ms.map(|ms| ms / 1000), SECONDS)
+        }
+        "bytes" => (parse_bytes(text), SIZES),
+        "rate" => (parse_rate(text), SIZES),
+        _ => return None,
+    };
+    // A comma may separate thousands or decimals.
+    Some(number.filter(|_| !text.contains(',')).ok_or(expected))
+}
+
+/// Fails if the value of a config has a unit that cannot be converted. Returns any warning.
+pub(crate) fn check_unit(key: &str, value: &str) -> Result<Option<String>, String> {
+    let text = value.trim();
+    if let Some(Err(expected)) = convert(key, text) {
+        return Err(format!(
+            "Invalid value {text} for configuration {key}: must be an integer, or {expected}"
+        ));
+    }
+    let warning = bits_warning(text).filter(|_| key.rsplit('.').next() == Some("rate"));
+    Ok(warning.map(|warning| format!("{key}: {warning}")))
+}
+
 /// Converts the value of a mirror config to the unit of its name. Any other value is returned as it
 /// is, and left to the validation.
 pub(crate) fn without_unit(key: &str, value: &str) -> String {
-    let text = value.trim();
-    // A comma may separate thousands or decimals.
-    let has_unit = text.ends_with(char::is_alphabetic) && !text.contains(',');
-    let number = match config::canonical(key).rsplit('.').next() {
-        Some("ms") if has_unit => parse_whole_ms(text),
-        Some("seconds") if has_unit => {
-            let ms = parse_whole_ms(text).filter(|ms| ms % 1000 == 0);
-            ms.map(|ms| ms / 1000)
-        }
-        Some("bytes") if has_unit => parse_bytes(text),
-        Some("rate") if has_unit => parse_rate(text),
-        _ => None,
-    };
+    let number = convert(key, value.trim()).and_then(Result::ok);
     number.map_or_else(|| value.to_owned(), |number| number.to_string())
 }
 
@@ -89,6 +119,40 @@ mod tests {
             ("ssl.key.password", "7d", "7d"),
         ] {
             assert_eq!(without_unit(key, value), expected, "{key}={value}");
+        }
+    }
+
+    #[test]
+    fn the_error_about_a_unit_names_the_accepted_ones() {
+        for (key, value, expected) in [
+            (WINDOW, "1.5d", DURATIONS),
+            (WINDOW, "7D", DURATIONS),
+            (WINDOW, "1M", DURATIONS),
+            (WINDOW, "1,000s", DURATIONS),
+            ("sasl.login.refresh.buffer.seconds", "1500ms", SECONDS),
+            ("mirror.cut.max.bytes", "7d", SIZES),
+            ("mirror.throttled.rate", "50Mbps", SIZES),
+        ] {
+            let error = check_unit(key, value).unwrap_err();
+            assert!(error.contains(key) && error.ends_with(expected), "{error}");
+        }
+        assert_eq!(without_unit(WINDOW, "1d12h"), "129600000");
+    }
+
+    #[test]
+    fn only_a_rate_that_looks_like_bits_has_a_warning() {
+        const RATE: &str = "mirror.throttled.rate";
+        let warning = format!("{RATE}: 50Mb is read as 50000000 bytes per second, not as bits");
+        assert_eq!(check_unit(RATE, "50Mb"), Ok(Some(warning)));
+        assert!(check_unit(RATE, "1Gb/s").unwrap().is_some());
+        for (key, value) in [
+            (RATE, "50MB"),
+            (RATE, "50MiB/s"),
+            (RATE, "-1"),
+            ("mirror.cut.max.bytes", "1Gb"),
+            ("ssl.key.password", "50Mb"),
+        ] {
+            assert_eq!(check_unit(key, value), Ok(None), "{key}={value}");
         }
     }
 

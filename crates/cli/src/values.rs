@@ -93,6 +93,9 @@ fn parse_ppm(text: &str) -> Option<i32> {
 }
 
 fn parse_rate(text: &str) -> Option<i64> {
+    if let Some(warning) = units::bits_warning(text) {
+        eprintln!("Warning: {warning}");
+    }
     match text {
         "unlimited" => Some(-1),
         _ => units::parse_rate(text),

@@ -57,6 +57,14 @@ pub const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 pub const TOPICS_INCLUDE: &str = "mirror.topics.include";
 /// `mirror.topics.exclude`.
 pub const TOPICS_EXCLUDE: &str = "mirror.topics.exclude";
+/// The configs that are lists of topic patterns.
+const TOPIC_PATTERN_KEYS: [&str; 5] = [
+    TOPICS_INCLUDE,
+    TOPICS_EXCLUDE,
+    "mirror.archive.expected.deletions",
+    "mirror.connect.offsets.topics",
+    "mirror.failover.offset.gap.immediate.topics",
+];
 /// `mirror.quotas.sync.enable`.
 pub const QUOTAS_SYNC: &str = "mirror.quotas.sync.enable";
 /// `mirror.topic.properties.exclude`.
@@ -69,6 +77,19 @@ const AFTER_HIDDEN: &str = "/";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidConfig(pub String);
+
+/// An entry of a list of topic patterns that can match no topic.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "The pattern {pattern:?} in {key} cannot match, because a topic name has only letters, digits, \
+     '.', '_' and '-'. Separate patterns with commas, and do not quote them"
+)]
+pub struct FutilePattern {
+    /// The config.
+    pub key: &'static str,
+    /// The entry.
+    pub pattern: String,
+}
 
 /// Finds the definition behind any spelling of a key.
 pub fn definition(key: &str) -> Option<&'static ConfigDef> {
@@ -372,6 +393,20 @@ impl MirrorConfig {
         let mut chosen = self.list(TOPICS_EXCLUDE);
         chosen.retain(|entry| Some(entry.as_str()) != default);
         Patterns::shared(&chosen)
+    }
+
+    /// The written topic patterns that can match no topic. The brokers accept them.
+    pub fn futile_patterns(&self) -> Vec<FutilePattern> {
+        let mut futile = Vec::new();
+        for key in TOPIC_PATTERN_KEYS {
+            let mut list = split_list(self.get(key).unwrap_or_default());
+            list.retain(|pattern| patterns::matches_no_topic(pattern));
+            futile.extend(
+                list.into_iter()
+                    .map(|pattern| FutilePattern { key, pattern }),
+            );
+        }
+        futile
     }
 
     /// Compiles every list of patterns that the crate asks this definition for, away from async

@@ -196,6 +196,44 @@ fn no_topic_is_failed_over_resumed_or_added_again() {
 
 /// The permissions are those in docs/acls.md. A second Tarn stands in for Kafka.
 #[test]
+fn a_pattern_that_cannot_match_is_rejected_unless_it_is_stored() {
+    let (source, tarn) = (Tarn::start(), &Tarn::start());
+    let source = source.bootstrap();
+    write(tarn, &source, &[]);
+    text(tarn, APPLY);
+    let block = [
+        "configs:",
+        "  mirror.topics.include: |",
+        "    a.*",
+        "    b.*",
+    ];
+    write(tarn, &source, &block);
+    assert_rejected(tarn, r#""a.*\nb.*" in mirror.topics.include cannot match"#);
+    let start = "$TARN cluster-mirrors --bootstrap-server $TARN_BOOTSTRAP_SERVER --mirror m \
+                 --start --topics 'a b'";
+    let started = shell(tarn, start);
+    assert_eq!(started.code, 1);
+    assert_has(&started.stderr, "cannot match");
+
+    // The tools of an earlier release have stored such patterns.
+    let request = json!({"Resources": [{"ResourceType": 64, "ResourceName": "m",
+        "Configs": [{"Name": "mirror.topics.include", "Value": "a.*\nb.*"}]}]});
+    let mut client = RawClient::connect(tarn.port()).unwrap();
+    let response = client.call_json("IncrementalAlterConfigs", 1, &request);
+    assert_eq!(response.unwrap()["Responses"][0]["ErrorCode"], 0);
+    for line in [
+        "config m",
+        "config m --set mirror.topics.include=$'a.*\\nb.*,c'",
+        APPLY,
+    ] {
+        let output = shell(tarn, &format!("tarn mirror {line}"));
+        assert_eq!(output.code, 0, "{line}: {output:?}");
+        assert_has(&output.stderr, "cannot match");
+    }
+    assert_has(&shell(tarn, "tarn mirror check m").stdout, "cannot match");
+}
+
+#[test]
 fn the_documented_permissions_are_enough_and_a_file_can_correct_a_password() {
     let (primary, standby) = (guarded(&["super"]), guarded(&["ci"]));
     let (home, tarn) = (

@@ -14,7 +14,7 @@ use super::connection::ClusterAdmin;
 use crate::brokers::Result;
 use crate::effects::{Effect, EffectKind, listed};
 use crate::error::AdminError;
-use crate::units::without_unit;
+use crate::units::{check_unit, without_unit};
 
 const HIDDEN: &str = "(hidden)";
 const POLICY: &str = "cleanup.policy";
@@ -245,6 +245,12 @@ impl ClusterAdmin {
         owner: &ConfigOwner,
         values: &ConfigValues,
     ) -> Result<ConfigPlan> {
+        for (key, value) in values {
+            let checked = check_unit(key, value.as_deref().unwrap_or_default());
+            if let Some(warning) = checked.map_err(AdminError::Precondition)? {
+                self.events.warn(warning);
+            }
+        }
         let values = ConfigValues::from_iter(values.iter().map(|(key, value)| {
             (
                 key.clone(),

@@ -12,7 +12,7 @@ use crate::brokers::{Key, Result};
 use crate::effects::Effect;
 use crate::error::AdminError;
 use crate::topics::Topics;
-use crate::units::without_unit;
+use crate::units::{check_unit, without_unit};
 
 /// Topics to create. `None` selects the broker's default.
 #[derive(Debug)]
@@ -53,6 +53,9 @@ impl ClusterAdmin {
 
     /// Creates topics, or only has the cluster validate them.
     pub async fn create_topics(&self, topics: &NewTopics, validate_only: bool) -> Result<()> {
+        for (key, value) in &topics.configs {
+            check_unit(key, value).map_err(AdminError::Precondition)?;
+        }
         let config =
             |(key, value): &(String, String)| (key.into(), without_unit(key, value).into());
         let configs: Vec<(Str, Str)> = topics.configs.iter().map(config).collect();

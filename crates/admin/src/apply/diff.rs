@@ -202,7 +202,7 @@ mod tests {
         let spec = MirrorSpec {
             config: MirrorConfig::new(file.iter().copied()),
             topics: [topic.into()].into(),
-            replication_factor: None,
+            ..MirrorSpec::default()
         };
         MirrorDiff::of("m", &spec, Some(&Vec::from_iter(current.iter().map(row))))
     }

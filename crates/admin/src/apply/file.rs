@@ -14,7 +14,7 @@ use tarn_types::now_ms;
 use super::yaml::{self, Node, Result, Value, error};
 use crate::error::AdminError;
 use crate::events::Events;
-use crate::units::without_unit;
+use crate::units::{check_unit, without_unit};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// Configs that permit one destructive add. They are not part of a mirror's lasting state.
@@ -34,6 +34,8 @@ pub(super) struct MirrorSpec {
     pub(super) config: MirrorConfig,
     pub(super) topics: BTreeSet<String>,
     pub(super) replication_factor: Option<i16>,
+    /// About its values.
+    pub(super) warnings: Vec<String>,
 }
 
 impl MirrorsFile {
@@ -142,12 +144,17 @@ impl Reader<'_> {
         if spec.config.get(BOOTSTRAP_SERVERS).is_none() {
             return Err(error(line, format!("mirror {name} has no source")));
         }
-        let (_, exclude) = spec.config.topic_patterns().map_err(|e| error(line, e))?;
-        let excluded = spec.topics.iter().find(|it| exclude.matches(it));
-        if let Some(topic) = excluded.filter(|_| spec.config.get(TOPICS_EXCLUDE).is_some()) {
+        let exclude = spec
+            .config
+            .failover_patterns()
+            .map_err(|e| error(line, e))?;
+        if let Some(topic) = spec.topics.iter().find(|it| exclude.matches(it)) {
             let message =
                 format!("mirror {name} lists topic {topic}, but {TOPICS_EXCLUDE} matches it");
             return Err(error(line, message));
+        }
+        for warning in spec.warnings.drain(..) {
+            self.events.warn(warning);
         }
         Ok(spec)
     }
@@ -188,6 +195,8 @@ impl MirrorSpec {
     }
 
     fn set(&mut self, key: &str, value: &str, line: usize) -> Result<()> {
+        let warning = check_unit(key, value).map_err(|e| error(line, e))?;
+        self.warnings.extend(warning);
         let value = &without_unit(key, value);
         let key = config::validate(key, value).map_err(|e| error(line, e))?;
         if key == start::START_POSITION {

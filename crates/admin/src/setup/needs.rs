@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use tarn_mirror_model::config::TOPICS_EXCLUDE;
-use tarn_mirror_model::config::exclusions::MIN_ISR_SYNC;
+use tarn_mirror_model::config::exclusions::{MIN_ISR_SYNC, is_excluded_by_default};
 use tarn_mirror_model::config::policy::POLICY_FORMAT;
 use tarn_mirror_model::remedy::quoted;
 use tarn_security::acl::{self, AclResourceType};
@@ -165,6 +165,18 @@ fn old_formats(facts: &Facts) -> Option<String> {
     })
 }
 
+fn default_exclusions(facts: &Facts) -> Option<String> {
+    let mut topics = Vec::from_iter(facts.source.topics.keys().map(String::as_str));
+    topics.retain(|name| is_excluded_by_default(name));
+    (!topics.is_empty()).then(|| {
+        format!(
+            "The file leaves out the topics whose names begin with __: {}. If an \
+             application needs one, list it under topics in the file.",
+            topics.join(", ")
+        )
+    })
+}
+
 pub(super) fn warnings(request: &SetupRequest, facts: &Facts) -> Vec<String> {
     let destination = &facts.destination;
     let space = disk_space(facts);
@@ -202,6 +214,7 @@ pub(super) fn warnings(request: &SetupRequest, facts: &Facts) -> Vec<String> {
     let applicable = warnings.into_iter().filter(|(applies, _)| *applies);
     let mut warnings = Vec::from_iter(applicable.map(|(_, text)| text.to_owned()));
     warnings.extend(references::warnings(request, destination));
+    warnings.extend(default_exclusions(facts));
     warnings.extend(old_formats(facts));
     warnings.extend(fewer_replicas(facts));
     warnings.extend(lower_min_isr(facts));

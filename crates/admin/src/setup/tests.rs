@@ -224,3 +224,17 @@ fn a_topic_in_an_old_format_is_named_with_a_line_that_keeps_the_other_exclusions
     let line = r#"mirror.topics.exclude: ["__.*", "local", "orders"]"#;
     assert!(warnings.contains(line), "{warnings}");
 }
+
+#[test]
+fn a_topic_that_the_default_excludes_is_named_unless_it_is_kafkas_own() {
+    let mut facts = secured();
+    let warnings = |facts: &Facts| needs::warnings(&SetupRequest::default(), facts).concat();
+    assert!(!warnings(&facts).contains("__"));
+    for name in ["__debezium-heartbeat.shop", "__remote_log_metadata"] {
+        let topic = facts.source.topics.remove("orders").unwrap_or_default();
+        facts.source.topics.insert(name.into(), topic);
+    }
+    let warnings = warnings(&facts);
+    let named = "begin with __: __debezium-heartbeat.shop. If";
+    assert!(warnings.contains(named), "{warnings}");
+}

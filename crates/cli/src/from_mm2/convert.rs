@@ -12,12 +12,13 @@ use super::flows::Flow;
 const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 const CONFIGS_EXCLUDE: &str = "mirror.topic.properties.exclude";
 
-/// Defaults of MirrorMaker 2 that are not those of a mirror.
+/// Defaults of MirrorMaker 2 that are not those of a mirror. It also excludes the groups of
+/// Connect's sinks, which would then have no offsets after a failover.
 const DEFAULTS: [(&str, &str); 4] = [
     (GROUPS_INTERVAL, "60000"),
     (TOPICS_INCLUDE, ".*"),
     (TOPICS_EXCLUDE, "mm2.*[.]internal,.*[.]replica,__.*"),
-    (GROUPS_EXCLUDE, "console-consumer-.*,connect-.*,__.*"),
+    (GROUPS_EXCLUDE, "console-consumer-.*,__.*"),
 ];
 
 /// Topic configs that decide which records a topic keeps.
@@ -153,6 +154,7 @@ pub(super) fn mirror(flow: &Flow, all: &[Flow]) -> Mirror {
     mirror.explain_excluded_configs();
     mirror.take_intervals(&mut left);
     mirror.take_policy(flow, all, &mut left);
+    mirror.explain_added_exclusions(flow);
     mirror.explain(left.keys());
     mirror.check();
     mirror
@@ -308,6 +310,23 @@ impl Mirror {
         *list = entries.join(",");
     }
 
+    /// Names the exclusions that the flow has only because MirrorMaker 2 implies them.
+    fn explain_added_exclusions(&mut self, flow: &Flow) {
+        for key in [TOPICS_EXCLUDE, GROUPS_EXCLUDE] {
+            let spellings = RENAMED.iter().filter(|(_, ours)| *ours == key);
+            let written = spellings.filter_map(|(theirs, _)| flow.keys.get(*theirs));
+            let written = Vec::from_iter(written.flat_map(|list| tarn_admin::comma_list(list)));
+            let mut added = tarn_admin::comma_list(&self.keys[key]);
+            added.retain(|entry| !written.contains(entry));
+            if !added.is_empty() {
+                let added = added.join(",");
+                self.remarks.push(format!(
+                    "{key}: added, as MirrorMaker 2 implies them: {added}"
+                ));
+            }
+        }
+    }
+
     /// Names each key that is left, under its reason.
     fn explain<'a>(&mut self, left: impl Iterator<Item = &'a String>) {
         let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -329,6 +348,9 @@ impl Mirror {
             .filter_map(|(key, value)| config::validate(key, value).err());
         self.errors
             .extend(refused.map(|error| format!("not converted: {error}")));
+        let futile = config::MirrorConfig::new(self.keys.clone()).futile_patterns();
+        self.errors
+            .extend(futile.iter().map(|error| format!("not converted: {error}")));
         if !self.keys.contains_key(BOOTSTRAP_SERVERS) {
             self.errors.push(format!(
                 "not converted: its source has no {BOOTSTRAP_SERVERS}"

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use serde_json::json;
 use tarn_admin::{AdminError, ConfigChange, ErrorKind, Topics, utc};
+use tarn_mirror_model::config::MirrorConfig;
 use tokio::time::timeout;
 
 use super::arguments::{Config, Configs, Create, Delete, Status};
@@ -132,6 +133,12 @@ impl Session<'_> {
         let mut configs = self.step(self.admin.config_rows(mirror)).await?;
         configs.retain(|it| it.is_set || self.console.layout == Layout::Full);
         configs.sort_by_key(|it| !it.is_set);
+        let values = configs
+            .iter()
+            .filter_map(|it| Some((&it.key, it.value.clone()?)));
+        for futile in MirrorConfig::new(values).futile_patterns() {
+            self.admin.events().warn(futile.to_string());
+        }
         let rows = configs.iter().map(|it| {
             let absent = if it.is_secret { "(hidden)" } else { "-" };
             let from = if it.is_set { "mirror" } else { "default" };

@@ -6,6 +6,7 @@ use tarn_admin::{
     Action, Admin, AdminError, ChangeReport, ConfigChange, Description, FailoverOverrides,
     MirrorState, PhaseReport, TopicChange, TopicResult,
 };
+use tarn_mirror_model::config::{TOPICS_EXCLUDE, TOPICS_INCLUDE};
 use tarn_types::now_ms;
 
 use super::options::{Options, Verb};
@@ -207,6 +208,16 @@ async fn change_topics(
         ..TopicChange::new(mirror, action, options.selected())
     };
     let (topics, is_failover) = (&change.topics, action == Action::Failover);
+    if store_patterns {
+        let lists = [
+            (TOPICS_INCLUDE, &options.topics),
+            (TOPICS_EXCLUDE, &options.exclude),
+        ];
+        let configs = lists.map(|(key, list)| (key.to_owned(), list.join(",")));
+        for warning in admin.check_values(mirror, &configs).await? {
+            admin.events().warn(warning);
+        }
+    }
     // A typo must not hold up the failover of other topics, and stored patterns may match later.
     if !is_failover && !store_patterns && options.topics.len() > 1 {
         admin.check_patterns(change).await?;

@@ -102,9 +102,14 @@ impl<'a> PatternChange<'a> {
         if !self.stores() && !self.exclude_is_written {
             return None;
         }
-        let stored = self
-            .stored
-            .get_or_init(|| Patterns::shared(&split_list(&self.exclude)).ok());
+        let stored = self.stored.get_or_init(|| match self.stores() {
+            true => Patterns::shared(&split_list(&self.exclude)).ok(),
+            // The default entry is in most written lists, and rejects no topic in an unwritten one.
+            false => {
+                let config = MirrorConfig::new([(TOPICS_EXCLUDE, self.exclude.as_str())]);
+                config.failover_patterns().ok()
+            }
+        });
         let Some(stored) = stored else {
             return Some(MirrorError::InvalidConfig(format!(
                 "The stored {TOPICS_EXCLUDE} is invalid in this release; correct it first"

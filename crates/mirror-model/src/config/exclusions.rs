@@ -1,6 +1,8 @@
-//! Which topic configs of the source are deliberately not copied.
+//! Which topics and topic configs of the source are deliberately not copied.
 
 use std::sync::Arc;
+
+use tarn_types::topics::is_internal;
 
 use super::MirrorConfig;
 use super::keys::EXCLUDED_PROPERTIES;
@@ -17,6 +19,12 @@ const TIERING: [&str; 4] = [
     "retention.local.",
     "initial.retention.local.",
 ];
+
+/// Whether the default of `mirror.topics.exclude` matches the topic, although it is not a broker's
+/// own. An application may need such a topic.
+pub fn is_excluded_by_default(topic: &str) -> bool {
+    topic.starts_with("__") && !is_internal(topic) && topic != "__remote_log_metadata"
+}
 
 /// Whether a topic config is about tiered storage, which each cluster configures for itself.
 pub fn is_tiering_config(key: &str) -> bool {

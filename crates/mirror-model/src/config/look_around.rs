@@ -49,6 +49,14 @@ impl Masked {
         Masked { text, looks }
     }
 
+    /// The part of the pattern that consumes a name.
+    pub(super) fn without_looks(&self) -> String {
+        match &Parser::new().parse(&self.text) {
+            Ok(Ast::Concat(concat)) => self.consumed(&concat.asts),
+            _ => self.text.clone(),
+        }
+    }
+
     /// What a name has to fulfil to match the pattern, whose `ast` was read from the masked text.
     pub(super) fn conditions(&self, ast: &Ast) -> Result<Vec<Condition>, String> {
         let parts = match ast {

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use regex::bytes::{RegexSet, RegexSetBuilder};
 use regex_syntax::ast::{self, Ast};
 use regex_syntax::hir::translate::TranslatorBuilder;
+use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::look_around::{Condition, LOOK_AROUNDS_MAX, Masked};
 use super::unicode;
@@ -69,8 +70,42 @@ fn fail(pattern: &str, reason: &str) -> PatternError {
 /// A name of letters, digits, `.`, `_` and `-`: as a regular expression only its dots mean
 /// something else.
 fn is_plain(pattern: &str) -> bool {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
-    pattern.bytes().all(plain)
+    pattern.bytes().all(is_name_byte)
+}
+
+fn is_name_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-')
+}
+
+/// Whether every match of the pattern needs a character that no topic name has. False for an
+/// invalid pattern, which has its own error.
+pub fn matches_no_topic(pattern: &str) -> bool {
+    if is_plain(pattern) {
+        return false;
+    }
+    let masked = Masked::new(pattern);
+    let parsed = regex_syntax::parse(&masked.without_looks());
+    parsed.is_ok_and(|expression| !fits_a_name(&expression))
+}
+
+fn fits_a_name(expression: &Hir) -> bool {
+    let mut name_bytes = (0..=u8::MAX).filter(|byte| is_name_byte(*byte));
+    match expression.kind() {
+        HirKind::Empty | HirKind::Look(_) => true,
+        HirKind::Literal(literal) => literal.0.iter().copied().all(is_name_byte),
+        HirKind::Class(Class::Unicode(class)) => name_bytes.map(char::from).any(|member| {
+            let mut ranges = class.iter();
+            ranges.any(|range| (range.start()..=range.end()).contains(&member))
+        }),
+        HirKind::Class(Class::Bytes(class)) => name_bytes.any(|member| {
+            let mut ranges = class.iter();
+            ranges.any(|range| (range.start()..=range.end()).contains(&member))
+        }),
+        HirKind::Repetition(repetition) => repetition.min == 0 || fits_a_name(&repetition.sub),
+        HirKind::Capture(capture) => fits_a_name(&capture.sub),
+        HirKind::Concat(parts) => parts.iter().all(fits_a_name),
+        HirKind::Alternation(choices) => choices.iter().any(fits_a_name),
+    }
 }
 
 /// A dot that matches only a dot.
@@ -343,6 +378,38 @@ mod tests {
             names.map(|it| p.matches(it)),
             [false, true, true, false, true]
         );
+    }
+
+    #[test]
+    fn a_pattern_that_needs_a_character_of_no_topic_name_is_recognized() {
+        for pattern in [
+            "orders.*\npayments.*",
+            "orders.* payments.*",
+            "orders | payments",
+            "\u{201c}orders.*\u{201d}",
+            "'orders'",
+            "orders;payments",
+            r"orders\s+payments",
+            r"orders\\.eu",
+            "(?!_).* orders",
+        ] {
+            assert!(matches_no_topic(pattern), "{pattern}");
+        }
+        for pattern in [
+            "",
+            "orders.eu",
+            "^orders-[0-9]+$",
+            "orders|a b",
+            "orders ?",
+            "(?x) orders .*",
+            "[^ ]+",
+            r"\p{L}+",
+            r"(?-u)\w",
+            "(?!a b).*",
+            "a (",
+        ] {
+            assert!(!matches_no_topic(pattern), "{pattern}");
+        }
     }
 
     #[test]

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_metadata::DesiredState;
-use tarn_mirror_model::config::SOURCE_CLUSTER_ID;
-use tarn_mirror_model::config::patterns::{Patterns, exactly};
+use tarn_mirror_model::config::exclusions::is_excluded_by_default;
+use tarn_mirror_model::config::patterns::exactly;
+use tarn_mirror_model::config::{SOURCE_CLUSTER_ID, TOPICS_INCLUDE};
 use tarn_mirror_model::notice::{Cause, PartitionRule};
 use tarn_mirror_model::words::subject;
 use tarn_security::acl::Resource;
@@ -35,6 +36,11 @@ const NOT_MIRRORED: Problem<'_> = Topics.warn(
     "Source topics that are not mirrored:",
     ADD,
     Remedy::AddTopic,
+);
+const FUTILE: Problem<'_> = Topics.warn(
+    "Included patterns that cannot match:",
+    "Correct them with tarn mirror config.",
+    Remedy::CorrectMirror,
 );
 const WAIT: &str = "Wait for the next metadata refresh.";
 const UNDISCOVERED: Problem<'_> = Topics.warn(
@@ -221,6 +227,11 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     let (survey, image, now_ms) = (&facts.survey, &facts.image, facts.now_ms);
     report.passing(Topics, "No source topic or partition is missing");
     report.passing(RelatedTopics, "No related topic is missing");
+    for futile in facts.config.futile_patterns() {
+        if futile.key == TOPICS_INCLUDE {
+            report.add(FUTILE, &[], &futile);
+        }
+    }
     let no_groups = Groups::new();
     let groups = survey.groups.for_item(report, RelatedTopics, now_ms);
     let Some(source) = survey.topics.for_item(report, Topics, now_ms) else {
@@ -280,32 +291,38 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             report.add(NOT_MIRRORED, named, format_args!("{name} is not mirrored"));
         }
     }
-    excluded_by_name(facts, source, &include, report);
+    implied_exclusions(facts, source, report);
 }
 
-/// Deleting a mirror topic excludes it by its name. So may the operator, so this is no warning.
-fn excluded_by_name(facts: &Facts, source: &SourceTopics, include: &Patterns, report: &mut Report) {
-    let (_, excluded) = facts.config.topic_lists();
-    let excluded = BTreeSet::from_iter(excluded);
+/// Names the exclusions that the operator may not have written: the default, and the name of a
+/// deleted mirror topic. Either can be intended, so this is no warning.
+fn implied_exclusions(facts: &Facts, source: &SourceTopics, report: &mut Report) {
+    let (include, exclude) = facts.config.topic_patterns().unwrap_or_default();
+    let entries = BTreeSet::from_iter(facts.config.topic_lists().1);
     let mut found = 0_usize;
-    for name in source
-        .keys()
-        .filter(|name| facts.image.membership(name).is_none())
-    {
-        if excluded.contains(&exactly(name))
-            && include.matches(name)
-            && !facts.ignored.matches(name)
-        {
-            found += 1;
-            let text = format_args!("{name} is in mirror.topics.exclude, and has no copy");
-            report.add(Topics.note(), &[Resource::topic(name)], text);
+    let mut reasons = BTreeSet::new();
+    for name in source.keys() {
+        if facts.image.membership(name).is_some() || facts.ignored.matches(name) {
+            continue;
         }
+        let (reason, place) = if entries.contains(&exactly(name)) && include.matches(name) {
+            ("by name", "is in")
+        } else if is_excluded_by_default(name) && exclude.matches(name) {
+            ("by the prefix __", "matches")
+        } else {
+            continue;
+        };
+        found += 1;
+        reasons.insert(reason);
+        let text = format_args!("{name} {place} mirror.topics.exclude, and has no copy");
+        report.add(Topics.note(), &[Resource::topic(name)], text);
     }
     if found > 0 {
         let topics = subject(found, "source topic", ["is", "are"]);
+        let reasons = Vec::from_iter(reasons).join(" or ");
         report.passing(
             Topics,
-            format!("{topics} excluded by name; no other is missing"),
+            format!("{topics} excluded {reasons}; no other is missing"),
         );
     }
 }

@@ -110,6 +110,26 @@ fn an_excluded_retention_is_named_as_lost_behavior() {
 }
 
 #[test]
+fn the_groups_of_sinks_are_synced_and_every_implied_exclusion_is_named() {
+    let output = convert(&connector("Source", "topics.exclude", "tmp-.*").to_string());
+    let expected = [
+        "\nmirror.groups.exclude=console-consumer-.*,__.*\n",
+        "mirror.groups.exclude: added, as MirrorMaker 2 implies them: console-consumer-.*,__.*\n",
+        "mirror.topics.exclude: added, as MirrorMaker 2 implies them: __.*,[.].*,",
+    ];
+    assert_output(&output, 0, &expected);
+    let written = convert(&connector("Source", "groups.exclude", "connect-.*").to_string());
+    assert_output(&written, 0, &["\nmirror.groups.exclude=connect-.*\n"]);
+    assert!(!written.stderr.contains("groups.exclude"), "{written:?}");
+}
+
+#[test]
+fn a_pattern_that_cannot_match_is_not_converted() {
+    let output = convert(&connector("Source", "topics", "orders payments").to_string());
+    assert_output(&output, 1, &["not converted", "cannot match"]);
+}
+
+#[test]
 fn a_disabled_config_sync_excludes_no_config() {
     let output = convert(&connector("Source", "sync.topic.configs.enabled", "false").to_string());
     assert_output(&output, 0, &["also follow later changes"]);
