@@ -617,7 +617,7 @@ impl Admin {
             unreachable_brokers,
             memories,
         };
-        Ok(description.with_lost_records())
+        Ok(description.with_lost_records().with_omissions())
     }
 
     /// The rows in a response of April 2026, and its notices, which only a Tarn sends. `requested`

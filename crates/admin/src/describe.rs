@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::ser::SerializeStruct;
 use tarn_client::ConnectFault;
 use tarn_metadata::failback::FailbackPhase;
+use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::limit::CopyLimit;
 use tarn_mirror_model::notice::{Attention, Cause, Notice};
 use tarn_mirror_model::older_peers;
@@ -46,6 +47,12 @@ pub(crate) struct MirrorMemory {
 }
 
 impl MirrorMemory {
+    pub(crate) fn omission(&self, topic: &str) -> Option<Omission> {
+        let has_begun = self.progress.get(topic)?.phase != FailbackPhase::NotBegun;
+        let differences = self.failbacks.get(topic)?.differences;
+        Omission::from_differences(differences).filter(|_| !has_begun)
+    }
+
     /// Adds the response of one broker.
     pub(crate) fn add(&mut self, mirror: &DescribedMirror) {
         if self.failing_items.is_empty() {
@@ -102,6 +109,22 @@ impl Description {
             }
         }
         self
+    }
+
+    /// Adds to each row why a failback of all topics leaves it out.
+    pub(crate) fn with_omissions(mut self) -> Description {
+        for row in self.rows.iter_mut().filter(|row| row.is_removed()) {
+            let memory = self.memories.get(&row.mirror);
+            row.tarn.omission = memory.and_then(|memory| memory.omission(&row.topic));
+        }
+        self
+    }
+
+    /// The part about one mirror that its verdict covers.
+    pub(crate) fn without_excluded(&self, mirror: &str) -> Description {
+        let mut description = self.of_mirror(mirror);
+        description.rows.retain(|row| !row.is_excluded());
+        description
     }
 
     /// The part about one mirror.
@@ -175,6 +198,8 @@ pub struct TarnFields {
     pub truncated_offsets: i64,
     /// The destination's log start offset.
     pub log_start_offset: Option<i64>,
+    /// Why only a failback that names its topic returns it.
+    pub omission: Option<Omission>,
 }
 
 /// A rate limit on mirroring.
@@ -206,6 +231,7 @@ impl TarnFields {
             skipped_offsets: p.skipped_offsets,
             truncated_offsets: p.truncated_offsets,
             log_start_offset: known(p.log_start_offset),
+            omission: None,
         }
     }
 }
@@ -253,6 +279,11 @@ impl PartitionRow {
     /// Whether the topic has failed over, or is doing so.
     pub fn is_removed(&self) -> bool {
         self.desired_state == Some(MirrorState::Stopped)
+    }
+
+    /// Whether an exclusion has taken the topic out of the mirror.
+    pub(crate) fn is_excluded(&self) -> bool {
+        self.tarn.omission == Some(Omission::Excluded)
     }
 }
 

@@ -40,6 +40,7 @@ mod lag;
 mod late_fence;
 mod loss;
 mod mirrors;
+mod omissions;
 pub mod overlap;
 mod patterns;
 mod phases;

@@ -234,8 +234,15 @@ impl Admin {
         }
         let (description, verdict) = self.describe_before(&change).await?;
         let rows = description.as_ref().map(|it| it.rows.as_slice());
-        let members = members(rows.unwrap_or_default());
+        let mut members = members(rows.unwrap_or_default());
         let mut candidates = self.candidates(&change).await?;
+        // A failover of all topics must not fence an excluded one at the source.
+        if action == Action::Failover && change.topics == Topics::All {
+            for row in rows.into_iter().flatten().filter(|row| row.is_excluded()) {
+                members.remove(row.topic.as_str());
+                candidates.remove(&row.topic);
+            }
+        }
         let names = candidates
             .keys()
             .map(String::as_str)

@@ -226,7 +226,9 @@ impl Salvage<'_> {
         let admin = self.admin;
         let mirror = &self.request.mirror_name;
         let rows = self.tarn.retrying(|| admin.partitions_of(mirror, topics));
-        let mut mirrored = BTreeSet::from_iter(rows.await?.into_iter().map(|row| row.topic));
+        let mut rows = rows.await?;
+        rows.retain(|row| *topics != Topics::All || !row.is_excluded());
+        let mut mirrored = BTreeSet::from_iter(rows.into_iter().map(|row| row.topic));
         let describe = FailbackMirrorTopicsRequest {
             mirror_name: mirror.clone(),
             action: FailbackAction::Describe as i8,

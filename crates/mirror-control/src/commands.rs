@@ -18,6 +18,7 @@ pub(crate) mod group_configs;
 mod growth;
 mod members;
 pub mod new_topics;
+pub mod omissions;
 mod patterns;
 mod plan;
 pub mod promotion;

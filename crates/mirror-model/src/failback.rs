@@ -19,6 +19,26 @@ pub fn is_checkpoint_group(group: &str) -> bool {
         || group.starts_with(crate::archive::UNDO_GROUP_PREFIX)
 }
 
+/// Why only a failback that names a failed-over topic returns it. Until such a failback begins, the
+/// brokers report this number in place of the topic's differences.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i16)]
+pub enum Omission {
+    /// The source had deleted or recreated it before the failover. This is the bit of the
+    /// difference that says that Kafka's topic is not the mirrored one.
+    Lost = 16,
+    /// It is released, and `mirror.topics.exclude` matches it. This number is never stored.
+    Excluded = 32,
+}
+
+impl Omission {
+    /// `None` for a topic that is not omitted.
+    pub fn from_differences(differences: i16) -> Option<Omission> {
+        let mut omissions = [Omission::Lost, Omission::Excluded].into_iter();
+        omissions.find(|omission| *omission as i16 == differences)
+    }
+}
+
 /// The actions of FailbackMirrorTopics, with their numbers on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]

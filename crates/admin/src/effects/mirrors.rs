@@ -62,6 +62,8 @@ struct Mirror {
     name: String,
     config: MirrorConfig,
     topics: BTreeMap<String, CopyState>,
+    /// Those of the topics that an exclusion has stopped.
+    excluded: BTreeSet<String>,
 }
 
 impl Mirror {
@@ -118,10 +120,12 @@ impl Mirrors {
                 all.problem = Some(error.to_string());
                 Vec::new()
             });
+            let excluded = own.rows.iter().filter(|row| row.is_excluded());
             all.mirrors.push(Mirror {
                 name,
                 config: MirrorConfig::new(configs),
                 topics,
+                excluded: excluded.map(|row| row.topic.clone()).collect(),
             });
         }
         Ok(all)
@@ -237,7 +241,9 @@ impl Mirrors {
     pub fn deleting_acls(&self, acls: &[Acl]) -> Vec<Effect> {
         self.effects(|mirror| {
             let rules = AclRules::new(&mirror.config.acl_rules()?).ok()?;
-            let is_syncing = mirror.topics.keys().all(|topic| mirror.copies(topic));
+            let mut topics = mirror.topics.keys();
+            let is_syncing =
+                topics.all(|topic| mirror.copies(topic) || mirror.excluded.contains(topic));
             let is_synced = |acl| rules.select(acl) == Selection::Included;
             let text = format!(
                 "Mirror {} copies such an ACL again while the source has it",
@@ -268,7 +274,9 @@ fn deleted_copy(copy: Option<(&str, CopyState)>, topics: &str) -> Effect {
         )),
         Some((mirror, CopyState::LostAtSource)) => LastCopy.with(format!(
             "This is the last copy of {topics}, which the source has lost. To see what an undo \
-             would return: tarn mirror undo {mirror} TOPIC --dry-run"
+             would return: tarn mirror undo {mirror} TOPIC --dry-run. If the deletion was \
+             intended, run tarn mirror accept {mirror} TOPIC instead of this command, so that the \
+             mirror's patterns still select a later topic of that name"
         )),
         Some((mirror, CopyState::FailedOver)) => LastCopy.with(format!(
             "This may be the last copy of what was written to {topics} since the failover of \
@@ -298,6 +306,7 @@ mod tests {
                 name: "m".into(),
                 config: MirrorConfig::new([("mirror.topics.include", include)]),
                 topics: BTreeMap::from_iter(state.map(|state| ("t".to_owned(), state))),
+                excluded: BTreeSet::new(),
             };
             let mirrors = Mirrors {
                 mirrors: vec![mirror],
@@ -307,6 +316,9 @@ mod tests {
             let effects = mirrors.deleting_topics(&["t".into()], &empty);
             let kinds = Vec::from_iter(effects.iter().map(|effect| effect.kind));
             assert_eq!(kinds, expected, "{state:?} {is_empty} {include}");
+            let mut texts = effects.iter().map(|effect| &effect.text);
+            let names_accept = texts.any(|text| text.contains("tarn mirror accept m TOPIC"));
+            assert_eq!(names_accept, state == Some(LostAtSource), "{state:?}");
         }
     }
 }

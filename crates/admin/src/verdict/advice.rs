@@ -6,6 +6,7 @@
 //! Guards M-51.
 
 use serde::Serialize;
+use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 
@@ -77,6 +78,10 @@ impl Facts<'_> {
             Diagnosis::NoQuorum => Advice::say(
                 "Start a majority of its controllers; tarn cluster status names them. Until then, \
                  no failover is possible.",
+            ),
+            Diagnosis::Empty if !self.omitted_topics(Omission::Excluded).is_empty() => Advice::say(
+                "mirror.topics.exclude has failed over all its topics. To return them to the \
+                 mirror, first remove them from that list.",
             ),
             Diagnosis::Empty => Advice::run(
                 "To copy the topics of the source:",
@@ -184,9 +189,18 @@ impl Facts<'_> {
     /// A command for these `topics` and no others.
     pub(super) fn on_topics(&self, subcommand: Subcommand, topics: &TopicSet<'_>) -> Command {
         let command = self.on_mirror(subcommand);
-        match *topics == self.topics() {
-            true => command.on_all_topics(),
-            false => command.on_topics(topics.iter().copied()),
+        // A failback of other topics must not return those that the source had deleted.
+        let lost = match subcommand {
+            Subcommand::Failback => self.omitted_topics(Omission::Lost),
+            _ => TopicSet::new(),
+        };
+        let others = topics - &lost;
+        if others.is_empty() && !topics.is_empty() {
+            command.on_topics(topics.iter().copied())
+        } else if others == &self.topics() - &lost {
+            command.on_all_topics()
+        } else {
+            command.on_topics(others)
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_client::ConnectFault;
 use tarn_mirror_model::check::Item;
+use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::usage::SourceState;
@@ -257,6 +258,13 @@ impl<'a> Facts<'a> {
     pub(super) fn failed_over_topics(&self) -> TopicSet<'a> {
         let rows = self.rows.iter().filter(|row| !is_active(row));
         rows.map(|row| row.topic.as_str()).collect()
+    }
+
+    /// The topics that `failback --all` leaves out for this reason.
+    pub(super) fn omitted_topics(&self, reason: Omission) -> TopicSet<'_> {
+        let topics = self.memory.failbacks.keys().map(String::as_str);
+        let omitted = topics.filter(|topic| self.memory.omission(topic) == Some(reason));
+        omitted.collect()
     }
 
     pub(super) fn topics_with_notice(&self, cause: Cause) -> TopicSet<'a> {

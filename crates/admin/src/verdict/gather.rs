@@ -49,7 +49,8 @@ impl Admin {
         description: &Description,
         check: Option<&[FailingItem]>,
     ) -> MirrorVerdict {
-        let mut facts = self.facts(mirror, description);
+        let description = description.without_excluded(mirror);
+        let mut facts = self.facts(mirror, &description);
         facts.check = check;
         self.complete(facts).await
     }
@@ -61,14 +62,15 @@ impl Admin {
         description: &Description,
         cost: FailoverCost,
     ) -> MirrorVerdict {
-        let mut facts = self.facts(mirror, description);
+        let description = description.without_excluded(mirror);
+        let mut facts = self.facts(mirror, &description);
         facts.cost = Some(cost).filter(|cost| !cost.topics.is_empty());
         self.complete(facts).await
     }
 
     /// Sends no request, so that a failover is not delayed. Its advice is incomplete.
     pub(crate) fn quick_verdict(&self, mirror: &str, description: &Description) -> MirrorVerdict {
-        MirrorVerdict::of(&self.facts(mirror, description))
+        MirrorVerdict::of(&self.facts(mirror, &description.without_excluded(mirror)))
     }
 
     fn facts<'a>(&self, mirror: &'a str, description: &'a Description) -> Facts<'a> {

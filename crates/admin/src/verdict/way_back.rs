@@ -6,6 +6,7 @@
 //! Guards M-51 and M-70.
 
 use tarn_metadata::failback::FailbackPhase;
+use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::usage::SourceState;
@@ -305,7 +306,18 @@ impl Facts<'_> {
 
     /// The failback of all failed-over topics. Adds the reasons for its options to the `text`.
     fn first_failback(&self, text: &mut Text) -> Failback {
-        let topics = self.failed_over_topics();
+        let mut topics = self.failed_over_topics();
+        let lost = self.omitted_topics(Omission::Lost);
+        if !lost.is_empty() {
+            text.add(format!(
+                "The source had deleted these topics before the failover, so only a failback that \
+                 names them returns them: {}. If the deletion was intended, delete them on Tarn.",
+                names(&lost)
+            ));
+        }
+        if topics != lost {
+            topics = &topics - &lost;
+        }
         let new_topics = self.topics_with_notice(Cause::NewTopic);
         if !new_topics.is_empty() {
             text.add(format!(
@@ -331,7 +343,7 @@ impl Facts<'_> {
                 names(&denied)
             ));
         }
-        let missing = self.topics_missing_at_source();
+        let missing = &self.topics_missing_at_source() & &topics;
         if !missing.is_empty() {
             failback.doubts.push(format!(
                 "The source no longer has these topics, so a failback copies them whole: {}.",

@@ -23,6 +23,7 @@ mod limits;
 mod mistakes;
 mod network;
 mod offset_barrier;
+mod omissions;
 mod plans;
 mod process;
 mod replay;

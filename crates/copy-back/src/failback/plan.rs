@@ -117,7 +117,8 @@ pub async fn plan<'a>(
         options.resume_mirroring,
     )
     .await?;
-    let (rows, has_new_topics) = select(admin, mirror, topics, &fence, &options).await?;
+    let (mut rows, has_new_topics) = select(admin, mirror, topics, &fence, &options).await?;
+    admin.leave_out_omitted(mirror, topics, &mut rows).await?;
     let mut report = FailbackReport {
         mirror: mirror.to_owned(),
         target: (options.bootstrap.clone()).unwrap_or_else(|| row.source_bootstrap.clone()),

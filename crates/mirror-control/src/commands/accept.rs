@@ -12,6 +12,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use tarn_controller::plan::plan_deletion;
+use tarn_metadata::failback::FailbackState;
 use tarn_metadata::{DesiredState, Image, Membership, Record, WAY_BACK_FORMAT};
 use tarn_mirror_model::accepted::{Acceptance, Acceptances, AcceptedKind};
 use tarn_types::TimeMs;
@@ -173,6 +174,7 @@ fn accept_one(
     }
     if kind == AcceptedKind::Topic {
         records.extend(policy::mark(image, mirror, topic.id, None));
+        records.extend(FailbackState::removal(image, mirror, name));
         records.extend(plan_deletion(topic));
     }
     if deletion.loss == Loss::RecreatedTopic {

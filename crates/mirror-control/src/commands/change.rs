@@ -12,7 +12,7 @@ use tarn_wire::{Str, Uuid};
 
 use super::definition::{config_record, merged};
 use super::standby::Move;
-use super::{Decision, TopicResult, members, new_topics};
+use super::{Decision, TopicResult, members, new_topics, omissions};
 use crate::error::MirrorError;
 
 /// What a request does to the topics that it names.
@@ -161,11 +161,13 @@ pub fn change_topics(image: &Image, request: &ChangeTopics) -> Result<Decision, 
             Err(error) => decision.topics.push(TopicResult::refused(topic, error)),
         }
     }
+    let is_automatic = request.origin == Move::Automatic;
+    omissions::carry_over(image, &request.mirror, &mut decision.records, is_automatic)?;
     if request.change == Change::Remove && !decision.records.is_empty() {
         decision
             .records
             .extend(request.origin.to_record(image, &request.mirror));
-        if request.origin != Move::Automatic {
+        if !is_automatic {
             let outage = new_topics::begin_outage(image, &request.mirror);
             decision.records.extend(outage);
         }

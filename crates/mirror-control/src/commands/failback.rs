@@ -99,6 +99,10 @@ impl FailbackStep {
         match self.action {
             FailbackAction::Begin => {
                 if self.may_alter {
+                    if stored.phase == FailbackPhase::NotBegun {
+                        // The run returns the topic even if the source had lost it.
+                        next.differences = 0;
+                    }
                     next.phase = stored.phase.max(FailbackPhase::Begun);
                     next.is_released = false;
                 } else if stored.run_phase() == FailbackPhase::NotBegun {

@@ -12,6 +12,7 @@ use tarn_wire::Str;
 use tarn_wire::messages::ConfigRecord;
 
 use super::definition::{config_record, hidden_keys};
+use super::omissions;
 use super::rejoin::has_rejoined;
 use super::standby::has_taken_over;
 
@@ -67,7 +68,7 @@ impl<'a> GroupConfigSync<'a> {
             image,
             mirror,
             defaults,
-            is_failback: has_rejoined && in_state(DesiredState::Stopped).next().is_none(),
+            is_failback: has_rejoined && omissions::moved_topics(image, mirror).is_empty(),
         })
     }
 

@@ -13,6 +13,7 @@ use tarn_wire::Str;
 use tarn_wire::messages::ConfigRecord;
 
 use super::definition::config_record;
+use super::omissions;
 
 /// Hidden key of a mirror with its latest [`Move`]. It is not set after a failover.
 const LATEST_MOVE: &str = ".latest-move";
@@ -106,7 +107,9 @@ impl Stage {
             return Stage::NotFinalized;
         }
         if opened_for(image, mirror).next().is_some() {
-            let is_in_use = served_topics(image, mirror).next().is_some();
+            // A failback of all topics leaves the omitted ones out, and must close the listeners.
+            let mut served = served_topics(image, mirror);
+            let is_in_use = served.any(|topic| omissions::of(image, topic).is_none());
             let mut topics = moved_topics(image, mirror);
             // Deleting every topic is not a failback.
             return match !is_in_use && topics.any(|topic| has_returned(image, topic)) {

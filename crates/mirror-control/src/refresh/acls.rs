@@ -21,6 +21,7 @@ use self::plan::{AclChange, AclSync};
 use super::Refresher;
 use super::problems::Found;
 use crate::commands::fence::own_denials;
+use crate::commands::omissions::moved_topics;
 use crate::commands::{Decision, Planner};
 use crate::durable;
 
@@ -120,11 +121,10 @@ fn members(image: &Image, mirror: &str, desired: DesiredState) -> BTreeSet<Str> 
 /// writers out there, or tidies up, must not reach applications that moved. That holds for all
 /// ACLs, since a part of them could allow what the rest denies. The error is for describe.
 fn follows_source(image: &Image, mirror: &str) -> Result<bool, SourceError> {
-    let any = |desired| {
-        let mut members = image.members_of(mirror);
-        members.any(|(_, member)| member.desired == desired && !member.is_wanted())
-    };
-    match (any(DesiredState::Mirroring), any(DesiredState::Stopped)) {
+    let mut members = image.members_of(mirror).map(|(_, member)| member);
+    let is_copying =
+        members.any(|member| member.desired == DesiredState::Mirroring && !member.is_wanted());
+    match (is_copying, !moved_topics(image, mirror).is_empty()) {
         (true, true) => Err(SourceError::Other(
             "ACLs are left unchanged, because topics of this mirror have failed over; the sync \
              resumes when those topics are deleted or mirrored again"

@@ -15,6 +15,7 @@ use tracing::warn;
 use super::plan::RefreshPlan;
 use super::problems::Found;
 use super::{Refresher, Running, WantedStatus, ask};
+use crate::commands::omissions::note_loss;
 use crate::commands::standby::Move;
 use crate::commands::{
     AddTopic, Change, ChangeTopics, Decision, Planner, adopt_source_id, change_topics,
@@ -22,6 +23,9 @@ use crate::commands::{
 };
 use crate::durable;
 use crate::history::{Event, EventKind};
+
+/// So many records fit one batch of the metadata log.
+const LOSSES_PER_DECISION_MAX: usize = 500;
 
 impl Refresher {
     /// Growth, source ids, and topics to fail over.
@@ -60,6 +64,7 @@ impl Refresher {
                 );
             }
         }
+        self.store_losses(mirror, plan).await;
         if !plan.stop.is_empty() {
             for topic in &plan.stop {
                 let text = "deleted at the source; failing over by policy";
@@ -69,6 +74,28 @@ impl Refresher {
             }
             self.fail_over(mirror, &plan.stop, durable::STOP_DELETED)
                 .await;
+        }
+    }
+
+    /// Stores which topics the source has lost, because a failover cannot ask it any more.
+    async fn store_losses(&self, mirror: &Str, plan: &RefreshPlan) {
+        let image = self.broker.image();
+        let failed = plan.fail.iter().filter_map(|(id, _)| image.topic_by_id(id));
+        let lost = failed.map(|topic| &topic.name).chain(&plan.stop);
+        let mut news = Vec::from_iter(lost.map(|topic| (topic.clone(), true)));
+        news.extend(plan.healthy.iter().map(|topic| (topic.clone(), false)));
+        news.retain(|(topic, is_lost)| note_loss(&image, mirror, topic, *is_lost).is_some());
+        for news in news.chunks(LOSSES_PER_DECISION_MAX) {
+            let (name, news) = (mirror.clone(), news.to_vec());
+            let decide = move |image: &Image, _: &mut dyn Planner| {
+                let record = |(topic, is_lost): &(Str, _)| note_loss(image, &name, topic, *is_lost);
+                let records = news.iter().filter_map(record);
+                Ok(Decision::without_topics(records.collect()))
+            };
+            if let Err(error) = self.decide(durable::STORE_FAILBACK, mirror, decide).await {
+                warn!(%mirror, %error, "cannot store lost topics; retrying at the next refresh");
+                return;
+            }
         }
     }
 

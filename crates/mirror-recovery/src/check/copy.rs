@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tarn_metadata::DesiredState;
+use tarn_mirror_control::commands::omissions::is_excluded;
 use tarn_mirror_control::describe::DescribedPartition;
 use tarn_mirror_model::notice::{Cause, PartitionRule};
 use tarn_mirror_model::state::MirrorState;
@@ -85,21 +86,23 @@ fn awaits_topics(facts: &Facts) -> bool {
     has_selected || facts.image.members_of(&facts.mirror).next().is_some()
 }
 
+fn why_empty(facts: &Facts) -> Problem<'static> {
+    let mut members = facts.image.members_of(&facts.mirror);
+    if members.any(|(_, member)| member.desired == DesiredState::Stopped) {
+        ALL_FAILED_OVER
+    } else if awaits_topics(facts) {
+        UNDISCOVERED
+    } else {
+        EMPTY
+    }
+}
+
 pub(super) fn partitions(facts: &Facts, report: &mut Report) {
     let is_source_up = facts.survey.broker_ids.error.is_none();
     let mut count = 0;
     if facts.mirrored.is_empty() {
         let text = "No topic of the mirror is being mirrored or paused";
-        let mut members = facts.image.members_of(&facts.mirror);
-        let has_failed_over = members.any(|(_, member)| member.desired == DesiredState::Stopped);
-        let problem = if has_failed_over {
-            ALL_FAILED_OVER
-        } else if awaits_topics(facts) {
-            UNDISCOVERED
-        } else {
-            EMPTY
-        };
-        report.add(problem, &[], text);
+        report.add(why_empty(facts), &[], text);
     }
     let lost = facts
         .notices
@@ -113,6 +116,11 @@ pub(super) fn partitions(facts: &Facts, report: &mut Report) {
             Some(DesiredState::Paused) => {
                 let text = format_args!("{name} is paused");
                 report.add(PartitionRule::PAUSED.check, named, text);
+                continue;
+            }
+            Some(DesiredState::Stopped) if is_excluded(&facts.image, name) => {
+                let text = format_args!("{name} is excluded, and is no longer mirrored");
+                report.add(Partitions.note(), named, text);
                 continue;
             }
             Some(DesiredState::Stopped) if !facts.ignored.matches(name) => {

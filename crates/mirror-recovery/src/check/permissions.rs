@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use tarn_metadata::acl::WILDCARD;
 use tarn_metadata::{DesiredState, PatternAcls};
+use tarn_mirror_control::commands::omissions::moved_topics;
 use tarn_mirror_model::config::acl_rules::{AclRules, Selection};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_source::seam::SourceError;
@@ -141,16 +142,15 @@ enum AclSync {
 
 impl AclSync {
     fn of(facts: &Facts) -> AclSync {
-        let has = |desired| {
-            let mut members = facts.image.members_of(&facts.mirror);
-            members.any(|(_, member)| member.desired == desired)
-        };
+        let mut members = facts.image.members_of(&facts.mirror);
+        let is_copying = members.any(|(_, member)| member.desired == DesiredState::Mirroring);
+        let has_moved = !moved_topics(&facts.image, &facts.mirror).is_empty();
         let is_failing = facts.survey.acls.error.is_some()
             || facts.notices.iter().any(|it| it.cause == Cause::AclSync);
         let is_unset = facts.config.get("mirror.acl.sync.enable").is_none();
         match facts.config.acl_rules().map(|list| AclRules::new(&list)) {
-            Some(Ok(rules)) if has(DesiredState::Mirroring) && !is_failing => Self::Running(rules),
-            None if is_unset && !has(DesiredState::Stopped) => Self::Undecided,
+            Some(Ok(rules)) if is_copying && !is_failing => Self::Running(rules),
+            None if is_unset && !has_moved => Self::Undecided,
             _ => Self::Inactive,
         }
     }

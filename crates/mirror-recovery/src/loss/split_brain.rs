@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tarn_client::PartitionKey;
 use tarn_metadata::failback::FailbackState;
 use tarn_mirror_control::commands::fence::is_in_force;
+use tarn_mirror_control::commands::omissions::is_excluded;
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::partition::MirrorPartition;
@@ -132,6 +133,7 @@ pub(super) async fn observe(losses: &Losses, ends: &[(MirrorPartition, Known)]) 
             grown_ms: now_ms,
         });
     }
+    begun.retain(|(_, topic), _| !is_excluded(&losses.broker.image(), topic));
     for ((mirror, topic), offsets) in begun {
         let event = Event::of_topic(mirror, topic, EventKind::SplitBrain, text(offsets, false));
         losses.history.record(event.warning());
@@ -144,8 +146,9 @@ fn current(losses: &Losses, mirror: &Str) -> Vec<(Str, SplitBrain)> {
     let found = partitions.iter().filter_map(|(of, tracked)| {
         let split = tracked.split_brain.filter(|_| of.mirror == *mirror)?;
         let is_current = image.membership(&of.topic)?.change_offset <= split.change_offset;
-        let is_unexpected =
-            tracked.known.reported == SETTLED && !has_returned(&image, mirror, &of.topic);
+        let is_unexpected = tracked.known.reported == SETTLED
+            && !has_returned(&image, mirror, &of.topic)
+            && !is_excluded(&image, &of.topic);
         (is_current && is_unexpected).then(|| (of.topic.clone(), split))
     });
     found.collect()

@@ -6,7 +6,7 @@ use tarn_client::text_cut;
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
 use tarn_metadata::{DesiredState, Image, Membership, PARTIAL_FAILURE_FORMAT};
 use tarn_mirror_control::access::need;
-use tarn_mirror_control::commands::new_topics;
+use tarn_mirror_control::commands::{new_topics, omissions};
 use tarn_mirror_control::describe::{self, DescribedPartition, DescribedTopic};
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::store::table::{Entry, StateKey};
@@ -180,11 +180,12 @@ impl MirrorService {
             mirror.records_steps = image.allows_format(PARTIAL_FAILURE_FORMAT);
             let state = FailbackState::of(image, name, topic);
             if state != FailbackState::default() {
+                let omission = omissions::of(image, topic);
                 mirror.recoveries.push(april::TopicRecovery {
                     topic_name: topic.clone(),
                     is_salvaged: state.salvaged_at_ms > 0,
                     options: state.options,
-                    differences: state.differences,
+                    differences: omission.map_or(state.differences, |reason| reason as i16),
                     phase: state.phase as i8,
                     is_caught_up: state.is_caught_up,
                     rejected_at_ms: state.rejected_at_ms,

@@ -1,6 +1,8 @@
 //! The stage after each sequence of changes to a mirror with the topics `a` and `b`.
 
 use tarn_metadata::{FORMAT_VERSION, feature_records};
+use tarn_mirror_model::config::TOPICS_EXCLUDE;
+use tarn_mirror_model::failback::Omission;
 use tarn_wire::Uuid;
 use tarn_wire::messages::{RemoveTopicRecord, TopicRecord};
 
@@ -20,6 +22,8 @@ enum Step {
     FailOver(&'static str),
     Promote(&'static str),
     Exclude(&'static str),
+    SetExclusions(&'static str),
+    Lose(&'static str, bool),
     Stop(&'static str),
     Delete(&'static str),
     FailBack(&'static str, FailbackPhase),
@@ -71,6 +75,8 @@ fn records(image: &Image, step: Step) -> Vec<Record> {
         FailOver(topic) => change(topic, Change::Remove, Move::Failover),
         Promote(topic) => change(topic, Change::Remove, Move::Switchover),
         Exclude(topic) => change(topic, Change::Remove, Move::Automatic),
+        SetExclusions(list) => vec![config_record("m", TOPICS_EXCLUDE, Some(list))],
+        Lose(topic, is_lost) => Vec::from_iter(omissions::note_loss(image, "m", topic, is_lost)),
         Stop(topic) => vec![members::stopped(image.membership(topic).unwrap())],
         Delete(topic) => vec![Record::from(RemoveTopicRecord {
             topic_id: id(topic),
@@ -164,6 +170,54 @@ fn only_the_return_of_the_last_topic_closes() {
     for (steps, expected) in cases {
         check(STANDBY_FORMAT, &[A, B, steps], &expected);
     }
+}
+
+#[test]
+fn an_omitted_topic_does_not_keep_the_listeners_open() {
+    let excluded = [SetExclusions("b"), Exclude("b"), Stop("b")];
+    let lost = [&[Lose("b", true)], B].concat();
+    for omitted in [&excluded[..], &lost] {
+        check(STANDBY_FORMAT, &[omitted, A], &Stage::Open);
+        check(STANDBY_FORMAT, &[omitted, A, &[A_BACK]], &Stage::Returned);
+    }
+}
+
+#[test]
+fn a_topic_is_omitted_only_if_an_exclusion_has_stopped_it_or_the_source_had_lost_it() {
+    use Omission::{Excluded, Lost};
+    let pattern = SetExclusions("__.*,[b-c].*");
+    let begun = FailBack("b", FailbackPhase::Begun);
+    let cases: [(&[Step], Option<Omission>); 15] = [
+        (&[pattern, Exclude("b")], Some(Excluded)),
+        (
+            &[SetExclusions("b"), Exclude("b"), Stop("b")],
+            Some(Excluded),
+        ),
+        (&[pattern, Exclude("b"), FailOver("b")], Some(Excluded)),
+        (&[pattern, Exclude("b"), SetExclusions("__.*")], None),
+        (&[pattern, Exclude("b"), begun], None),
+        (&[pattern, Exclude("b"), Add("b"), FailOver("b")], None),
+        (&[FailOver("b"), pattern], None),
+        (&[Pause("b"), pattern, Promote("b")], None),
+        (&[Lose("b", true)], None),
+        (&[Lose("b", true), FailOver("b"), Stop("b")], Some(Lost)),
+        (&[Lose("b", true), Pause("b"), FailOver("b")], Some(Lost)),
+        // The policy for deleted topics fails them over as an exclusion does.
+        (&[Lose("b", true), Exclude("b")], Some(Lost)),
+        (&[Lose("b", true), Lose("b", false), FailOver("b")], None),
+        (&[FailOver("b"), Lose("b", true)], None),
+        (
+            &[Lose("b", true), FailOver("b"), Add("b"), FailOver("b")],
+            None,
+        ),
+    ];
+    for (steps, expected) in cases {
+        let image = image_after(STANDBY_FORMAT, &[steps]);
+        assert_eq!(omissions::of(&image, "b"), expected, "{steps:?}");
+    }
+    let named = [Add("__x"), pattern, Exclude("__x")];
+    let image = image_after(STANDBY_FORMAT, &[&named]);
+    assert_eq!(omissions::of(&image, "__x"), None);
 }
 
 #[test]

@@ -4,8 +4,8 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use tarn_metadata::Image;
 use tarn_metadata::acl::{Acl, Permission};
-use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::acl_rules::AclRules;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::fence::drop_fences;
@@ -14,9 +14,9 @@ use tarn_mirror_source::seam::{Source, SourceError, SourceMirror};
 use tarn_wire::Str;
 
 use super::failback::{ReverseRules, local_acls};
-use super::members;
 use super::plan::{AclChange, AclSync};
 use crate::commands::fence::own_denials;
+use crate::commands::omissions::moved_topics;
 use crate::commands::rejoin::has_rejoined;
 use crate::refresh::Refresher;
 
@@ -52,7 +52,7 @@ impl Refresher {
         self.adopt_acls(mirror, source, &config, &first).await?;
         let mut second = source.acls().await?;
         let (image, name, topics) = (self.broker.image(), mirror.clone(), topics.clone());
-        let stopped = members(&image, mirror, DesiredState::Stopped);
+        let stopped = moved_topics(&image, mirror);
         let planned = blocking(move || {
             let sync = AclSync {
                 mirror: &name,
@@ -81,9 +81,7 @@ impl Refresher {
             Ok((plan.changes, findings))
         });
         let (changes, findings) = planned.await.map_err(SourceError::Other)?;
-        let holds = move |image: &Image, mirror: &str| {
-            members(image, mirror, DesiredState::Stopped) == stopped
-        };
+        let holds = move |image: &Image, mirror: &str| moved_topics(image, mirror) == stopped;
         self.change_acls(mirror, &config, &changes, holds).await?;
         let image = self.broker.image();
         match changes.iter().any(|it| it.record(&image).is_some()) {
@@ -108,7 +106,7 @@ fn unsynced(blocking: bool, reason: &str) -> Result<Vec<Finding>, SourceError> {
 
 /// Removes the changes that would affect topics which have failed over, and reports them.
 fn withhold(changes: &mut Vec<AclChange>, image: &Image, mirror: &str) -> Vec<Finding> {
-    let stopped = members(image, mirror, DesiredState::Stopped);
+    let stopped = moved_topics(image, mirror);
     let withheld: Vec<AclChange> = changes
         .extract_if(.., |it| it.acl.concerns(&stopped))
         .filter(|it| !it.is_added || image.acls().ids_of(&it.acl).next().is_none())

@@ -1,0 +1,207 @@
+//! Topics that a user has excluded, that the source has lost, or that no pattern can select.
+//! `tests/releases/diagnoses.txt` describes the lines of the scripts.
+
+use serde_json::{Value, json};
+use tarn_model::incident::Printed;
+
+use crate::judge_script;
+
+const CREATE: &str = "
+run create m --config-file mirror.properties
+run config m --set mirror.check.interval.ms=0 --set mirror.source.topic.deletion.after.ms=0 --yes
+A write t 0
+A create tmp-1
+A write tmp-1 0
+run add m t tmp-1
+await healthy
+";
+
+fn document(printed: &Printed) -> Value {
+    let output: Value = serde_json::from_str(&printed.json).unwrap();
+    output["stdout"].clone()
+}
+
+fn verdict(status: &Printed) -> Value {
+    document(status)["mirrors"][0]["verdict"].clone()
+}
+
+#[track_caller]
+fn assert_prints(printed: &Printed, part: &str) {
+    assert!(printed.text.contains(part), "{part}: {}", printed.text);
+}
+
+/// The topic `__beat` is added by its name, although the default entry of the list matches it.
+const EXCLUSION: &str = "
+run config m --set mirror.acl.sync.enable=true --set mirror.topics.exclude=__.*,tmp-.* --yes
+A create __beat
+A write __beat 0
+await healthy
+print check m --full
+run add m __beat
+await healthy
+A write tmp-1 1
+settle
+A write tmp-1 2
+settle
+print status m
+print-json failover m --all --yes
+B write t 1
+B write __beat 1
+await failedOver
+print status m
+print failback m --all --dry-run
+B write tmp-1 3
+print-json failback m --all --resume-mirroring --yes
+await healthy
+A expect-distinct __beat 2
+A expect-distinct tmp-1 3
+print status m
+print failback m tmp-1 --dry-run
+run config m --set mirror.topics.exclude=__.* --yes
+print status m
+";
+
+#[test]
+fn an_excluded_topic_takes_no_part_in_the_verdict_the_acl_sync_or_the_way_back() {
+    judge_script(&[CREATE, EXCLUSION].concat(), |printed| {
+        let [
+            check,
+            before,
+            failover,
+            status,
+            plan,
+            run,
+            after,
+            named,
+            included,
+        ] = printed
+        else {
+            panic!("{printed:?}");
+        };
+        assert_prints(check, "1 source topic is excluded by the prefix __");
+        assert_prints(check, "__beat matches mirror.topics.exclude");
+        assert_prints(check, "tmp-1 is excluded, and is no longer mirrored");
+        // A stopped ACL sync and a split brain would be problems.
+        for status in [before, after] {
+            let mirror = &document(status)["mirrors"][0];
+            assert_eq!(mirror["problems"], json!([]), "{}", status.text);
+            assert_eq!(mirror["states"], json!({"MIRRORING": 2, "STOPPED": 1}));
+        }
+        assert_eq!(document(failover)["unchanged"], json!([]));
+        assert_prints(status, "tarn mirror failback m --all");
+        assert!(!plan.text.contains("tmp-1"), "{}", plan.text);
+        assert_eq!(document(run)["topics"], json!(["__beat", "t"]));
+        assert_prints(run, "To return those records: tarn mirror failback m tmp-1");
+        assert_eq!(document(named)["topics"], json!(["tmp-1"]));
+        assert_ne!(verdict(included)["diagnosis"], "healthy");
+    });
+}
+
+const EXCLUSION_AFTER_FAILOVER: &str = "
+run config m --set mirror.acl.sync.enable=true --yes
+run failover m tmp-1 --yes
+B write tmp-1 1
+run config m --set mirror.topics.exclude=tmp-.* --yes
+await failedOver
+print status m
+run failback m --all --yes
+A expect-distinct tmp-1 2
+";
+
+#[test]
+fn a_topic_that_an_operator_has_failed_over_returns_although_it_is_excluded() {
+    judge_script(&[CREATE, EXCLUSION_AFTER_FAILOVER].concat(), |printed| {
+        assert_prints(&printed[0], "ACLs are left unchanged");
+    });
+}
+
+#[test]
+fn a_mirror_whose_topics_are_all_excluded_gets_no_command_that_would_fail() {
+    let script = "run config m --set mirror.topics.exclude=t.* --yes\nawait empty\nprint status m";
+    judge_script(&[CREATE, script].concat(), |printed| {
+        assert_eq!(verdict(&printed[0])["action"], Value::Null);
+        assert_prints(&printed[0], "first remove them from that list");
+    });
+}
+
+/// The standby restarts while the source is down, so only its metadata knows of the deletion.
+const DELETION: &str = "
+A delete tmp-1
+await deletion
+kill A1
+kill B1
+start B1
+await sourceDown
+run failover m --all --yes
+B write t 1
+start A1
+settle
+run salvage m t
+await failedOver
+print status m
+print-json failback m --all --resume-mirroring --yes
+await failedOver
+print status m
+print-json failback m tmp-1 --yes
+A expect-distinct tmp-1 1
+";
+
+#[test]
+fn only_its_name_returns_a_topic_that_the_source_had_deleted() {
+    judge_script(&[CREATE, DELETION].concat(), |printed| {
+        let [before, all, after, named] = printed else {
+            panic!("{printed:?}");
+        };
+        assert_prints(before, "tarn mirror failback m --all");
+        assert_eq!(verdict(before)["command"], "tarn mirror failback m --all");
+        assert_eq!(document(all)["topics"], json!(["t"]));
+        assert_prints(all, "deleted them before the failover: tmp-1.");
+        assert_prints(after, "delete them on Tarn");
+        assert_prints(after, "tarn mirror failback m tmp-1 --dry-run");
+        assert_eq!(document(named)["rebuilt"], json!(["tmp-1"]));
+    });
+}
+
+const DELETION_OF_ALL: &str = "
+run config m --set mirror.source.topic.deletion.policy=stop --yes
+A delete t
+A delete tmp-1
+await failedOver
+print status m
+print failback m --all --dry-run
+";
+
+#[test]
+fn a_failback_that_would_leave_out_every_topic_fails() {
+    judge_script(&[CREATE, DELETION_OF_ALL].concat(), |printed| {
+        assert_prints(&printed[0], "tarn mirror failback m t tmp-1 --dry-run");
+        assert_prints(&printed[1], "exit code 1");
+        assert_prints(&printed[1], "tarn mirror failback m t tmp-1");
+    });
+}
+
+const VALUES: &str = r#"
+print config m --set mirror.topics.include=a;b --dry-run
+print create n --source $A --set mirror.topics.exclude='a' --dry-run
+print create n --source $A --set mirror.topics.exclude='a'
+file new.yaml {mirrors: {n: {source: "a:1", configs: {mirror.topics.include: "a b"}}}}
+print apply new.yaml --dry-run
+print config m --set mirror.archive.retention.ms=1.5d
+print config m --set mirror.throttled.rate=50Mb --yes
+"#;
+
+#[test]
+fn a_value_that_cannot_mean_what_it_seems_to_is_explained() {
+    judge_script(&[CREATE, VALUES].concat(), |printed| {
+        let [patterns @ .., unit, bits] = printed else {
+            panic!("{printed:?}");
+        };
+        for rejected in patterns {
+            assert_prints(rejected, "exit code 1");
+            assert_prints(rejected, "cannot match");
+        }
+        assert_prints(unit, "with the units ms, s, m, h and d");
+        assert_prints(bits, "exit code 0");
+        assert_prints(bits, "50Mb is read as 50000000 bytes per second");
+    });
+}
