@@ -90,6 +90,9 @@ impl Standby {
             ("mirror.groups.include", &groups),
             // The users in the ACLs never connect.
             ("mirror.check.ignore.items", "credentials"),
+            // Otherwise the speed of the machine would decide whether the mirror reports a deletion
+            // before the failover, and so whether the failback returns that topic.
+            ("mirror.source.topic.deletion.after.ms", "3600000"),
         ];
         for mirror in &standby.mirrors {
             standby
