@@ -48,7 +48,10 @@ pub(super) fn brokers(facts: &Facts, report: &mut Report) {
     let brokers = count(facts.brokers.len(), "broker");
     report.passing(Brokers, format!("{brokers} and the quorum are up"));
     report.passing(Disk, "Every log directory has enough free space");
-    report.passing(Certificates, "No certificate expires soon");
+    report.passing(
+        Certificates,
+        "No listener or mirror certificate expires soon",
+    );
     if let Some(error) = &facts.quorum_error {
         report.add(NO_QUORUM, &[], error);
     }
@@ -98,7 +101,7 @@ pub(super) fn brokers(facts: &Facts, report: &mut Report) {
 
 /// Includes the internal topics, which a failover and the clients need too.
 pub(super) fn replication(facts: &Facts, report: &mut Report) {
-    report.passing(Replication, "Every replica is in sync");
+    report.passing(Replication, "Every mirrored or internal replica is in sync");
     let inherited = facts.broker.replicas.inherited_topic_config(MIN_ISR);
     let inherited = inherited.and_then(|it| usize::try_from(it.as_i64()?).ok());
     let matters = |it: &TopicImage| facts.mirrored.contains(&it.name) || is_internal(&it.name);
