@@ -7,6 +7,7 @@ mod bounds;
 mod fixture;
 mod incident;
 mod java;
+mod keyboard;
 mod ledger;
 mod mistakes;
 mod operator;

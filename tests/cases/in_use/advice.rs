@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::fixture::SOURCE_ADMIN_FILE;
+use super::plan::Step;
 use super::shell::Shell;
 use super::transcript::note;
 
@@ -54,6 +55,14 @@ impl Advice {
 
     pub(super) fn fails_back(&self) -> bool {
         self.kind == "failback" && !self.resumes()
+    }
+
+    pub(super) fn step(&self) -> Step {
+        match self.kind.as_str() {
+            "failback" if self.resumes() => Step::Resume,
+            "failback" => Step::Failback,
+            _ => Step::Other,
+        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! The applications, which write what they do into the ledger. Each call runs one application until
-//! it has nothing left to do.
+//! it has nothing left to do. Only Streams can keep running between the calls.
 
 use anyhow::ensure;
 
@@ -117,17 +117,49 @@ impl Applications {
         );
     }
 
-    /// As [`Applications::produce`], for a producer that a fence may deny.
-    pub(super) fn produce_unless_fenced(&mut self, site: &Site, topics: &[Topic]) {
+    /// As [`Applications::produce`], with too little for retention to delete anything. Only a
+    /// producer that has not left Kafka since the failover `may_be_fenced`.
+    pub(super) fn produce_a_little(&mut self, site: &Site, topics: &[Topic], may_be_fenced: bool) {
         self.round += 1;
         for &topic in topics {
-            let messages = self.round_of(topic, site.side, 0);
-            if site.append_unless_fenced(topic.name(), &messages) {
-                let last = self.last_number;
-                note!("* The forgotten producer writes up to {last} to {topic:?}");
-                self.ledger.wrote(topic, messages);
+            let mut messages = self.round_of(topic, site.side, 0);
+            if topic == Topic::Metrics {
+                messages.truncate(1);
+            }
+            self.write(site, topic, messages, may_be_fenced);
+        }
+        let last = self.last_number;
+        note!("* The producer writes up to {last} on {:?}", site.side);
+    }
+
+    /// The forgotten producer writes a record to each topic. In the table, it updates a key that
+    /// the other producer has written for the last time.
+    pub(super) fn produce_forgotten(&mut self, kafka: &Site, topics: &[Topic]) {
+        for &topic in topics {
+            let number = self.next_number();
+            let mut message = Message::new(number, now_ms());
+            message.key = (topic == Topic::Profiles).then(|| format!("user-{}", self.round - 1));
+            if self.write(kafka, topic, vec![message], true) {
+                note!("* The forgotten producer writes {number} to {topic:?}");
             }
         }
+    }
+
+    /// Returns whether the messages were acknowledged.
+    fn write(
+        &mut self,
+        site: &Site,
+        topic: Topic,
+        messages: Vec<Message>,
+        may_be_fenced: bool,
+    ) -> bool {
+        if !may_be_fenced {
+            site.append(topic.name(), &messages);
+        } else if !site.append_unless_fenced(topic.name(), &messages) {
+            return false;
+        }
+        self.ledger.wrote(topic, messages);
+        true
     }
 
     pub(super) fn next_number(&mut self) -> u64 {
@@ -183,13 +215,41 @@ impl Applications {
 
     /// Runs the applications that write a result for each input: the billing group, and Streams.
     pub(super) fn process(&mut self, site: &Site) {
-        let orders = self.consume(site, BILLING, None, Topic::Orders);
-        if !orders.is_empty() {
-            let invoices = results_of(&orders);
-            site.append(Topic::Invoices.name(), &invoices);
-            self.ledger.wrote(Topic::Invoices, invoices);
+        self.bill(site, false);
+        self.finish_streams(site);
+    }
+
+    /// The same, but Streams keeps running.
+    pub(super) fn keep_processing(&mut self, site: &Site, may_be_fenced: bool) {
+        self.bill(site, may_be_fenced);
+        if let Some(streams) = &mut self.streams {
+            streams.keep_running(site);
         }
-        if let Some(streams) = &self.streams {
+    }
+
+    /// The group commits no order whose invoice was denied.
+    fn bill(&mut self, site: &Site, may_be_fenced: bool) {
+        let input = Topic::Orders;
+        let position = site.committed(BILLING, input.name());
+        let log = site.log(input.name());
+        let orders = log.numbers_from(position);
+        if !orders.is_empty()
+            && self.write(site, Topic::Invoices, results_of(&orders), may_be_fenced)
+        {
+            site.commit(BILLING, None, input.name(), log.end);
+            self.note_reads(BILLING, input, site, &orders);
+        }
+    }
+
+    /// Stops Streams if it runs on this cluster.
+    pub(super) fn stop_streams(&mut self, site: &Site) {
+        if self.streams.as_ref().and_then(Streams::side) == Some(site.side) {
+            self.finish_streams(site);
+        }
+    }
+
+    fn finish_streams(&mut self, site: &Site) {
+        if let Some(streams) = &mut self.streams {
             let clicks = streams.process(site);
             self.note_reads(STREAMS_GROUP, Topic::Clicks, site, &clicks);
             self.ledger.wrote(Topic::Views, results_of(&clicks));

@@ -28,6 +28,7 @@ pub(super) const MIRROR_USER: &str = "mirror";
 /// The client properties of a super user of Kafka.
 pub(super) const SOURCE_ADMIN_FILE: &str = "source-admin.properties";
 pub(super) const UP: Condition = Condition::Up(Duration::ZERO);
+pub(super) const DISTANT: Condition = Condition::Up(Duration::from_millis(70));
 const USERS: [&str; 3] = ["super", MIRROR_USER, PRODUCER];
 /// The first check can have begun too early, and the third one shows that the second has ended.
 const RETENTION_CHECKS: usize = 3;
@@ -118,7 +119,9 @@ impl Fixture {
         // Any Kafka that has had one transactional producer gets a consistent failover.
         kafka.register_transactional_id("reports");
 
-        let settings = tarn_settings();
+        let port = free_port();
+        let front = free_port();
+        let settings = tarn_settings().listener_at("ADMIN", "PLAINTEXT", port, front);
         let node = Tarn::start_with(&settings.pairs());
         let tarn = Site {
             side: Side::Tarn,
@@ -130,7 +133,7 @@ impl Fixture {
         Fixture {
             kafka,
             tarn,
-            shell: Shell::of(&node),
+            shell: Shell::of(&node, front, port),
             node,
             links,
             brokers,

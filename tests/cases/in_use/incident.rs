@@ -1,20 +1,24 @@
 //! The course of an incident: what fails when. The operator decides every command.
 
-use anyhow::ensure;
+use std::time::Duration;
+
 use serde_json::json;
 use tarn_tests::driver::Cluster;
 use tarn_tests::link::Condition;
+use tarn_tests::wait;
 
 use super::advice::Advice;
 use super::bounds::Bounds;
-use super::fixture::UP;
 use super::operator::Operator;
 use super::oracle::assert_harmless;
 use super::plan::{Feature, Phase, Plan};
 use super::scene::Scene;
+use super::shell::DRY_RUN;
 use super::topics::Topic;
 use super::transcript::note;
 use crate::fixture::leave_open;
+
+const COPY_LIMIT: Duration = Duration::from_secs(90);
 
 /// Panics if the oracle finds a harm, which keeps the directories of both clusters.
 pub(super) fn run(plan: &Plan) {
@@ -29,7 +33,7 @@ pub(super) fn run(plan: &Plan) {
 
 /// Leads from a healthy mirror to a healthy mirror, and returns what the plans have announced.
 fn run_outage(scene: &mut Scene, second_failure: Option<Phase>) -> Bounds {
-    let mut operator = Operator::default();
+    let mut operator = Operator::new(&scene.plan);
     scene.mirror_a_backlog();
     scene.fixture.set_link(Condition::Closed);
     if !scene.plan.has(Feature::NoLoss) {
@@ -37,25 +41,31 @@ fn run_outage(scene: &mut Scene, second_failure: Option<Phase>) -> Bounds {
     }
     scene.stop_kafka();
     operator.fail_over(&scene.fixture.shell);
+    scene.move_applications();
     scene.work_after_failover();
     if second_failure == Some(Phase::FailedOver) {
         scene.fixture.crash_tarn();
         scene.work_after_failover();
     }
     scene.start_kafka();
-    scene.fixture.set_link(UP);
+    scene.restore_link();
+    if scene.plan.has(Feature::IdleTopic) {
+        operator.await_writes_on_kafka(scene);
+    }
 
     let is_on_way_back = |phase: &Phase| !matches!(phase, Phase::FailedOver | Phase::Resumed);
     let mut pending = second_failure.filter(is_on_way_back);
     while let Some(advice) = operator.next_advice(scene) {
         if pending.is_some_and(|phase| fail_if_due(scene, &mut operator, phase, &advice)) {
             pending = None;
+            operator.progress.excuse();
         } else {
             operator.follow(scene, &advice);
         }
     }
     assert_eq!(pending, None, "the advice has never reached this phase");
     scene.return_applications();
+    scene.applications.stop_streams(&scene.fixture.kafka);
     operator.bounds
 }
 
@@ -68,44 +78,43 @@ fn fail_if_due(scene: &mut Scene, operator: &mut Operator, phase: Phase, advice:
             operator.await_advice_to_wait(&scene.fixture.shell);
         }
         Phase::DuringCopy if advice.fails_back() => {
-            let Some(line) = operator.preview(&scene.fixture.shell, advice) else {
+            if operator.preview(scene, &advice.line).code != 0 {
                 return false;
-            };
-            interrupt_copy(scene, &line);
+            }
+            interrupt_copy(scene, &(advice.line.replace(DRY_RUN, "") + " --yes"));
             scene.work_after_failover();
         }
         Phase::BeforeResume if advice.resumes() => {
-            scene.return_applications();
             scene.fixture.set_link(Condition::Closed);
             scene.fixture.crash_tarn();
         }
         _ => return false,
     }
-    scene.fixture.set_link(UP);
+    scene.restore_link();
     true
 }
 
 /// Runs a failback until Kafka has some of the copy, and then closes the link and kills the
 /// command. An open transaction on Tarn keeps the command from ending before that.
-fn interrupt_copy(scene: &Scene, line: &str) {
+fn interrupt_copy(scene: &mut Scene, line: &str) {
     const PRODUCER: &str = "unfinished";
-    let fixture = &scene.fixture;
     let tarn = Cluster {
-        bootstrap: fixture.tarn.bootstrap(),
+        bootstrap: scene.fixture.tarn.bootstrap(),
     };
     leave_open(&tarn, Topic::Invoices.name(), PRODUCER, 1);
     let topics = [Topic::Orders, Topic::Invoices];
-    let ends = || topics.map(|topic| fixture.kafka.end_offset(topic.name()));
-    let ends_before = ends();
-    let mut command = fixture.shell.spawn(line);
-    fixture.kafka.until("gets the first copied records", || {
+    let ends = |scene: &Scene| topics.map(|topic| scene.fixture.kafka.end_offset(topic.name()));
+    let ends_before = ends(scene);
+    let mut command = scene.fixture.shell.spawn(line);
+    wait::until(COPY_LIMIT, "Kafka gets the first copied records", || {
         if let Err(error) = command.check_running() {
             panic!("{error:#}");
         }
-        ensure!(ends() != ends_before, "{}", command.tail(5));
-        Ok(())
+        scene.work_if_due();
+        let has_grown = ends(scene) != ends_before;
+        has_grown.then_some(()).ok_or_else(|| command.tail(5))
     });
-    fixture.set_link(Condition::Closed);
+    scene.fixture.set_link(Condition::Closed);
     command.kill();
     note!("{}* The command is killed", command.output());
     for op in ["txn_abort", "producer_close"] {

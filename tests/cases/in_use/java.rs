@@ -20,32 +20,61 @@ fn call(driver: &Driver, site: &Site, op: &str, mut fields: Value) -> Value {
     response.unwrap_or_else(|error| panic!("{op} fails on {:?}: {error}", site.side))
 }
 
-pub(super) struct Streams(Driver);
+pub(super) struct Streams {
+    driver: Driver,
+    run: Option<Run>,
+}
+
+/// The application, while it runs.
+struct Run {
+    side: Side,
+    /// The end of the output when it started.
+    output_start: i64,
+    _directory: Scratch,
+}
 
 impl Streams {
     pub(super) fn start() -> Streams {
-        Streams(Driver::start(
-            &format!("streams-{KAFKA_CURRENT}"),
-            "InUseStreams",
-        ))
+        Streams {
+            driver: Driver::start(&format!("streams-{KAFKA_CURRENT}"), "InUseStreams"),
+            run: None,
+        }
     }
 
-    /// Runs the application until it has processed every click, and returns its new outputs.
-    pub(super) fn process(&self, site: &Site) -> Vec<u64> {
-        let input = Topic::Clicks.name();
+    pub(super) fn side(&self) -> Option<Side> {
+        self.run.as_ref().map(|run| run.side)
+    }
+
+    /// Starts the application, unless it runs already.
+    pub(super) fn keep_running(&mut self, site: &Site) {
+        if let Some(side) = self.side() {
+            return assert_eq!(side, site.side, "Streams runs on the other cluster");
+        }
         let output = Topic::Views.name();
         let output_start = site.log(output).end;
         let directory = Scratch::new("streams");
         // Streams purges every 30 seconds, so Kafka usually fails with unpurged records.
         let purges = site.side == Side::Tarn;
-        let fields = json!({"group": STREAMS_GROUP, "input": input, "output": output,
-            "directory": directory.path(), "purges": purges});
-        call(&self.0, site, "streams_start", fields);
+        let fields = json!({"group": STREAMS_GROUP, "input": Topic::Clicks.name(),
+            "output": output, "directory": directory.path(), "purges": purges});
+        call(&self.driver, site, "streams_start", fields);
+        self.run = Some(Run {
+            side: site.side,
+            output_start,
+            _directory: directory,
+        });
+    }
+
+    /// Runs the application until it has processed every click, and stops it. Returns its outputs
+    /// since it started.
+    pub(super) fn process(&mut self, site: &Site) -> Vec<u64> {
+        self.keep_running(site);
+        let run = self.run.take().expect("a running application");
         site.until("lets Streams process its input", || {
-            let state = call(&self.0, site, "streams_state", json!({}));
+            let state = call(&self.driver, site, "streams_state", json!({}));
             assert!(state["failure"].is_null(), "Streams failed: {state}");
             ensure!(state["running"] == true, "it is not running");
-            for topic in [input, REPARTITION] {
+            for topic in [Topic::Clicks.name(), REPARTITION] {
                 let position = site.try_committed(STREAMS_GROUP, topic)?;
                 let unread = site.try_log(topic)?.numbers_from(position);
                 ensure!(unread.is_empty(), "{topic} has unread records: {unread:?}");
@@ -53,8 +82,8 @@ impl Streams {
             Ok(())
         });
         let fields = json!({"group": STREAMS_GROUP});
-        call(&self.0, site, "streams_stop", fields);
-        site.log(output).numbers_from(output_start)
+        call(&self.driver, site, "streams_stop", fields);
+        site.log(Topic::Views.name()).numbers_from(run.output_start)
     }
 }
 

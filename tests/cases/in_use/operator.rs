@@ -1,18 +1,27 @@
 //! An operator who runs what the status advises, and knows no fault of Tarn.
 //!
 //! The operator knows where the applications are, that Kafka is up, and that nobody has deleted
-//! anything. Where there is a choice, the operator keeps what Kafka has.
+//! anything. Where there is a choice, the operator keeps what Kafka has. The applications run until
+//! the runbook or the status says to stop them.
 
 use std::collections::BTreeSet;
+use std::thread::sleep;
 use std::time::Duration;
 
 use regex::Regex;
+use tarn_model::operator::{
+    CHECK_WAIT, CtrlC, Progress, offers_release, says_mirror_anew, says_start_on_kafka,
+    says_stop_on_kafka, says_stop_on_tarn, shows_writes_on_kafka,
+};
 use tarn_tests::wait;
 
-use super::advice::{Advice, Status, text, texts};
+use super::advice::{Advice, Status, text};
 use super::bounds::Bounds;
+use super::ledger::Side;
+use super::plan::{Plan, Step};
 use super::scene::Scene;
 use super::shell::{DRY_RUN, Outcome, REJECTED, Shell, with_flag};
+use super::topics::Topic;
 use super::transcript::note;
 
 const ADVICE_LIMIT: Duration = Duration::from_secs(120);
@@ -22,19 +31,29 @@ const STEPS_MAX: usize = 20;
 const ASKING: [&str; 3] = ["unfence", "add", "failback"];
 
 /// The operator of one outage.
-#[derive(Default)]
 pub(super) struct Operator {
     /// What the plans of the commands that ran have announced.
     pub(super) bounds: Bounds,
     steps: usize,
     /// The advised lines that were rejected without a remedy.
     rejected: BTreeSet<String>,
-    /// The topics that a failback has created on Kafka, and that Tarn does not mirror yet.
-    rebuilt: BTreeSet<String>,
+    pub(super) progress: Progress,
+    ctrl_c: Vec<(Step, CtrlC)>,
     status: Status,
 }
 
 impl Operator {
+    pub(super) fn new(plan: &Plan) -> Operator {
+        Operator {
+            bounds: Bounds::default(),
+            steps: 0,
+            rejected: BTreeSet::new(),
+            progress: Progress::default(),
+            ctrl_c: plan.ctrl_c.clone(),
+            status: Status::default(),
+        }
+    }
+
     /// Waits until the status advises this subcommand, or none if `kind` is empty.
     fn await_kind(&mut self, shell: &Shell, kind: &str, what: &str) -> Advice {
         wait::until(ADVICE_LIMIT, what, || {
@@ -55,25 +74,65 @@ impl Operator {
         self.await_kind(shell, "", "the status advises no step while Kafka is down");
     }
 
-    /// Waits for the next step of the way back. Returns `None` once the mirror is healthy.
+    /// The operator is elsewhere until the status shows that a producer writes to Kafka.
+    pub(super) fn await_writes_on_kafka(&mut self, scene: &mut Scene) {
+        wait::until(ADVICE_LIMIT, "the status shows writes on Kafka", || {
+            let advice = self.read_status(scene)?;
+            let is_shown = shows_writes_on_kafka(&advice.verdict);
+            is_shown.then_some(()).ok_or(advice.details)
+        });
+    }
+
+    fn read_status(&mut self, scene: &mut Scene) -> Result<Advice, String> {
+        if !scene.work_if_due() {
+            scene.run_others();
+        }
+        self.status.read(&scene.fixture.shell)
+    }
+
+    /// Waits for the next command of the way back, and stops or starts the applications as the
+    /// status says. Returns `None` once the mirror is healthy.
     pub(super) fn next_advice(&mut self, scene: &mut Scene) -> Option<Advice> {
         wait::until(ADVICE_LIMIT, "the status advises the next step", || {
-            scene.run_others();
-            let advice = self.status.read(&scene.fixture.shell)?;
-            if advice.diagnosis == "splitBrain" {
-                scene.stop_old_producers();
-            }
+            let advice = self.read_status(scene)?;
+            let verdict = &advice.verdict;
             if advice.diagnosis == "healthy" {
                 return Ok(None);
             }
-            if advice.kind == "check" {
-                scene.fixture.shell.run(&advice.line);
+            if says_stop_on_kafka(verdict) {
+                scene.stop_on_kafka();
             }
-            if matches!(advice.kind.as_str(), "" | "check" | "failover" | "undo") {
-                return Err(advice.details);
+            // The status is read again after each of these steps.
+            if says_start_on_kafka(verdict) && scene.uses_tarn() {
+                scene.stop(Side::Tarn);
+            } else if says_start_on_kafka(verdict) && !scene.has_returned {
+                scene.return_applications();
+            } else if says_mirror_anew(verdict, Topic::DeadLetters.name()) {
+                self.choose(scene, "tarn topic delete dead-letters --yes");
+                self.choose(scene, "tarn mirror add prod dead-letters --yes");
+            } else if offers_release(verdict) {
+                self.choose(scene, "tarn mirror failback prod logs --release --yes");
+            } else if advice.diagnosis == "tablesDiffer" {
+                // The advised dry run only counts keys.
+            } else if advice.kind == "check" {
+                self.choose(scene, &with_flag(&advice.line, CHECK_WAIT));
+            } else if !matches!(advice.kind.as_str(), "" | "failover" | "undo") {
+                return Ok(Some(advice));
             }
-            Ok(Some(advice))
+            Err(advice.details)
         })
+    }
+
+    fn count_advice(&mut self, line: &str) {
+        if let Err(failure) = self.progress.follow(line) {
+            panic!("{failure}");
+        }
+    }
+
+    /// Runs a command that is no step of the way back, or that the advice only offers.
+    fn choose(&mut self, scene: &mut Scene, line: &str) {
+        self.count_advice(line);
+        scene.run_beside(line);
     }
 
     pub(super) fn follow(&mut self, scene: &mut Scene, advice: &Advice) {
@@ -82,67 +141,78 @@ impl Operator {
         assert!(self.steps <= STEPS_MAX, "the advice does not end: {line}");
         let was_rejected = self.rejected.contains(line);
         assert!(!was_rejected, "a rejected command is advised again: {line}");
-        if advice.kind == "unfence" || advice.kind == "failback" {
-            scene.stop_old_producers();
-        }
-        if advice.resumes() {
-            scene.return_applications();
-        }
-        let outcome = self.run_advised(scene, advice);
-        if outcome.code == REJECTED && !apply_remedies(scene, outcome.error()) {
+        self.count_advice(line);
+        let Some(outcome) = self.run_advised(scene, advice) else {
+            return self.progress.excuse();
+        };
+        if outcome.code != 0 && apply_remedies(scene, outcome.error()) {
+            self.progress.excuse();
+        } else if outcome.code == REJECTED {
             self.rejected.insert(line.clone());
         }
-        if outcome.code == 0 && advice.resumes() {
-            self.mirror_rebuilt_topics(&scene.fixture.shell);
+        // The copy has ended before the status said to stop them, which takes a moment.
+        if outcome.code == 0 && advice.fails_back() && scene.uses_tarn() {
+            sleep(scene.time_to_next_round());
+            scene.work_if_due();
+            scene.stop(Side::Tarn);
         }
     }
 
     /// Runs the advised command. If that is a dry run and passes, it runs the command of its plan.
-    fn run_advised(&mut self, scene: &mut Scene, advice: &Advice) -> Outcome {
+    /// Returns `None` if Ctrl-C has interrupted the command.
+    fn run_advised(&mut self, scene: &mut Scene, advice: &Advice) -> Option<Outcome> {
+        let shell = scene.fixture.shell.clone();
         let mut line = advice.line.clone();
-        if line.contains(DRY_RUN) {
-            let preview = scene.fixture.shell.run(&line);
+        let step = advice.step();
+        let due = self.ctrl_c.iter().position(|(due, _)| *due == step);
+        let mut planning = 0;
+        // An interrupted failback may print no plan.
+        if line.contains(DRY_RUN) || (due.is_some() && step != Step::Other) {
+            let preview = match due {
+                Some(_) => self.preview(scene, &line),
+                None => scene.run_beside(&line),
+            };
             if preview.code != 0 {
-                return preview;
+                return Some(preview);
             }
-            // This dry run only counts the keys. Starting the applications keeps Kafka's values.
-            if advice.diagnosis == "tablesDiffer" {
-                scene.return_applications();
-                return preview;
-            }
+            planning = preview.requests;
             line = text(&preview.report["plan"]["command"]);
             assert!(!line.is_empty(), "the plan has no command");
         }
         if ASKING.contains(&advice.kind.as_str()) {
             line = with_flag(&line, "--yes");
         }
-        let outcome = scene.fixture.shell.run(&line);
+        let ctrl_c = due.map(|index| self.ctrl_c.remove(index).1.after(planning));
+        scene.is_idle &= step == Step::Other;
+        scene.hasten_next_round();
+        let outcome = shell.run_while(&line, ctrl_c, || {
+            if scene.work_if_due() && step == Step::Failback {
+                self.watch_copy(scene);
+            }
+        });
         if outcome.code != REJECTED {
             self.bounds.raise_to(Bounds::of(&outcome.report["plan"]));
         }
+        (!outcome.is_interrupted).then_some(outcome)
+    }
+
+    /// Looks at the status during a failback, and stops the applications once it says so.
+    fn watch_copy(&mut self, scene: &mut Scene) {
+        if scene.uses_tarn()
+            && let Ok(advice) = self.status.read(&scene.fixture.shell)
+            && says_stop_on_tarn(&advice.verdict)
+        {
+            scene.stop(Side::Tarn);
+        }
+    }
+
+    /// Reads the plan of an advised failback that may end before it prints its own.
+    pub(super) fn preview(&mut self, scene: &mut Scene, line: &str) -> Outcome {
+        let outcome = scene.run_beside(&with_flag(line, DRY_RUN));
         if outcome.code == 0 {
-            self.rebuilt.extend(texts(&outcome.report["rebuilt"]));
+            self.bounds.raise_to(Bounds::of(&outcome.report["plan"]));
         }
         outcome
-    }
-
-    /// Reads the plan of an advised failback that will be killed before it prints its own. If the
-    /// plan passes, returns the command line that runs the failback.
-    pub(super) fn preview(&mut self, shell: &Shell, advice: &Advice) -> Option<String> {
-        let outcome = shell.run(&with_flag(&advice.line, DRY_RUN));
-        if outcome.code != 0 {
-            return None;
-        }
-        self.bounds.raise_to(Bounds::of(&outcome.report["plan"]));
-        Some(advice.line.replace(DRY_RUN, "") + " --yes")
-    }
-
-    /// Follows the steps that a failback prints for a topic that it has created on Kafka.
-    fn mirror_rebuilt_topics(&mut self, shell: &Shell) {
-        for topic in std::mem::take(&mut self.rebuilt) {
-            shell.run_ok(&format!("tarn topic delete {topic} --yes"));
-            shell.run_ok(&format!("tarn mirror add prod {topic} --yes"));
-        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tarn_model::Random;
+use tarn_model::operator::CtrlC;
 
 use super::seeds::CYCLE;
 use super::topics::Topic;
@@ -61,6 +62,24 @@ pub(super) enum Feature {
     Crash,
     /// Nothing happens on Kafka between the last fetch of the mirror and the failover.
     NoLoss,
+    /// The applications write less often than the quiet period of a failback.
+    SlowProducer,
+    /// Kafka is 70 ms away on the way back.
+    Distant,
+    /// The producer writes to a topic on Tarn that has records on Kafka, and is not mirrored.
+    ExcludedTopic,
+    /// The producer moves, but writes no mail until the first failback begins. There is no fence,
+    /// and a forgotten producer writes mails on Kafka.
+    IdleTopic,
+}
+
+/// The kinds of commands that Ctrl-C interrupts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Failback,
+    Resume,
+    /// Any other advised command that changes something.
+    Other,
 }
 
 /// The outages take turns in this order.
@@ -85,7 +104,7 @@ const PHASES: [Phase; 5] = [
 
 /// The first seeds of a cycle get these features in turn. Any seed also gets each feature with a
 /// chance of one in its number, if the feature fits.
-const FEATURES: [(Feature, usize); 18] = [
+const FEATURES: [(Feature, usize); 22] = [
     (Feature::Streams, 4),
     (Feature::MirrorMaker, 5),
     (Feature::Table, 2),
@@ -104,6 +123,10 @@ const FEATURES: [(Feature, usize); 18] = [
     (Feature::AppendTime, 3),
     (Feature::SizeLimit, 2),
     (Feature::SmallQuota, 4),
+    (Feature::SlowProducer, 3),
+    (Feature::Distant, 5),
+    (Feature::ExcludedTopic, 5),
+    (Feature::IdleTopic, 5),
 ];
 
 /// No plan has both features of a pair.
@@ -113,6 +136,15 @@ const EXCLUSIVE: [[Feature; 2]; 4] = [
     // No plan of a failback can know what a reader without a group skips.
     [Feature::ForgottenProducer, Feature::MovingStoredOffsets],
     [Feature::Crash, Feature::DedicatedController],
+];
+
+/// The commands that Ctrl-C interrupts, each with about its number of requests. Resuming has the
+/// most steps that depend on each other, so it counts twice.
+const INTERRUPTED: [(Step, usize); 4] = [
+    (Step::Other, 20),
+    (Step::Failback, 150),
+    (Step::Resume, 60),
+    (Step::Resume, 60),
 ];
 
 /// The topics that the producer writes to if the plan has their feature.
@@ -132,6 +164,9 @@ pub(super) struct Plan {
     pub(super) brokers: usize,
     pub(super) outage: Outage,
     pub(super) second_failure: Option<Phase>,
+    /// Each interrupts one command of its kind, in this order. The requests for the plan of a
+    /// failback do not count.
+    pub(super) ctrl_c: Vec<(Step, CtrlC)>,
     features: BTreeSet<Feature>,
 }
 
@@ -144,6 +179,7 @@ impl Plan {
             brokers: if turn % 7 == 6 { 3 } else { 1 },
             outage: OUTAGES[turn % OUTAGES.len()],
             second_failure: has_second_failure.then_some(PHASES[turn % PHASES.len()]),
+            ctrl_c: Vec::new(),
             features: BTreeSet::new(),
         };
         if let Some((feature, _)) = FEATURES.get(turn) {
@@ -155,6 +191,10 @@ impl Plan {
                 plan.add_if_it_fits(feature);
             }
         }
+        for _ in 0..random.below(4) {
+            let (step, requests) = random.pick(INTERRUPTED);
+            plan.ctrl_c.push((step, CtrlC::draw(&mut random, requests)));
+        }
         plan
     }
 
@@ -165,6 +205,8 @@ impl Plan {
             Feature::Crash => is_real && self.brokers == 1,
             Feature::MovingStoredOffsets => is_real && !repeats,
             Feature::NewTopic => !repeats,
+            Feature::ExcludedTopic => self.moves_producer() && !repeats,
+            Feature::IdleTopic => self.moves_producer(),
             // If Tarn gets a later value of the producer's key, only --accept-removal proceeds.
             Feature::ForgottenProducer => {
                 let returns_to_tarn = matches!(
@@ -193,6 +235,16 @@ impl Plan {
 
     pub(super) fn moves_consumers(&self) -> bool {
         matches!(self.outage, Outage::Real | Outage::ConsumersMoved)
+    }
+
+    /// The topics that a forgotten producer writes to on Kafka.
+    pub(super) fn forgotten_topics(&self) -> Vec<Topic> {
+        let mut topics = Vec::from_iter(self.has(Feature::IdleTopic).then_some(Topic::Mails));
+        if self.has(Feature::ForgottenProducer) {
+            topics.push(Topic::Orders);
+            topics.extend(self.has(Feature::Table).then_some(Topic::Profiles));
+        }
+        topics
     }
 
     /// The topics that the producer always writes to.

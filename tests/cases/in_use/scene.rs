@@ -1,23 +1,52 @@
 //! Everything that runs during one seed, and which cluster each application uses.
 
+use std::time::{Duration, Instant};
+
 use super::applications::Applications;
 use super::bounds::Bounds;
-use super::fixture::Fixture;
-use super::ledger::Side;
+use super::fixture::{DISTANT, Fixture, UP};
+use super::ledger::{Message, Side};
 use super::oracle::Harm;
 use super::plan::{Feature, Outage, Plan};
+use super::shell::Outcome;
+use super::site::{Site, now_ms};
 use super::tenants::{self, BusyGroup};
 use super::topics::Topic;
 use super::transcript::note;
 
 /// More than any partition loses.
 const OFFSET_GAP: &str = "mirror.failover.offset.gap=1000\n";
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+/// Longer than the quiet period of a failback.
+const SLOW_ROUND_PAUSE: Duration = Duration::from_secs(8);
+
+/// The lines of the mirror's file that the operator has written.
+fn mirror_configs(plan: &Plan) -> String {
+    let lines = [
+        (Feature::MovingStoredOffsets, OFFSET_GAP),
+        (Feature::ExcludedTopic, "mirror.topics.exclude=__.*,logs\n"),
+        (Feature::IdleTopic, "mirror.failover.fence=false\n"),
+    ];
+    let chosen = lines.into_iter().filter(|(feature, _)| plan.has(*feature));
+    chosen.map(|(_, line)| line).collect()
+}
+
+fn write_log(site: &Site) {
+    site.append(Topic::Logs.name(), &[Message::new(0, now_ms())]);
+}
 
 pub(super) struct Scene {
     pub(super) plan: Plan,
     pub(super) applications: Applications,
     /// Whether the applications have been told to use Kafka again since the last failover.
-    has_returned: bool,
+    pub(super) has_returned: bool,
+    /// Where the producer runs, unless it is stopped.
+    producer: Option<Side>,
+    /// The same for the billing group and Streams.
+    consumers: Option<Side>,
+    /// Whether the producer has no mail to write yet.
+    pub(super) is_idle: bool,
+    next_round_at: Instant,
     is_forgotten_producer_running: bool,
     /// The fields are dropped in order, so the group stops before Kafka does.
     busy_group: Option<BusyGroup>,
@@ -35,15 +64,20 @@ impl Scene {
             plan: plan.clone(),
             applications: Applications::start(plan, &fixture.kafka),
             has_returned: true,
+            producer: Some(Side::Kafka),
+            consumers: Some(Side::Kafka),
+            is_idle: false,
+            next_round_at: Instant::now(),
             is_forgotten_producer_running: false,
             busy_group: None,
             fixture,
         };
         scene.start_busy_group();
         scene.run_all_on_kafka();
-        let has_gap = plan.has(Feature::MovingStoredOffsets);
-        let configs = if has_gap { OFFSET_GAP } else { "" };
-        scene.fixture.set_up_mirror(configs);
+        if plan.has(Feature::ExcludedTopic) {
+            write_log(&scene.fixture.kafka);
+        }
+        scene.fixture.set_up_mirror(&mirror_configs(plan));
         scene
     }
 
@@ -88,27 +122,104 @@ impl Scene {
             self.start_busy_group();
         }
         self.run_readers_of_kafka();
-        self.is_forgotten_producer_running = self.plan.has(Feature::ForgottenProducer);
+        self.is_forgotten_producer_running = true;
         self.run_others();
     }
 
-    /// One round of the applications while Tarn cannot reach Kafka.
-    pub(super) fn work_after_failover(&mut self) {
+    pub(super) fn restore_link(&self) {
+        let is_distant = self.plan.has(Feature::Distant);
+        let condition = if is_distant { DISTANT } else { UP };
+        self.fixture.set_link(condition);
+    }
+
+    /// Moves the applications that leave Kafka after the failover.
+    pub(super) fn move_applications(&mut self) {
+        let side_of = |has_moved: bool| Some(if has_moved { Side::Tarn } else { Side::Kafka });
         self.has_returned = false;
-        let side_of = |has_moved: bool| if has_moved { Side::Tarn } else { Side::Kafka };
+        self.producer = side_of(self.plan.moves_producer());
+        self.consumers = side_of(self.plan.moves_consumers());
+        self.is_idle = self.plan.has(Feature::IdleTopic);
+        if self.plan.has(Feature::ExcludedTopic) {
+            write_log(&self.fixture.tarn);
+        }
+    }
+
+    /// The topics that the producer writes to now.
+    fn written_topics(&self) -> Vec<Topic> {
         let mut topics = self.plan.inputs();
-        if self.plan.has(Feature::NewTopic) {
+        topics.retain(|topic| !(self.is_idle && *topic == Topic::Mails));
+        if self.plan.has(Feature::NewTopic) && !self.has_returned {
             topics.push(Topic::DeadLetters);
         }
-        let site = self.fixture.site(side_of(self.plan.moves_producer()));
-        self.applications.produce(site, &topics);
-        let site = self.fixture.site(side_of(self.plan.moves_consumers()));
-        self.applications.process(site);
-        if self.plan.has(Feature::MovingStoredOffsets) {
-            self.applications.index_orders(&self.fixture.tarn);
+        topics
+    }
+
+    /// A full round of the running applications while Tarn cannot reach Kafka.
+    pub(super) fn work_after_failover(&mut self) {
+        if let Some(side) = self.producer {
+            let topics = self.written_topics();
+            self.applications.produce(self.fixture.site(side), &topics);
         }
+        if let Some(side) = self.consumers {
+            self.applications.process(self.fixture.site(side));
+        }
+        self.run_moving_reader();
         if self.plan.outage != Outage::Real {
             self.run_readers_of_kafka();
+        }
+    }
+
+    fn run_moving_reader(&mut self) {
+        let is_moving = self.plan.has(Feature::MovingStoredOffsets);
+        if let Some(side) = self.consumers.filter(|_| is_moving) {
+            self.applications.index_orders(self.fixture.site(side));
+        }
+    }
+
+    /// Lets all running applications work if their next round is due, and returns whether it was.
+    pub(super) fn work_if_due(&mut self) -> bool {
+        if Instant::now() < self.next_round_at {
+            return false;
+        }
+        let has_returned = self.has_returned;
+        let may_be_fenced = |side| side == Side::Kafka && !has_returned;
+        if let Some(side) = self.producer {
+            let topics = self.written_topics();
+            let site = self.fixture.site(side);
+            self.applications
+                .produce_a_little(site, &topics, may_be_fenced(side));
+        }
+        if let Some(side) = self.consumers {
+            let site = self.fixture.site(side);
+            self.applications.keep_processing(site, may_be_fenced(side));
+        }
+        self.run_moving_reader();
+        self.run_readers_of_kafka();
+        self.run_others();
+        let is_slow = self.plan.has(Feature::SlowProducer);
+        let pause = if is_slow {
+            SLOW_ROUND_PAUSE
+        } else {
+            ROUND_PAUSE
+        };
+        self.next_round_at = Instant::now() + pause;
+        true
+    }
+
+    /// Runs a command while the applications work.
+    pub(super) fn run_beside(&mut self, line: &str) -> Outcome {
+        let shell = self.fixture.shell.clone();
+        shell.run_while(line, None, || _ = self.work_if_due())
+    }
+
+    pub(super) fn time_to_next_round(&self) -> Duration {
+        self.next_round_at.saturating_duration_since(Instant::now())
+    }
+
+    /// Lets the next round overlap even a short command. Slow applications keep their pace.
+    pub(super) fn hasten_next_round(&mut self) {
+        if !self.plan.has(Feature::SlowProducer) {
+            self.next_round_at = Instant::now();
         }
     }
 
@@ -130,23 +241,44 @@ impl Scene {
             tenants::sweep_acls(kafka, spares_wildcard);
         }
         if self.is_forgotten_producer_running {
-            let mut topics = vec![Topic::Orders];
-            topics.extend(self.plan.has(Feature::Table).then_some(Topic::Profiles));
-            self.applications.produce_unless_fenced(kafka, &topics);
+            let topics = self.plan.forgotten_topics();
+            self.applications.produce_forgotten(kafka, &topics);
         }
     }
 
-    pub(super) fn stop_old_producers(&mut self) {
-        if std::mem::take(&mut self.is_forgotten_producer_running) {
-            note!("* The operator stops the forgotten producer");
+    /// Stops what has stayed on Kafka, and writes to the topics that have failed over.
+    pub(super) fn stop_on_kafka(&mut self) {
+        self.is_forgotten_producer_running = false;
+        if !self.has_returned {
+            self.stop(Side::Kafka);
         }
+    }
+
+    pub(super) fn uses_tarn(&self) -> bool {
+        [self.producer, self.consumers].contains(&Some(Side::Tarn))
+    }
+
+    /// Stops the producer and the consumers, as far as they run on this cluster.
+    pub(super) fn stop(&mut self, side: Side) {
+        for runs_on in [&mut self.producer, &mut self.consumers] {
+            if runs_on.take_if(|runs_on| *runs_on == side).is_some() {
+                note!("* The operator stops an application on {side:?}");
+            }
+        }
+        self.applications.stop_streams(self.fixture.site(side));
     }
 
     /// Starts the applications on Kafka, unless they are there already.
     pub(super) fn return_applications(&mut self) {
         if !self.has_returned {
+            note!("* The applications return to Kafka");
+            self.stop(Side::Tarn);
             self.has_returned = true;
-            self.run_all_on_kafka();
+            self.producer = Some(Side::Kafka);
+            self.consumers = Some(Side::Kafka);
+            self.is_idle = false;
+            self.next_round_at = Instant::now();
+            self.work_if_due();
         }
     }
 

@@ -35,6 +35,8 @@ pub(super) enum Topic {
     Views,
     /// Is created automatically during the outage.
     DeadLetters,
+    /// Is excluded from the mirror, so the ledger does not have its records.
+    Logs,
 }
 
 /// What the owner of a topic allows the cluster to remove.
@@ -63,6 +65,7 @@ impl Topic {
             Topic::Clicks => "clicks",
             Topic::Views => "views",
             Topic::DeadLetters => "dead-letters",
+            Topic::Logs => "logs",
         }
     }
 

@@ -46,6 +46,12 @@ impl Output {
     }
 }
 
+/// A command that runs while the model does something else. Dropping it kills the command.
+pub trait Background {
+    /// Lets time pass until it exits, but at most `time`.
+    fn wait(&mut self, time: Duration) -> Option<Output>;
+}
+
 /// A running node. Dropping it kills the node.
 pub trait Server {
     /// Fails if it has exited.

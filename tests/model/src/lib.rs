@@ -14,6 +14,7 @@ mod host;
 pub mod incident;
 mod ledger;
 mod operations;
+pub mod operator;
 mod random;
 pub mod recorded;
 mod requests;
@@ -25,7 +26,7 @@ mod state;
 mod transfers;
 
 pub use cluster::can_fill_disks;
-pub use host::{ADDRESSES, Host, Output, Server, scratch};
+pub use host::{ADDRESSES, Background, Host, Output, Server, scratch};
 pub use random::Random;
 pub use run::run;
 pub use scenario::Scenario;

@@ -19,7 +19,7 @@ mod world;
 
 use std::path::Path;
 
-pub use plan::{Failure, Forgotten, Outage, Phase, Plan, SecondFailure};
+pub use plan::{Failure, Forgotten, Outage, Pace, Phase, Plan, SecondFailure};
 pub use topics::Topic;
 
 use crate::incident::Faults;
@@ -39,6 +39,12 @@ const PROTECTED_ROUNDS: usize = 2;
 pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     let world = World::start(plan.site(), plan, host, dir)?;
     let mut applications = Applications::start(&world, OUTAGE_WORKLOAD)?;
+    if plan.has_excluded_topic {
+        applications.write_log(ledger::KAFKA)?;
+    }
+    if plan.is_distant {
+        world.make_kafka_distant();
+    }
     let mut operator = Operator::new(&world, plan);
     operator.shell.set_up_mirror("")?;
     applications.run_rounds(PROTECTED_ROUNDS)?;
@@ -53,6 +59,7 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     applications.run_rounds(plan.outage_rounds)?;
 
     world.end_outage()?;
+    applications.run_rounds(plan.reaction_rounds)?;
     operator.go_back(&mut applications)?;
     judge(&world, &mut applications, &operator.bounds)
 }

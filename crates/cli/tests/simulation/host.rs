@@ -3,10 +3,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::future::poll_fn;
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,8 +16,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use tarn_model::incident::{Faults, Interruption, KILLED, Link, TOOL, Unsynced};
-use tarn_model::{Host, Output, Random};
+use tarn_model::operator::CtrlC;
+use tarn_model::{Background, Host, Output, Random};
 use tarn_server::{Config, Server};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::fmt::format::Writer;
 
@@ -28,6 +32,31 @@ use crate::system::{self, now_ms};
 pub(crate) const STDOUT: &str = "stdout";
 pub(crate) const STDERR: &str = "stderr";
 const EXIT_TIMEOUT: Duration = Duration::from_secs(300);
+/// The process name of a command that runs beside another one.
+const SECOND_TOOL: &str = "second-tool";
+
+/// What commands have printed.
+#[derive(Default)]
+struct Printed {
+    stdout: String,
+    stderr: String,
+}
+
+impl Printed {
+    fn with_code(self, code: ExitCode) -> Output {
+        let code = (0..=u8::MAX).find(|it| ExitCode::from(*it) == code);
+        Output {
+            code: code.expect("an exit code").into(),
+            stdout: self.stdout,
+            stderr: self.stderr,
+        }
+    }
+}
+
+fn is_tool_killed() -> bool {
+    let network = NETWORK.lock();
+    network.as_ref().is_some_and(|it| it.tool.is_killed)
+}
 
 struct Scheduler {
     processes: BTreeMap<String, Process>,
@@ -73,6 +102,8 @@ impl Scheduler {
 pub(crate) struct Simulator {
     scheduler: Rc<RefCell<Scheduler>>,
     output: Rc<[File; 2]>,
+    /// What was read from those files, and is not of the command in the background.
+    printed: Rc<RefCell<Printed>>,
 }
 
 impl Simulator {
@@ -100,12 +131,16 @@ impl Simulator {
         Self {
             scheduler: Rc::new(RefCell::new(scheduler)),
             output: Rc::new([STDOUT, STDERR].map(|name| File::open(name).expect("its output"))),
+            printed: Rc::default(),
         }
     }
 
     fn run_until<T>(&self, timeout: Duration, done: impl Fn() -> Option<T>) -> Option<T> {
         let limit_ms = now_ms() + timeout.as_millis() as u64;
         loop {
+            if is_tool_killed() {
+                self.kill(TOOL);
+            }
             let result = done();
             if result.is_some() || now_ms() >= limit_ms {
                 return result;
@@ -136,24 +171,35 @@ impl Simulator {
         }
     }
 
+    /// Does nothing if the process has been removed, as by a power loss.
+    fn kill(&self, name: &str) {
+        let process = self.scheduler.borrow_mut().processes.remove(name);
+        if let Some(process) = process {
+            process.kill();
+        }
+    }
+
     /// Runs a command until it exits, or the network has it killed.
     fn run_tool(&self, main: impl Future<Output = ExitCode> + 'static) -> Result<ExitCode> {
-        let child = self.spawn(TOOL.into(), main);
-        let exit = || match &*NETWORK.lock() {
-            Some(network) if network.tool.is_killed => Some(ExitCode::from(KILLED)),
-            _ => child.exit.take(),
-        };
-        self.run_until(EXIT_TIMEOUT, exit)
+        let is_second = self.scheduler.borrow().processes.contains_key(TOOL);
+        let name = if is_second { SECOND_TOOL } else { TOOL };
+        let child = self.spawn(name.into(), main);
+        self.run_until(EXIT_TIMEOUT, || child.exit_code())
             .context("the command does not exit")
     }
 
-    /// Standard output and error since the last call.
-    fn take_output(&self) -> io::Result<(String, String)> {
-        io::stdout().flush()?;
-        Ok((
-            io::read_to_string(&self.output[0])?,
-            io::read_to_string(&self.output[1])?,
-        ))
+    /// Appends what was printed since the last call.
+    fn read_output(&self, printed: &RefCell<Printed>) {
+        io::stdout().flush().expect("a writable output");
+        let read = |file| io::read_to_string(file).expect("a readable output");
+        let mut printed = printed.borrow_mut();
+        printed.stdout += &read(&self.output[0]);
+        printed.stderr += &read(&self.output[1]);
+    }
+
+    fn take_output(&self) -> Printed {
+        self.read_output(&self.printed);
+        self.printed.take()
     }
 }
 
@@ -171,18 +217,31 @@ impl<T> Child<T> {
     }
 }
 
+impl Child<ExitCode> {
+    fn exit_code(&self) -> Option<ExitCode> {
+        match self.name == TOOL && is_tool_killed() {
+            true => Some(ExitCode::from(KILLED)),
+            false => self.exit.take(),
+        }
+    }
+}
+
 impl<T> Drop for Child<T> {
     fn drop(&mut self) {
-        let process = self
-            .simulator
-            .scheduler
-            .borrow_mut()
-            .processes
-            .remove(&self.name);
-        // A power loss has removed it already.
-        if let Some(process) = process {
-            process.kill();
-        }
+        self.simulator.kill(&self.name);
+    }
+}
+
+struct BackgroundTool {
+    child: Child<ExitCode>,
+    printed: Rc<RefCell<Printed>>,
+}
+
+impl Background for BackgroundTool {
+    fn wait(&mut self, time: Duration) -> Option<Output> {
+        let child = &self.child;
+        let code = child.simulator.run_until(time, || child.exit_code())?;
+        Some(self.printed.take().with_code(code))
     }
 }
 
@@ -215,7 +274,7 @@ impl Host for Simulator {
     }
 
     fn tarn(&self, arguments: &[&str]) -> Result<Output> {
-        self.take_output()?;
+        self.take_output();
         let code = match arguments {
             ["mirrors", options @ ..] => {
                 let options = options.iter().map(ToString::to_string).collect();
@@ -231,13 +290,7 @@ impl Host for Simulator {
             }
             _ => tarn_cli::main(["tarn"].iter().chain(arguments).map(Into::into).collect()),
         };
-        let (stdout, stderr) = self.take_output()?;
-        let code = (0..=u8::MAX).find(|it| ExitCode::from(*it) == code);
-        Ok(Output {
-            code: code.context("an exit code")?.into(),
-            stdout,
-            stderr,
-        })
+        Ok(self.take_output().with_code(code))
     }
 }
 
@@ -305,6 +358,30 @@ impl Faults for Simulator {
 
     fn skip(&self, time: Duration) {
         system::skip_time_of_day(time.as_millis() as i64);
+    }
+
+    fn start_mirror_command(&self, arguments: &[&str]) -> Box<dyn Background> {
+        let words = arguments.iter().map(ToString::to_string).collect();
+        let printed = Rc::new(RefCell::new(Printed::default()));
+        let own = printed.clone();
+        let simulator = self.clone();
+        let child = self.spawn(TOOL.into(), async move {
+            // Without a handler, an early SIGINT would end the whole simulation.
+            let _handler = signal(SignalKind::interrupt()).expect("a signal handler");
+            let mut main = pin!(tarn_cli::run_mirror(words));
+            let poll_apart = poll_fn(|context| {
+                simulator.read_output(&simulator.printed);
+                let poll = main.as_mut().poll(context);
+                simulator.read_output(&own);
+                poll
+            });
+            poll_apart.await
+        });
+        Box::new(BackgroundTool { child, printed })
+    }
+
+    fn press(&self, ctrl_c: CtrlC) {
+        network().tool.ctrl_c = Some(ctrl_c);
     }
 
     fn count_only(&self, api_key: i16) {

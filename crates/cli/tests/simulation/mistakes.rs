@@ -6,7 +6,8 @@ use tarn_model::scratch;
 
 use crate::{child, edited_plan, run_selected, steps_of};
 
-/// The seeds of a default run. They include an accept, a rerun after a kill, and an abandonment.
+/// The seeds of a default run. They include an accept, a rerun after a kill, and an abandonment
+/// after Ctrl-C.
 const SEEDS: [u64; 3] = [1, 2, 3];
 
 fn check(plan: &Plan) -> String {

@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 
 use parking_lot::Mutex;
 use tarn_model::incident::{Arrival, Interruption, Link, TOOL};
+use tarn_model::operator::CtrlC;
 
 use crate::system::{self, Epoll, now_ms};
 
@@ -159,6 +160,10 @@ pub(crate) struct Requests {
     pub(crate) count: usize,
     pub(crate) interruption: Option<(Interruption, usize)>,
     pub(crate) is_killed: bool,
+    pub(crate) ctrl_c: Option<CtrlC>,
+    /// When the command gets SIGINT.
+    pub(crate) signal_ms: Option<u64>,
+    pub(crate) apis: BTreeSet<i16>,
 }
 
 /// A request that the relay holds back after the command has lost its connection.
@@ -273,7 +278,12 @@ impl Network {
             self.apply_links();
         }
         self.receive();
+        let signal_ms = &mut self.tool.signal_ms;
+        if signal_ms.take_if(|time| *time <= now_ms()).is_some() {
+            system::raise_interrupt();
+        }
         let mut next_ms = self.restore_ms.unwrap_or(u64::MAX);
+        next_ms = next_ms.min(signal_ms.unwrap_or(u64::MAX));
         for id in std::mem::take(&mut self.busy) {
             if let Some(due_ms) = self.advance(id) {
                 next_ms = next_ms.min(due_ms);
@@ -364,6 +374,10 @@ impl Network {
             return;
         }
         let tool = &mut self.tool;
+        let is_new_api = tool.apis.insert(api_key);
+        if let Some(ctrl_c) = tool.ctrl_c.take_if(|it| it.is_due(is_new_api)) {
+            tool.signal_ms = Some(now_ms() + ctrl_c.delay_ms);
+        }
         let due = tool.interruption.take_if(|(_, at)| *at == tool.count);
         tool.count += 1;
         let (Some((interruption, _)), Some(connection)) = (due, &mut self.connections[id]) else {

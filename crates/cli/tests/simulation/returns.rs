@@ -28,6 +28,15 @@ fn generated_returns_harm_no_application() {
 #[test]
 fn returns_that_failed_once_harm_no_application() {
     for seed in [6, 175] {
+        check(&Plan::generate_outage(seed));
+    }
+}
+
+/// 4: an old producer writes to a topic that is idle on Tarn. 34: a slow producer outlasts the
+/// copy. 84: Ctrl-C comes while the topics are added again.
+#[test]
+fn running_applications_and_ctrl_c_do_not_mislead_the_advice() {
+    for seed in [4, 34, 84] {
         check(&Plan::generate(seed));
     }
 }
@@ -52,7 +61,9 @@ fn the_advice_continues_after_some_topics_are_mirrored_again() {
         has_acls: true,
         outage: Outage::BrokenLink,
         moved: vec![Topic::Orders],
+        mirrors_staying_topics: true,
         has_new_topic: true,
+        reaction_rounds: 3,
         ..Plan::simple()
     });
     let (_, after_add) = steps.split_once("$ tarn mirror add").expect(&steps);

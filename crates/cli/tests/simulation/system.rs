@@ -59,6 +59,11 @@ pub(crate) fn seed_thread(seed: u64) {
     RANDOM.set(Random(seed));
 }
 
+/// Sends SIGINT to this process, and so to every simulated process that listens for it.
+pub(crate) fn raise_interrupt() {
+    unsafe { libc::raise(libc::SIGINT) };
+}
+
 pub(crate) fn now_ms() -> u64 {
     NOW_MS.load(Ordering::Relaxed)
 }

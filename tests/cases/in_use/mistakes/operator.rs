@@ -27,6 +27,7 @@ pub(super) struct Operator {
     /// What the undos have announced.
     pub(super) bounds: Bounds,
     status: Status,
+    has_pressed_ctrl_c: bool,
 }
 
 /// The undo of a mistake that the status cannot see. Wrong values look like any others. So does the
@@ -122,7 +123,14 @@ impl Operator {
             Some(command) => command.to_owned(),
             None => line.replace(&format!(" {DRY_RUN}"), ""),
         };
-        let outcome = scene.run_undo(&with_flag(&planned, "--yes"), topic);
+        let planned = with_flag(&planned, "--yes");
+        let is_first = !std::mem::replace(&mut self.has_pressed_ctrl_c, true);
+        let ctrl_c = scene.plan.ctrl_c.filter(|_| is_first);
+        let ctrl_c = ctrl_c.map(|ctrl_c| ctrl_c.after(preview.requests));
+        let mut outcome = scene.run_undo(&planned, topic, ctrl_c);
+        if outcome.is_interrupted {
+            outcome = scene.run_undo(&planned, topic, None);
+        }
         if outcome.code != 0 {
             return Err(outcome);
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tarn_model::Random;
+use tarn_model::operator::CtrlC;
 
 use self::Change::{
     DeleteAllRecords, DeleteOlderHalf, DeleteTopic, LosePolicy, LowerSizeLimit, LowerTimeLimit,
@@ -137,6 +138,8 @@ const FEATURES: [(Feature, usize); 6] = [
 ];
 /// The same for one more event, in another topic.
 const EXTRA_EVENT_ODDS: usize = 3;
+/// About how many more requests to Tarn an undo sends than its dry run.
+const UNDO_REQUESTS: usize = 40;
 
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
@@ -146,6 +149,8 @@ pub(super) struct Plan {
     pub(super) topics: BTreeSet<Topic>,
     /// The time between a restore point and the events of a stage.
     pub(super) delay_ms: u64,
+    /// The first undo gets it. The requests for its plan do not count.
+    pub(super) ctrl_c: Option<CtrlC>,
     features: BTreeSet<Feature>,
 }
 
@@ -158,6 +163,7 @@ impl Plan {
             stages: Vec::from_iter(stages.iter().map(|events| events.to_vec())),
             topics: BTreeSet::from([Mails]),
             delay_ms: random.below(POINT_INTERVAL_MS) as u64,
+            ctrl_c: None,
             features: BTreeSet::from_iter(features.iter().copied()),
         };
         if turn >= FIXED_SCENARIOS {
@@ -172,6 +178,8 @@ impl Plan {
         if events.iter().any(|event| event.change == LosePolicy) {
             plan.features.insert(CompactionLag);
         }
+        plan.ctrl_c =
+            (random.below(2) == 0).then(|| CtrlC::draw(&mut random, UNDO_REQUESTS).at_once());
         plan
     }
 

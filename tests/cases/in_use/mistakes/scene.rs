@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::json;
+use tarn_model::operator::CtrlC;
 use tarn_tests::link::Condition;
 use tarn_tests::raw::RawClient;
 
@@ -226,12 +227,12 @@ impl Scene {
     }
 
     /// Runs the undo of a topic beside the applications that nobody has stopped.
-    pub(super) fn run_undo(&mut self, line: &str, topic: Topic) -> Outcome {
+    pub(super) fn run_undo(&mut self, line: &str, topic: Topic, ctrl_c: Option<CtrlC>) -> Outcome {
         let topics = self.topics();
         let is_written = self.plan.has(Feature::WritesDuringUndo);
         let users = &mut self.users;
         let Fixture { kafka, shell, .. } = &self.fixture;
-        shell.run_while(line, || {
+        shell.run_while(line, ctrl_c, || {
             if is_written {
                 users.write_a_little(kafka, topic);
             }

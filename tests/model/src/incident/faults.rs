@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::host::Host;
+use crate::host::{Background, Host};
+use crate::operator::CtrlC;
 
-/// The process name of every command.
+/// The process name of a command, unless it runs beside another one.
 pub const TOOL: &str = "tool";
 /// The exit code of a command that was killed.
 pub const KILLED: u8 = 137;
@@ -80,6 +81,12 @@ pub trait Faults: Host {
     fn take_fetched_bytes(&self, node: &str) -> u64;
     /// The connections that have sent their first Fetch to a node since the last call.
     fn take_fetching_connections(&self, node: &str) -> usize;
+    /// Starts `tarn mirror` with these arguments. Other commands can run beside it, and are neither
+    /// counted nor interrupted.
+    fn start_mirror_command(&self, arguments: &[&str]) -> Box<dyn Background>;
+    /// Sends SIGINT to the next such command, which has no effect unless it listens for that. A
+    /// call of [`Faults::interrupt`] cancels this.
+    fn press(&self, ctrl_c: CtrlC);
     /// Counts and interrupts only the requests of this API from now on.
     fn count_only(&self, api_key: i16);
     /// Interrupts the next command at the request with this index. Returns how many requests

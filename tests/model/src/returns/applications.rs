@@ -1,4 +1,4 @@
-//! The producers, the processor and the readers. They work in rounds, between the commands.
+//! The producers, the processor and the readers. They work in rounds, also during the commands.
 //!
 //! The processor and the dashboard run where the producer of their input does. The other readers
 //! and the other tenant stay on Kafka.
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::ledger::{Fate, KAFKA, Ledger, NO_TIMESTAMP, TARN, now_ms};
-use super::plan::{Forgotten, Plan};
+use super::plan::{Forgotten, Pace, Plan};
 use super::topics::Topic;
 use super::world::World;
 use crate::cluster::Cluster;
@@ -20,6 +20,10 @@ use crate::state::Side;
 /// The mirror excludes this topic.
 pub(super) const TENANT_TOPIC: &str = "tenant";
 const ROUND_PAUSE: Duration = Duration::from_secs(3);
+/// Longer than the quiet period of a failback.
+const SLOW_ROUND_PAUSE: Duration = Duration::from_secs(8);
+/// A round that begins this soon after a command overlaps even a short one.
+const HASTENED_PAUSE_MAX_MS: usize = 200;
 /// These rounds take the topics beyond their limits before the mirror exists.
 const HISTORY_ROUNDS: usize = 7;
 const HISTORY_PAUSE: Duration = Duration::from_hours(48);
@@ -109,9 +113,10 @@ fn batch_of(topic: Topic, producer: Producer, records: &[Record]) -> Batch {
     }
 }
 
-fn append(cluster: &Cluster<'_>, topic: Topic, batch: &Batch, timestamp_ms: i64) -> Result {
+/// Returns the offset of the first record.
+fn append(cluster: &Cluster<'_>, topic: Topic, batch: &Batch, timestamp_ms: i64) -> Result<i64> {
     match cluster.produce_at(batch, timestamp_ms, topic.value_bytes())? {
-        Produced::At(_) => Ok(()),
+        Produced::At(offset) => Ok(offset),
         rejected => Err(format!("{rejected:?}")),
     }
 }
@@ -133,7 +138,16 @@ pub(super) struct Applications<'a> {
     producers: BTreeMap<Topic, Side>,
     /// The topic that a forgotten producer is writing to on Kafka.
     forgotten: Option<Topic>,
-    has_returned: bool,
+    /// The topic whose producer has nothing to write yet.
+    pub(super) idle: Option<Topic>,
+    /// What a forgotten producer has written to Tarn after the failback, with its offset there.
+    late_order: Option<(i64, Record)>,
+    pub(super) has_returned: bool,
+    is_slow: bool,
+    next_round_at: Duration,
+    has_members: bool,
+    /// Where the processor's group has a member.
+    member: Option<Side>,
     stored_offsets: BTreeMap<(&'static str, Topic), i64>,
     /// The producer of the other tenant's open transaction.
     tenant: Option<Producer>,
@@ -153,7 +167,13 @@ impl<'a> Applications<'a> {
             last_id: 0,
             producers,
             forgotten: None,
+            idle: None,
+            late_order: None,
             has_returned: false,
+            is_slow: false,
+            next_round_at: Duration::ZERO,
+            has_members: false,
+            member: None,
             stored_offsets: BTreeMap::new(),
             tenant: None,
         };
@@ -198,10 +218,27 @@ impl<'a> Applications<'a> {
 
     pub(super) fn run_rounds(&mut self, rounds: usize) -> Result {
         for _ in 0..rounds {
-            self.world.host.sleep(ROUND_PAUSE);
-            self.work(self.world.site.records_per_round)?;
+            self.world.host.sleep(self.time_to_next_round());
+            self.run_round_now()?;
         }
         Ok(())
+    }
+
+    pub(super) fn run_round_now(&mut self) -> Result {
+        self.work(self.world.site.records_per_round)
+    }
+
+    pub(super) fn time_to_next_round(&self) -> Duration {
+        self.next_round_at.saturating_sub(self.world.host.now())
+    }
+
+    /// Lets the next round begin at almost any request of a short command. Slow applications keep
+    /// their pace.
+    pub(super) fn hasten_next_round(&mut self) {
+        if !self.is_slow {
+            let pause_ms = self.random.below(HASTENED_PAUSE_MAX_MS) as u64;
+            self.next_round_at = self.world.host.now() + Duration::from_millis(pause_ms);
+        }
     }
 
     /// Where the applications of an input run, unless they or their cluster are stopped.
@@ -214,12 +251,14 @@ impl<'a> Applications<'a> {
     fn work(&mut self, records: usize) -> Result {
         let first_id = self.last_id + 1;
         let running = self.running;
+        self.update_member()?;
         if let Some(side) = self.side_of(Topic::Orders).filter(|_| running.readers) {
             self.process(side, Topic::Repartition, Topic::Invoices)?;
             self.process(side, Topic::Orders, Topic::Repartition)?;
         }
         for topic in [self.workload.inputs, &[Topic::DeadLetters]].concat() {
-            let is_written = running.producers && !self.absent.contains(&topic);
+            let is_idle = self.idle == Some(topic) || self.absent.contains(&topic);
+            let is_written = running.producers && !is_idle;
             if let Some(side) = self.side_of(topic).filter(|_| is_written) {
                 let records = Vec::from_iter((0..records).map(|_| self.next_input(topic)));
                 self.write(side, topic, &records)?;
@@ -247,7 +286,30 @@ impl<'a> Applications<'a> {
             self.world
                 .note(&format!("  the applications write {ids:?}"));
         }
+        let pause = match self.is_slow {
+            true => SLOW_ROUND_PAUSE,
+            false => ROUND_PAUSE,
+        };
+        self.next_round_at = self.world.host.now() + pause;
         Ok(())
+    }
+
+    /// Keeps the member of the processor's group on the cluster where the processor runs.
+    fn update_member(&mut self) -> Result {
+        let world = self.world;
+        let wanted = self.side_of(Topic::Orders).filter(|_| self.has_members);
+        let former = std::mem::replace(&mut self.member, wanted);
+        if let Some(side) = former.filter(|_| former != wanted) {
+            world.retry(side, "remove a member", |cluster| {
+                cluster.leave_group(PROCESSOR_GROUP)
+            })?;
+        }
+        // Joining again stands for a heartbeat.
+        wanted.map_or(Ok(()), |side| {
+            world.retry(side, "accept a member", |cluster| {
+                cluster.join_group(PROCESSOR_GROUP, Topic::Orders.name())
+            })
+        })
     }
 
     /// Without a `key`, the key is the id.
@@ -270,14 +332,21 @@ impl<'a> Applications<'a> {
         record
     }
 
-    /// The producer is idempotent, so a retry adds no record.
-    fn write(&mut self, side: Side, topic: Topic, records: &[Record]) -> Result {
+    /// Returns the offset of the first record.
+    fn write(&mut self, side: Side, topic: Topic, records: &[Record]) -> Result<i64> {
         let timestamp_ms = match topic {
             Topic::Traces => NO_TIMESTAMP,
             Topic::Readings => now_ms() - self.random.below(LATENESS_MAX_MS) as i64,
             Topic::Reminders => now_ms() + self.random.below(EARLINESS_MAX_MS) as i64,
             _ => now_ms(),
         };
+        let offset = self.send(side, topic, records, timestamp_ms)?;
+        self.ledger.wrote(side, topic, records, timestamp_ms);
+        Ok(offset)
+    }
+
+    /// Writes past the ledger. The producer is idempotent, so a retry adds no record.
+    fn send(&self, side: Side, topic: Topic, records: &[Record], timestamp_ms: i64) -> Result<i64> {
         let producer = Producer {
             id: self
                 .world
@@ -289,9 +358,7 @@ impl<'a> Applications<'a> {
         let goal = format!("accept a write to {}", topic.name());
         self.world.retry(side, &goal, |cluster| {
             append(cluster, topic, &batch, timestamp_ms)
-        })?;
-        self.ledger.wrote(side, topic, records, timestamp_ms);
-        Ok(())
+        })
     }
 
     /// It is -1 if the group has no offset.
@@ -406,11 +473,27 @@ impl<'a> Applications<'a> {
             })?;
             self.producers.insert(Topic::DeadLetters, TARN);
         }
+        if plan.has_excluded_topic {
+            self.write_log(TARN)?;
+        }
         if let Some(Forgotten::OnKafka(topic)) = plan.forgotten {
             self.forgotten = Some(topic);
         }
+        self.idle = plan.idle;
+        self.is_slow = plan.pace == Pace::Slow;
+        self.has_members = plan.pace == Pace::SteadyWithMember;
         world.note(&format!("The applications run on {:?}", self.producers));
         Ok(())
+    }
+
+    /// Writes to the excluded topic, which the cluster creates automatically.
+    pub(super) fn write_log(&mut self, side: Side) -> Result {
+        self.world
+            .retry(side, "create a topic automatically", |cluster| {
+                cluster.request_topic(Topic::Logs.name())
+            })?;
+        let record = self.next_record(None);
+        self.send(side, Topic::Logs, &[record], now_ms()).map(drop)
     }
 
     pub(super) fn stop_forgotten_producer(&mut self) {
@@ -419,30 +502,68 @@ impl<'a> Applications<'a> {
         }
     }
 
-    pub(super) fn stop_on_tarn(&mut self) {
-        self.producers.retain(|_, side| *side == KAFKA);
+    /// Stops the applications that have stayed on Kafka, and write to one of these topics.
+    pub(super) fn stop_on_kafka(&mut self, topics: &[&str]) -> Result {
+        self.stop_forgotten_producer();
+        let has_returned = self.has_returned;
+        self.stop(KAFKA, |topic| {
+            !has_returned && topics.contains(&topic.name())
+        })
     }
 
-    /// Starts the applications of all inputs on Kafka. Returns whether that is new.
-    pub(super) fn return_to_kafka(&mut self, plan: &Plan) -> Result<bool> {
+    pub(super) fn stop_on_tarn(&mut self) -> Result {
+        self.stop(TARN, |_| true)
+    }
+
+    fn stop(&mut self, side: Side, is_selected: impl Fn(Topic) -> bool) -> Result {
+        let stopped = self
+            .producers
+            .extract_if(.., |topic, runs_on| *runs_on == side && is_selected(*topic));
+        let stopped = Vec::from_iter(stopped);
+        if stopped.is_empty() {
+            return Ok(());
+        }
+        self.world
+            .note(&format!("These applications stop: {stopped:?}"));
+        self.update_member()
+    }
+
+    pub(super) fn use_tarn(&self) -> bool {
+        self.producers.values().any(|side| *side == TARN)
+    }
+
+    /// Starts the applications of all inputs on Kafka, unless they have returned already.
+    pub(super) fn return_to_kafka(&mut self, plan: &Plan) -> Result {
         if std::mem::replace(&mut self.has_returned, true) {
-            return Ok(false);
+            return Ok(());
         }
         self.world.note("The applications return to Kafka");
         self.producers = BTreeMap::from(Topic::INPUTS.map(|topic| (topic, KAFKA)));
+        self.idle = None;
         if plan.forgotten == Some(Forgotten::OnTarn) {
             let record = self.next_record(None);
-            self.write(TARN, Topic::Orders, &[record])?;
+            let offset = self.write(TARN, Topic::Orders, &[record])?;
+            self.late_order = Some((offset, record));
         }
-        Ok(true)
+        Ok(())
     }
 
-    /// The owner of the table writes the same value of each key to both clusters.
+    /// Sends the forgotten producer's order to Kafka if it is among these offsets on Tarn. No other
+    /// record is sent again, because only that producer has ignored the advice.
+    pub(super) fn resend_late_order(&mut self, exported: &[i64]) -> Result {
+        let late = self.late_order.take();
+        if let Some((_, record)) = late.filter(|(offset, _)| exported.contains(offset)) {
+            self.world.note("The late order is sent to Kafka");
+            self.send(KAFKA, Topic::Orders, &[record], now_ms())?;
+        }
+        Ok(())
+    }
+
+    /// The owner of the table writes the same value of the contested key to both clusters.
     pub(super) fn rewrite_table(&mut self) -> Result {
-        let keys = 0..Topic::Profiles.keys();
-        let records = Vec::from_iter(keys.map(|key| self.next_record(Some(key))));
+        let record = self.next_record(Some(CONTESTED_KEY));
         for side in Side::BOTH {
-            self.write(side, Topic::Profiles, &records)?;
+            self.write(side, Topic::Profiles, &[record])?;
         }
         Ok(())
     }
@@ -459,7 +580,7 @@ impl<'a> Applications<'a> {
             .note(&format!("  the wrong values are {records:?}"));
         let fates = records.iter().map(|record| (record.id, Fate::Wrong));
         self.ledger.fates.extend(fates);
-        self.write(KAFKA, topic, &records)
+        self.write(KAFKA, topic, &records).map(drop)
     }
 
     /// Lets every reader catch up on Kafka.

@@ -5,9 +5,11 @@ use serde::{Deserialize, Serialize};
 use super::topics::Topic;
 use super::world::Site;
 use crate::incident::Shape;
+use crate::operator::CtrlC;
 use crate::random::Random;
 
 /// Two clusters, and what happens to them and to the applications.
+#[expect(clippy::struct_excessive_bools, reason = "independent choices")]
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Plan {
     /// Seeds the scheduler, the nodes and the choices of the applications.
@@ -18,6 +20,10 @@ pub struct Plan {
     pub has_acls: bool,
     /// Another tenant always has an offset pending on Kafka, and a client has a small quota.
     pub has_tenants: bool,
+    /// Kafka is 70 ms away from Tarn and from the commands.
+    pub is_distant: bool,
+    /// How the applications work from the failover on.
+    pub pace: Pace,
     /// What each producer writes in a round.
     pub records_per_round: usize,
     /// The rounds of the applications after the link has broken, and before anyone reacts.
@@ -26,18 +32,40 @@ pub struct Plan {
     pub outage: Outage,
     /// The inputs whose applications move to Tarn. It is empty in a false alarm.
     pub moved: Vec<Topic>,
+    /// After a partial move, the operator adds the topics again whose applications have stayed.
+    pub mirrors_staying_topics: bool,
     /// The rounds between the failover and the end of the outage. It must be at least 1.
     pub outage_rounds: usize,
     /// A producer writes to a new topic on Tarn.
     pub has_new_topic: bool,
+    /// An application writes to a topic on Tarn that has records on Kafka, and is not mirrored.
+    pub has_excluded_topic: bool,
+    /// The producer of this topic moves, but writes nothing until the first failback begins.
+    pub idle: Option<Topic>,
+    /// The rounds between the end of the outage and the first look at the status.
+    pub reaction_rounds: usize,
     /// Its topic must be among those that move.
     pub forgotten: Option<Forgotten>,
     /// A week passes after the first command of this phase that succeeds.
     pub week_after: Option<Phase>,
     /// It happens only if the status advises a command of its phase.
     pub second_failure: Option<SecondFailure>,
+    /// Each interrupts one command of its phase, in this order. The requests for the plan of a
+    /// failback do not count.
+    pub ctrl_c: Vec<(Phase, CtrlC)>,
     /// An option that the operator adds to every failback, against the advice.
     pub extra_option: Option<String>,
+}
+
+/// What a failback can see of the running applications.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Pace {
+    /// They write more often than its quiet period, and no group has members.
+    Steady,
+    /// The same, but the group of the processor has a member.
+    SteadyWithMember,
+    /// They write less often than its quiet period, and no group has members.
+    Slow,
 }
 
 /// Why the mirror loses its source.
@@ -107,21 +135,35 @@ impl Plan {
             shapes: [Shape::Single; 2],
             has_acls: false,
             has_tenants: false,
+            is_distant: false,
+            pace: Pace::Steady,
             records_per_round: 1,
             unmirrored_rounds: 1,
             outage: Outage::Real,
             moved: Topic::INPUTS.to_vec(),
+            mirrors_staying_topics: false,
             outage_rounds: 1,
             has_new_topic: false,
+            has_excluded_topic: false,
+            idle: None,
+            reaction_rounds: 0,
             forgotten: None,
             week_after: None,
             second_failure: None,
+            ctrl_c: Vec::new(),
             extra_option: None,
         }
     }
 
     /// Any four consecutive seeds have two real outages, a false alarm and a partial move.
     pub fn generate(seed: u64) -> Self {
+        let mut plan = Self::generate_outage(seed);
+        plan.draw_habits(&mut Random(!seed.rotate_left(32)));
+        plan
+    }
+
+    /// The outage of a seed, with steady applications and without Ctrl-C.
+    pub fn generate_outage(seed: u64) -> Self {
         use Shape::{Combined, Single};
         let mut random = Random(seed);
         let mut plan = Self {
@@ -163,6 +205,41 @@ impl Plan {
             plan.second_failure = Some(plan.draw_failure(&mut random));
         }
         plan
+    }
+
+    /// Draws how the applications and the operator behave on the way back.
+    fn draw_habits(&mut self, random: &mut Random) {
+        self.is_distant = random.percent(50);
+        self.pace = random.pick([Pace::Steady, Pace::SteadyWithMember, Pace::Slow]);
+        self.has_excluded_topic = !self.moved.is_empty() && random.percent(20);
+        self.mirrors_staying_topics = random.percent(50);
+        self.reaction_rounds = random.below(4);
+        let idle = random.pick([Topic::Orders, Topic::Receipts]);
+        if random.percent(40) && self.forgotten.is_none() && self.moved.contains(&idle) {
+            self.idle = Some(idle);
+            self.forgotten = Some(Forgotten::OnKafka(idle));
+            // The status has then seen the forgotten producer.
+            self.reaction_rounds = 4;
+        }
+        for _ in 0..random.below(4) {
+            let phase = match random.percent(50) {
+                true => Phase::Resume,
+                false => self.draw_phase(random),
+            };
+            let requests = match phase {
+                Phase::Failback => 700,
+                Phase::Resume => 150,
+                _ => 25,
+            };
+            self.ctrl_c.push((phase, CtrlC::draw(random, requests)));
+        }
+    }
+
+    /// Whether no application on Tarn uses the topic of this name.
+    pub(super) fn stays_on_kafka(&self, name: &str) -> bool {
+        let input = Topic::INPUTS.into_iter().find(|topic| topic.name() == name);
+        // The other topics belong to the processor.
+        !self.moved.contains(&input.unwrap_or(Topic::Orders))
     }
 
     pub(super) fn site(&self) -> Site {

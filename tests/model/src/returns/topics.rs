@@ -33,6 +33,8 @@ pub enum Topic {
     Prices,
     /// Has timestamps in the future.
     Reminders,
+    /// Is excluded from the mirror, so the ledger does not have its records.
+    Logs,
 }
 
 impl Topic {
@@ -59,6 +61,7 @@ impl Topic {
             Self::DeadLetters => "dead-letters",
             Self::Prices => "prices",
             Self::Reminders => "reminders",
+            Self::Logs => "logs",
         }
     }
 
@@ -85,7 +88,7 @@ impl Topic {
                 ("retention.ms", "86400000"),
                 SHORT_SEGMENTS,
             ],
-            Self::Repartition | Self::DeadLetters => &[],
+            Self::Repartition | Self::DeadLetters | Self::Logs => &[],
         }
     }
 

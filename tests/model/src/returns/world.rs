@@ -11,7 +11,7 @@ use super::ledger::{KAFKA, TARN};
 use super::topics::Topic;
 use crate::cluster::{Cluster, text};
 use crate::host::Output;
-use crate::incident::{Faults, Link, Shape};
+use crate::incident::{Faults, Link, Shape, TOOL};
 use crate::requests::{Admin, Fault, Outage, Record, Result};
 use crate::run::STEP_LOG;
 use crate::scenario::{Scenario, Topology};
@@ -25,6 +25,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// Longer than a broker's session.
 const RESTART_TIME: Duration = Duration::from_secs(3);
+const DISTANT: Link = Link::Distant(Duration::from_millis(35), 1 << 20);
 
 /// Offsets outlast a run, and nothing depends on how full the machine's disk is. The timeouts are
 /// those of an incident.
@@ -186,6 +187,19 @@ impl<'a> World<'a> {
     fn inject_all(&self, side: Side, fault: Fault) -> Result {
         let mut nodes = self.topology(side).node_ids();
         nodes.try_for_each(|node| self.inject(side, node, fault))
+    }
+
+    /// Puts Kafka into another region than Tarn and the commands.
+    pub(super) fn make_kafka_distant(&self) {
+        let nodes = self.topology(TARN).node_ids();
+        let on_tarn = nodes.map(|node| format!("{TARN:?}{node}"));
+        for process in on_tarn.chain([TOOL.to_owned()]) {
+            for node in self.topology(KAFKA).node_ids() {
+                let on_kafka = format!("{KAFKA:?}{node}");
+                self.host.set_link(&on_kafka, &process, DISTANT);
+                self.host.set_link(&process, &on_kafka, DISTANT);
+            }
+        }
     }
 
     /// The commands and the applications still reach both clusters.

@@ -12,8 +12,9 @@ use super::plan::{Change, Kill, Plan, Sequel, reveals_deletions};
 use super::scene::{Occurred, Scene};
 use crate::archive::time_argument;
 use crate::incident::{Interruption, KILLED};
+use crate::operator::Progress;
 use crate::requests::{MIRROR, Result};
-use crate::returns::applications::Running;
+use crate::returns::applications::{Applications, Running};
 use crate::returns::bounds::Bounds;
 use crate::returns::shell::{DRY_RUN, Outcome, REJECTED, Shell, text_of, with_option};
 use crate::returns::topics::Topic;
@@ -34,7 +35,7 @@ mirror.source.topic.deletion.after.ms=0
 #[derive(PartialEq, Eq)]
 enum End {
     Succeeded,
-    Killed,
+    Interrupted,
 }
 
 /// The command with this `subcommand` that the verdict has for a topic. A build that lists no
@@ -196,8 +197,7 @@ impl<'a> Operator<'a> {
             None => line.to_owned(),
         };
         let kill = self.kill.take();
-        let request = kill.map(|kill| kill.request);
-        if self.follow(scene, events, &line, request)? == End::Succeeded {
+        if self.follow(scene, events, &line, kill)? == End::Succeeded {
             return Ok(());
         }
         scene.applications.run_rounds(1)?;
@@ -221,13 +221,16 @@ impl<'a> Operator<'a> {
         scene: &mut Scene<'_>,
         events: &[Occurred],
         line: &str,
-        kill_request: Option<usize>,
+        kill: Option<Kill>,
     ) -> Result<End> {
         let topic = events[0].event.topic;
         let mut line = line.to_owned();
         let mut failure = String::new();
+        let mut progress = Progress::default();
         for _ in 0..ATTEMPTS_MAX {
-            let outcome = scene.with_members(topic, || self.attempt(&line, kill_request))?;
+            let outcome = scene.with_members(topic, |applications| {
+                self.attempt(&line, kill, applications)
+            })?;
             let error = &outcome.json["error"];
             let message = text_of(&error["message"]);
             failure = format!("`{line}` exits with {}: {message}", outcome.code);
@@ -238,7 +241,10 @@ impl<'a> Operator<'a> {
                     }
                     return Ok(End::Succeeded);
                 }
-                code if code == i32::from(KILLED) => return Ok(End::Killed),
+                code if code == i32::from(KILLED) => return Ok(End::Interrupted),
+                _ if kill.is_some() && message.contains("interrupted") => {
+                    return Ok(End::Interrupted);
+                }
                 _ if message.contains("add --force and --dry-run") => {
                     line = with_option(&line, "--force");
                 }
@@ -254,16 +260,22 @@ impl<'a> Operator<'a> {
                 NOT_REACHED if asks_to_wait(message) => {}
                 _ => break,
             }
+            progress.follow(&failure)?;
         }
         Err(failure)
     }
 
     /// Runs the dry run, and then the command of its plan. Returns the outcome of the last one.
-    fn attempt(&mut self, line: &str, kill_request: Option<usize>) -> Result<Outcome> {
+    fn attempt(
+        &mut self,
+        line: &str,
+        kill: Option<Kill>,
+        applications: &mut Applications<'_>,
+    ) -> Result<Outcome> {
         let host = self.world.host;
         let dry_run = with_option(line, DRY_RUN);
         host.interrupt(None);
-        let preview = self.shell.run(&dry_run)?;
+        let preview = self.shell.run_beside(&dry_run, applications)?;
         if preview.code != 0 {
             return Ok(preview);
         }
@@ -272,8 +284,13 @@ impl<'a> Operator<'a> {
             None => dry_run.replace(&format!(" {DRY_RUN}"), ""),
         };
         let planning = host.interrupt(None);
-        host.interrupt(kill_request.map(|request| (Interruption::Kill, planning + request)));
-        let outcome = self.shell.run(&with_option(&command, "--yes"))?;
+        match kill.and_then(|kill| kill.ctrl_c) {
+            Some(ctrl_c) => host.press(ctrl_c.after(planning)),
+            None => _ = host.interrupt(kill.map(|it| (Interruption::Kill, planning + it.request))),
+        }
+        let command = with_option(&command, "--yes");
+        applications.hasten_next_round();
+        let outcome = self.shell.run_beside(&command, applications)?;
         let requests = host.interrupt(None);
         self.world.note(&format!(
             "  it has sent {requests} requests, and its dry run {planning}"

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::incident::Shape;
+use crate::operator::CtrlC;
 use crate::random::Random;
 use crate::returns::topics::Topic;
 use crate::returns::world::Site;
@@ -30,7 +31,7 @@ pub struct Plan {
     /// No event may follow in a topic that was deleted, recreated or given wrong values. Events in
     /// one topic that are answered together must have the same intent.
     pub events: Vec<Event>,
-    /// The producers keep writing between an event and its answer.
+    /// The producers keep writing from an event on, also during each command.
     pub runs_producers: bool,
     /// The groups keep reading in that time, and have a member during each command.
     pub runs_groups: bool,
@@ -82,11 +83,13 @@ pub enum Change {
     WrongValues,
 }
 
-/// The kill of an undo.
+/// The interruption of an undo.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Kill {
     /// How many more requests than its dry run the command sends. It may end earlier.
     pub request: usize,
+    /// With this, the command is not killed, and gets Ctrl-C instead.
+    pub ctrl_c: Option<CtrlC>,
     /// What the operator does then.
     pub sequel: Sequel,
 }
@@ -292,6 +295,9 @@ impl Plan {
             kill: random.percent(55).then(|| Kill {
                 request: random.below(120),
                 sequel: random.pick([Sequel::Rerun, Sequel::Abandon]),
+                ctrl_c: seed
+                    .is_multiple_of(3)
+                    .then(|| CtrlC::draw(&mut random, 120).at_once()),
             }),
             extra_option: None,
         }

@@ -319,10 +319,11 @@ impl<'a> Scene<'a> {
     }
 
     /// Runs `command` while the groups of a topic have a member, if the plan keeps them running.
+    /// Only the producers work meanwhile.
     pub(super) fn with_members<T>(
-        &self,
+        &mut self,
         topic: Topic,
-        command: impl FnOnce() -> Result<T>,
+        command: impl FnOnce(&mut Applications<'a>) -> Result<T>,
     ) -> Result<T> {
         let mut groups = Vec::new();
         for &(group, input, _) in WORKLOAD.readers {
@@ -335,7 +336,10 @@ impl<'a> Scene<'a> {
                 cluster.join_group(group, topic.name())
             })?;
         }
-        let result = command()?;
+        // A member would have to commit with its epoch.
+        let readers = std::mem::take(&mut self.applications.running.readers);
+        let result = command(&mut self.applications)?;
+        self.applications.running.readers = readers;
         for group in &groups {
             self.world.retry(KAFKA, "remove a member", |cluster| {
                 cluster.leave_group(group)
