@@ -16,8 +16,10 @@ use tarn_model::recorded::includes;
 
 use crate::{child, run_selected};
 
-const RELEASE: &str = "fa04d19e";
-/// The number of diagnoses in that release.
+/// The output of the latest release is compared with today's, and that of the former with it.
+const RELEASE: &str = "7c0e33cb";
+const FORMER_RELEASE: &str = "fa04d19e";
+/// The number of diagnoses that the scripts reach.
 const DIAGNOSES: usize = 23;
 
 /// A part of `diagnoses.txt`.
@@ -83,8 +85,24 @@ impl Script {
         path(&format!("{release}/diagnoses-{}.json.gz", self.name))
     }
 
-    fn recorded(&self) -> Vec<Printed> {
-        serde_json::from_slice(&gzip("-dc", &self.recording(RELEASE))).unwrap()
+    fn recorded(&self, release: &str) -> Vec<Printed> {
+        serde_json::from_slice(&gzip("-dc", &self.recording(release))).unwrap()
+    }
+
+    /// Fails unless the `outputs` of a later version are those of `release`.
+    fn compare(&self, mut outputs: Vec<Printed>, release: &str) -> Result<(), String> {
+        let mut recorded = self.recorded(release);
+        normalize(&mut recorded);
+        correct(&mut recorded, release);
+        assert_eq!(outputs.len(), recorded.len());
+        let mut differences = Vec::from_iter(outputs.iter().flat_map(missing_from_plan));
+        normalize(&mut outputs);
+        let pairs = outputs.iter().zip(&recorded);
+        differences.extend(pairs.filter_map(|(now, old)| difference(now, old)));
+        match differences.is_empty() {
+            true => Ok(()),
+            false => Err(differences.join("\n\n")),
+        }
     }
 }
 
@@ -128,13 +146,13 @@ fn normalize(outputs: &mut [Printed]) {
     }
 }
 
-fn corrections() -> Vec<Replacement> {
-    replacements(&format!("{RELEASE}/corrections.txt"))
+fn corrections(release: &str) -> Vec<Replacement> {
+    replacements(&format!("{release}/corrections.txt"))
 }
 
-/// Applies the changes that were made on purpose since the release.
-fn correct(outputs: &mut [Printed]) {
-    for Replacement { scenes, old, new } in corrections() {
+/// Applies the changes that were made on purpose between this release and the next version.
+fn correct(outputs: &mut [Printed], release: &str) {
+    for Replacement { scenes, old, new } in corrections(release) {
         for scene in &scenes {
             let of_scene = outputs.iter_mut().filter(|output| output.scene == *scene);
             let texts = Vec::from_iter(of_scene.flat_map(|it| [&mut it.text, &mut it.json]));
@@ -214,20 +232,10 @@ fn difference(now: &Printed, recorded: &Printed) -> Option<String> {
 }
 
 fn compare(script: &Script) {
-    let mut recorded = script.recorded();
-    normalize(&mut recorded);
-    correct(&mut recorded);
+    let released = script.recorded(RELEASE);
+    assert_eq!(script.compare(released, FORMER_RELEASE), Ok(()));
     run_selected(0..1, |seed, dir| {
-        let mut outputs = script.run(seed, dir)?;
-        assert_eq!(outputs.len(), recorded.len());
-        let mut differences = Vec::from_iter(outputs.iter().flat_map(missing_from_plan));
-        normalize(&mut outputs);
-        let pairs = outputs.iter().zip(&recorded);
-        differences.extend(pairs.filter_map(|(now, old)| difference(now, old)));
-        match differences.is_empty() {
-            true => Ok(()),
-            false => Err(differences.join("\n\n")),
-        }
+        script.compare(script.run(seed, dir)?, RELEASE)
     });
 }
 
@@ -253,11 +261,12 @@ fn the_output_for_a_broken_standby_is_as_recorded() {
 
 #[test]
 fn every_diagnosis_and_every_corrected_scene_is_recorded() {
-    let outputs = SCRIPTS.iter().flat_map(Script::recorded);
+    let outputs = SCRIPTS.iter().flat_map(|script| script.recorded(RELEASE));
     let scenes = BTreeSet::from_iter(outputs.map(|output| output.scene));
     let diagnoses = BTreeSet::from_iter(scenes.iter().map(|scene| scene.split('-').next()));
     assert_eq!(diagnoses.len(), DIAGNOSES);
-    for scene in corrections().iter().flat_map(|it| &it.scenes) {
+    let corrections = [FORMER_RELEASE, RELEASE].map(corrections);
+    for scene in corrections.iter().flatten().flat_map(|it| &it.scenes) {
         assert!(scenes.contains(scene), "{scene} is not recorded");
     }
 }

@@ -1,4 +1,4 @@
-//! Failbacks and undos that a release with format 5 began on Apache Kafka, and this one finishes.
+//! Failbacks and undos that an earlier release began on Apache Kafka, and this one finishes.
 //!
 //! * Mirror `plain` has the failback that the module `failback` describes.
 //! * Mirror `replacing` has salvaged its lost records for `--delete-lost-records`, and has copied a
@@ -22,9 +22,9 @@ use super::failback::{
     self, KAFKA_SETTINGS, TARN_SETTINGS, content_from, failback, finish_and_resume, parse_records,
     read, tool,
 };
-use super::fixtures::{self, FIFTH, fill, keep_history, open, start_former};
+use super::fixtures::{self, FIFTH, SIXTH, fill, keep_history, open, start_former};
 use super::subcommands::Tool;
-use super::{former_program, run, succeeds};
+use super::{format_level, former_program, run, succeeds};
 use crate::archive::undo::{await_config, numbered, set, table, values, write};
 use crate::archive::{delete_records, time_text};
 use crate::fixture::{leave_open, three_transactions};
@@ -40,15 +40,20 @@ const LOST_OFFSETS: [i64; 2] = [4, 5];
 const OFFSET_GAP: i64 = 100;
 /// An undo stops at the record with this key, which exceeds `max.message.bytes`.
 const LARGE_KEY: u32 = 6;
+/// The plan of an undo does not read the records for a limit of about the default size.
+const STOPPING_LIMIT: i64 = 1 << 20;
+const SUFFICIENT_LIMIT: i64 = 2 << 20;
+const LARGE_BYTES: usize = 1_100_000;
+const LARGE_BYTES_OF_FIFTH: usize = 400;
 const MIN_LAG: &str = "min.compaction.lag.ms";
 
-fn large_value() -> String {
-    format!("old {}", "x".repeat(400))
+fn large_value(bytes: usize) -> String {
+    format!("old {}", "x".repeat(bytes))
 }
 
-fn old_values() -> Vec<String> {
+fn old_values(large_bytes: usize) -> Vec<String> {
     let mut values = numbered("old", 0..10);
-    values[LARGE_KEY as usize] = large_value();
+    values[LARGE_KEY as usize] = large_value(large_bytes);
     values
 }
 
@@ -72,7 +77,8 @@ fn finish_replacing(tool: &Tool<'_>, kafka: &Kafka, recorded: &Value) {
     // At format level 5, no export could end a notice about the salvaged records.
     let status = tool.json(&format!("status {topic}"));
     let mut notices = status["mirrors"][0]["notices"].as_array().unwrap().iter();
-    assert!(notices.all(|it| it["cause"] != "salvaged"), "{status}");
+    let has_notice = notices.any(|it| it["cause"] == "salvaged");
+    assert_eq!(has_notice, format_level(tool.node) >= 6, "{status}");
     let address = tool.node.bootstrap();
     let export = format!("mirror truncated export {topic} --salvaged -b {address}");
     let saved = succeeds(run(&tool.program, tool.node.dir(), &export));
@@ -99,8 +105,7 @@ fn finish_keeping(tool: &Tool<'_>, kafka: &Kafka, recorded: &Value) {
     assert_eq!(unread(&source, topic), recorded["unread"]);
 }
 
-fn finish_undos(tool: &Tool<'_>, source: &Cluster, recorded: &Value) {
-    let old = old_values();
+fn finish_undos(tool: &Tool<'_>, source: &Cluster, recorded: &Value, old: Vec<String>) {
     let (returned, outstanding) = old.split_at(LARGE_KEY as usize);
     // The second run needs the receipt of the earlier undo in order to append nothing.
     for _ in 0..2 {
@@ -127,11 +132,20 @@ fn failbacks_and_undos_that_the_fifth_release_began_end_with_the_right_records()
     for advised in ["action", "command"] {
         verdict[advised] = ANY.into();
     }
-    let kafka = Kafka::start_on(fixtures::unpack(FIFTH, "copies-kafka"), &KAFKA_SETTINGS);
+    finish(FIFTH, &recorded, LARGE_BYTES_OF_FIFTH);
+}
+
+#[test]
+fn failbacks_and_undos_that_the_sixth_release_began_end_with_the_right_records() {
+    finish(SIXTH, &fixtures::read_json(SIXTH, "copies"), LARGE_BYTES);
+}
+
+fn finish(release: &str, recorded: &Value, large_bytes: usize) {
+    let kafka = Kafka::start_on(fixtures::unpack(release, "copies-kafka"), &KAFKA_SETTINGS);
     let address = kafka.bootstrap();
     // The stored address may belong to another process by now.
     let allowed = [("mirror.source.allowed.addresses", address.as_str())];
-    let mut node = open(FIFTH, "copies-tarn", &[&SETTINGS[..], &allowed].concat());
+    let mut node = open(release, "copies-tarn", &[&SETTINGS[..], &allowed].concat());
     let tool = tool(&node, &kafka);
     for mirror in MIRRORS {
         tool.json(&format!(
@@ -142,10 +156,11 @@ fn failbacks_and_undos_that_the_fifth_release_began_end_with_the_right_records()
     // The samples of the timeline expire, so the report can show only that they are readable.
     tool.json("report undone");
 
-    finish_and_resume(&node, &kafka, "plain", &recorded);
+    finish_and_resume(&node, &kafka, "plain", recorded);
     finish_replacing(&tool, &kafka, &recorded["replacing"]);
     finish_keeping(&tool, &kafka, &recorded["keeping"]);
-    finish_undos(&tool, &kafka.cluster(), &recorded["undone"]);
+    let old = old_values(large_bytes);
+    finish_undos(&tool, &kafka.cluster(), &recorded["undone"], old);
     node.check_healthy();
 }
 
@@ -222,21 +237,24 @@ fn next_point(tool: &Tool<'_>) -> String {
 
 /// Runs an undo that Kafka stops at the large record.
 fn interrupt_undo(tool: &Tool<'_>, source: &Cluster, topic: &str, undo: &str) {
-    set(source, topic, "max.message.bytes", 300);
+    set(source, topic, "max.message.bytes", STOPPING_LIMIT);
     let output = tool.run(undo);
     assert!(output.stdout.contains("max.message.bytes"), "{output:?}");
     assert_eq!(output.code, 1);
-    set(source, topic, "max.message.bytes", 1_000_000);
+    set(source, topic, "max.message.bytes", SUFFICIENT_LIMIT);
 }
 
 fn populate_undone(tool: &Tool<'_>, source: &Cluster) -> Value {
-    source.create_topic("log", 1, json!({"retention.ms": "-1"}));
-    let compacted = json!({"cleanup.policy": "compact", MIN_LAG: "60000"});
+    let limit = SUFFICIENT_LIMIT.to_string();
+    let endless = json!({"retention.ms": "-1", "max.message.bytes": limit});
+    source.create_topic("log", 1, endless);
+    let compacted = json!({"cleanup.policy": "compact", MIN_LAG: "60000",
+        "max.message.bytes": limit});
     source.create_topic("table", 1, compacted);
     for topic in ["log", "table"] {
         write(source, topic, "old", 0..LARGE_KEY);
-        let large = json!([{"key": LARGE_KEY.to_string(), "value": large_value()}]);
-        source.produce(topic, large, json!({}));
+        let large = json!([{"key": LARGE_KEY.to_string(), "value": large_value(LARGE_BYTES)}]);
+        source.produce(topic, large, json!({"max.request.size": limit}));
         write(source, topic, "old", LARGE_KEY + 1..10);
     }
     let address = &tool.source;

@@ -30,6 +30,7 @@ pub(crate) const SECOND: &str = "4652932";
 pub(super) const THIRD: &str = "c2014736";
 pub(crate) const FOURTH: &str = "2c6efc13";
 pub(super) const FIFTH: &str = "fa04d19e";
+pub(super) const SIXTH: &str = "7c0e33cb";
 
 const MIRRORED: [&str; 3] = ["a-live", "b-paused", "stopped"];
 /// Commands that change nothing.
@@ -357,6 +358,11 @@ fn data_and_subcommands_of_the_fourth_release_keep_working() {
 #[test]
 fn data_and_subcommands_of_the_fifth_release_keep_working() {
     upgrade(FIFTH, 5);
+}
+
+#[test]
+fn data_and_subcommands_of_the_sixth_release_keep_working() {
+    upgrade(SIXTH, 6);
 }
 
 /// The broker configs that can be set at run time, each with a value that was accepted.

@@ -13,7 +13,7 @@ use tarn_tests::wait;
 use super::{run, succeeds};
 
 /// Fields that vary, besides times and durations. Texts for people are not stable.
-const VARYING: [&str; 13] = [
+const VARYING: [&str; 15] = [
     "time",
     "text",
     "message",
@@ -27,6 +27,8 @@ const VARYING: [&str; 13] = [
     "throughput",
     "seconds",
     "transactionsPerSecond",
+    "usableBytes",
+    "directory",
 ];
 /// Lists of such texts.
 const TEXT_LISTS: [&str; 8] = [
