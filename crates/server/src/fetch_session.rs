@@ -81,7 +81,12 @@ impl Session {
     /// Returns the partition's slot. A new partition gets the slot after all others.
     fn put(&mut self, key: PartitionKey, wanted: Wanted) -> usize {
         if let Some(&slot) = self.slots.get(&key) {
-            self.entries[slot].wanted = wanted;
+            let entry = &mut self.entries[slot];
+            if entry.wanted.current_leader_epoch != wanted.current_leader_epoch {
+                // A client drops the response to a request of an earlier leader epoch.
+                entry.last_sent = None;
+            }
+            entry.wanted = wanted;
             return slot;
         }
         let slot = self.entries.len();
@@ -534,6 +539,21 @@ mod tests {
             let expected = expected.map(|name| (key(name), wanted(0)));
             assert_eq!(cache.plan(1).unwrap().partitions, expected);
         }
+    }
+
+    #[test]
+    fn offsets_are_sent_again_only_for_another_leader_epoch() {
+        let mut cache = SessionCache::new(limits(10));
+        cache.begin(ask(0, 0, &["a", "b"]), 0, ids()).unwrap();
+        let is_news = |cache: &mut SessionCache| {
+            ["a", "b"].map(|name| cache.note_sent(1, &key(name), LastSent::default(), false, false))
+        };
+        assert_eq!(is_news(&mut cache), [true, true]);
+        let mut request = ask(1, 1, &["a", "b"]);
+        request.partitions[0].1.current_leader_epoch = LeaderEpoch(77);
+        cache.begin(request, 0, ids()).unwrap();
+        assert_eq!(is_news(&mut cache), [true, false]);
+        assert_eq!(is_news(&mut cache), [false, false]);
     }
 
     #[test]
