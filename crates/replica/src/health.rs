@@ -92,6 +92,7 @@ impl Reporter {
         }
         let partition = image.partition_by_id(&open.topic_id(), open.index());
         partition.is_some_and(|partition| partition.may_take_over(node))
+            && image.allows_takeover(open.topic())
             && image.broker(node).is_some_and(|own| own.is_active())
             && open.fault().is_none()
             && !is_offline(open)

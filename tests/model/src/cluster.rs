@@ -463,6 +463,11 @@ impl<'a> Cluster<'a> {
         self.client().consume_retained(topic).map_err(text)
     }
 
+    /// Fails unless all in-sync replicas report the same log start offset and high watermark.
+    pub(crate) fn check_follower_offsets(&self) -> Result {
+        self.client().check_follower_offsets(TOPIC).map_err(text)
+    }
+
     /// The log start offset and the high watermark of each partition.
     pub(crate) fn offsets(&self, topic: &str) -> Result<Vec<Range<i64>>> {
         self.client().offsets(topic).map_err(text)

@@ -64,12 +64,12 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
                 | Step::ReturnGroups
                 | Step::Script
         ) {
-            break;
+            return Ok(());
         }
         world.check_nothing_is_truncated()?;
         world.check_standby(*step)?;
     }
-    Ok(())
+    world.check_follower_offsets()
 }
 
 fn apply(world: &mut World<'_>, step: Step) -> Result {
@@ -78,6 +78,8 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::Fill(records) => world.fill(records)?,
         Step::Burst(batches) => world.burst(batches)?,
         Step::WriteToLeader => world.write_to_leader(),
+        Step::WriteWithOneAck(seconds) => world.write_with_one_ack(seconds)?,
+        Step::DropReplica => world.drop_replica()?,
         Step::Transact => world.transact(),
         Step::Commit => world.commit()?,
         Step::RecreateTopic => world.recreate_probe_topic()?,

@@ -112,7 +112,8 @@ fn a_failover_survives_any_one_broken_link() {
 }
 
 /// The runs are equal until the fault, so each leader is the half-connected broker in one of them.
-/// After the failover, every partition must accept `acks=all` writes before the links are restored.
+/// Every partition has records that its followers lack, so the failover needs a takeover. Each must
+/// then accept `acks=all` writes before the links are restored.
 #[test]
 fn a_consistent_failover_survives_any_half_connected_broker() {
     let mut steps = String::new();
@@ -125,6 +126,7 @@ fn a_consistent_failover_survives_any_half_connected_broker() {
                 WaitMs(2_000),
                 Break(B, HalfConnected(broker)),
                 Write,
+                WaitMs(500),
                 Disconnect(Nodes::All, Nodes::All, Direction::Both),
                 Run(ConsistentFailover),
             ])
@@ -133,6 +135,37 @@ fn a_consistent_failover_survives_any_half_connected_broker() {
     for topic in ["t", "__mirror_checkpoints", "__mirror_state"] {
         let note = format!("the half-connected broker leads {topic}-0");
         assert!(steps.contains(&note), "{steps}");
+    }
+}
+
+#[test]
+fn a_live_leader_keeps_the_records_that_it_alone_has_acknowledged() {
+    check(&Plan {
+        shapes: [Shape::Single, Shape::Combined],
+        ..Plan::script([
+            Run(Failover),
+            Break(B, HalfConnected(0)),
+            WriteWithOneAck(30),
+        ])
+    });
+}
+
+/// The reassignment raises the leader epoch while the high watermark is on its way to a follower.
+/// The runs are equal until the fault, so the slow link begins at the leader in one of them.
+#[test]
+fn followers_learn_the_high_watermark_of_a_quiet_partition() {
+    for broker in 0..3 {
+        check(&Plan {
+            shapes: [Shape::Single, Shape::SeparateController],
+            partitions: 1,
+            ..Plan::script([
+                Run(Failover),
+                Break(B, SlowLink(broker, Direction::Forward)),
+                WriteToLeader,
+                WaitMs(450),
+                DropReplica,
+            ])
+        });
     }
 }
 

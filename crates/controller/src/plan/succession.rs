@@ -147,7 +147,9 @@ impl Succession<'_> {
     /// but cannot take over in turn.
     pub(super) fn take_over(self, partition: &mut PartitionImage, successor: NodeId) {
         let is_live = live_replicas(self.image, partition).contains(&successor);
-        if !recovery::is_enabled(self.image) || !is_live || !partition.may_take_over(successor) {
+        let is_allowed =
+            recovery::is_enabled(self.image) && self.image.allows_takeover(&self.topic.name);
+        if !is_allowed || !is_live || !partition.may_take_over(successor) {
             return;
         }
         let former = partition.leader;

@@ -1,9 +1,10 @@
 //! What brokers report about their replicas, and which replicas may be elected.
 
+use tarn_types::topics::is_internal;
 use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::Uuid;
 
-use super::PartitionImage;
+use super::{Image, PartitionImage};
 
 /// The end of a log. A greater value is a more complete log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +67,15 @@ pub struct ReplicaReport {
     pub leader_epoch: LeaderEpoch,
     /// What is reported.
     pub condition: ReplicaCondition,
+}
+
+impl Image {
+    /// Whether a follower may replace a live leader of `topic`. That loses no acknowledged record
+    /// only where the leader acknowledges nothing by itself: in an internal topic, and in a mirror
+    /// topic until all its partitions have failed over.
+    pub fn allows_takeover(&self, topic: &str) -> bool {
+        is_internal(topic) || self.membership(topic).is_some_and(|it| it.is_read_only())
+    }
 }
 
 impl PartitionImage {

@@ -62,7 +62,8 @@ impl Partition {
 
     /// Resolves when everything below `offset` is as durable as `acks` asks for: −1 waits for the
     /// disk when durability is `disk` (internal topics: always) and for all in-sync replicas, 0 and
-    /// 1 do not wait. An error as soon as this broker leads no more. The caller bounds the wait.
+    /// 1 do not wait, except as [`Partition::awaits_followers`] says. An error as soon as this
+    /// broker leads no more. The caller bounds the wait.
     pub async fn wait_committed(
         self: &Arc<Self>,
         offset: i64,
@@ -113,7 +114,7 @@ impl Partition {
     /// Whether `offset` needs a sync, which the caller must request, and the wait for followers.
     pub(super) fn needed_for_commit(&self, offset: i64, acks: i16) -> (bool, Option<Ack>) {
         // Not `has_followers`: a leadership that was lost since the append has none either.
-        let ack = if acks == -1 && !self.is_alone.load(Ordering::Acquire) {
+        let ack = if !self.is_alone.load(Ordering::Acquire) && self.awaits_followers(acks) {
             self.wait_for_followers(offset)
         } else {
             None
@@ -123,6 +124,19 @@ impl Partition {
             self.sync_for_readers();
         }
         (must_sync, ack)
+    }
+
+    /// Whether an append with these `acks` needs the in-sync replicas. With 1 it does until the
+    /// other partitions of the topic have failed over too, because a follower may still take over.
+    pub fn awaits_followers(&self, acks: i16) -> bool {
+        let is_failing_over = || {
+            let state = self.state.lock();
+            state
+                .membership
+                .as_ref()
+                .is_some_and(|it| it.is_read_only())
+        };
+        acks == -1 || (acks == 1 && self.has_followers() && is_failing_over())
     }
 
     /// Whether the wait for an append with these `acks` includes a sync.

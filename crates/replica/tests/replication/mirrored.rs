@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use tarn_records::{BatchBuilder, Unpaced};
-use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, Partition, Replicas};
+use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, MirrorGuard, Partition, Replicas};
 use tarn_types::{LeaderEpoch, TimeMs};
 use tarn_wire::messages::{MirrorMembershipRecord, PartitionEpochRecord};
 
-use crate::cluster::{Cluster, NOW, id, until};
+use crate::cluster::{Cluster, NOW, id, produce, until};
 
 fn source_batch(base_offset: i64, epoch: i32, count: usize, history: &str) -> Vec<u8> {
     let mut builder = BatchBuilder::new()
@@ -82,4 +82,29 @@ async fn foreign_epochs_replicate_and_a_cut_of_the_leader_is_followed() {
     mirror(&leader, &source_batch(4, 11, 3, "three"));
     until("all have the new history", ends_at(7)).await;
     cluster.until_equal("t", &[1, 2, 3]).await;
+}
+
+/// A follower can replace the leader until the metadata says that the whole topic has stopped.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_ack_needs_the_followers_until_all_partitions_have_failed_over() {
+    let mut cluster = Cluster::start(2, Durability::Disk).await;
+    cluster.topic("t", &[1, 2]).await;
+    cluster.kill(2).await;
+    let leader = cluster.partition(1, "t");
+    for (stopped, waits) in [(false, true), (true, false)] {
+        let membership = MirrorMembershipRecord {
+            topic_id: id("t"),
+            topic_name: "t".into(),
+            mirror_name: Some("m".into()),
+            desired_state: 1,
+            change_offset: 5,
+            stopped,
+            ..Default::default()
+        };
+        cluster.decide(&[membership.into()]).await;
+        leader.set_mirror_guard(5, MirrorGuard::Writable).unwrap();
+        let end = produce(&leader, 1, "one");
+        assert_eq!(leader.begin_wait(end, 1).is_some(), waits);
+        assert!(leader.begin_wait(end, 0).is_none());
+    }
 }

@@ -482,7 +482,7 @@ fn try_append(
         )?),
         false => None,
     };
-    let in_sync = if acks == -1 {
+    let in_sync = if partition.awaits_followers(acks) {
         partition.check_in_sync()
     } else {
         Ok(())

@@ -7,14 +7,17 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{DeleteRecordsRequest, ListOffsetsRequest};
+use kafka_protocol::messages::{DeleteRecordsRequest, FetchRequest, ListOffsetsRequest};
 
 use super::admin::name;
 use super::client::{Client, Connection, check};
 use crate::requests::Log;
 
 const LIST_OFFSETS_VERSION: i16 = 6;
+/// The first version with which a consumer may fetch from a follower.
+const FETCH_VERSION: i16 = 11;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
@@ -39,6 +42,20 @@ impl Connection<'_> {
         let found = &response.topics[0].partitions[0];
         check(found.error_code).map(|()| found.offset)
     }
+
+    /// The log start offset and the high watermark in the response to a Fetch.
+    fn fetched_offsets(&mut self, topic: &str, partition: i32, offset: i64) -> Result<Range<i64>> {
+        let partition = FetchPartition::default()
+            .with_partition(partition)
+            .with_fetch_offset(offset);
+        let topic = FetchTopic::default()
+            .with_topic(name(topic))
+            .with_partitions(vec![partition]);
+        let request = FetchRequest::default().with_topics(vec![topic]);
+        let response = self.call(FETCH_VERSION, &request)?;
+        let found = &response.responses[0].partitions[0];
+        check(found.error_code).map(|()| found.log_start_offset..found.high_watermark)
+    }
 }
 
 impl Client<'_> {
@@ -62,6 +79,22 @@ impl Client<'_> {
             offsets.push(start..end);
         }
         Ok(offsets)
+    }
+
+    pub(super) fn check_follower_offsets(&self, topic: &str) -> Result<()> {
+        let partitions = self.partitions(topic)?;
+        for (partition, expected) in partitions.iter().zip(self.offsets(topic)?) {
+            let index = partition.partition_index;
+            for id in &partition.isr_nodes {
+                let mut replica = self.connect(id.0)?;
+                let found = replica.fetched_offsets(topic, index, expected.start)?;
+                ensure!(
+                    found == expected,
+                    "{id:?} has {found:?} of {topic}-{index}, and its leader {expected:?}"
+                );
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn consume_retained(&self, topic: &str) -> Result<Vec<Log>> {

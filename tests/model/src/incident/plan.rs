@@ -86,6 +86,10 @@ pub enum Step {
     Fill(usize),
     /// Writes with `acks=1` to the leaders that the affected broker knows.
     WriteToLeader,
+    /// Writes with `acks=1` for so many seconds. Each acknowledged record must stay.
+    WriteWithOneAck(u64),
+    /// Reassigns the topic of the destination to the affected broker and the next one.
+    DropReplica,
     /// Tries once to commit a transaction over all partitions.
     Transact,
     /// Commits the end of partition 0 for a group, if the cluster is available.

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::claims::Claim;
+use super::plan::Partial;
 use super::world::{Acknowledged, PROBE_TOPIC, Phase, World};
 use crate::cluster::{Cluster, text};
 use crate::ledger::Ledger;
@@ -171,6 +172,19 @@ impl World<'_> {
         }
     }
 
+    pub(super) fn write_with_one_ack(&mut self, seconds: u64) -> Result {
+        for _ in 0..seconds {
+            for partition in 0..self.plan.partitions {
+                let batch = self.next_batch(partition, None);
+                let write = |cluster: &Cluster<'_>| append(cluster, &batch);
+                let offset = self.available(self.active(), "accept a write", write)?;
+                self.acknowledge(&batch, offset)?;
+            }
+            self.host.sleep(Duration::from_secs(1));
+        }
+        Ok(())
+    }
+
     /// It has a short timeout, because a failure leaves it open.
     pub(super) fn next_transaction(&self) -> Transaction {
         Transaction {
@@ -216,13 +230,25 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Waits until an ordinary topic of the destination accepts writes.
+    /// Waits until an ordinary topic of the destination accepts writes. As on Kafka, it does not
+    /// while its leader is half connected.
     pub(super) fn await_writable(&self) -> Result {
+        if matches!(self[Side::B].state, Some(Partial::HalfConnected(_))) {
+            return Ok(());
+        }
         for partition in 0..self[Side::B].topology.brokers as usize {
             let batch = batch(PROBE_TOPIC, partition, 0, ACKS_ALL);
             self.available(Side::B, "accept a write", |cluster| append(cluster, &batch))?;
         }
         Ok(())
+    }
+
+    pub(super) fn drop_replica(&self) -> Result {
+        let site = &self[Side::B];
+        let brokers = site.topology.broker_ids().cycle();
+        let linked = brokers.skip_while(|id| *id != site.affected).take(2);
+        let request = Admin::Reassign(linked.collect());
+        self.available(Side::B, "reassign", |cluster| cluster.admin(&request))
     }
 
     pub(super) fn recreate_probe_topic(&self) -> Result {
@@ -296,6 +322,18 @@ impl World<'_> {
             Ok(())
         })?;
         self.check_records(side)
+    }
+
+    /// Each follower of a repaired cluster learns the offsets of its leader without a new record.
+    pub(super) fn check_follower_offsets(&self) -> Result {
+        for side in Side::BOTH {
+            let has_topic = side == Side::A || self.phase != Phase::NotMirrored;
+            if has_topic {
+                let goal = "give all in-sync replicas the same offsets";
+                self.available(side, goal, Cluster::check_follower_offsets)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn catch_up(&mut self) -> Result {

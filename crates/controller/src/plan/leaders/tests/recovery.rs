@@ -2,7 +2,7 @@
 
 use tarn_metadata::{FORMAT_VERSION, LogEnd, ReplicaCondition, ReplicaReport};
 use tarn_types::{LeaderEpoch, TimeMs};
-use tarn_wire::messages::{BrokerRegistrationRequest, FeatureLevelRecord};
+use tarn_wire::messages::{BrokerRegistrationRequest, FeatureLevelRecord, MirrorMembershipRecord};
 
 use super::*;
 use crate::plan::{
@@ -225,9 +225,24 @@ fn cannot_reach_leader(image: &Image, id: i32) -> Image {
     reported(image, id, ReplicaCondition::LeaderUnreachable)
 }
 
+fn in_mirror(image: &Image, stopped: bool) -> Image {
+    let membership = MirrorMembershipRecord {
+        topic_id: TOPIC,
+        topic_name: "t".into(),
+        mirror_name: Some("m".into()),
+        desired_state: 1,
+        change_offset: -1,
+        stopped,
+        ..Default::default()
+    };
+    after(image, &[membership.into()])
+}
+
 #[test]
 fn a_follower_takes_over_only_with_every_committed_record_of_a_leader_that_is_alone() {
-    let healthy = cluster(3);
+    let ordinary = with_isr(&cluster(3), &[1], 2);
+    let failed_over = in_mirror(&ordinary, true);
+    let healthy = in_mirror(&cluster(3), false);
     let one_lost = with_isr(&healthy, &[1, 3], 2);
     let lost_together = with_isr(&healthy, &[1], 2);
     let lost_in_turn = with_isr(&one_lost, &[1], 2);
@@ -236,6 +251,7 @@ fn a_follower_takes_over_only_with_every_committed_record_of_a_leader_that_is_al
     let crashed = restarted(&fenced(&lost_together, 2), 2, -1);
     let not_live = fenced(&lost_together, 2);
     let not_finalized = with_isr(&image(&[1, 2], &[(&[1, 2], &[1, 2], 1)]), &[1], 2);
+    let not_finalized = in_mirror(&not_finalized, false);
     // The state, the follower that reports, and the leader afterwards.
     let table = [
         (&lost_together, 2, 2),
@@ -249,6 +265,8 @@ fn a_follower_takes_over_only_with_every_committed_record_of_a_leader_that_is_al
         (&crashed, 2, 1),
         (&not_live, 2, 1),
         (&not_finalized, 2, 1),
+        (&ordinary, 2, 1),
+        (&failed_over, 2, 1),
     ];
     for (row, (before, follower, leader)) in table.into_iter().enumerate() {
         let now = cannot_reach_leader(before, follower);
@@ -258,7 +276,8 @@ fn a_follower_takes_over_only_with_every_committed_record_of_a_leader_that_is_al
 
 #[test]
 fn leadership_does_not_return_to_a_broker_that_its_followers_cannot_reach() {
-    let taken_over = cannot_reach_leader(&with_isr(&cluster(3), &[1], 2), 2);
+    let healthy = in_mirror(&cluster(3), false);
+    let taken_over = cannot_reach_leader(&with_isr(&healthy, &[1], 2), 2);
     let rejoined = proposed(&taken_over, 2);
     assert_eq!(led(&rejoined), [(vec![1, 2, 3], 2)]);
     assert!(plan_rebalance(&rejoined, 0).is_empty());
