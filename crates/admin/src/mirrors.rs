@@ -6,7 +6,7 @@ use tarn_mirror_model::config::acl_rules::{ACL_INCLUDE, joined_rules_warning};
 use tarn_mirror_model::config::{self, start};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::promotion::manual_lift_command;
-use tarn_mirror_model::remedy::Command;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::now_ms;
 use tarn_wire::Str;
@@ -28,6 +28,9 @@ pub struct DeletePlan {
     pub topics: Vec<String>,
     /// The topics that stay fenced at the source.
     pub fenced: Vec<String>,
+    /// The command that lifts the fences, including those that the source has not confirmed.
+    #[serde(skip)]
+    pub unfence: Option<Command>,
 }
 
 /// What an unfence does.
@@ -173,9 +176,13 @@ impl Admin {
             .find(|it| it.state != MirrorState::Stopped && !it.is_removed())
         {
             return Err(AdminError::Precondition(format!(
-                "Cannot delete mirror {mirror}: topic {} is {}. Fail over or promote all its \
-                 topics first",
-                row.topic, row.state
+                "Cannot delete mirror {mirror}: topic {} is {}. If the applications stay on the \
+                 source, end the copy without changing the source: {}",
+                row.topic,
+                row.state,
+                Command::mirror(Subcommand::Failover, mirror)
+                    .on_all_topics()
+                    .with("--fence=false")
             )));
         }
         let undos = topics_with(&description, Cause::UndoUnfinished);
@@ -190,7 +197,13 @@ impl Admin {
         let mut topics = Vec::from_iter(rows.iter().map(|it| it.topic.clone()));
         topics.dedup();
         let fenced = topics_with(&description, Cause::Fence);
-        Ok(DeletePlan { topics, fenced })
+        let any_fence = topics_to_unfence(&description.notices).next();
+        let unfence = Command::mirror(Subcommand::Unfence, mirror).on_all_topics();
+        Ok(DeletePlan {
+            topics,
+            fenced,
+            unfence: any_fence.map(|_| unfence),
+        })
     }
 
     /// Deletes a mirror. Its fences stay at the source to keep old producers out, and no mirror can

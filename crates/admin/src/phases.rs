@@ -269,7 +269,7 @@ fn abort_text(problem: Option<&str>) -> String {
 /// The brokers read the ACLs only of topics with a stored fence, so others can have a denial too.
 fn lift_text(still_denied: usize, wording: Wording) -> String {
     if still_denied == 0 {
-        return "this mirror does not fence the topics at the source".into();
+        return "no fence of this mirror remains on the topics".into();
     }
     format!(
         "the source still denies all writes to {} with ACLs that may have another owner",

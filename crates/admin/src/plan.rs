@@ -54,6 +54,9 @@ pub struct ChangeReport {
     /// Why the change may be a mistake.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// Whether a failover will fence a topic that has no fence yet.
+    #[serde(skip)]
+    pub adds_fence: bool,
     /// Topics that are changed, or would be.
     pub topics: Vec<String>,
     /// Topics that already have the requested state.
@@ -108,14 +111,13 @@ impl ChangeReport {
     }
 
     /// Replaces the verdict on a failover, and the warning that follows from it.
-    fn set_verdict(&mut self, verdict: Option<MirrorVerdict>, change: &TopicChange) {
-        let warning_of =
-            |verdict: &Option<MirrorVerdict>| verdict.as_ref()?.failover_warning(change.fence);
-        let outdated = warning_of(&self.verdict);
-        self.warnings.retain(|text| Some(text) != outdated.as_ref());
-        if !self.topics.is_empty() {
-            self.warnings.extend(warning_of(&verdict));
-        }
+    fn set_verdict(&mut self, verdict: Option<MirrorVerdict>) {
+        let warning = match &verdict {
+            _ if self.adds_fence => MirrorVerdict::fence_warning(verdict.as_ref()),
+            Some(verdict) if !self.topics.is_empty() => verdict.failover_warning(),
+            _ => None,
+        };
+        self.warnings = Vec::from_iter(warning);
         self.verdict = verdict;
     }
 
@@ -277,14 +279,17 @@ impl Admin {
             };
             expected.add(TopicResult { topic, error });
         }
-        expected.set_verdict(verdict, &change);
         let notices = description.as_ref().map(|it| it.notices.as_slice());
-        let fenced = topics_to_unfence(notices.unwrap_or_default());
+        let fenced = topics_to_unfence(notices.unwrap_or_default()).map(String::from);
+        let fenced = BTreeSet::from_iter(fenced);
+        let mut selected = expected.topics.iter().chain(&expected.unchanged);
+        expected.adds_fence = change.fence && selected.any(|topic| !fenced.contains(topic));
+        expected.set_verdict(verdict);
         Ok(ChangePlan {
             change,
             expected,
             absent,
-            fenced: fenced.map(String::from).collect(),
+            fenced,
         })
     }
 

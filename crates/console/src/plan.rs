@@ -280,7 +280,10 @@ async fn preview_change(admin: &Admin, change: TopicChange) -> Planned {
     if plan.change.action != Action::Failover {
         warn_of(admin, plan.source_plan());
     }
-    let preview = reports::change(&plan.expected);
+    let mut preview = reports::change(&plan.expected);
+    if plan.expected.adds_fence {
+        preview["fenceWarning"] = json!(plan.expected.warnings.first());
+    }
     Ok((Work::Change(Box::new(plan)), preview))
 }
 

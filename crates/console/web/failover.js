@@ -107,12 +107,13 @@ function offsetGapChoice({ offsetGap, reuseWarning }) {
 
 /** @param {Plan} plan */
 export function failoverPreview({ report, warnings, command }) {
-  const { verdict, loss } = report;
+  const { verdict, loss, fenceWarning } = report;
   if (loss?.denied) return note('bad', loss.warnings.rows.map((text) => h('p', {}, capitalized(text))));
-  const [first, ...others] = [...warnings, ...concerns(report)];
+  const [first, ...others] = [...warnings.filter((text) => text !== fenceWarning), ...concerns(report)];
   const objection = verdict && verdict.action?.kind !== 'failover' && h('p', {}, h('strong', {}, 'A failover is not advised. '), verdict.advice, ' ', h('code', {}, verdict.action?.command));
   const gap = loss && offsetGapChoice(loss);
   return [
+    fenceWarning && note('bad', h('p', {}, fenceWarning), h('p', {}, 'In the console, clear the option "Fence the source" instead of using --fence=false.')),
     verdict && h('strong', {}, verdict.state),
     lossFigure(report),
     h('p', {}, `This makes ${count(report.topics?.total ?? 0, 'topic')} writable here`,

@@ -210,6 +210,7 @@ interface ActionReport {
   nextSteps?: string[];
   consistent?: boolean;
   fence?: boolean;
+  fenceWarning?: string | null;
   fences?: Rows<{ topic: string; state: 'pending' | 'set' | 'impossible'; reason: string | null }>;
   movesLogin?: boolean;
   salvage?: { records: number; newRecords: number };

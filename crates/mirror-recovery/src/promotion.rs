@@ -419,9 +419,11 @@ impl Promotions {
         }
         if !lifted.topics.is_empty() {
             let source = self.running_source(mirror)?;
-            within(PREFLIGHT_MS_MAX, source.delete_acls(acls)).await?;
-            let topics = words::count(lifted.topics.len(), "topic");
-            self.note_promotion(mirror, format!("lifted the fence of {topics}"));
+            // A request and the watch of the leases can both get here.
+            if within(PREFLIGHT_MS_MAX, source.delete_acls(acls)).await? {
+                let topics = words::count(lifted.topics.len(), "topic");
+                self.note_promotion(mirror, format!("lifted the fence of {topics}"));
+            }
         }
         let stored = self
             .refresher

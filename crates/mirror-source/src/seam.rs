@@ -280,8 +280,8 @@ pub trait Source: Send + Sync + 'static {
     fn create_acls(&self, _acls: Vec<Acl>) -> BoxFuture<'_, Result<(), SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("CreateAcls".into())) })
     }
-    /// Deletes exactly these ACLs; one that is gone is no error.
-    fn delete_acls(&self, _acls: Vec<Acl>) -> BoxFuture<'_, Result<(), SourceError>> {
+    /// Deletes exactly these ACLs; one that is gone is no error. Returns whether any existed.
+    fn delete_acls(&self, _acls: Vec<Acl>) -> BoxFuture<'_, Result<bool, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("DeleteAcls".into())) })
     }
     /// Fresh ends of all partitions of these topics, which must have these ids, or an error.

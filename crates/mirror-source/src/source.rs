@@ -464,7 +464,7 @@ impl Source for SourceClient {
         Box::pin(acl_changes::create(self, acls))
     }
 
-    fn delete_acls(&self, acls: Vec<Acl>) -> BoxFuture<'_, Result<(), SourceError>> {
+    fn delete_acls(&self, acls: Vec<Acl>) -> BoxFuture<'_, Result<bool, SourceError>> {
         Box::pin(acl_changes::delete(self, acls))
     }
 

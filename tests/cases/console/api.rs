@@ -388,6 +388,10 @@ fn a_failover_obeys_the_configs_and_is_followed_by_a_salvage_and_an_unfence() {
                 .ok_or(acls)
         });
     };
+    let request = json!({"mirror": "m", "action": "failover", "all": true});
+    let plan = console.post("plans", request).unwrap();
+    let warning = plan["report"]["fenceWarning"].as_str().unwrap_or_default();
+    assert!(warning.contains("will stop its producers"), "{plan}");
     console.run(json!({"action": "failover", "all": true}));
     await_fence(true);
     let job = console.run(json!({"action": "salvage", "all": true}));

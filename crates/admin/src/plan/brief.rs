@@ -46,7 +46,9 @@ impl ChangePlan {
             }
         }
         let warnings = expected.warnings.iter();
-        lines.extend(warnings.map(|text| format!("Warning: {text}")));
+        let position = if expected.adds_fence { 0 } else { lines.len() };
+        let warnings = warnings.map(|text| format!("Warning: {text}"));
+        lines.splice(position..position, warnings);
         let topics = self.topics_sentence("Fail over", expected);
         lines.push(format!("{topics} --full shows each partition."));
         lines.extend(self.brief_cost(expected, Stage::Preview));

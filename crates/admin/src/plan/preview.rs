@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tarn_mirror_model::promotion::PromoteAction;
+use tarn_mirror_model::promotion::{FenceState, PromoteAction};
 use tarn_mirror_model::words::subject;
 
 use super::{ChangePlan, ChangeReport, FAILOVER_DESCRIBE_LIMIT};
@@ -35,6 +35,8 @@ impl Admin {
             plan.expected.fences = self
                 .late_fences(&plan.change.mirror, &topics, action)
                 .await?;
+            let mut fences = plan.expected.fences.iter();
+            plan.expected.adds_fence &= fences.any(|it| it.state != FenceState::Impossible);
         }
         match plan.change.action {
             Action::Add => self.preview_add(plan).await,
@@ -90,7 +92,7 @@ impl Admin {
             lost_offsets: report.loss.as_ref().and_then(Loss::lost),
         };
         let verdict = self.preview_verdict(mirror, &description, cost).await;
-        report.set_verdict(Some(verdict), change);
+        report.set_verdict(Some(verdict));
     }
 
     async fn preview_point(

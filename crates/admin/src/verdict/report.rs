@@ -115,15 +115,30 @@ impl MirrorVerdict {
         !is_gone && !self.situation.is_after_failover()
     }
 
-    /// Why a failover may be a mistake. With `fences`, it has the source fenced.
-    pub(crate) fn failover_warning(&self, fences: bool) -> Option<String> {
+    /// What the fence of a failover does to a source that is not known to be down.
+    pub(crate) fn fence_warning(verdict: Option<&MirrorVerdict>) -> Option<String> {
+        let (is, alternative) = match verdict.map(|it| (it.diagnosis, it.situation)) {
+            Some((Diagnosis::SourceDown | Diagnosis::NoQuorum, _)) => return None,
+            Some((_, Situation::Healthy | Situation::NeedsAttention | Situation::Lagging)) => {
+                ("is", " To move them without loss, use tarn mirror promote.")
+            }
+            _ => ("may be", ""),
+        };
+        Some(format!(
+            "The source {is} up, and this failover will stop its producers, because the fence \
+             denies their writes. If the applications stay on the source, use \
+             --fence=false.{alternative}"
+        ))
+    }
+
+    /// Why a failover without a fence may be a mistake.
+    pub(crate) fn failover_warning(&self) -> Option<String> {
         const SPLIT: &str = "Its producers can keep writing after a failover, and those records \
                              stay at the source (a split brain).";
         let is = match (self.diagnosis, self.situation) {
             (Diagnosis::WrongAddress, _) => "may be",
             _ if !self.may_reach_source() => return None,
             (Diagnosis::NoQuorum, _) => return None,
-            (Diagnosis::SourceDegraded, _) if fences => return None,
             (Diagnosis::SourceDegraded, _) => {
                 return Some(format!(
                     "A part of the source is up. {SPLIT} Stop them, or add --fence."

@@ -122,11 +122,7 @@ fn each_situation_keeps_its_released_command_and_only_a_disaster_has_no_safer_st
             verdict.action.is_some(),
             "{verdict}"
         );
-        assert_eq!(
-            verdict.failover_warning(false).is_some(),
-            warns,
-            "{verdict}"
-        );
+        assert_eq!(verdict.failover_warning().is_some(), warns, "{verdict}");
     }
 }
 

@@ -243,6 +243,12 @@ impl Session<'_> {
         if !plan.fenced.is_empty() {
             text += &console.topics("Leave", "fenced at the source", &plan.fenced);
         }
+        if let Some(unfence) = &plan.unfence {
+            text += &format!(
+                "A fence stops the producers at the source, and a deleted mirror cannot lift it. \
+                 If applications use the source, lift the fence first: {unfence}\n"
+            );
+        }
         if console.approve(&it.confirm, &plan, &text)? {
             self.step(self.admin.delete_mirror(mirror)).await?;
             console.report(&plan, &format!("Deleted mirror {mirror}\n"));

@@ -24,6 +24,13 @@ pub(super) async fn run(
     let is_consistent = change.consistent;
     let mut plan = admin.plan(change).await?;
     plan.check()?;
+    // A dry run has the warning in its preview.
+    if plan.expected.adds_fence && (options.json || !options.dry_run) {
+        eprint!(
+            "{}",
+            Layout::Full.lines("Warning: ", &plan.expected.warnings)
+        );
+    }
     announce(plan.source_plan());
     let retry = options.timeout.unwrap_or(RETRY_LIMIT);
     if options.dry_run {

@@ -15,9 +15,14 @@ pub(crate) fn verdict(verdict: Option<&MirrorVerdict>) -> String {
     verdict.map_or(String::new(), |verdict| format!("{verdict}\n"))
 }
 
-/// The verdict and the warnings, with which a preview begins.
+/// The verdict and the warnings, with which a preview begins. The warning of a fence is first.
 pub(crate) fn lead(report: &ChangeReport) -> String {
-    verdict(report.verdict.as_ref()) + &Layout::Full.lines("Warning: ", &report.warnings)
+    let verdict = verdict(report.verdict.as_ref());
+    let warnings = Layout::Full.lines("Warning: ", &report.warnings);
+    match report.adds_fence {
+        true => warnings + &verdict,
+        false => verdict + &warnings,
+    }
 }
 
 /// What the failover does to transactions and what it loses.

@@ -22,12 +22,15 @@ pub(super) async fn create(client: &SourceClient, acls: Vec<Acl>) -> Result<(), 
     Ok(())
 }
 
-pub(super) async fn delete(client: &SourceClient, acls: Vec<Acl>) -> Result<(), SourceError> {
+pub(super) async fn delete(client: &SourceClient, acls: Vec<Acl>) -> Result<bool, SourceError> {
+    let mut has_existed = false;
     for part in acls.chunks(ACLS_PER_REQUEST_MAX) {
         let results = delete_acls(&Repeating(client.cluster()?), part).await;
-        check(client.note(results)?)?;
+        let results = client.note(results)?;
+        has_existed |= results.iter().any(|result| matches!(result, Ok(true)));
+        check(results)?;
     }
-    Ok(())
+    Ok(has_existed)
 }
 
 fn check<T>(results: Vec<ResourceResult<T>>) -> Result<(), SourceError> {

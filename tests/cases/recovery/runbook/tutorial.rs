@@ -4,6 +4,7 @@
 
 mod guides;
 mod page;
+mod removal;
 mod terminal;
 
 use std::os::unix::fs::{PermissionsExt, symlink};
