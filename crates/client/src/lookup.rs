@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use tarn_types::NodeId;
 use tarn_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
-use tarn_wire::{ErrorCode, Request, Str};
+use tarn_wire::{ErrorCode, Str};
 
 use crate::backoff::Backoff;
 use crate::cluster::{BrokerNode, Cluster, MetadataTopics};
 use crate::handle::Handle;
 use crate::{ClientError, HostPort, Peer, Result};
 
-/// How often a request is sent again, to another broker, because the one that was asked is not the
-/// coordinator or the controller.
+/// How often the search for a coordinator is repeated while none is available.
 const MOVES_MAX: u32 = 5;
 
 /// What a coordinator coordinates.
@@ -86,27 +85,6 @@ impl Cluster {
         match self.view().controller.known() {
             Some(id) => self.broker(id).await,
             None => self.any().await,
-        }
-    }
-
-    /// Sends an administrative request to the controller, again when that has moved. `code_of`
-    /// finds the error code that would say so.
-    ///
-    /// # Errors
-    /// Any [`ClientError`]; errors inside the answer are the caller's.
-    pub async fn call_controller<R: Request>(
-        &self,
-        request: &R,
-        code_of: impl Fn(&R::Response) -> i16,
-    ) -> Result<R::Response> {
-        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
-        loop {
-            let response = self.controller().await?.call(request).await?;
-            if code_of(&response) != ErrorCode::NOT_CONTROLLER.0 || backoff.failures() >= MOVES_MAX
-            {
-                return Ok(response);
-            }
-            tokio::time::sleep(backoff.next_wait()).await;
         }
     }
 }

@@ -1,20 +1,13 @@
 //! The `tarn mirror` command that is equivalent to an action.
 
+use tarn_mirror_model::remedy::quoted;
+
 use crate::action::FailbackOption::{
     AcceptRemoval, CopyAcls, CopyConfigs, CopyNewTopics, DeleteLostRecords, ReconcileTables,
     ResumeMirroring,
 };
 use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
-
-/// A word for a POSIX shell.
-fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:,/=".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.into(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
-}
 
 fn subcommand(verb: Verb) -> &'static str {
     match verb {

@@ -14,9 +14,6 @@ use tarn_wire::{Str, Uuid};
 use crate::config::{Config, Listener};
 use crate::error::StartError;
 
-/// metadata.version written by a format, as Kafka's tools print it.
-pub const METADATA_VERSION_TEXT: &str = "4.3-IV0";
-
 /// What `format` did with one directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FormattedDir {

@@ -4,9 +4,8 @@
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 use tarn_wire::messages::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerHeartbeatRequest,
-    BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
-    UnregisterBrokerRequest, UnregisterBrokerResponse,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
+    BrokerRegistrationResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 use tokio::sync::oneshot;
 
@@ -150,27 +149,6 @@ impl Controller {
                 error_code: error.code.0,
                 error_message: error.text(),
                 ..UnregisterBrokerResponse::default()
-            },
-        }
-    }
-
-    /// AllocateProducerIds: the next block.
-    pub async fn allocate_producer_ids(
-        &self,
-        request: AllocateProducerIdsRequest,
-    ) -> AllocateProducerIdsResponse {
-        match self
-            .next_producer_ids(NodeId(request.broker_id), request.broker_epoch)
-            .await
-        {
-            Ok((producer_id_start, producer_id_len)) => AllocateProducerIdsResponse {
-                producer_id_start,
-                producer_id_len,
-                ..AllocateProducerIdsResponse::default()
-            },
-            Err(error) => AllocateProducerIdsResponse {
-                error_code: error.code.0,
-                ..AllocateProducerIdsResponse::default()
             },
         }
     }

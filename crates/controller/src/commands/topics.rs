@@ -1,12 +1,11 @@
-//! CreateTopics, DeleteTopics, CreatePartitions, ElectLeaders, BumpLeaderEpochs.
+//! CreateTopics, DeleteTopics, CreatePartitions, ElectLeaders.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tarn_metadata::config::topic::TOPIC_CONFIGS;
 use tarn_metadata::{Image, Record, TopicImage};
-use tarn_types::{LeaderEpoch, NodeId};
-use tarn_wire::messages::bump_leader_epochs_response::{BumpPartitionResult, BumpTopicResult};
+use tarn_types::NodeId;
 use tarn_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
 use tarn_wire::messages::create_topics_request::CreatableTopic;
 use tarn_wire::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
@@ -15,16 +14,16 @@ use tarn_wire::messages::delete_topics_response::DeletableTopicResult;
 use tarn_wire::messages::elect_leaders_request::TopicPartitions;
 use tarn_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use tarn_wire::messages::{
-    BumpLeaderEpochsRequest, BumpLeaderEpochsResponse, CreatePartitionsRequest,
-    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
-    DeleteTopicsResponse, ElectLeadersRequest, ElectLeadersResponse, PartitionRecord,
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest, ElectLeadersResponse,
+    PartitionRecord,
 };
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use crate::plan::internal_topics::check_deletion;
 use crate::plan::{
-    Bump, Draft, ElectionType, NewTopic, Rules, awaits_log_ends, plan_deletion, plan_election,
-    plan_epoch_bumps, plan_partitions, plan_topic, read_only_refusal,
+    Draft, ElectionType, NewTopic, Rules, awaits_log_ends, plan_deletion, plan_election,
+    plan_partitions, plan_topic, read_only_refusal,
 };
 use crate::{ApiError, Controller, Ctx};
 
@@ -149,74 +148,6 @@ impl Controller {
                     .collect(),
                 ..ElectLeadersResponse::default()
             },
-        }
-    }
-
-    /// BumpLeaderEpochs: each partition named ends with an epoch above the asked minimum, keeping
-    /// its leader.
-    pub async fn bump_leader_epochs(
-        &self,
-        request: BumpLeaderEpochsRequest,
-    ) -> BumpLeaderEpochsResponse {
-        let bump =
-            |topic_id, p: &tarn_wire::messages::bump_leader_epochs_request::BumpPartition| Bump {
-                topic_id,
-                partition: p.partition_index,
-                min_leader_epoch: LeaderEpoch(p.min_leader_epoch),
-            };
-        let bumps: Vec<Bump> = request
-            .topics
-            .iter()
-            .flat_map(|topic| {
-                topic
-                    .partitions
-                    .iter()
-                    .map(move |p| bump(topic.topic_id, p))
-            })
-            .collect();
-        let asked = bumps.clone();
-        let bumped = self.submit("bump leader epochs", move |image, _| {
-            let (records, outcomes) = plan_epoch_bumps(image, &bumps);
-            let named = outcomes.into_iter().zip(&bumps).map(|(outcome, bump)| {
-                let name = image
-                    .topic_by_id(&bump.topic_id)
-                    .map_or(Str::EMPTY, |topic| topic.name.clone());
-                (name, outcome)
-            });
-            Ok::<_, ApiError>((records, named.collect::<Vec<_>>()))
-        });
-        let outcomes = match bumped.await {
-            Ok(outcomes) => outcomes,
-            Err(error) => {
-                return BumpLeaderEpochsResponse {
-                    error_code: error.code.0,
-                    ..BumpLeaderEpochsResponse::default()
-                };
-            }
-        };
-        let mut topics: Vec<(Uuid, BumpTopicResult)> = Vec::new();
-        for (bump, (topic_name, outcome)) in asked.iter().zip(outcomes) {
-            let error_code = outcome.map_or_else(|error| error.code.0, |_| ErrorCode::NONE.0);
-            let result = BumpPartitionResult {
-                partition_index: bump.partition,
-                error_code,
-                ..BumpPartitionResult::default()
-            };
-            match topics.last_mut().filter(|(id, _)| *id == bump.topic_id) {
-                Some((_, topic)) => topic.partitions.push(result),
-                None => topics.push((
-                    bump.topic_id,
-                    BumpTopicResult {
-                        topic_name,
-                        partitions: vec![result],
-                        ..BumpTopicResult::default()
-                    },
-                )),
-            }
-        }
-        BumpLeaderEpochsResponse {
-            topics: topics.into_iter().map(|(_, topic)| topic).collect(),
-            ..BumpLeaderEpochsResponse::default()
         }
     }
 }

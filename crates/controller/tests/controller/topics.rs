@@ -1,9 +1,9 @@
 //! Guards creating, growing and deleting topics, epochs and elections.
 
 use crate::support::*;
-use tarn_controller::plan::LEADER_EPOCH_MAX;
+use tarn_controller::plan::{Bump, LEADER_EPOCH_MAX, plan_epoch_bumps};
 use tarn_metadata::{DesiredState, Membership};
-use tarn_types::NodeId;
+use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::messages::create_topics_request::CreatableReplicaAssignment;
 use tarn_wire::messages::delete_topics_request::DeleteTopicState;
 use tarn_wire::messages::*;
@@ -392,43 +392,22 @@ async fn bumped_epochs_exceed_the_minimum_and_keep_the_leader() {
     let dir = tempfile::tempdir().unwrap();
     let controller = started(dir.path()).await;
     let id = create_one(&controller, "t", 3).await;
-    let wish = |partition_index, min_leader_epoch| bump_leader_epochs_request::BumpPartition {
-        partition_index,
-        min_leader_epoch,
-        ..Default::default()
+    let bump = async |wishes: &[(i32, i32)]| {
+        let bumps = Vec::from_iter(wishes.iter().map(|&(partition, minimum)| Bump {
+            topic_id: id,
+            partition,
+            min_leader_epoch: LeaderEpoch(minimum),
+        }));
+        let decided = controller.submit("bump", move |image, _| {
+            Ok::<_, tarn_controller::ApiError>(plan_epoch_bumps(image, &bumps))
+        });
+        let outcomes = decided.await.unwrap().into_iter();
+        Vec::from_iter(outcomes.map(|outcome| outcome.err().map(|error| error.code)))
     };
-    let request = |topic_id, partitions| BumpLeaderEpochsRequest {
-        topics: vec![bump_leader_epochs_request::BumpTopic {
-            topic_id,
-            partitions,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let response = controller
-        .bump_leader_epochs(request(
-            id,
-            vec![
-                wish(0, 0),
-                wish(1, 41),
-                wish(2, -1),
-                wish(1, 20),
-                wish(7, 1),
-            ],
-        ))
-        .await;
-    assert_eq!((response.error_code, response.topics.len()), (0, 1));
-    assert_eq!(response.topics[0].topic_name, "t");
-    let none = ErrorCode::NONE;
+    let unknown = Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     assert_eq!(
-        codes(response.topics[0].partitions.iter().map(|p| &p.error_code)),
-        [
-            none,
-            none,
-            none,
-            none,
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-        ]
+        bump(&[(0, 0), (1, 41), (2, -1), (1, 20), (7, 1)]).await,
+        [None, None, None, None, unknown]
     );
     let epochs = |controller: &tarn_controller::Controller| -> Vec<(i32, i32, i32)> {
         let image = controller.image();
@@ -441,12 +420,9 @@ async fn bumped_epochs_exceed_the_minimum_and_keep_the_leader() {
             .collect()
     };
     assert_eq!(epochs(&controller), [(1, 1, 1), (1, 42, 1), (1, 0, 0)]);
-    let response = controller
-        .bump_leader_epochs(request(id, vec![wish(0, LEADER_EPOCH_MAX.0), wish(1, 41)]))
-        .await;
     assert_eq!(
-        codes(response.topics[0].partitions.iter().map(|p| &p.error_code)),
-        [ErrorCode::INVALID_REQUEST, none]
+        bump(&[(0, LEADER_EPOCH_MAX.0), (1, 41)]).await,
+        [Some(ErrorCode::INVALID_REQUEST), None]
     );
     assert_eq!(
         epochs(&controller)[1],
