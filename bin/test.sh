@@ -21,7 +21,7 @@ generated=(generated_incidents_keep_every_claim generated_archives_keep_every_cl
 # At the lowest priority, the simulator would share its time with the idle loops.
 simulator_nice=12
 # The releases that a cluster can be upgraded from node by node.
-rolling_releases=(fa04d19e 2c6efc13 c2014736 4652932)
+rolling_releases=(7c0e33cb fa04d19e 2c6efc13 c2014736 4652932)
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # Always the whole workspace: another selection changes the features of dependencies and rebuilds them.

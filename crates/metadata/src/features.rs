@@ -11,7 +11,7 @@ pub const FORMAT_VERSION: &str = "tarn.format.version";
 /// The format of the single-node release, which has no SCRAM records.
 pub const FORMAT_FIRST: i16 = 1;
 /// The newest format that this release supports. New clusters start with it.
-pub const FORMAT_LATEST: i16 = 6;
+pub const FORMAT_LATEST: i16 = 7;
 /// The first format whose release checks the level when it reads the metadata log. It is the lowest
 /// level that an upgrade can be finalized at.
 pub const FORMAT_CHECKED: i16 = 3;
@@ -42,6 +42,8 @@ pub const STANDBY_FORMAT: i16 = 5;
 pub const TIMELINE_FORMAT: i16 = 5;
 /// The format that stores more about a failback, its salvage and the resumption of mirroring.
 pub const WAY_BACK_FORMAT: i16 = 6;
+/// The format that stores which topics the source had lost before their failover.
+pub const LOST_TOPIC_FORMAT: i16 = 7;
 /// The feature levels of a new cluster, in the order in which they are set.
 pub const NEW_CLUSTER_FEATURES: [(&str, i16); 5] = [
     (FORMAT_VERSION, FORMAT_LATEST),

@@ -33,7 +33,7 @@ use tarn_tests::tarn::{Tarn, program, run_under};
 use tarn_tests::wait;
 
 const FORMAT: &str = "tarn.format.version";
-const LATEST_FORMAT: i16 = 6;
+const LATEST_FORMAT: i16 = 7;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())

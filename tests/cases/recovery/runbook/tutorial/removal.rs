@@ -75,8 +75,7 @@ fn removing_tarn_leaves_kafka_as_it_was() {
     let (clusters, rest) = tutorial.split_once("\n## 4. ").unwrap();
     let (mirror, _) = rest.split_once("\n## 5. ").unwrap();
     let removal = read_doc("remove.md");
-    let (failover, rest) = removal.split_once("\n## 2. ").unwrap();
-    let (unfence, cleanup) = rest.split_once("\n## 3. ").unwrap();
+    let (failover, cleanup) = removal.split_once("\n## 2. ").unwrap();
     let mut machine = Machine::new();
     machine.follow(clusters);
     let before = machine.output_of(KAFKA_STATE);
@@ -93,12 +92,11 @@ fn removing_tarn_leaves_kafka_as_it_was() {
     assert_ne!(machine.output_of(KAFKA_STATE), with_mirror);
 
     machine.follow(failover);
-    machine.follow(unfence);
-    let history = machine.output_of("tarn mirror history prod");
-    assert_eq!(history.matches("lifted the fence").count(), 1, "{history}");
     machine.follow(cleanup);
     assert_eq!(machine.output_of(KAFKA_STATE), before);
     let received = machine.output_of(WRITE);
     assert!(received.contains("order-6"), "{received}");
     machine.output_of("kill $TARN_PID $KAFKA_PID\nwait");
+    let log = machine.read("tarn.log");
+    assert_eq!(log.matches("lifted the fence").count(), 1, "{log}");
 }
