@@ -46,6 +46,10 @@ const NOT_FETCHING: Problem<'_> = Partitions.warn(
 );
 const STALLED: Problem<'_> =
     NOT_FETCHING.advising("Resolve the error of each partition.", Remedy::ResolveError);
+const CUT_OFF: Problem<'_> = NOT_FETCHING.advising(
+    "Restore the connection of their leaders to the source.",
+    Remedy::RestoreSource,
+);
 const NO_STATE: Problem<'_> = Partitions.unknown(
     "Partitions in an unknown state:",
     "Start the brokers that lead them.",
@@ -139,8 +143,9 @@ pub(super) fn partitions(facts: &Facts, report: &mut Report) {
                 state if !state.is_fetching() => NOT_FETCHING,
                 // The item `source` reports a source that does not respond.
                 _ if !is_source_up => continue,
-                _ if it.error.is_some() && it.source_fault.is_none() => STALLED,
-                _ if it.error.is_some() || is_waiting => NOT_FETCHING,
+                _ if it.source_fault.is_some() => CUT_OFF,
+                _ if it.error.is_some() => STALLED,
+                _ if is_waiting => NOT_FETCHING,
                 _ => continue,
             };
             let error = it.error.as_deref();
