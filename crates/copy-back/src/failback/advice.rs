@@ -344,7 +344,7 @@ impl FailbackReport {
     pub fn next_steps(&self, mirror: &str) -> String {
         let start = match self.table_choice() {
             Some(_) => "After you have chosen the tables' values, start the applications on Kafka.",
-            None => "Start the applications on Kafka.",
+            None => "Start the applications on Kafka, unless the status advises another copy.",
         };
         if self.rebuilt.is_empty() {
             return format!(
