@@ -99,11 +99,11 @@ impl Operator {
             if advice.diagnosis == "healthy" {
                 return Ok(None);
             }
-            if says_stop_on_kafka(verdict) {
-                scene.stop_on_kafka();
+            if says_stop_on_kafka(verdict) && scene.stop_on_kafka() {
+                self.progress.excuse();
             }
             // The status is read again after each of these steps.
-            if says_start_on_kafka(verdict) && scene.uses_tarn() {
+            if says_start_on_kafka(verdict) && scene.uses(Side::Tarn) {
                 scene.stop(Side::Tarn);
             } else if says_start_on_kafka(verdict) && !scene.has_returned {
                 scene.return_applications();
@@ -151,7 +151,7 @@ impl Operator {
             self.rejected.insert(line.clone());
         }
         // The copy has ended before the status said to stop them, which takes a moment.
-        if outcome.code == 0 && advice.fails_back() && scene.uses_tarn() {
+        if outcome.code == 0 && advice.fails_back() && scene.uses(Side::Tarn) {
             sleep(scene.time_to_next_round());
             scene.work_if_due();
             scene.stop(Side::Tarn);
@@ -198,7 +198,7 @@ impl Operator {
 
     /// Looks at the status during a failback, and stops the applications once it says so.
     fn watch_copy(&mut self, scene: &mut Scene) {
-        if scene.uses_tarn()
+        if scene.uses(Side::Tarn)
             && let Ok(advice) = self.status.read(&scene.fixture.shell)
             && says_stop_on_tarn(&advice.verdict)
         {

@@ -122,7 +122,7 @@ impl Scene {
             self.start_busy_group();
         }
         self.run_readers_of_kafka();
-        self.is_forgotten_producer_running = true;
+        self.is_forgotten_producer_running = !self.plan.forgotten_topics().is_empty();
         self.run_others();
     }
 
@@ -246,16 +246,19 @@ impl Scene {
         }
     }
 
-    /// Stops what has stayed on Kafka, and writes to the topics that have failed over.
-    pub(super) fn stop_on_kafka(&mut self) {
-        self.is_forgotten_producer_running = false;
-        if !self.has_returned {
+    /// Stops the forgotten producer, and the applications that have stayed on Kafka. Returns
+    /// whether any of them was running.
+    pub(super) fn stop_on_kafka(&mut self) -> bool {
+        let has_forgotten = std::mem::take(&mut self.is_forgotten_producer_running);
+        let has_stayed = !self.has_returned && self.uses(Side::Kafka);
+        if has_stayed {
             self.stop(Side::Kafka);
         }
+        has_forgotten || has_stayed
     }
 
-    pub(super) fn uses_tarn(&self) -> bool {
-        [self.producer, self.consumers].contains(&Some(Side::Tarn))
+    pub(super) fn uses(&self, side: Side) -> bool {
+        [self.producer, self.consumers].contains(&Some(side))
     }
 
     /// Stops the producer and the consumers, as far as they run on this cluster.

@@ -40,7 +40,8 @@ impl Progress {
         Ok(())
     }
 
-    /// After an interruption, a failure or a remedy, the same advice can be right again.
+    /// The same advice can be right again after an interruption, a failure or a remedy, such as
+    /// stopping a producer on Kafka.
     pub fn excuse(&mut self) {
         self.followed.clear();
     }

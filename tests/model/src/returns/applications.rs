@@ -496,36 +496,33 @@ impl<'a> Applications<'a> {
         self.send(side, Topic::Logs, &[record], now_ms()).map(drop)
     }
 
-    pub(super) fn stop_forgotten_producer(&mut self) {
-        if self.forgotten.take().is_some() {
+    /// Stops the forgotten producer, and the applications of these topics that have stayed on
+    /// Kafka. Returns whether any of them was running.
+    pub(super) fn stop_on_kafka(&mut self, topics: &[&str]) -> Result<bool> {
+        let has_forgotten = self.forgotten.take().is_some();
+        if has_forgotten {
             self.world.note("The forgotten producer stops");
         }
-    }
-
-    /// Stops the applications that have stayed on Kafka, and write to one of these topics.
-    pub(super) fn stop_on_kafka(&mut self, topics: &[&str]) -> Result {
-        self.stop_forgotten_producer();
         let has_returned = self.has_returned;
-        self.stop(KAFKA, |topic| {
-            !has_returned && topics.contains(&topic.name())
-        })
+        let has_stayed = |topic: Topic| !has_returned && topics.contains(&topic.name());
+        Ok(self.stop(KAFKA, has_stayed)? || has_forgotten)
     }
 
     pub(super) fn stop_on_tarn(&mut self) -> Result {
-        self.stop(TARN, |_| true)
+        self.stop(TARN, |_| true).map(drop)
     }
 
-    fn stop(&mut self, side: Side, is_selected: impl Fn(Topic) -> bool) -> Result {
+    fn stop(&mut self, side: Side, is_selected: impl Fn(Topic) -> bool) -> Result<bool> {
         let stopped = self
             .producers
             .extract_if(.., |topic, runs_on| *runs_on == side && is_selected(*topic));
         let stopped = Vec::from_iter(stopped);
-        if stopped.is_empty() {
-            return Ok(());
+        if !stopped.is_empty() {
+            self.world
+                .note(&format!("These applications stop: {stopped:?}"));
+            self.update_member()?;
         }
-        self.world
-            .note(&format!("These applications stop: {stopped:?}"));
-        self.update_member()
+        Ok(!stopped.is_empty())
     }
 
     pub(super) fn use_tarn(&self) -> bool {
@@ -559,11 +556,14 @@ impl<'a> Applications<'a> {
         Ok(())
     }
 
-    /// The owner of the table writes the same value of the contested key to both clusters.
+    /// The owner of the table writes the same value of each key to both clusters. Its producer
+    /// stops, because it would supersede those values again.
     pub(super) fn rewrite_table(&mut self) -> Result {
-        let record = self.next_record(Some(CONTESTED_KEY));
+        self.stop_producer(Topic::Profiles);
+        let keys = 0..Topic::Profiles.keys();
+        let records = Vec::from_iter(keys.map(|key| self.next_record(Some(key))));
         for side in Side::BOTH {
-            self.write(side, Topic::Profiles, &[record])?;
+            self.write(side, Topic::Profiles, &records)?;
         }
         Ok(())
     }

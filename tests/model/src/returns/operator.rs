@@ -125,7 +125,9 @@ impl<'a> Operator<'a> {
             if self.mirror_staying_topics(verdict, applications)? {
                 return Ok(());
             }
-            applications.stop_on_kafka(&failed_over_topics(verdict))?;
+            if applications.stop_on_kafka(&failed_over_topics(verdict))? {
+                self.progress.excuse();
+            }
         }
         if says_start_on_kafka(verdict) && applications.use_tarn() {
             return applications.stop_on_tarn();
@@ -226,14 +228,12 @@ impl<'a> Operator<'a> {
         applications.resend_late_order(&offsets)
     }
 
-    /// Fails if the advice makes no progress. Returns whether the clusters have recovered from any
-    /// second failure, before which it cannot be expected to.
-    fn count_advice(&mut self, line: &str) -> Result<bool> {
-        let has_recovered = self.world.host.now() >= self.recovered_at;
-        if has_recovered {
-            self.progress.follow(line)?;
+    /// Fails if the advice makes no progress, unless the clusters recover from a second failure.
+    fn count_advice(&mut self, line: &str) -> Result {
+        match self.world.host.now() >= self.recovered_at {
+            true => self.progress.follow(line),
+            false => Ok(()),
         }
-        Ok(has_recovered)
     }
 
     /// Takes an advised step, and returns its exit code.
@@ -250,7 +250,8 @@ impl<'a> Operator<'a> {
         {
             return Err(format!("a rejected command is advised again: {line}"));
         }
-        let has_recovered = self.count_advice(line)?;
+        self.count_advice(line)?;
+        let began = self.world.host.now();
         let code = match phase {
             Phase::Failback | Phase::Resume => self.fail_back(phase, line, applications)?,
             Phase::Failover | Phase::Add => {
@@ -258,7 +259,7 @@ impl<'a> Operator<'a> {
             }
             Phase::Salvage | Phase::Unfence => self.change(phase, line, 0, applications)?,
         };
-        if code == REJECTED && has_recovered {
+        if code == REJECTED && began >= self.recovered_at {
             self.rejected = Some(line.to_owned());
         }
         Ok(code)
