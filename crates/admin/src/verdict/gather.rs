@@ -52,7 +52,7 @@ impl Admin {
         let description = description.without_excluded(mirror);
         let mut facts = self.facts(mirror, &description);
         facts.check = check;
-        self.complete(facts).await
+        Box::pin(self.complete(facts)).await
     }
 
     /// The verdict with which the preview of a failover leads. Its loss is that failover's.
@@ -65,7 +65,7 @@ impl Admin {
         let description = description.without_excluded(mirror);
         let mut facts = self.facts(mirror, &description);
         facts.cost = Some(cost).filter(|cost| !cost.topics.is_empty());
-        self.complete(facts).await
+        Box::pin(self.complete(facts)).await
     }
 
     /// Sends no request, so that a failover is not delayed. Its advice is incomplete.
