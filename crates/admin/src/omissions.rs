@@ -14,6 +14,12 @@ use crate::topics::Topics;
 /// How long the brokers get to count the new records of excluded topics.
 const USAGE_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// The applications of a recreated topic move to Tarn like all others, and write to its old copy.
+pub(crate) const LOST_TOPIC_CHOICES: &str = "\
+If that was intended, first save any records that were written to them since the failover, and \
+then delete them on Tarn. A failback rejects a topic that was created again and has records on \
+Kafka.";
+
 fn topics_of<'a>(rows: impl Iterator<Item = &'a PartitionRow>) -> Vec<String> {
     let mut topics = Vec::from_iter(rows.map(|row| row.topic.clone()));
     topics.dedup();
@@ -53,7 +59,7 @@ impl Admin {
         }
         let text = format!(
             "These topics are left out, because the source had deleted them before the failover: \
-             {}. If that was intended, delete them on Tarn. To copy them to Kafka: {}",
+             {}. {LOST_TOPIC_CHOICES} To copy them to Kafka: {}",
             lost.join(", "),
             command(&lost)
         );
@@ -65,7 +71,11 @@ impl Admin {
     }
 
     /// A partition counts as written unless its leader reports that it is not.
-    async fn excluded_with_new_records(&self, mirror: &str, rows: &[PartitionRow]) -> Vec<String> {
+    pub(crate) async fn excluded_with_new_records(
+        &self,
+        mirror: &str,
+        rows: &[PartitionRow],
+    ) -> Vec<String> {
         let excluded = || rows.iter().filter(|row| row.is_excluded());
         let topics = topics_of(excluded());
         if topics.is_empty() {

@@ -89,6 +89,8 @@ pub(super) struct Facts<'a> {
     pub copy_positions: Option<BTreeMap<Key, CopyPosition>>,
     /// The high watermarks on this cluster of the topics whose failback has finished.
     pub local_ends: BTreeMap<Key, i64>,
+    /// The excluded topics that may have new records on this cluster. Read only after a failback.
+    pub written_exclusions: Vec<String>,
     /// `None` if the offsets were not compared.
     pub groups_ahead: Option<GroupsAhead>,
     /// The brokers are the KIP's prototype, which reports no loss and has no failback.
@@ -115,6 +117,7 @@ impl<'a> Facts<'a> {
             topics_with_known_checkpoints: TopicSet::new(),
             copy_positions: None,
             local_ends: BTreeMap::new(),
+            written_exclusions: Vec::new(),
             groups_ahead: None,
             is_prototype: false,
         }

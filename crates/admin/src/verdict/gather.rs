@@ -49,9 +49,14 @@ impl Admin {
         description: &Description,
         check: Option<&[FailingItem]>,
     ) -> MirrorVerdict {
-        let description = description.without_excluded(mirror);
-        let mut facts = self.facts(mirror, &description);
+        let covered = description.without_excluded(mirror);
+        let mut facts = self.facts(mirror, &covered);
         facts.check = check;
+        if facts.has_notice(Cause::FailbackVerified) {
+            let rows = description.of_mirror(mirror).rows;
+            let written = Box::pin(self.excluded_with_new_records(mirror, &rows));
+            facts.written_exclusions = written.await;
+        }
         Box::pin(self.complete(facts)).await
     }
 

@@ -19,6 +19,7 @@ use crate::consistent::some_of;
 use crate::failback_marks::{Difference, MAX_PADDING_DEFAULT, StoredOption};
 use crate::failback_state::{CopyPosition, checkpoint_group};
 use crate::format::utc;
+use crate::omissions::LOST_TOPIC_CHOICES;
 use crate::table_choice::table_choice;
 
 /// The options that every run of one failback needs.
@@ -311,7 +312,7 @@ impl Facts<'_> {
         if !lost.is_empty() {
             text.add(format!(
                 "The source had deleted these topics before the failover, so only a failback that \
-                 names them returns them: {}. If the deletion was intended, delete them on Tarn.",
+                 names them returns them: {}. {LOST_TOPIC_CHOICES}",
                 names(&lost)
             ));
         }
@@ -554,7 +555,8 @@ impl Facts<'_> {
             ),
         }
         let returned = self.topics_with_notice(Cause::FailbackVerified);
-        let others = &(&self.failed_over_topics() - &returned) | &self.uncopied_new_topics();
+        let mut others = &(&self.failed_over_topics() - &returned) | &self.uncopied_new_topics();
+        others.extend(self.written_exclusions.iter().map(String::as_str));
         if !others.is_empty() {
             text.add(format!(
                 "On Kafka, an application misses what it has done on Tarn in these topics, which \

@@ -97,6 +97,35 @@ fn an_excluded_topic_takes_no_part_in_the_verdict_the_acl_sync_or_the_way_back()
     });
 }
 
+const WRITTEN_EXCLUSION: &str = "
+run config m --set mirror.topics.exclude=tmp-.* --yes
+settle
+await healthy
+run failover m --all --yes
+B write t 1
+await failedOver
+run failback m --all --yes
+await failedBack
+print status m
+B write tmp-1 1
+print status m
+run failback m tmp-1 --yes
+A expect-distinct tmp-1 2
+print status m
+";
+
+#[test]
+fn the_advice_to_start_on_kafka_names_an_excluded_topic_with_new_records() {
+    judge_script(&[CREATE, WRITTEN_EXCLUSION].concat(), |printed| {
+        let is_named = |status: &Printed| {
+            assert_prints(status, "Start the applications of these topics on Kafka");
+            status.text.contains("which have not returned: tmp-1.")
+        };
+        let named = Vec::from_iter(printed.iter().map(is_named));
+        assert_eq!(named, [false, true, false]);
+    });
+}
+
 const EXCLUSION_AFTER_FAILOVER: &str = "
 run config m --set mirror.acl.sync.enable=true --yes
 run failover m tmp-1 --yes
@@ -156,6 +185,10 @@ fn only_its_name_returns_a_topic_that_the_source_had_deleted() {
         assert_eq!(verdict(before)["command"], "tarn mirror failback m --all");
         assert_eq!(document(all)["topics"], json!(["t"]));
         assert_prints(all, "deleted them before the failover: tmp-1.");
+        for printed in [before, all, after] {
+            assert_prints(printed, "first save any records that were written to them");
+            assert_prints(printed, "rejects a topic that was created again");
+        }
         assert_prints(after, "delete them on Tarn");
         assert_prints(after, "tarn mirror failback m tmp-1 --dry-run");
         assert_eq!(document(named)["rebuilt"], json!(["tmp-1"]));
