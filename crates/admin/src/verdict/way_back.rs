@@ -302,6 +302,12 @@ impl Facts<'_> {
             );
         }
         let failback = self.first_failback(&mut text);
+        // Only the operator knows whether a deletion was intended.
+        if self.failed_over_topics() == self.omitted_topics(Omission::Lost) {
+            let preview = failback.command.with("--dry-run");
+            text.add(format!("To see what a failback would copy: {preview}"));
+            return text.say();
+        }
         failback.advise(text, "To return to Kafka:")
     }
 
@@ -545,8 +551,8 @@ impl Facts<'_> {
         let mut text = Text(Vec::from_iter(self.late_records(topics)));
         match self.late_offsets(topics) {
             Some(0) => text.add(
-                "Start the applications of these topics on Kafka. If one still runs on Tarn, first \
-                 stop it, and check the status again.",
+                "Start the applications of these topics on Kafka. If one has run on Tarn since the \
+                 failback, first stop it, and repeat the failback.",
             ),
             Some(_) => {}
             None => text.add(

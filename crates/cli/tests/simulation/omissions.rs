@@ -191,6 +191,7 @@ fn only_its_name_returns_a_topic_that_the_source_had_deleted() {
         }
         assert_prints(after, "delete them on Tarn");
         assert_prints(after, "tarn mirror failback m tmp-1 --dry-run");
+        assert_eq!(verdict(after)["action"], Value::Null);
         assert_eq!(document(named)["rebuilt"], json!(["tmp-1"]));
     });
 }
