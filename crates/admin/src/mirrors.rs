@@ -19,7 +19,7 @@ use crate::error::AdminError;
 use crate::format_level::format_level;
 use crate::prototype;
 use crate::topics::Topics;
-use crate::units::{check_unit, without_units};
+use crate::units::{check_unit, without_unit, without_units};
 
 /// What deleting a mirror leaves in place.
 #[derive(Debug, Serialize)]
@@ -72,8 +72,16 @@ impl Admin {
         configs: &[(String, String)],
     ) -> Result<Vec<String>, AdminError> {
         let mut warnings = Vec::new();
+        let mut errors = Vec::new();
+        let mut others = Vec::new();
         for (key, value) in configs {
-            warnings.extend(check_unit(key, value).map_err(AdminError::Precondition)?);
+            match check_unit(key, value) {
+                Ok(warning) => {
+                    warnings.extend(warning);
+                    others.push((key.as_str(), without_unit(key, value)));
+                }
+                Err(error) => errors.push(error),
+            }
             // A prototype cluster may accept `||` between ACL rules, but Tarn does not.
             if self.is_tarn() && config::canonical(key) == ACL_INCLUDE {
                 warnings.extend(joined_rules_warning(value));
@@ -81,12 +89,18 @@ impl Admin {
         }
         for futile in config::MirrorConfig::new(configs.iter().cloned()).futile_patterns() {
             let stored = self.mirror_config_of(mirror, &[futile.key]).await;
-            if !stored.is_ok_and(|stored| stored.futile_patterns().contains(&futile)) {
-                return Err(AdminError::Precondition(futile.to_string()));
+            match stored.is_ok_and(|stored| stored.futile_patterns().contains(&futile)) {
+                true => warnings.push(futile.to_string()),
+                false => errors.push(futile.to_string()),
             }
-            warnings.push(futile.to_string());
         }
-        Ok(warnings)
+        if errors.is_empty() {
+            return Ok(warnings);
+        }
+        // No broker will see the other values, and one error should name all mistakes.
+        let others = others.iter().map(|(key, value)| (*key, value.as_str()));
+        errors.extend(config::validate_all(others).err().map(|it| it.to_string()));
+        Err(AdminError::Precondition(errors.join("; ")))
     }
 
     /// Has a broker reject what a create would. With `topics`, the broker also contacts the source
