@@ -66,7 +66,7 @@ fields
     FormerBootstrapServers string 0+ tag=102
 # After a failover: whether the format level allows salvages, and stores Recoveries.
     RecordsSteps bool 0+ tag=103
-# The failed-over topics with a salvage or a failback; see FailbackMirrorTopicsRequest.
+# The failed-over and new topics with a salvage or a failback; see FailbackMirrorTopicsRequest.
     Recoveries []TopicRecovery 0+ tag=104
       TopicName string 0+
       IsSalvaged bool 0+
