@@ -1,6 +1,6 @@
 //! The stage after each sequence of changes to a mirror with the topics `a` and `b`.
 
-use tarn_metadata::{FORMAT_VERSION, feature_records};
+use tarn_metadata::{FORMAT_VERSION, LOST_TOPIC_FORMAT, feature_records};
 use tarn_mirror_model::config::TOPICS_EXCLUDE;
 use tarn_mirror_model::failback::Omission;
 use tarn_wire::Uuid;
@@ -177,8 +177,12 @@ fn an_omitted_topic_does_not_keep_the_listeners_open() {
     let excluded = [SetExclusions("b"), Exclude("b"), Stop("b")];
     let lost = [&[Lose("b", true)], B].concat();
     for omitted in [&excluded[..], &lost] {
-        check(STANDBY_FORMAT, &[omitted, A], &Stage::Open);
-        check(STANDBY_FORMAT, &[omitted, A, &[A_BACK]], &Stage::Returned);
+        check(LOST_TOPIC_FORMAT, &[omitted, A], &Stage::Open);
+        check(
+            LOST_TOPIC_FORMAT,
+            &[omitted, A, &[A_BACK]],
+            &Stage::Returned,
+        );
     }
 }
 
@@ -212,9 +216,12 @@ fn a_topic_is_omitted_only_if_an_exclusion_has_stopped_it_or_the_source_had_lost
         ),
     ];
     for (steps, expected) in cases {
-        let image = image_after(STANDBY_FORMAT, &[steps]);
+        let image = image_after(LOST_TOPIC_FORMAT, &[steps]);
         assert_eq!(omissions::of(&image, "b"), expected, "{steps:?}");
     }
+    let lost = [Lose("b", true), FailOver("b")];
+    let not_finalized = image_after(LOST_TOPIC_FORMAT - 1, &[&lost]);
+    assert_eq!(omissions::of(&not_finalized, "b"), None);
     let named = [Add("__x"), pattern, Exclude("__x")];
     let image = image_after(STANDBY_FORMAT, &[&named]);
     assert_eq!(omissions::of(&image, "__x"), None);
