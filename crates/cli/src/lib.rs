@@ -19,6 +19,7 @@ mod drill;
 mod error;
 mod features;
 mod from_mm2;
+mod help;
 mod literals;
 mod logging;
 mod mirror;
@@ -41,7 +42,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::{FromArgMatches, Parser, Subcommand};
 
 use error::CliError;
 use mirrors::{CalledAs, ToolStyle};
@@ -63,6 +64,10 @@ const VERSION_TEXT: &str = concat!(
 #[derive(Debug, Parser)]
 #[command(name = "tarn", version = VERSION_TEXT, about = "A Kafka-compatible broker that mirrors \
     other Kafka clusters")]
+#[command(after_help = "Examples:
+  tarn demo
+  tarn mirror setup prod --source kafka:9092 --bootstrap-server dr:9094
+  tarn mirror status prod --bootstrap-server dr:9094")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -82,12 +87,13 @@ enum Command {
     #[command(flatten)]
     Administration(Box<administration::Command>),
     /// Manage mirrors with the flags of kafka-mirrors.sh.
-    #[command(disable_help_flag = true)]
+    #[command(disable_help_flag = true, hide = true)]
     Mirrors(ToolArguments),
     /// Manage mirrors with the flags of kafka-cluster-mirrors.sh.
-    #[command(disable_help_flag = true)]
+    #[command(disable_help_flag = true, hide = true)]
     ClusterMirrors(ToolArguments),
     /// Add, remove and list ACLs on mirrors, which kafka-acls.sh does not support.
+    #[command(hide = true)]
     MirrorAcls(mirror_acls::MirrorAclsArguments),
     /// Run a demo: an embedded source and destination, a mirror and a live producer.
     Demo(demo::DemoArguments),
@@ -115,7 +121,8 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     {
         return mirrors::main(style, CalledAs::Script, text(&arguments[1..]));
     }
-    let command = match Arguments::try_parse_from(&arguments) {
+    let matches = help::command().try_get_matches_from(&arguments);
+    let command = match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(parsed) => parsed.command,
         Err(error) if error.use_stderr() && arguments.get(1).is_some_and(has_mirror_exit_codes) => {
             return mirror::reject(&error, arguments.iter().any(|it| it == "--json"));

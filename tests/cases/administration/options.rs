@@ -17,6 +17,8 @@ use super::LIMIT;
 const INDIRECT: &str = "cases/administration/indirect-options.list";
 /// The commands whose changes name their cluster and their effects.
 const ANNOUNCING: [&str; 6] = ["mirror", "user", "acl", "topic", "group", "cluster"];
+/// The commands that `tarn --help` does not list.
+const HIDDEN: [&str; 3] = ["mirrors", "cluster-mirrors", "mirror-acls"];
 
 /// Each subcommand below `command` with each of its options, except those that it inherits.
 fn documented(command: &[&str], inherited: &BTreeSet<&str>) -> Vec<(String, String)> {
@@ -35,9 +37,11 @@ fn documented(command: &[&str], inherited: &BTreeSet<&str>) -> Vec<(String, Stri
             found.push((command.join(" "), option.to_owned()));
         }
     }
-    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let names = listed.map_while(|line| line.split_whitespace().next());
-    for name in names.filter(|name| *name != "help") {
+    let sections = help.split("\n\n").filter(|it| it.starts_with("Commands"));
+    let listed = sections.flat_map(|section| section.lines().skip(1));
+    let names = listed.filter_map(|line| line.split_whitespace().next());
+    let hidden = HIDDEN.into_iter().filter(|_| command.is_empty());
+    for name in names.chain(hidden).filter(|name| *name != "help") {
         found.extend(documented(&[command, &[name]].concat(), &known));
     }
     found
