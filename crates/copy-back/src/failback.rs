@@ -39,62 +39,19 @@
 //! With `--resume-mirroring`, step 4 leaves out the topics whose applications have returned to
 //! Kafka (`returned.rs`).
 
-mod acls;
-mod advice;
-mod alignment;
-mod announcement;
-mod boundary;
 mod bounds;
-mod brief;
 mod checkpoint;
-mod connections;
-mod copier;
-mod deletion;
-mod displacement;
-mod expiry;
-mod fence;
-mod follow;
-mod forecast;
-mod groups;
+mod checks;
 mod kafka_offset;
-mod keeping;
-mod key_table;
-mod lanes;
-mod limits;
-mod markers;
-mod members;
-mod newer_values;
-mod outcomes;
 mod padding;
-mod partition;
-mod pending;
-mod permissions;
 mod phase;
 mod plan;
-mod readers;
-mod recheck;
-mod rejection;
-mod replace;
-mod replaced;
+mod replacement;
 mod report;
-mod resume;
-mod resumption;
-mod returned;
-mod rewinds;
 mod run;
-mod saving;
-mod size_guard;
-mod slots;
 mod spanning;
-mod standby;
-mod state;
-mod supersession;
 mod survey;
-mod tables;
-mod translation;
 mod uncounted;
-mod unmirrored;
-mod usage;
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -105,26 +62,27 @@ use tarn_admin::{AdminError, Cancellation, Event, Phase, format_level};
 use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_security::ClientSecurity;
 
-pub use self::advice::RESTART_CLIENTS;
-pub use self::fence::check_release;
-pub use self::limits::{LimitsPlan, Removal, Removed, TopicAddition};
-pub use self::members::MemberOnKafka;
+pub use self::checks::limits::{LimitsPlan, Removal, Removed, TopicAddition};
+use self::checks::recheck;
 use self::phase::Activity;
 use self::plan::{Context, Leftover, Transfer};
 pub use self::plan::{Failback, plan};
-pub use self::rejection::plan_run;
-pub use self::replaced::{DELETION_IS_DEPRECATED, ReplacedTopic};
-pub use self::report::{
+pub use self::replacement::replaced::{DELETION_IS_DEPRECATED, ReplacedTopic};
+pub use self::replacement::rewinds::GroupRewind;
+pub use self::report::advice::RESTART_CLIENTS;
+pub use self::report::resumption::Resumption;
+pub use self::report::rows::{
     FailbackReport, GroupOutcome, GroupTranslation, PaddingPlan, PartitionFailback,
     PartitionOffsets, PartitionReplacement, StateItem, StateKind,
 };
-use self::resume::{Resume, Resumed, late_outcome};
-pub use self::resumption::Resumption;
-pub use self::rewinds::GroupRewind;
-use self::run::Run;
+use self::run::driver::Run;
+pub use self::run::fence::check_release;
+pub use self::run::members::MemberOnKafka;
+pub use self::run::rejection::plan_run;
+use self::run::resume::{Resume, Resumed, late_outcome};
 pub use self::spanning::{SpanningTransaction, TransactionOutcome};
-use self::standby::Standby;
-pub use self::unmirrored::UnmirroredPartition;
+use self::survey::standby::Standby;
+pub use self::survey::unmirrored::UnmirroredPartition;
 pub use crate::copy::batch_limit::{BatchLimit, BatchLimitReason, ConsumerQuota};
 pub use crate::copy::disks::DiskUse;
 

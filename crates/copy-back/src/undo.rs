@@ -37,45 +37,17 @@
 //!
 //! Guards A-5.
 
-mod abandon;
-mod announcement;
-mod brief;
 mod checkpoint;
-mod claim;
-mod compaction;
+mod checks;
 mod context;
-mod copy;
-mod definition;
-mod expiry;
 mod format;
-mod groups;
 mod keys;
-mod limits;
-mod loads;
-mod log_copy;
-mod losses;
-mod marks;
 mod obstacle;
-mod permissions;
 mod reader;
-mod regular_expiry;
-mod remains;
-mod replay;
 mod report;
-mod retention;
-mod rollback;
 mod rollback_rule;
-mod rollback_scan;
-mod rollback_text;
-mod selection;
-mod size_meter;
-mod staging;
-mod stale_keys;
+mod run;
 mod survey;
-mod table_copy;
-mod tally;
-mod target;
-mod time_window;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,18 +60,22 @@ use tarn_mirror_model::config::MirrorConfig;
 use tarn_wire::Str;
 use tarn_wire::messages::MirrorArchiveRequest;
 
-pub use self::abandon::{AbandonReport, AbandonedTopic, Abandonment, plan_abandonment};
 pub use self::checkpoint::Mistake;
+use self::checks::retention::{Decisions, Effects, RetentionCheck};
+use self::checks::{limits, permissions, retention};
 use self::context::{
     Context, Displaced, STAGING_PREFIX, Step, TopicUndo, read_stored, staging_name,
 };
 pub use self::context::{UndoOptions, UndoScope};
-use self::groups::{Readers, Review};
-use self::loads::Sizes;
 use self::obstacle::Obstacle;
-pub use self::report::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
-use self::retention::{Decisions, Effects, RetentionCheck};
-use self::survey::Survey;
+use self::report::definition;
+pub use self::report::rows::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
+pub use self::run::abandon::{AbandonReport, AbandonedTopic, Abandonment, plan_abandonment};
+use self::run::groups::{Readers, Review};
+use self::run::{claim, compaction, copy, groups, marks, staging, target};
+use self::survey::loads::Sizes;
+use self::survey::topics::Survey;
+use self::survey::{loads, replay, rollback, selection};
 use crate::copy::groups::Groups;
 use crate::copy::space::Room;
 use crate::copy::target::{Creations, validate_creation, weaker_topics};

@@ -11,15 +11,15 @@
 
 use std::ops::Range;
 
-use super::checkpoint::{Checkpoint, KafkaOnly, Replacement, ReplacementStage};
-use super::kafka_offset::KafkaOffset;
-use super::partition::used_offsets;
-use super::spanning::Spanning;
-use super::uncounted::Uncounted;
+use crate::failback::checkpoint::{Checkpoint, KafkaOnly, Replacement, ReplacementStage};
+use crate::failback::kafka_offset::KafkaOffset;
+use crate::failback::run::partition::used_offsets;
+use crate::failback::spanning::Spanning;
+use crate::failback::uncounted::Uncounted;
 
 /// How far the failback of a partition has got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(crate) enum Progress {
     /// Tarn has records to copy.
     Behind,
     CaughtUp,
@@ -29,7 +29,7 @@ pub(super) enum Progress {
 
 /// What Tarn shows of a group, in all selected topics together.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum TarnUse {
+pub(crate) enum TarnUse {
     /// It has only the offsets that the mirror has synced, if any.
     #[default]
     Unused,
@@ -40,52 +40,52 @@ pub(super) enum TarnUse {
 
 /// One group in one partition.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Reader {
-    pub(super) on_tarn: Option<i64>,
-    pub(super) on_kafka: Option<KafkaOffset>,
+pub(crate) struct Reader {
+    pub(crate) on_tarn: Option<i64>,
+    pub(crate) on_kafka: Option<KafkaOffset>,
     /// The mirror includes the group, and it is not a share group.
-    pub(super) is_translated: bool,
+    pub(crate) is_translated: bool,
     /// An earlier run has translated this offset on Tarn, and Kafka still has an offset.
-    pub(super) has_moved: bool,
-    pub(super) tarn_use: TarnUse,
-    pub(super) runs_on_kafka: bool,
+    pub(crate) has_moved: bool,
+    pub(crate) tarn_use: TarnUse,
+    pub(crate) runs_on_kafka: bool,
 }
 
 /// What the failback can mean for a [`Reader`].
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Outlook {
-    pub(super) repeats: i64,
-    pub(super) skips: i64,
+pub(crate) struct Outlook {
+    pub(crate) repeats: i64,
+    pub(crate) skips: i64,
     /// Further skipped records, if the group starts to read on Tarn.
-    pub(super) skips_if_started: i64,
+    pub(crate) skips_if_started: i64,
     /// The group is expected to pass records that only Kafka has.
-    pub(super) will_skip: bool,
+    pub(crate) will_skip: bool,
     /// The run can commit an offset for the group.
-    pub(super) commits: bool,
+    pub(crate) commits: bool,
     /// The run lowers its offset to the end of Kafka's log.
-    pub(super) is_lowered: bool,
+    pub(crate) is_lowered: bool,
     /// It stays before Kafka's writes since the copy, and so can repeat late records.
-    pub(super) is_held_back: bool,
+    pub(crate) is_held_back: bool,
 }
 
 /// One partition on both clusters.
-pub(super) struct Log<'a> {
-    pub(super) state: &'a Checkpoint,
-    pub(super) spanning: &'a Spanning,
-    pub(super) uncounted: Uncounted,
+pub(crate) struct Log<'a> {
+    pub(crate) state: &'a Checkpoint,
+    pub(crate) spanning: &'a Spanning,
+    pub(crate) uncounted: Uncounted,
     /// It begins at the failover offset, also if it is empty.
-    pub(super) gap: Range<i64>,
-    pub(super) on_tarn: Range<i64>,
+    pub(crate) gap: Range<i64>,
+    pub(crate) on_tarn: Range<i64>,
     /// A group beyond this offset on Tarn can be moved into the copy.
-    pub(super) first_new: i64,
-    pub(super) progress: Progress,
-    pub(super) is_compacted: bool,
+    pub(crate) first_new: i64,
+    pub(crate) progress: Progress,
+    pub(crate) is_compacted: bool,
     /// The applications use Kafka, so the run does not wait for the members of a group there.
-    pub(super) has_returned: bool,
+    pub(crate) has_returned: bool,
     /// The run replaces a log, which can be another one.
-    pub(super) may_rewind: bool,
+    pub(crate) may_rewind: bool,
     /// The records that a failback can make any group receive twice.
-    pub(super) duplicates: i64,
+    pub(crate) duplicates: i64,
 }
 
 /// The most records of `only` that a group at this offset has yet to read.
@@ -95,7 +95,7 @@ fn unread(only: KafkaOnly, offset: Option<KafkaOffset>) -> i64 {
 }
 
 impl Log<'_> {
-    pub(super) fn outlook(&self, reader: Reader) -> Outlook {
+    pub(crate) fn outlook(&self, reader: Reader) -> Outlook {
         let state = self.state;
         let only = self.passable();
         let may_advance = self.may_advance(reader);

@@ -6,45 +6,45 @@ use serde::{Deserialize, Serialize};
 use tarn_mirror_model::failback::{COPYING_PRODUCERS, RECONCILING_PRODUCERS};
 use tarn_wire::{Str, Uuid};
 
-use super::alignment::Alignment;
-use super::kafka_offset::KafkaOffset;
-use super::slots::Slots;
 use crate::copy::intent::{Intent, Position};
+use crate::failback::kafka_offset::KafkaOffset;
+use crate::failback::padding::alignment::Alignment;
+use crate::failback::padding::slots::Slots;
 
 /// With more, a checkpoint would exceed the default of `offset.metadata.max.bytes`.
-pub(super) const TRANSLATIONS_MAX: usize = 256;
+pub(crate) const TRANSLATIONS_MAX: usize = 256;
 
 /// A new producer ID for the records that reconcile a table.
-pub(super) fn reconciling_producer_id() -> i64 {
+pub(crate) fn reconciling_producer_id() -> i64 {
     (RECONCILING_PRODUCERS << 32) | i64::from(tarn_records::crc32c(&Uuid::random().0))
 }
 
-pub(super) fn is_reconciling(producer_id: i64) -> bool {
+pub(crate) fn is_reconciling(producer_id: i64) -> bool {
     producer_id >> 32 == RECONCILING_PRODUCERS
 }
 
 /// Identifies a group's offset on Tarn in [`Checkpoint::translated`].
-pub(super) fn translation_id(group: &str, offset: i64) -> u32 {
+pub(crate) fn translation_id(group: &str, offset: i64) -> u32 {
     tarn_records::crc32c(format!("{offset}:{group}").as_bytes())
 }
 
 /// A producer ID that every run derives alike. Brokers allocate IDs from 0 up, and never reach
 /// these: the upper half is "tarn" in ASCII.
-pub(super) fn producer_id(target: u32, failed_over_at_ms: i64) -> i64 {
+pub(crate) fn producer_id(target: u32, failed_over_at_ms: i64) -> i64 {
     let identity = format!("{target}:{failed_over_at_ms}");
     (COPYING_PRODUCERS << 32) | i64::from(tarn_records::crc32c(identity.as_bytes()))
 }
 
 /// Committed records that only Kafka has, and the range of offsets that contains them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KafkaOnly {
-    pub(super) records: i64,
-    pub(super) from: KafkaOffset,
-    pub(super) to: KafkaOffset,
+pub(crate) struct KafkaOnly {
+    pub(crate) records: i64,
+    pub(crate) from: KafkaOffset,
+    pub(crate) to: KafkaOffset,
 }
 
 impl KafkaOnly {
-    pub(super) fn add(&mut self, header: &tarn_records::BatchHeader) {
+    pub(crate) fn add(&mut self, header: &tarn_records::BatchHeader) {
         if self.records == 0 {
             self.from = KafkaOffset::reported(header.base_offset);
         }
@@ -55,7 +55,7 @@ impl KafkaOnly {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) enum ReplacementStage {
+pub(crate) enum ReplacementStage {
     Planned,
     /// The lost records are saved, and no group on Kafka was left at the end of the old log.
     Copying,
@@ -65,87 +65,87 @@ pub(super) enum ReplacementStage {
 /// A copy of Tarn's whole log, after which Kafka's old log is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Replacement {
-    pub(super) stage: ReplacementStage,
+pub(crate) struct Replacement {
+    pub(crate) stage: ReplacementStage,
     /// The records of the old log that the failover has lost.
-    pub(super) lost: KafkaOnly,
-    pub(super) old_end: KafkaOffset,
+    pub(crate) lost: KafkaOnly,
+    pub(crate) old_end: KafkaOffset,
     /// The copy has every mirrored record from this offset on.
-    pub(super) complete_from: i64,
+    pub(crate) complete_from: i64,
     /// The size of Tarn's committed batches when it was planned.
-    pub(super) bytes: i64,
+    pub(crate) bytes: i64,
 }
 
 /// The progress of a copy that keeps offsets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Kept {
-    pub(super) slots: Slots,
-    pub(super) alignment: Alignment,
+pub(crate) struct Kept {
+    pub(crate) slots: Slots,
+    pub(crate) alignment: Alignment,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Checkpoint {
+pub(crate) struct Checkpoint {
     /// A checksum of both clusters, the topic on Kafka and the failover offset. It is inverted for
     /// a replacement, so that an earlier release compares the logs and stops.
-    pub(super) target: u32,
-    pub(super) failed_over_at_ms: i64,
-    pub(super) producer_id: i64,
-    pub(super) sequence: i32,
+    pub(crate) target: u32,
+    pub(crate) failed_over_at_ms: i64,
+    pub(crate) producer_id: i64,
+    pub(crate) sequence: i32,
     /// Both logs have the same bytes below this offset.
-    pub(super) start: i64,
+    pub(crate) start: i64,
     /// The offset on Tarn at which the copy has begun. It is below `start` if it includes
     /// transactions that span the failover. Stored from format level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) origin: Option<i64>,
+    pub(crate) origin: Option<i64>,
     /// Every committed record before it has been read back from Kafka, or has `expired`.
-    pub(super) next: Position,
+    pub(crate) next: Position,
     /// The number of records that have been read back.
-    pub(super) records: i64,
+    pub(crate) records: i64,
     /// Offsets that Tarn deleted before they were copied.
-    pub(super) expired: i64,
+    pub(crate) expired: i64,
     /// The offset on Kafka of the first copied record, and the one after the last.
-    pub(super) copy: Option<(KafkaOffset, KafkaOffset)>,
+    pub(crate) copy: Option<(KafkaOffset, KafkaOffset)>,
     /// Kafka's log has been read up to this offset.
-    pub(super) kafka_next: KafkaOffset,
-    pub(super) kafka_only: KafkaOnly,
-    pub(super) intent: Option<Intent>,
+    pub(crate) kafka_next: KafkaOffset,
+    pub(crate) kafka_only: KafkaOnly,
+    pub(crate) intent: Option<Intent>,
     /// The topic is being added to the mirror again.
-    pub(super) is_resuming: bool,
+    pub(crate) is_resuming: bool,
     /// Kafka's log end when the copy was first complete. What others write after it is newer than
     /// everything on Tarn.
     #[serde(default)]
-    pub(super) returned_at: Option<KafkaOffset>,
+    pub(crate) returned_at: Option<KafkaOffset>,
     /// The keys of a table whose values differ, if it was compared.
     #[serde(default)]
-    pub(super) differing_keys: Option<i64>,
+    pub(crate) differing_keys: Option<i64>,
     /// The records that were written to reconcile a table.
     #[serde(default)]
-    pub(super) reconciled_keys: i64,
+    pub(crate) reconciled_keys: i64,
     /// Copied records that Kafka has appended a second time.
     #[serde(default)]
-    pub(super) duplicates: i64,
+    pub(crate) duplicates: i64,
     /// The group offsets that have been translated, and are not committed on Kafka again.
     #[serde(default)]
-    pub(super) translated: BTreeSet<u32>,
+    pub(crate) translated: BTreeSet<u32>,
     /// Set if the copy has kept offsets from its first record on. Stored from format level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) kept: Option<Kept>,
+    pub(crate) kept: Option<Kept>,
     /// Stored from format level 5. `kafka_only` then has only what follows the old log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) replacement: Option<Replacement>,
+    pub(crate) replacement: Option<Replacement>,
 }
 
 impl Checkpoint {
     /// The valid checkpoints among committed offsets. A missing one is rebuilt from both logs.
-    pub(super) fn parse_all<K: Ord>(offsets: BTreeMap<K, (i64, Str)>) -> BTreeMap<K, Checkpoint> {
+    pub(crate) fn parse_all<K: Ord>(offsets: BTreeMap<K, (i64, Str)>) -> BTreeMap<K, Checkpoint> {
         let parse =
             |(key, (_, text)): (K, (i64, Str))| Some((key, serde_json::from_str(&text).ok()?));
         offsets.into_iter().filter_map(parse).collect()
     }
 
     /// The offset and the metadata to commit. A truncation would rewrite an offset above `start`.
-    pub(super) fn to_commit(&self) -> (i64, Str) {
+    pub(crate) fn to_commit(&self) -> (i64, Str) {
         let offset = match self.is_resuming {
             true => self.start,
             false => self.next.offset,
@@ -154,32 +154,32 @@ impl Checkpoint {
     }
 
     /// The target of an ordinary copy of this partition.
-    pub(super) fn plain_target(&self) -> u32 {
+    pub(crate) fn plain_target(&self) -> u32 {
         match self.replacement {
             Some(_) => !self.target,
             None => self.target,
         }
     }
 
-    pub(super) fn replacement_in(&self, stage: ReplacementStage) -> Option<Replacement> {
+    pub(crate) fn replacement_in(&self, stage: ReplacementStage) -> Option<Replacement> {
         self.replacement
             .filter(|replacement| replacement.stage == stage)
     }
 
     /// Whether the old log is still to be deleted.
-    pub(super) fn is_replacing(&self) -> bool {
+    pub(crate) fn is_replacing(&self) -> bool {
         self.replacement
             .is_some_and(|replacement| replacement.stage != ReplacementStage::Deleted)
     }
 
     /// Whether the offset is in a log that a replacement deletes.
-    pub(super) fn is_in_old_log(&self, offset: KafkaOffset) -> bool {
+    pub(crate) fn is_in_old_log(&self, offset: KafkaOffset) -> bool {
         self.replacement
             .is_some_and(|replacement| offset < replacement.old_end)
     }
 
     /// Turns the checkpoint of a partition without a copy into that of a replacement from `origin`.
-    pub(super) fn restart_as(&mut self, replacement: Replacement) {
+    pub(crate) fn restart_as(&mut self, replacement: Replacement) {
         self.target = !self.plain_target();
         self.replacement = Some(replacement);
         self.kafka_next = replacement.old_end;
@@ -192,7 +192,7 @@ impl Checkpoint {
 
     /// Reverts [`Checkpoint::restart_as`], for a replacement of which Kafka has no record. The
     /// origin must then be chosen again.
-    pub(super) fn give_up_replacement(&mut self) {
+    pub(crate) fn give_up_replacement(&mut self) {
         self.target = self.plain_target();
         let Some(replacement) = self.replacement.take() else {
             return;
@@ -213,7 +213,7 @@ impl Checkpoint {
     }
 
     /// Continues at Tarn's log start offset, which has passed the copy.
-    pub(super) fn skip_to(&mut self, offset: i64) {
+    pub(crate) fn skip_to(&mut self, offset: i64) {
         if let Some(replacement) = &mut self.replacement
             && self.next.offset < self.start
         {
@@ -225,7 +225,7 @@ impl Checkpoint {
     /// Whether the reconciling batch at `offset` may be one of this failback, which reconciles
     /// tables only after its copy. Otherwise it belongs to an earlier failover, and Tarn lacks it.
     /// `may_have_written` is whether an earlier run has reached the phase of the copy.
-    pub(super) fn owns_reconciling_batch(
+    pub(crate) fn owns_reconciling_batch(
         &self,
         offset: KafkaOffset,
         may_have_written: bool,
@@ -238,13 +238,13 @@ impl Checkpoint {
 
     /// The offset from which a group at `position` has yet to read records that applications have
     /// written to Kafka since the copy was first complete. No group is moved beyond it.
-    pub(super) fn first_unread_write(&self, position: KafkaOffset) -> Option<KafkaOffset> {
+    pub(crate) fn first_unread_write(&self, position: KafkaOffset) -> Option<KafkaOffset> {
         let first = position.max(self.kafka_only.from).max(self.returned_at?);
         (first < self.kafka_only.to).then_some(first)
     }
 
     /// The first offset that Tarn removes when mirroring resumes.
-    pub(super) fn first_removed(&self) -> i64 {
+    pub(crate) fn first_removed(&self) -> i64 {
         match self.replacement {
             Some(_) => self.origin.unwrap_or(0),
             None => self.start,
@@ -252,23 +252,23 @@ impl Checkpoint {
     }
 
     /// The furthest position that the checkpoint mentions.
-    pub(super) fn furthest(&self) -> Position {
+    pub(crate) fn furthest(&self) -> Position {
         self.intent.map_or(self.next, |it| it.end)
     }
 
     /// Whether Kafka's log must be padded to reach this offset of Tarn.
-    pub(super) fn needs_padding(&self, offset: i64) -> bool {
+    pub(crate) fn needs_padding(&self, offset: i64) -> bool {
         self.kept.is_some() && self.kafka_next.get() < offset
     }
 
     /// Whether a position in the copy means the same on both clusters.
-    pub(super) fn is_aligned_at(&self, offset: i64) -> bool {
+    pub(crate) fn is_aligned_at(&self, offset: i64) -> bool {
         self.kept
             .is_some_and(|kept| offset >= kept.alignment.equal_from)
     }
 
     /// Records that Kafka has the batch `copied` at `base_offset`.
-    pub(super) fn advance(&mut self, copied: Intent, base_offset: KafkaOffset) {
+    pub(crate) fn advance(&mut self, copied: Intent, base_offset: KafkaOffset) {
         self.kafka_next = base_offset + i64::from(copied.records);
         let first = self.copy.map_or(base_offset, |it| it.0);
         self.copy = Some((first, self.kafka_next));
@@ -279,13 +279,13 @@ impl Checkpoint {
 
     /// How many records before the end of the copy a batch with this sequence number began, if it
     /// is one that has been copied.
-    pub(super) fn records_since(&self, base_sequence: i32) -> Option<i64> {
+    pub(crate) fn records_since(&self, base_sequence: i32) -> Option<i64> {
         let distance = i64::from(self.sequence.wrapping_sub(base_sequence) & i32::MAX);
         (1..=self.records).contains(&distance).then_some(distance)
     }
 
     /// Records that Kafka has appended a batch again. It now expects the sequence after that batch.
-    pub(super) fn skip_duplicate(&mut self, header: &tarn_records::BatchHeader) {
+    pub(crate) fn skip_duplicate(&mut self, header: &tarn_records::BatchHeader) {
         let records = i64::from(header.last_offset_delta) + 1;
         self.duplicates += records;
         if let Some(kept) = &mut self.kept {
@@ -300,7 +300,7 @@ impl Checkpoint {
     /// The offset on Kafka for a consumer that has passed a record written since the failover,
     /// and has at most `unread` copied records left. Also whether it is exact, provided that
     /// `unread` is.
-    pub(super) fn translate(&self, unread: u64) -> (KafkaOffset, bool) {
+    pub(crate) fn translate(&self, unread: u64) -> (KafkaOffset, bool) {
         let unread = i64::try_from(unread).unwrap_or(i64::MAX);
         match self.copy {
             // Tarn has removed everything that the consumer read.

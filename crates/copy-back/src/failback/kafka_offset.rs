@@ -8,27 +8,27 @@ use serde::{Deserialize, Serialize};
 /// An offset in Kafka's log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct KafkaOffset(i64);
+pub(crate) struct KafkaOffset(i64);
 
 impl KafkaOffset {
     /// An offset from a response of Kafka.
-    pub(super) fn reported(offset: i64) -> KafkaOffset {
+    pub(crate) fn reported(offset: i64) -> KafkaOffset {
         KafkaOffset(offset)
     }
 
     /// An offset on Tarn that is at or below the end of the part that both logs share, or that
     /// the copy has kept.
-    pub(super) fn shared(tarn_offset: i64) -> KafkaOffset {
+    pub(crate) fn shared(tarn_offset: i64) -> KafkaOffset {
         KafkaOffset(tarn_offset)
     }
 
     /// For a request to Kafka, or a report.
-    pub(super) fn get(self) -> i64 {
+    pub(crate) fn get(self) -> i64 {
         self.0
     }
 
     /// How many offsets it is beyond `earlier`.
-    pub(super) fn since(self, earlier: KafkaOffset) -> i64 {
+    pub(crate) fn since(self, earlier: KafkaOffset) -> i64 {
         self.0 - earlier.0
     }
 }

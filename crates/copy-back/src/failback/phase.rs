@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 /// The deadline applies to them. None is stored: every run begins with the first phase, and a phase
 /// that has nothing left to do ends at once.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) enum RunPhase {
+pub(crate) enum RunPhase {
     #[default]
     PrepareTopics,
     Salvage,
@@ -23,7 +23,7 @@ pub(super) enum RunPhase {
 
 /// A condition that the operator or the applications must bring about.
 #[derive(Debug, Clone)]
-pub(super) enum Wait {
+pub(crate) enum Wait {
     QuietKafka,
     /// With the groups.
     MembersOnKafka(Vec<String>),
@@ -44,22 +44,22 @@ pub(super) enum Wait {
 
 /// Where a run is. The phases update it, and it outlives them when the deadline ends the run.
 #[derive(Default)]
-pub(super) struct Activity {
+pub(crate) struct Activity {
     phase: Mutex<RunPhase>,
     wait: Mutex<Option<Wait>>,
 }
 
 impl Activity {
-    pub(super) fn enter(&self, phase: RunPhase) {
+    pub(crate) fn enter(&self, phase: RunPhase) {
         *self.phase.lock() = phase;
         self.end_wait();
     }
 
-    pub(super) fn wait_for(&self, wait: Wait) {
+    pub(crate) fn wait_for(&self, wait: Wait) {
         *self.wait.lock() = Some(wait);
     }
 
-    pub(super) fn end_wait(&self) {
+    pub(crate) fn end_wait(&self) {
         *self.wait.lock() = None;
     }
 }

@@ -24,50 +24,50 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_wire::Str;
 
 use super::FailbackOptions;
-use super::acls::AclDifferences;
-use super::checkpoint::Checkpoint;
-use super::fence::Fence;
-use super::follow::PlannedEnds;
-use super::keeping;
-use super::lanes::Lanes;
-use super::limits;
-use super::markers::check_markers_allowed;
-use super::partition::{OtherWriter, Partition};
-use super::permissions::PermissionCheck;
-use super::replace::Replace;
-use super::report::{FailbackReport, PaddingPlan};
-use super::returned::Returns;
-use super::state::{self, StatePlanner};
-use super::supersession;
-use super::survey::{self, Known};
-use super::tables;
 use crate::copy::batch_limit::BatchLimit;
 use crate::copy::definitions;
 use crate::copy::groups::Groups;
 use crate::copy::target::{self, Comparison, Topic};
+use crate::failback::checkpoint::Checkpoint;
+use crate::failback::checks::limits;
+use crate::failback::checks::permissions::PermissionCheck;
+use crate::failback::padding::keeping;
+use crate::failback::padding::markers::check_markers_allowed;
+use crate::failback::replacement::replace::Replace;
+use crate::failback::report::rows::{FailbackReport, PaddingPlan};
+use crate::failback::run::acls::AclDifferences;
+use crate::failback::run::fence::Fence;
+use crate::failback::run::follow::PlannedEnds;
+use crate::failback::run::lanes::Lanes;
+use crate::failback::run::partition::{OtherWriter, Partition};
+use crate::failback::run::tables;
+use crate::failback::survey::partitions::{self, Known};
+use crate::failback::survey::returned::Returns;
+use crate::failback::survey::state::{self, StatePlanner};
+use crate::failback::survey::supersession;
 
 /// A failback that is planned, and has changed nothing until it runs.
 pub struct Failback<'a> {
-    pub(super) context: Context<'a>,
-    pub(super) leftover: Option<Leftover>,
+    pub(crate) context: Context<'a>,
+    pub(crate) leftover: Option<Leftover>,
     /// `None` if no topic has failed over.
-    pub(super) copy: Option<Transfer>,
+    pub(crate) copy: Option<Transfer>,
 }
 
 /// What the plan and all phases of a failback share.
-pub(super) struct Context<'a> {
-    pub(super) admin: &'a Admin,
-    pub(super) mirror: MirrorRow,
-    pub(super) options: FailbackOptions,
-    pub(super) tarn: Brokers,
-    pub(super) fence: Arc<Fence>,
+pub(crate) struct Context<'a> {
+    pub(crate) admin: &'a Admin,
+    pub(crate) mirror: MirrorRow,
+    pub(crate) options: FailbackOptions,
+    pub(crate) tarn: Brokers,
+    pub(crate) fence: Arc<Fence>,
     /// Everything but the partitions and the tables.
-    pub(super) report: FailbackReport,
-    pub(super) planned_ends: Option<PlannedEnds>,
+    pub(crate) report: FailbackReport,
+    pub(crate) planned_ends: Option<PlannedEnds>,
 }
 
 /// What an earlier run has left, which was interrupted while it resumed mirroring.
-pub(super) enum Leftover {
+pub(crate) enum Leftover {
     /// Its consent to truncate may still be set. It has added none of the selected topics.
     Consent,
     /// It has added the topics of these checkpoints to the mirror.
@@ -75,19 +75,19 @@ pub(super) enum Leftover {
 }
 
 /// The plan for the topics that have failed over, and the progress of their copy.
-pub(super) struct Transfer {
-    pub(super) kafka: Brokers,
+pub(crate) struct Transfer {
+    pub(crate) kafka: Brokers,
     /// Sorted.
-    pub(super) topics: Vec<Str>,
-    pub(super) groups: Groups,
+    pub(crate) topics: Vec<Str>,
+    pub(crate) groups: Groups,
     comparison: Comparison,
-    pub(super) known: Arc<Known>,
-    pub(super) lanes: Lanes,
+    pub(crate) known: Arc<Known>,
+    pub(crate) lanes: Lanes,
     /// The partitions that Kafka does not have yet.
-    pub(super) absent: Vec<Partition>,
+    pub(crate) absent: Vec<Partition>,
     /// The changes to make on Kafka.
-    pub(super) acls: AclDifferences,
-    pub(super) surveyed_at: Instant,
+    pub(crate) acls: AclDifferences,
+    pub(crate) surveyed_at: Instant,
 }
 
 /// Compares the topics that have failed over with Kafka. Changes nothing.
@@ -239,7 +239,7 @@ fn check_format(known: &Known, option: &str) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, Checkpoint>> {
+pub(crate) async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, Checkpoint>> {
     let offsets = tarn.committed(&checkpoint_group(mirror)).await?;
     Ok(Checkpoint::parse_all(offsets))
 }
@@ -259,7 +259,7 @@ impl Context<'_> {
         }
     }
 
-    pub(super) fn replace<'a>(&'a self, kafka: &'a Brokers, lanes: &'a Lanes) -> Replace<'a> {
+    pub(crate) fn replace<'a>(&'a self, kafka: &'a Brokers, lanes: &'a Lanes) -> Replace<'a> {
         Replace {
             admin: self.admin,
             mirror: &self.mirror.mirror,
@@ -418,12 +418,12 @@ impl Context<'_> {
             }
         };
         let members = self.members();
-        let failovers = || survey::failovers(self.admin, mirror, &members);
+        let failovers = || partitions::failovers(self.admin, mirror, &members);
         let failovers = self.tarn.retrying(failovers);
         let (topics, mut failovers) = tokio::try_join!(biased; topics, failovers)?;
         for name in &comparison.new_topics {
             let keys = (0..topics[name].partitions).map(|index| (name.clone(), index));
-            failovers.extend(keys.map(|key| (key, survey::Failover::none())));
+            failovers.extend(keys.map(|key| (key, partitions::Failover::none())));
         }
         let epochs = Vec::from_iter(
             failovers
@@ -535,7 +535,7 @@ impl Context<'_> {
 
     /// Returns the partitions that Kafka has, with their progress, and the others.
     async fn survey(&self, kafka: &Brokers, known: &Arc<Known>) -> Result<(Lanes, Vec<Partition>)> {
-        let all = survey::partitions(
+        let all = partitions::partitions(
             (&self.tarn, kafka),
             known,
             &self.fence,
@@ -548,7 +548,7 @@ impl Context<'_> {
         let lanes = Lanes::by_leader(present, &self.tarn, kafka, &group, &self.fence);
         let restore = lanes.each(|mut lane| {
             let known = known.clone();
-            async move { survey::restore(&mut lane, &known).await }
+            async move { partitions::restore(&mut lane, &known).await }
         });
         let is_incomplete = restore.await?.contains(&false) || !absent.is_empty();
         if self.options.resume_mirroring {
@@ -571,7 +571,7 @@ impl Context<'_> {
                 && it.state.copy.is_none()
                 && it.state.returned_at.is_none();
             let phase = self.fence.candidate(&it.key.0).phase;
-            survey::infer_return(&mut it.state, phase);
+            partitions::infer_return(&mut it.state, phase);
             match writer.is_some() && is_unrelated {
                 true => Err(AdminError::Precondition(format!(
                     "{} on Kafka has records, but is not the topic that was mirrored. Check the \
@@ -598,7 +598,7 @@ impl Context<'_> {
     }
 
     /// Creates what Kafka lacks and sets its configs. If that changes anything, surveys again.
-    pub(super) async fn prepare_topics(&mut self, copy: &mut Transfer) -> Result<()> {
+    pub(crate) async fn prepare_topics(&mut self, copy: &mut Transfer) -> Result<()> {
         let copies_configs = self.options.copy_configs;
         let is_pending = |topic: &Topic| {
             topic.lacks_partitions() || (copies_configs && topic.has_settable_configs())
@@ -639,7 +639,7 @@ impl Context<'_> {
 }
 
 impl Transfer {
-    pub(super) async fn has_records_to_copy(&self) -> bool {
+    pub(crate) async fn has_records_to_copy(&self) -> bool {
         !self.absent.is_empty() || self.lanes.is_behind().await
     }
 }

@@ -12,9 +12,9 @@ use serde::Serialize;
 use tarn_records::BatchHeader;
 
 use self::TransactionOutcome::{Aborted, Committed, Open, Removed};
-use super::checkpoint::KafkaOnly;
-use super::kafka_offset::KafkaOffset;
 use crate::copy::batches::Batch;
+use crate::failback::checkpoint::KafkaOnly;
+use crate::failback::kafka_offset::KafkaOffset;
 
 /// How a transaction has ended on one cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -61,7 +61,7 @@ enum Treatment {
 
 impl SpanningTransaction {
     /// Whether a batch below the start of the copy has records of this transaction.
-    pub(super) fn owns(&self, header: &BatchHeader) -> bool {
+    pub(crate) fn owns(&self, header: &BatchHeader) -> bool {
         header.producer_id == self.producer_id
             && header.base_offset >= self.first_offset
             && header.record_count > 0
@@ -84,7 +84,7 @@ impl SpanningTransaction {
 /// Who has chosen the offset on Tarn at which the copy begins. It never changes afterwards,
 /// because sequence numbers count the records from there.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     Unchosen,
     Stored(i64),
     /// A release or a format level that does not store it. It copies what Kafka has aborted, and
@@ -96,7 +96,7 @@ pub(super) enum Origin {
 
 /// Where a group continues on Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Placement {
+pub(crate) enum Placement {
     /// In the part that both logs share. Unless it is exact, the copy repeats records for it.
     Shared { offset: KafkaOffset, is_exact: bool },
     /// At the first copied record that it has not read.
@@ -105,20 +105,20 @@ pub(super) enum Placement {
 
 /// The spanning transactions of one partition.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Spanning {
-    pub(super) transactions: Vec<SpanningTransaction>,
+pub(crate) struct Spanning {
+    pub(crate) transactions: Vec<SpanningTransaction>,
     /// The failover has counted this many more, and the logs no longer show them.
-    pub(super) unlisted: usize,
+    pub(crate) unlisted: usize,
     /// Tarn may have aborted others, which neither the failover's record nor its log shows.
-    pub(super) may_lack_aborts: bool,
+    pub(crate) may_lack_aborts: bool,
     /// An open transaction on Tarn hides outcomes, so they must be read again after the copy.
-    pub(super) is_provisional: bool,
+    pub(crate) is_provisional: bool,
     /// Both logs have the same bytes below this offset.
     start: i64,
     /// The offset on Tarn at which the copy begins.
-    pub(super) origin: i64,
+    pub(crate) origin: i64,
     /// The records below `start` that only Kafka shows.
-    pub(super) kafka_only: KafkaOnly,
+    pub(crate) kafka_only: KafkaOnly,
     /// Of the records that both clusters show: the first one after a record that only Kafka shows,
     /// and the offset after the last one.
     shared_after_kafka_only: Option<i64>,
@@ -126,7 +126,7 @@ pub(super) struct Spanning {
 }
 
 impl Spanning {
-    pub(super) fn new(transactions: Vec<SpanningTransaction>, start: i64) -> Spanning {
+    pub(crate) fn new(transactions: Vec<SpanningTransaction>, start: i64) -> Spanning {
         Spanning {
             transactions,
             start,
@@ -136,7 +136,7 @@ impl Spanning {
     }
 
     /// The offsets to pass to [`Spanning::add_kafka_batch`].
-    pub(super) fn range_on_kafka(&self) -> Range<i64> {
+    pub(crate) fn range_on_kafka(&self) -> Range<i64> {
         let mut from = self.start;
         for transaction in &self.transactions {
             if transaction.on_tarn != transaction.on_kafka || transaction.on_kafka == Removed {
@@ -147,7 +147,7 @@ impl Spanning {
     }
 
     /// Takes Kafka's batches in order, once the outcomes on Tarn are known.
-    pub(super) fn add_kafka_batch(&mut self, batch: &Batch) {
+    pub(crate) fn add_kafka_batch(&mut self, batch: &Batch) {
         let header = &batch.header;
         let mut transactions = self.transactions.iter_mut();
         if let Some(transaction) = transactions.find(|transaction| transaction.owns(header)) {
@@ -167,7 +167,7 @@ impl Spanning {
     }
 
     /// Call it once all outcomes are known.
-    pub(super) fn choose_origin(&mut self, origin: Origin) {
+    pub(crate) fn choose_origin(&mut self, origin: Origin) {
         let first_of = |is_copied: fn(&&SpanningTransaction) -> bool| {
             let copied = self.transactions.iter().filter(is_copied);
             let offsets = copied.map(|transaction| transaction.first_offset);
@@ -192,24 +192,24 @@ impl Spanning {
     }
 
     /// Whether the copy includes a batch that is visible on Tarn.
-    pub(super) fn copies(&self, header: &BatchHeader) -> bool {
+    pub(crate) fn copies(&self, header: &BatchHeader) -> bool {
         let mut copied = self.treated(Treatment::Copy);
         header.next_offset() > self.start || copied.any(|transaction| transaction.owns(header))
     }
 
     /// The offset of the first mirrored record that is copied.
-    pub(super) fn first_copied(&self) -> Option<i64> {
+    pub(crate) fn first_copied(&self) -> Option<i64> {
         let copied = self.treated(Treatment::Copy);
         copied.map(|transaction| transaction.first_offset).min()
     }
 
     /// The number of transactions whose outcomes may differ, and that the failback cannot handle.
-    pub(super) fn unresolved(&self) -> usize {
+    pub(crate) fn unresolved(&self) -> usize {
         self.unlisted + self.treated(Treatment::Unresolved).count()
     }
 
     /// The first mirrored offset that may have had a record which only Kafka has committed.
-    pub(super) fn first_unshared(&self) -> i64 {
+    pub(crate) fn first_unshared(&self) -> i64 {
         self.first_possible(|transaction| {
             transaction.on_tarn != Committed && transaction.on_kafka != Aborted
         })
@@ -217,7 +217,7 @@ impl Spanning {
 
     /// The mirrored offsets that may have such records besides those that
     /// [`Spanning::count_into`] adds.
-    pub(super) fn undecided(&self) -> Range<i64> {
+    pub(crate) fn undecided(&self) -> Range<i64> {
         let first = self.first_possible(|transaction| match transaction.treatment(self.origin) {
             Treatment::Same | Treatment::Copy => false,
             Treatment::KafkaOnly => self.is_provisional,
@@ -238,7 +238,7 @@ impl Spanning {
 
     /// Places a group that is at `offset` on Tarn. `has_read_new`: it has read a record that
     /// was written since the failover.
-    pub(super) fn place(&self, offset: i64, has_read_new: bool) -> Placement {
+    pub(crate) fn place(&self, offset: i64, has_read_new: bool) -> Placement {
         let has_read_copied = self.first_copied().is_some_and(|first| first < offset);
         let has_read_shared = offset >= self.shared_end;
         if has_read_new || (has_read_copied && has_read_shared) {
@@ -258,7 +258,7 @@ impl Spanning {
 
     /// Whether a group that moves on Kafka from `before` to `after` passes any of `all`, the
     /// records that only Kafka has on either side of the failover offset.
-    pub(super) fn passes(
+    pub(crate) fn passes(
         &self,
         all: KafkaOnly,
         before: Option<KafkaOffset>,
@@ -277,7 +277,7 @@ impl Spanning {
     }
 
     /// Adds the mirrored records that only Kafka shows to `all`, unless an earlier run has.
-    pub(super) fn count_into(&self, all: &mut KafkaOnly) {
+    pub(crate) fn count_into(&self, all: &mut KafkaOnly) {
         let is_counted = all.records > 0 && all.from < KafkaOffset::shared(self.start);
         if self.kafka_only.records > 0 && !self.is_provisional && !is_counted {
             all.records += self.kafka_only.records;

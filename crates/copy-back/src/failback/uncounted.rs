@@ -7,14 +7,14 @@
 
 use std::ops::Range;
 
-use super::checkpoint::Checkpoint;
-use super::kafka_offset::KafkaOffset;
-use super::partition::Partition;
-use super::spanning::Spanning;
+use crate::failback::checkpoint::Checkpoint;
+use crate::failback::kafka_offset::KafkaOffset;
+use crate::failback::run::partition::Partition;
+use crate::failback::spanning::Spanning;
 
 /// The ranges are offsets on Kafka.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Uncounted {
+pub(crate) struct Uncounted {
     /// Kafka has deleted these offsets, but a group may have read them before.
     deleted: Range<i64>,
     /// These mirrored offsets may belong to a transaction that only Kafka has committed.
@@ -28,13 +28,13 @@ fn length(offsets: &Range<i64>) -> i64 {
 }
 
 impl Uncounted {
-    pub(super) fn of(partition: &Partition) -> Uncounted {
+    pub(crate) fn of(partition: &Partition) -> Uncounted {
         let spanning = &partition.spanning;
         let copied = partition.used_offsets(spanning.origin..partition.end);
         Uncounted::new(&partition.state, spanning, partition.kafka_start, copied)
     }
 
-    pub(super) fn new(
+    pub(crate) fn new(
         state: &Checkpoint,
         spanning: &Spanning,
         kafka_start: KafkaOffset,
@@ -56,30 +56,30 @@ impl Uncounted {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.deleted.is_empty() && self.undecided.is_empty()
     }
 
     /// The first offset at which a group that is moved can pass such a record.
-    pub(super) fn first_skippable(&self) -> Option<i64> {
+    pub(crate) fn first_skippable(&self) -> Option<i64> {
         (!self.undecided.is_empty()).then_some(self.undecided.start)
     }
 
     /// The most records that a group at this offset on Kafka has yet to read.
-    pub(super) fn unread(&self, offset: Option<KafkaOffset>) -> i64 {
+    pub(crate) fn unread(&self, offset: Option<KafkaOffset>) -> i64 {
         let from = offset.unwrap_or_default().get().max(self.undecided.start);
         length(&(from..self.undecided.end))
     }
 
     /// The most work that the copy repeats for a group that has read up to `furthest` on Kafka.
-    pub(super) fn twins(&self, furthest: Option<KafkaOffset>) -> i64 {
+    pub(crate) fn twins(&self, furthest: Option<KafkaOffset>) -> i64 {
         let read_to = furthest.map_or(i64::MAX, KafkaOffset::get);
         let read = self.deleted.start..self.deleted.end.min(read_to);
         (length(&read) + length(&self.undecided)).min(self.copied)
     }
 
     /// The most work that is on Kafka twice after the copy.
-    pub(super) fn twice(&self) -> i64 {
+    pub(crate) fn twice(&self) -> i64 {
         length(&self.undecided).min(self.copied)
     }
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use tarn_mirror_model::undo::Keeping;
 
-use super::rollback_rule::{Cut, Uncertain};
+use crate::undo::rollback_rule::{Cut, Uncertain};
 
 /// The upper half of the producer IDs of an undo: "taru" in ASCII.
 const PRODUCER_MARK: i64 = 0x7461_7275;
@@ -16,16 +16,16 @@ const RANGES_MAX: usize = 32;
 /// The deletions that only older undos have covered count as open again.
 const COVERED_MAX: usize = 4;
 
-pub(super) fn producer_id(identity: &[u8]) -> i64 {
+pub(crate) fn producer_id(identity: &[u8]) -> i64 {
     (PRODUCER_MARK << 32) | i64::from(tarn_records::crc32c(identity))
 }
 
-pub(super) fn is_undo(producer_id: i64) -> bool {
+pub(crate) fn is_undo(producer_id: i64) -> bool {
     producer_id >> 32 == PRODUCER_MARK
 }
 
 /// The parts of `offsets` outside the ascending `holes`.
-pub(super) fn without(mut offsets: Range<i64>, holes: &[Range<i64>]) -> Vec<Range<i64>> {
+pub(crate) fn without(mut offsets: Range<i64>, holes: &[Range<i64>]) -> Vec<Range<i64>> {
     let mut parts = Vec::new();
     for hole in holes {
         parts.push(offsets.start..hole.start.min(offsets.end));
@@ -63,61 +63,61 @@ pub enum Mistake {
 /// The plan for one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Task {
-    pub(super) mistake: Mistake,
-    pub(super) planned_ms: i64,
+pub(crate) struct Task {
+    pub(crate) mistake: Mistake,
+    pub(crate) planned_ms: i64,
     /// Only the latest value of each key is returned.
-    pub(super) is_table: bool,
+    pub(crate) is_table: bool,
     /// When the topic failed over. If it has, Tarn is the target.
-    pub(super) failover_ms: Option<i64>,
+    pub(crate) failover_ms: Option<i64>,
     /// `None` until the target has the topic.
-    pub(super) target_id: Option<[u8; 16]>,
+    pub(crate) target_id: Option<[u8; 16]>,
     /// Its number of partitions before the undo.
-    pub(super) target_partitions: i32,
-    pub(super) mirror_topic: MirrorTopic,
-    pub(super) extent: Extent,
+    pub(crate) target_partitions: i32,
+    pub(crate) mirror_topic: MirrorTopic,
+    pub(crate) extent: Extent,
     /// The last restore point of a lost topic that was deleted on Tarn.
-    pub(super) last_point_ms: Option<i64>,
+    pub(crate) last_point_ms: Option<i64>,
     /// The source has lost the topic, and its records come from the archive, from this point on.
-    pub(super) restored_since_ms: Option<i64>,
+    pub(crate) restored_since_ms: Option<i64>,
     /// About how many keys were written after the time of a rollback.
-    pub(super) changed_keys: Option<i64>,
+    pub(crate) changed_keys: Option<i64>,
     /// `None` until the staging topic is created.
-    pub(super) staging_id: Option<[u8; 16]>,
+    pub(crate) staging_id: Option<[u8; 16]>,
 }
 
 /// The topic on Tarn, as it must be created again if the source has lost it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct MirrorTopic {
-    pub(super) id: [u8; 16],
-    pub(super) replicas: i16,
+pub(crate) struct MirrorTopic {
+    pub(crate) id: [u8; 16],
+    pub(crate) replicas: i16,
     /// The configs that the mirror does not sync; all of them if it was deleted on Tarn.
-    pub(super) configs: Vec<(String, String)>,
+    pub(crate) configs: Vec<(String, String)>,
 }
 
 /// What the retention of the target must allow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Extent {
+pub(crate) struct Extent {
     /// The timestamp of the oldest batch.
-    pub(super) oldest_ms: Option<i64>,
+    pub(crate) oldest_ms: Option<i64>,
     /// The largest timestamp, if every partition begins with expired records.
-    pub(super) newest_ms: Option<i64>,
+    pub(crate) newest_ms: Option<i64>,
     /// About the size of the largest partition. Only earlier releases read it.
-    pub(super) bytes: i64,
+    pub(crate) bytes: i64,
     /// What the topic had kept. `None` in a rollback, and in a checkpoint below level 6.
-    pub(super) former: Option<Keeping>,
+    pub(crate) former: Option<Keeping>,
     /// Otherwise `former` has the last known configs, which may be the mistake.
-    pub(super) is_former_certain: bool,
+    pub(crate) is_former_certain: bool,
     /// The first records are left out while their timestamps are below this time.
-    pub(super) expired_before_ms: Option<i64>,
+    pub(crate) expired_before_ms: Option<i64>,
     /// Tarn keeps its only copy until the target's retention has seen the returned records.
-    pub(super) awaits_retention: bool,
+    pub(crate) awaits_retention: bool,
 }
 
 impl Extent {
-    pub(super) fn add_partition(&mut self, oldest_ms: Option<i64>, bytes: i64) {
+    pub(crate) fn add_partition(&mut self, oldest_ms: Option<i64>, bytes: i64) {
         self.oldest_ms = self.oldest_ms.into_iter().chain(oldest_ms).min();
         self.bytes = self.bytes.max(bytes);
     }
@@ -126,53 +126,53 @@ impl Extent {
 /// The copy of one partition. It may be stored late, because the target's log has the rest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct CopyState {
+pub(crate) struct CopyState {
     /// The original offsets to return, in ascending order.
-    pub(super) lost: Vec<Range<i64>>,
+    pub(crate) lost: Vec<Range<i64>>,
     /// The target's high watermark in the plan. What others write from here on is never replaced.
-    pub(super) planned_end: i64,
-    pub(super) producer_id: i64,
-    pub(super) sequence: i32,
+    pub(crate) planned_end: i64,
+    pub(crate) producer_id: i64,
+    pub(crate) sequence: i32,
     /// The original offsets below it have been returned.
-    pub(super) next: i64,
+    pub(crate) next: i64,
     /// The target has been read up to this offset.
-    pub(super) target_next: i64,
+    pub(crate) target_next: i64,
     /// The records that have been read back.
-    pub(super) records: i64,
+    pub(crate) records: i64,
     /// The offsets on the target that contain them.
-    pub(super) copy: Option<Range<i64>>,
+    pub(crate) copy: Option<Range<i64>>,
     /// How many of them precede the first record of another producer.
-    pub(super) contiguous: i64,
+    pub(crate) contiguous: i64,
     /// The records that the target has appended a second time.
-    pub(super) duplicates: i64,
+    pub(crate) duplicates: i64,
     /// A rollback without it returns the whole table to its restore point. If a checkpoint lacks
     /// it, `rollback.rs` plans it again.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) cut: Option<Cut>,
+    pub(crate) cut: Option<Cut>,
     /// The keys that a rollback cannot decide, once they are counted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) uncertain: Option<Uncertain>,
+    pub(crate) uncertain: Option<Uncertain>,
 }
 
 impl CopyState {
-    pub(super) fn is_lost(&self, offset: i64) -> bool {
+    pub(crate) fn is_lost(&self, offset: i64) -> bool {
         self.lost.iter().any(|range| range.contains(&offset))
     }
 
     /// The rest of the first lost range that ends after `offset`.
-    pub(super) fn lost_from(&self, offset: i64) -> Option<Range<i64>> {
+    pub(crate) fn lost_from(&self, offset: i64) -> Option<Range<i64>> {
         let range = self.lost.iter().find(|range| range.end > offset)?;
         Some(range.start.max(offset)..range.end)
     }
 
     /// From the first lost offset to the end of the last range.
-    pub(super) fn span(&self) -> Range<i64> {
+    pub(crate) fn span(&self) -> Range<i64> {
         let ends = self.lost.first().zip(self.lost.last());
         ends.map_or(0..0, |(first, last)| first.start..last.end)
     }
 
     /// The number of lost offsets below `offset`.
-    pub(super) fn lost_below(&self, offset: i64) -> i64 {
+    pub(crate) fn lost_below(&self, offset: i64) -> i64 {
         self.lost
             .iter()
             .map(|range| offset.clamp(range.start, range.end) - range.start)
@@ -180,7 +180,7 @@ impl CopyState {
     }
 
     /// The offset after the next `number` lost ones, from `offset` on.
-    pub(super) fn offset_after(&self, mut offset: i64, number: i32) -> i64 {
+    pub(crate) fn offset_after(&self, mut offset: i64, number: i32) -> i64 {
         let mut number = i64::from(number);
         while number > 0
             && let Some(range) = self.lost_from(offset)
@@ -193,7 +193,7 @@ impl CopyState {
     }
 
     /// The lost offsets within `offsets`.
-    pub(super) fn lost_within(&self, offsets: Range<i64>) -> Vec<Range<i64>> {
+    pub(crate) fn lost_within(&self, offsets: Range<i64>) -> Vec<Range<i64>> {
         let mut parts = self.lost.clone();
         for part in &mut parts {
             *part = part.start.max(offsets.start)..part.end.min(offsets.end);
@@ -203,7 +203,7 @@ impl CopyState {
     }
 
     /// Forgets the progress, so that the target is read again from `target_next` on.
-    pub(super) fn rewind(&mut self, target_next: i64) {
+    pub(crate) fn rewind(&mut self, target_next: i64) {
         self.next = self.span().start;
         self.target_next = target_next;
         self.sequence = 0;
@@ -214,7 +214,7 @@ impl CopyState {
     }
 
     /// Counts a batch that has been read back from these offsets of the target.
-    pub(super) fn add_returned(&mut self, offsets: Range<i64>) {
+    pub(crate) fn add_returned(&mut self, offsets: Range<i64>) {
         let first = self.copy.as_ref().map_or(offsets.start, |copy| copy.start);
         if first + self.contiguous == offsets.start {
             self.contiguous = offsets.end - first;
@@ -226,18 +226,18 @@ impl CopyState {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Checkpoint {
-    pub(super) task: Task,
-    pub(super) state: CopyState,
+pub(crate) struct Checkpoint {
+    pub(crate) task: Task,
+    pub(crate) state: CopyState,
     /// The target has the whole topic and its groups. Only the cleanup is left.
-    pub(super) is_verified: bool,
+    pub(crate) is_verified: bool,
     /// The undo was given up, and has kept its staging topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_abandoned: bool,
+    pub(crate) is_abandoned: bool,
 }
 
 impl Checkpoint {
-    pub(super) fn new(task: &Task, state: &CopyState) -> Checkpoint {
+    pub(crate) fn new(task: &Task, state: &CopyState) -> Checkpoint {
         Checkpoint {
             task: task.clone(),
             state: state.clone(),
@@ -258,45 +258,45 @@ struct PartlyReplaced {
 }
 
 /// What an abandoned undo has returned to a partition.
-pub(super) struct Returned {
+pub(crate) struct Returned {
     /// The original offsets.
-    pub(super) offsets: Vec<Range<i64>>,
+    pub(crate) offsets: Vec<Range<i64>>,
     /// The offsets on the target that contain them.
-    pub(super) copy: Range<i64>,
+    pub(crate) copy: Range<i64>,
     /// All offsets that the target has.
-    pub(super) log: Range<i64>,
+    pub(crate) log: Range<i64>,
 }
 
 /// What finished and abandoned undos have done to a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Receipt {
+pub(crate) struct Receipt {
     /// The deleted offsets that have been returned, in ascending order.
     returned: Vec<Range<i64>>,
     /// The point of the last rollback.
-    pub(super) rolled_back_to_ms: Option<i64>,
+    pub(crate) rolled_back_to_ms: Option<i64>,
     /// The time whose values that rollback has returned.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) rollback_time_ms: Option<i64>,
+    pub(crate) rollback_time_ms: Option<i64>,
     /// When an undo was planned that returned the topic's predecessor.
-    pub(super) replaced_ms: Option<i64>,
+    pub(crate) replaced_ms: Option<i64>,
     /// The times whose deletions the last finished undos have covered, each from its first point to
     /// its plan. Unlike the offsets, they also apply to the topic's predecessors.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) covered_ms: Vec<Range<i64>>,
+    pub(crate) covered_ms: Vec<Range<i64>>,
     /// The failover after which it was stored.
     failover_ms: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     partly_replaced: Option<PartlyReplaced>,
     /// A checkpoint of the unfinished undo. Unlike the original, it outlives the staging topic.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) begun: Option<Box<Checkpoint>>,
+    pub(crate) begun: Option<Box<Checkpoint>>,
 }
 
 impl Receipt {
     /// What applies to a topic in this failover, or in none. What was returned after another one
     /// has been truncated since, and its offsets are used again.
-    pub(super) fn current(stored: Option<Receipt>, failover_ms: Option<i64>) -> Receipt {
+    pub(crate) fn current(stored: Option<Receipt>, failover_ms: Option<i64>) -> Receipt {
         let applies =
             |receipt: &Receipt| receipt.failover_ms.is_none() || receipt.failover_ms == failover_ms;
         Receipt {
@@ -306,15 +306,15 @@ impl Receipt {
     }
 
     /// The parts of `deleted` that have not been returned.
-    pub(super) fn outstanding(&self, deleted: Range<i64>) -> Vec<Range<i64>> {
+    pub(crate) fn outstanding(&self, deleted: Range<i64>) -> Vec<Range<i64>> {
         without(deleted, &self.returned)
     }
 
-    pub(super) fn add_returned(&mut self, offsets: &[Range<i64>]) {
+    pub(crate) fn add_returned(&mut self, offsets: &[Range<i64>]) {
         merge(&mut self.returned, offsets);
     }
 
-    pub(super) fn add_covered(&mut self, times_ms: Range<i64>) {
+    pub(crate) fn add_covered(&mut self, times_ms: Range<i64>) {
         self.covered_ms.retain(|it| *it != times_ms);
         self.covered_ms.push(times_ms);
         if self.covered_ms.len() > COVERED_MAX {
@@ -323,7 +323,7 @@ impl Receipt {
     }
 
     /// The offsets of a lost topic that the topic with this ID has got from abandoned undos.
-    pub(super) fn replaced_in(&self, target_id: Option<[u8; 16]>) -> &[Range<i64>] {
+    pub(crate) fn replaced_in(&self, target_id: Option<[u8; 16]>) -> &[Range<i64>] {
         match &self.partly_replaced {
             Some(part) if Some(part.target_id) == target_id => &part.returned,
             _ => &[],
@@ -331,7 +331,7 @@ impl Receipt {
     }
 
     /// The parts of the `lost` offsets that the topic with this ID has not got.
-    pub(super) fn missing_in(
+    pub(crate) fn missing_in(
         &self,
         target_id: Option<[u8; 16]>,
         lost: Vec<Range<i64>>,
@@ -344,7 +344,7 @@ impl Receipt {
 
     /// Forgets what abandoned undos have returned to the topic with this ID, unless its `log` still
     /// has all of that. Returns whether it has forgotten anything.
-    pub(super) fn forget_removed(&mut self, target_id: Option<[u8; 16]>, log: &Range<i64>) -> bool {
+    pub(crate) fn forget_removed(&mut self, target_id: Option<[u8; 16]>, log: &Range<i64>) -> bool {
         let is_removed = |part: &mut PartlyReplaced| {
             let is_kept = log.start <= part.copy.start && part.copy.end <= log.end;
             Some(part.target_id) == target_id && !is_kept
@@ -352,7 +352,7 @@ impl Receipt {
         self.partly_replaced.take_if(is_removed).is_some()
     }
 
-    pub(super) fn add_partly_replaced(&mut self, target_id: [u8; 16], added: &Returned) {
+    pub(crate) fn add_partly_replaced(&mut self, target_id: [u8; 16], added: &Returned) {
         self.forget_removed(Some(target_id), &added.log);
         let earlier = self.partly_replaced.take();
         let earlier = earlier.filter(|part| part.target_id == target_id);
@@ -367,7 +367,7 @@ impl Receipt {
     }
 
     /// The receipt of the topic that an undo, which has covered these times, has put in its place.
-    pub(super) fn of_successor(self, times_ms: Range<i64>) -> Receipt {
+    pub(crate) fn of_successor(self, times_ms: Range<i64>) -> Receipt {
         let mut receipt = Receipt {
             replaced_ms: Some(times_ms.end),
             covered_ms: self.covered_ms,
@@ -378,7 +378,7 @@ impl Receipt {
         receipt
     }
 
-    pub(super) fn without_beginning(self) -> Receipt {
+    pub(crate) fn without_beginning(self) -> Receipt {
         Receipt {
             begun: None,
             ..self

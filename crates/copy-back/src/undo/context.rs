@@ -14,13 +14,13 @@ use tarn_mirror_model::archive::{UNDO_GROUP_PREFIX, UNDO_TOPIC_PREFIX};
 use tarn_security::ClientSecurity;
 use tarn_wire::Str;
 
-use super::checkpoint::{Checkpoint, CopyState, Mistake, Task};
-use super::format;
+use crate::undo::checkpoint::{Checkpoint, CopyState, Mistake, Task};
+use crate::undo::format;
 
 /// The prefix of the topics on Tarn that an undo copies from.
-pub(super) const STAGING_PREFIX: &str = UNDO_TOPIC_PREFIX;
+pub(crate) const STAGING_PREFIX: &str = UNDO_TOPIC_PREFIX;
 /// With them, a staging topic never changes.
-pub(super) const STAGING_CONFIGS: [(&str, &str); 3] = [
+pub(crate) const STAGING_CONFIGS: [(&str, &str); 3] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
@@ -62,20 +62,20 @@ pub struct UndoOptions {
     pub force: bool,
 }
 
-pub(super) fn staging_name(topic: &str) -> Str {
+pub(crate) fn staging_name(topic: &str) -> Str {
     format!("{STAGING_PREFIX}{topic}").into()
 }
 
-pub(super) fn staging_key((topic, index): &Key) -> Key {
+pub(crate) fn staging_key((topic, index): &Key) -> Key {
     (staging_name(topic), *index)
 }
 
-pub(super) fn keys_of(topic: &Str, partitions: i32) -> Vec<Key> {
+pub(crate) fn keys_of(topic: &Str, partitions: i32) -> Vec<Key> {
     Vec::from_iter((0..partitions).map(|index| (topic.clone(), index)))
 }
 
 /// The checkpoint or the receipt of a partition.
-pub(super) fn parse<T: DeserializeOwned>(stored: &Offsets, key: &Key) -> Result<Option<T>> {
+pub(crate) fn parse<T: DeserializeOwned>(stored: &Offsets, key: &Key) -> Result<Option<T>> {
     let parsed = stored.get(key).map(|(_, text)| serde_json::from_str(text));
     parsed.transpose().map_err(|error| {
         AdminError::Failed(format!(
@@ -86,7 +86,7 @@ pub(super) fn parse<T: DeserializeOwned>(stored: &Offsets, key: &Key) -> Result<
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// Nothing has been changed.
     Planned,
     /// The staging topic exists, and has its checkpoints.
@@ -96,16 +96,16 @@ pub(super) enum Step {
 }
 
 /// The undo of one topic.
-pub(super) struct TopicUndo {
-    pub(super) name: Str,
-    pub(super) task: Task,
-    pub(super) step: Step,
-    pub(super) partitions: Vec<CopyState>,
+pub(crate) struct TopicUndo {
+    pub(crate) name: Str,
+    pub(crate) task: Task,
+    pub(crate) step: Step,
+    pub(crate) partitions: Vec<CopyState>,
 }
 
 impl TopicUndo {
     /// An undo that an earlier run has begun, with a checkpoint for each partition.
-    pub(super) fn resumed(name: &Str, task: Task, checkpoints: Vec<Checkpoint>) -> TopicUndo {
+    pub(crate) fn resumed(name: &Str, task: Task, checkpoints: Vec<Checkpoint>) -> TopicUndo {
         let step = match checkpoints.iter().all(|checkpoint| checkpoint.is_verified) {
             true => Step::Verified,
             false => Step::Staged,
@@ -119,56 +119,56 @@ impl TopicUndo {
     }
 
     /// Whether its records are only in the archive, which cannot be read before their restore.
-    pub(super) fn awaits_restore(&self) -> bool {
+    pub(crate) fn awaits_restore(&self) -> bool {
         self.step == Step::Planned && !self.is_snapshot()
     }
 
     /// The partition on Tarn that has the lost records of `key`, unless they await their restore.
-    pub(super) fn source_of(&self, key: &Key) -> Key {
+    pub(crate) fn source_of(&self, key: &Key) -> Key {
         match self.step {
             Step::Planned => key.clone(),
             Step::Staged | Step::Verified => staging_key(key),
         }
     }
 
-    pub(super) fn keys(&self) -> Vec<Key> {
+    pub(crate) fn keys(&self) -> Vec<Key> {
         keys_of(&self.name, self.partitions.len() as i32)
     }
 
-    pub(super) fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         self.task.mistake == Mistake::LostTopic
     }
 
-    pub(super) fn is_lost_at_source(&self) -> bool {
+    pub(crate) fn is_lost_at_source(&self) -> bool {
         self.is_lost() && self.task.last_point_ms.is_none()
     }
 
     /// Whether the records come from the mirror topic, and not from the archive.
-    pub(super) fn is_snapshot(&self) -> bool {
+    pub(crate) fn is_snapshot(&self) -> bool {
         let is_on_mirror_topic = self.is_lost_at_source() && self.task.restored_since_ms.is_none();
         is_on_mirror_topic || self.task.mistake == Mistake::Deletion { since_ms: None }
     }
 }
 
 /// The log start offset and the high watermark of each partition.
-pub(super) type Logs = BTreeMap<Key, Range<i64>>;
+pub(crate) type Logs = BTreeMap<Key, Range<i64>>;
 
 /// The partitions whose newer records a plan counts as displaced, each with the log end up to which
 /// it has counted them.
-pub(super) type Displaced = BTreeMap<Key, i64>;
+pub(crate) type Displaced = BTreeMap<Key, i64>;
 
-pub(super) struct Context<'a> {
-    pub(super) admin: &'a Admin,
-    pub(super) mirror: String,
-    pub(super) options: UndoOptions,
+pub(crate) struct Context<'a> {
+    pub(crate) admin: &'a Admin,
+    pub(crate) mirror: String,
+    pub(crate) options: UndoOptions,
     /// The mirror topics and the staging topics.
-    pub(super) tarn: Brokers,
+    pub(crate) tarn: Brokers,
     /// The source, or Tarn after a failover.
-    pub(super) target: Brokers,
+    pub(crate) target: Brokers,
     /// The group that holds the checkpoints and the receipts.
-    pub(super) group: Str,
+    pub(crate) group: Str,
     /// Those on which the plan is based.
-    pub(super) stored: Offsets,
+    pub(crate) stored: Offsets,
     /// Tarn's format level in the plan. It applies to the whole run.
     level: i16,
 }
@@ -183,7 +183,7 @@ fn tarn_brokers(admin: &Admin, names: Vec<Str>, options: &UndoOptions) -> Broker
 }
 
 /// The checkpoints and the receipts of all topics of a mirror.
-pub(super) async fn read_stored(
+pub(crate) async fn read_stored(
     admin: &Admin,
     mirror: &str,
     options: &UndoOptions,
@@ -194,7 +194,7 @@ pub(super) async fn read_stored(
 
 impl<'a> Context<'a> {
     /// Without a `source`, Tarn is the target.
-    pub(super) fn new(
+    pub(crate) fn new(
         admin: &'a Admin,
         mirror: &str,
         options: &UndoOptions,
@@ -225,12 +225,12 @@ impl<'a> Context<'a> {
     }
 
     /// Otherwise checkpoints and receipts have only the fields of format level 5.
-    pub(super) fn stores_all_fields(&self) -> bool {
+    pub(crate) fn stores_all_fields(&self) -> bool {
         self.level >= WAY_BACK_FORMAT
     }
 
     /// The partitions that the target has of these topics.
-    pub(super) async fn target_logs(&self, names: &[&Str]) -> Result<Logs> {
+    pub(crate) async fn target_logs(&self, names: &[&Str]) -> Result<Logs> {
         let existing = self.target.topics().await?;
         let mut keys = Vec::new();
         for name in names {
@@ -246,12 +246,12 @@ impl<'a> Context<'a> {
     }
 
     /// Stores the checkpoints of all partitions of a topic.
-    pub(super) async fn save(&self, topic: &TopicUndo) -> Result<()> {
+    pub(crate) async fn save(&self, topic: &TopicUndo) -> Result<()> {
         self.save_checkpoints(topic, false).await
     }
 
     /// From format level 6, only a forced undo then continues from the staging topic.
-    pub(super) async fn save_abandoned(&self, topic: &TopicUndo) -> Result<()> {
+    pub(crate) async fn save_abandoned(&self, topic: &TopicUndo) -> Result<()> {
         self.save_checkpoints(topic, true).await
     }
 
@@ -269,7 +269,7 @@ impl<'a> Context<'a> {
     }
 
     /// Every checkpoint and every receipt is stored here.
-    pub(super) async fn store(&self, values: BTreeMap<Key, serde_json::Value>) -> Result<()> {
+    pub(crate) async fn store(&self, values: BTreeMap<Key, serde_json::Value>) -> Result<()> {
         let mut offsets = Offsets::new();
         for (key, value) in values {
             offsets.insert(key, (0, format::encode(value, self.level).into()));

@@ -16,7 +16,7 @@ const LEVEL_5_FIELDS: &str = "\
     returned rolledBackToMs replacedMs";
 
 /// The text that stands for a checkpoint or a receipt at this format level.
-pub(super) fn encode(mut value: Value, level: i16) -> String {
+pub(crate) fn encode(mut value: Value, level: i16) -> String {
     if level < WAY_BACK_FORMAT {
         remove_newer_fields(&mut value);
     }

@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use tarn_records::Record;
 
-use super::checkpoint::{Mistake, is_undo};
-use super::rollback_rule::{RollbackRule, Uncertain, Write, Writes};
 use crate::copy::key_slices::{KeySlices, Latest};
+use crate::undo::checkpoint::{Mistake, is_undo};
+use crate::undo::rollback_rule::{RollbackRule, Uncertain, Write, Writes};
 
 #[derive(Clone, Copy, Default)]
 struct Entry {
@@ -44,7 +44,7 @@ impl Entry {
 
 /// Why a record is appended.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     /// It is the old value, from the staging topic.
     OldValue,
     /// It is the old value, which the target got after the restore point.
@@ -56,7 +56,7 @@ pub(super) enum Purpose {
 }
 
 /// What a rollback appends to delete the key of `record`.
-pub(super) fn tombstone(record: Record, now_ms: i64) -> Record {
+pub(crate) fn tombstone(record: Record, now_ms: i64) -> Record {
     Record {
         timestamp: now_ms,
         value: None,
@@ -65,23 +65,23 @@ pub(super) fn tombstone(record: Record, now_ms: i64) -> Record {
     }
 }
 
-pub(super) struct Keys {
+pub(crate) struct Keys {
     entries: KeySlices<Entry>,
     mistake: Mistake,
     /// The target's high watermark in the plan.
     planned_end: i64,
     /// The offsets of newer records that the undo may have overwritten.
-    pub(super) overwritten: BTreeSet<i64>,
+    pub(crate) overwritten: BTreeSet<i64>,
     /// A rollback without it returns the whole table to its restore point.
     rule: Option<RollbackRule>,
     /// The keys of the ended passes that the rule replaces if they differ.
     replaced: i64,
     /// Those about which the rule is uncertain.
-    pub(super) uncertain: Uncertain,
+    pub(crate) uncertain: Uncertain,
 }
 
 impl Keys {
-    pub(super) fn new(mistake: Mistake, planned_end: i64, keys_max: usize) -> Keys {
+    pub(crate) fn new(mistake: Mistake, planned_end: i64, keys_max: usize) -> Keys {
         Keys {
             entries: KeySlices::new(keys_max),
             mistake,
@@ -94,16 +94,16 @@ impl Keys {
     }
 
     /// Lets a rollback change only the keys that `rule` chooses.
-    pub(super) fn limit_to(&mut self, rule: RollbackRule) {
+    pub(crate) fn limit_to(&mut self, rule: RollbackRule) {
         self.rule = Some(rule);
     }
 
-    pub(super) fn needs_pass(&self) -> bool {
+    pub(crate) fn needs_pass(&self) -> bool {
         self.entries.needs_pass()
     }
 
     /// Takes the next record of the staging topic. One that is not lost replaces the lost ones.
-    pub(super) fn add_old(&mut self, record: &Record, is_lost: bool) {
+    pub(crate) fn add_old(&mut self, record: &Record, is_lost: bool) {
         self.entries.update(record, |entry, latest| {
             entry.old = latest;
             entry.is_kept = !is_lost;
@@ -111,12 +111,12 @@ impl Keys {
     }
 
     /// Takes a newer record from another partition of the target.
-    pub(super) fn add_misplaced(&mut self, record: &Record) {
+    pub(crate) fn add_misplaced(&mut self, record: &Record) {
         self.entries.update(record, |entry, _| entry.is_kept = true);
     }
 
     /// Takes the next record of the target.
-    pub(super) fn add_current(&mut self, record: &Record, producer_id: i64) {
+    pub(crate) fn add_current(&mut self, record: &Record, producer_id: i64) {
         let keep_after_ms = match self.mistake {
             Mistake::BadValues { keep_after_ms, .. } => keep_after_ms,
             Mistake::Deletion { .. } | Mistake::LostTopic => None,
@@ -151,7 +151,7 @@ impl Keys {
     }
 
     /// What to append for `record`, if anything.
-    pub(super) fn select(&self, purpose: Purpose, record: Record, now_ms: i64) -> Option<Record> {
+    pub(crate) fn select(&self, purpose: Purpose, record: Record, now_ms: i64) -> Option<Record> {
         let entry = self.entries.get(&record)?;
         let needs_old_value = entry.needs_old_value(self.mistake, self.rule.as_ref());
         let (is_due, offset) = match purpose {
@@ -176,7 +176,7 @@ impl Keys {
 
     /// Ends the only pass of a plan, which has not read the restore point with the offsets of
     /// `point`. Returns the most keys that the rollback replaces, and the uncertain ones.
-    pub(super) fn into_bounds(mut self, point: Range<i64>) -> (i64, Uncertain) {
+    pub(crate) fn into_bounds(mut self, point: Range<i64>) -> (i64, Uncertain) {
         self.end_pass();
         let changed = self.replaced + self.uncertain.unknown_value;
         if let Some(rule) = &self.rule {
@@ -188,7 +188,7 @@ impl Keys {
     }
 
     /// Returns the number of keys that do not have the value that they should.
-    pub(super) fn end_pass(&mut self) -> usize {
+    pub(crate) fn end_pass(&mut self) -> usize {
         let rule = self.rule.as_ref();
         let mut wrong = 0;
         for entry in self.entries.end_pass() {

@@ -8,7 +8,7 @@ use tarn_mirror_model::archive::UNDO_TOPIC_PREFIX;
 use tarn_mirror_model::remedy::Command;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Obstacle {
+pub(crate) enum Obstacle {
     /// The checkpoints belong to an earlier staging topic.
     OverwrittenProgress,
     /// The staging topic has been copied from, and has no checkpoints.
@@ -116,7 +116,7 @@ impl Obstacle {
         }
     }
 
-    pub(super) fn error(&self, mirror: &str, topic: &str) -> AdminError {
+    pub(crate) fn error(&self, mirror: &str, topic: &str) -> AdminError {
         AdminError::Differs(format!(
             "The undo of {topic} cannot continue, because {}. {}",
             self.reason(),

@@ -12,19 +12,19 @@ use crate::copy::records;
 
 const FETCH_BYTES: i32 = 768 << 10;
 
-pub(super) fn unreadable(key: &Key, error: RecordsError) -> AdminError {
+pub(crate) fn unreadable(key: &Key, error: RecordsError) -> AdminError {
     AdminError::Failed(format!("Cannot read {}: {error}", label(key)))
 }
 
 /// What to do about offsets below the log start offset, or in a gap at the end of the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Deleted {
+pub(crate) enum Deleted {
     Fail,
     Skip,
 }
 
 /// Reads with `read_committed`, and waits for open transactions.
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     brokers: &'a Brokers,
     key: &'a Key,
     unread: Range<i64>,
@@ -32,7 +32,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         brokers: &'a Brokers,
         key: &'a Key,
         unread: Range<i64>,
@@ -47,12 +47,12 @@ impl<'a> Reader<'a> {
     }
 
     /// The offset of the next fetch.
-    pub(super) fn position(&self) -> i64 {
+    pub(crate) fn position(&self) -> i64 {
         self.unread.start.min(self.unread.end)
     }
 
     /// The next batches that overlap the range; `None` at its end.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<Batch>>> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Batch>>> {
         let mut retry = Retry::new(self.brokers.retry_limit);
         while !self.unread.is_empty() {
             let offset = self.unread.start;
@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Passes each committed record of the range to `visit`, with its producer ID.
-    pub(super) async fn for_each(mut self, mut visit: impl FnMut(i64, &Record)) -> Result<()> {
+    pub(crate) async fn for_each(mut self, mut visit: impl FnMut(i64, &Record)) -> Result<()> {
         let offsets = self.unread.clone();
         while let Some(batches) = self.next().await? {
             visit_records(self.key, &batches, &offsets, &mut visit)?;
@@ -96,7 +96,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-pub(super) fn visit_records(
+pub(crate) fn visit_records(
     key: &Key,
     batches: &[Batch],
     offsets: &Range<i64>,
@@ -115,7 +115,7 @@ pub(super) fn visit_records(
 
 /// Passes each stored batch of `offsets` to `visit`, without waiting for open transactions. A batch
 /// behind an open transaction counts as committed. Deleted offsets count as empty.
-pub(super) async fn scan(
+pub(crate) async fn scan(
     brokers: &Brokers,
     key: &Key,
     mut offsets: Range<i64>,
@@ -144,13 +144,13 @@ pub(super) async fn scan(
 }
 
 /// One fetch that the transactions of other producers do not hold up.
-pub(super) struct Uncommitted {
-    pub(super) batches: Vec<Batch>,
-    pub(super) high_watermark: i64,
+pub(crate) struct Uncommitted {
+    pub(crate) batches: Vec<Batch>,
+    pub(crate) high_watermark: i64,
 }
 
 impl Uncommitted {
-    pub(super) async fn read(brokers: &Brokers, key: &Key, offset: i64) -> Result<Uncommitted> {
+    pub(crate) async fn read(brokers: &Brokers, key: &Key, offset: i64) -> Result<Uncommitted> {
         let read = Read {
             key: key.clone(),
             offset,

@@ -11,8 +11,8 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::checkpoint::is_undo;
 use crate::copy::key_slices::Latest;
+use crate::undo::checkpoint::is_undo;
 
 /// The most keys of a partition that a report identifies. It counts all of them.
 const LISTED_KEYS_MAX: usize = 1_000;
@@ -20,21 +20,21 @@ const LISTED_KEYS_MAX: usize = 1_000;
 /// Where the times of a rollback fall in a partition of the target. The plan decides that once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Cut {
-    pub(super) to_ms: i64,
+pub(crate) struct Cut {
+    pub(crate) to_ms: i64,
     /// The restore point has every committed value below this offset.
-    pub(super) point_stable: i64,
+    pub(crate) point_stable: i64,
     /// The restore point has no record from this offset on.
-    pub(super) point_end: i64,
+    pub(crate) point_end: i64,
     /// The offsets whose side of `to_ms` is unknown.
-    pub(super) around_to: Range<i64>,
+    pub(crate) around_to: Range<i64>,
     /// The same for `--keep-after`.
-    pub(super) around_keep_after: Option<Range<i64>>,
+    pub(crate) around_keep_after: Option<Range<i64>>,
     /// The records below this offset were deleted on purpose.
     #[serde(default)]
-    pub(super) accepted_below: i64,
+    pub(crate) accepted_below: i64,
     /// A key gets its last known value, even if that may be outdated or was deleted on purpose.
-    pub(super) is_forced: bool,
+    pub(crate) is_forced: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Cut {
 
 /// The records of a key that the target had in the plan.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Writes {
+pub(crate) struct Writes {
     latest: Option<Sides>,
     /// A record whose side of `--to` is unknown follows the last one before that time.
     may_have_later_value: bool,
@@ -87,23 +87,23 @@ pub(super) struct Writes {
 
 /// A record of the target.
 #[derive(Clone, Copy)]
-pub(super) struct Write {
-    pub(super) producer_id: i64,
-    pub(super) record: Latest,
+pub(crate) struct Write {
+    pub(crate) producer_id: i64,
+    pub(crate) record: Latest,
     /// Its timestamp is after `--keep-after`.
-    pub(super) is_dated_late: bool,
+    pub(crate) is_dated_late: bool,
 }
 
 /// The place of a batch in the target's log.
 #[derive(Clone, Copy)]
-pub(super) struct Produced {
-    pub(super) producer_id: i64,
-    pub(super) offset: i64,
+pub(crate) struct Produced {
+    pub(crate) producer_id: i64,
+    pub(crate) offset: i64,
 }
 
 /// What a rollback does with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Choice {
+pub(crate) enum Choice {
     Keep,
     RollBack,
     /// Its latest record may be correct, so it is never changed.
@@ -117,33 +117,33 @@ pub(super) enum Choice {
 /// The most keys of each kind that only the restore point can show. A plan does not read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Unread {
+pub(crate) struct Unread {
     /// Keys without any record on the target, whose choice is [`Choice::UnknownValue`].
-    pub(super) vanished: i64,
-    pub(super) accepted: i64,
+    pub(crate) vanished: i64,
+    pub(crate) accepted: i64,
 }
 
 /// The keys of a partition that may not end with their value of that time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Uncertain {
-    pub(super) unknown_time: i64,
-    pub(super) unknown_value: i64,
-    pub(super) accepted: i64,
+pub(crate) struct Uncertain {
+    pub(crate) unknown_time: i64,
+    pub(crate) unknown_value: i64,
+    pub(crate) accepted: i64,
     /// Zero once the partition is rolled back.
-    pub(super) unread: Unread,
+    pub(crate) unread: Unread,
     /// The offset of a record of each key. They would not fit into a checkpoint.
     #[serde(skip)]
-    pub(super) offsets: BTreeSet<i64>,
+    pub(crate) offsets: BTreeSet<i64>,
 }
 
 impl Uncertain {
     /// The keys that have been identified.
-    pub(super) fn keys(&self) -> i64 {
+    pub(crate) fn keys(&self) -> i64 {
         self.unknown_time + self.unknown_value + self.accepted
     }
 
-    pub(super) fn add(&mut self, choice: Choice, offset: i64) {
+    pub(crate) fn add(&mut self, choice: Choice, offset: i64) {
         match choice {
             Choice::Keep | Choice::RollBack => return,
             Choice::UnknownTime => self.unknown_time += 1,
@@ -159,7 +159,7 @@ impl Uncertain {
 
 /// A cut, with the removed offsets and the transactions of the target's log. It must get that log
 /// from [`Cut::point_stable`] on, before it is asked about a key.
-pub(super) struct RollbackRule {
+pub(crate) struct RollbackRule {
     cut: Cut,
     log_start: i64,
     next_offset: i64,
@@ -176,7 +176,7 @@ pub(super) struct RollbackRule {
 }
 
 impl RollbackRule {
-    pub(super) fn new(cut: Cut, log_start: i64) -> RollbackRule {
+    pub(crate) fn new(cut: Cut, log_start: i64) -> RollbackRule {
         RollbackRule {
             next_offset: cut.point_end,
             cut,
@@ -190,7 +190,7 @@ impl RollbackRule {
     }
 
     /// Takes the next offsets that the log has. An empty range at its end completes the log.
-    pub(super) fn add_offsets(&mut self, offsets: Range<i64>) {
+    pub(crate) fn add_offsets(&mut self, offsets: Range<i64>) {
         if self.next_offset < offsets.start {
             self.removed += offsets.start - self.next_offset;
             if let Some(late) = &self.cut.around_keep_after
@@ -207,11 +207,11 @@ impl RollbackRule {
         self.next_offset = self.next_offset.max(offsets.end);
     }
 
-    pub(super) fn add_transactional_batch(&mut self, batch: Produced) {
+    pub(crate) fn add_transactional_batch(&mut self, batch: Produced) {
         self.open.entry(batch.producer_id).or_insert(batch.offset);
     }
 
-    pub(super) fn add_marker(&mut self, marker: Produced) {
+    pub(crate) fn add_marker(&mut self, marker: Produced) {
         let Produced {
             producer_id,
             offset,
@@ -241,7 +241,7 @@ impl RollbackRule {
 
     /// Adds the next record of a key. Returns whether it is from before `--to`, and may be missing
     /// from the restore point.
-    pub(super) fn add_write(&self, writes: &mut Writes, write: Write) -> bool {
+    pub(crate) fn add_write(&self, writes: &mut Writes, write: Write) -> bool {
         let Latest { offset, value } = write.record;
         let effective = self.effective_offset(write);
         let mut sides = self.cut.sides(effective);
@@ -282,7 +282,7 @@ impl RollbackRule {
     }
 
     /// `old` is the key's last record that is known to be from before `--to`.
-    pub(super) fn choose(&self, writes: Writes, old: Latest) -> Choice {
+    pub(crate) fn choose(&self, writes: Writes, old: Latest) -> Choice {
         let is_accepted = old.value.is_some() && old.offset < self.cut.accepted_below;
         match self.choose_by_time(writes, old) {
             Choice::RollBack | Choice::UnknownValue if is_accepted => Choice::Accepted,
@@ -328,7 +328,7 @@ impl RollbackRule {
     /// target shows `changed` keys that are or may be due.
     ///
     /// Returns the most further keys that are replaced, too. Each has left a removed offset.
-    pub(super) fn unread(&self, point: Range<i64>, changed: i64) -> (i64, Unread) {
+    pub(crate) fn unread(&self, point: Range<i64>, changed: i64) -> (i64, Unread) {
         let undeleted = point.end - point.start.max(self.log_start);
         let vanished = self.removed.min(undeleted).max(0);
         let choice = self.choose_for_vanished();
@@ -341,7 +341,7 @@ impl RollbackRule {
     }
 
     /// Whether a key with this choice gets its last value that is known to be from before `--to`.
-    pub(super) fn replaces(&self, choice: Choice) -> bool {
+    pub(crate) fn replaces(&self, choice: Choice) -> bool {
         match choice {
             Choice::Keep | Choice::UnknownTime => false,
             Choice::RollBack => true,

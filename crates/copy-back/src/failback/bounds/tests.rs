@@ -1,9 +1,9 @@
 //! The bounds of groups with known histories.
 
-use super::super::spanning::SpanningTransaction;
-use super::super::spanning::TransactionOutcome::{Aborted, Committed, Open, Removed};
 use super::TarnUse::{Running, Unused, Used};
 use super::*;
+use crate::failback::spanning::SpanningTransaction;
+use crate::failback::spanning::TransactionOutcome::{Aborted, Committed, Open, Removed};
 
 /// The failover was at offset 100. Only Kafka has offsets 100 to 109, and Tarn's log ends at 150.
 const UNCOPIED: &str = r#"{"target":1,"failedOverAtMs":2,"producerId":3,"sequence":0,

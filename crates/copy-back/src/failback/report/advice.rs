@@ -1,0 +1,430 @@
+//! What the operator is told before and after a failback.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_admin::cluster_plan::{ClusterPlan, ShortForm};
+use tarn_admin::{some_of, span, table_choice};
+use tarn_mirror_model::remedy::{Command, Subcommand};
+use tarn_mirror_model::words::count;
+
+use crate::failback::report::rows::{
+    FailbackReport, GroupOutcome, GroupTranslation, PaddingPlan, PartitionFailback,
+    PartitionOffsets,
+};
+
+const CHANGED_OFFSETS: &str = "\
+Kafka's offsets differ from Tarn's. Before an application that ran on Tarn starts on Kafka,
+delete its Kafka Streams state directory, on every instance, and any offsets that it stores
+outside Kafka. Flink and Spark checkpoints that were taken on Tarn are not valid on Kafka: start
+those jobs without the state of their Kafka sources and sinks, from the offsets of their groups.
+Group configs, quotas and users were not compared.";
+
+const REPLACED_OFFSETS: &str = "\
+Where lost records were deleted, offsets stored before the failover are not valid either.";
+
+const KEPT_OFFSETS: &str = "\
+Start Flink jobs without the state of their Kafka sinks, which names Tarn's producers. Delete the
+Kafka Streams state directories if a changelog is among the tables that were left behind.
+Group configs, quotas and users were not compared.";
+
+/// The step that follows every verified failback, whether or not it has kept the offsets.
+pub const RESTART_CLIENTS: &str = "\
+Restart every client that has used these topics on Tarn. Kafka's leader epochs are lower than
+Tarn's, so a client that keeps running can stall on Kafka without an error.";
+
+const OLD_CONSUMERS: &str = "On Kafka 3.9 and older, consumers that use a protocol from before \
+Kafka 0.11 stop at the markers if a fetch returns nothing else. Upgrade them first.";
+
+const LOST_INPUT: &str = "\
+Results that were computed on Tarn lack the lost input unless you have replayed it, also if a \
+group had read that input on Kafka and skips nothing. Tarn cannot know whether a replay is \
+needed.";
+
+const LOST_INPUT_BRIEF: &str =
+    "Results computed on Tarn lack lost input that was not replayed, even if no group skips it.";
+
+const PROCESS_SKIPPED: &str = "\
+If an application needs the lost records, rebuild its state from Kafka's log (tarn group
+reset), or replay the salvaged ones once (tarn mirror truncated export --salvaged): on Tarn while
+the applications run there, or on Kafka after the failback. A replay into the same topic leaves them
+on Kafka twice, so replay only inputs that no application has produced again. Never replay a
+compacted topic.";
+
+const KEPT_IN_TABLES: &str = "Lost records are not deleted from compacted topics.";
+
+impl PaddingPlan {
+    pub(crate) fn cost(&self) -> String {
+        format!(
+            "Keeping the offsets takes {} on Kafka ({:.1} MB before replication, which counts \
+             toward retention.bytes), and about {} for the slowest partition.",
+            count(self.markers, "abort marker"),
+            self.bytes as f64 / 1e6,
+            span(self.seconds.max(1).saturating_mul(1_000))
+        )
+    }
+}
+
+impl FailbackReport {
+    /// The sentences of a plan that has all its other parts.
+    pub(crate) fn plan_notes(&self, plan: &ClusterPlan) -> Vec<String> {
+        let mut notes = Vec::new();
+        let may_skip = plan.groups.iter().any(|row| row.skips_as_it_is() > 0);
+        let copies = plan.appends.iter().any(|append| append.records > 0);
+        if (may_skip || copies) && self.kafka_only_records() > 0 {
+            notes.push(format!("{LOST_INPUT} {}", self.skip_choices()));
+        }
+        if let Some(limit) = &self.batch_limit {
+            notes.extend(limit.notes());
+        }
+        notes.extend(self.padding_notes());
+        if let Some(resumption) = &self.resumption {
+            notes.extend(resumption.plan_notes());
+        }
+        notes.extend(self.deletion_summary());
+        notes.extend(self.replacement_notes());
+        // No later command can show the former offset of a group, so the plan has all of them.
+        notes.extend(self.rewind_notes());
+        notes
+    }
+
+    /// Chooses the short forms of [`FailbackReport::plan_notes`].
+    pub(crate) fn abridge_notes(&self, plan: &mut ClusterPlan, resumes: bool) {
+        let lost_input = format!("{LOST_INPUT} {}", self.skip_choices());
+        plan.abridge(
+            &lost_input,
+            ShortForm::Sentence(LOST_INPUT_BRIEF.to_owned()),
+        );
+        if let Some(resumption) = &self.resumption {
+            resumption.abridge_notes(plan, resumes);
+        }
+    }
+
+    /// The first next step if groups have skipped records.
+    pub fn skip_remedy(&self) -> Option<String> {
+        let has_skipped = self.groups.iter().any(|row| row.passes_kafka_only);
+        has_skipped.then(|| self.skip_choices())
+    }
+
+    fn skip_choices(&self) -> String {
+        match self.is_deletion_requested {
+            true => format!("{PROCESS_SKIPPED}\n{KEPT_IN_TABLES}"),
+            false => PROCESS_SKIPPED.to_owned(),
+        }
+    }
+
+    /// The lines of a result that are about deleting lost records.
+    pub fn deletion_notes(&self) -> Vec<String> {
+        [self.deletion_summary(), self.ranges_to_delete()].concat()
+    }
+
+    /// A line for each old log that is still to be deleted.
+    pub fn ranges_to_delete(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for row in &self.partitions {
+            if let Some(replacement) = row.replacement.filter(|it| !it.deleted) {
+                lines.push(format!(
+                    "To delete on Kafka: {}-{} below offset {}, with {} in {}-{}",
+                    row.topic,
+                    row.partition,
+                    replacement.delete_below,
+                    count(replacement.lost_records, "lost record"),
+                    replacement.lost_from,
+                    replacement.lost_to - 1
+                ));
+            }
+        }
+        lines
+    }
+
+    pub(crate) fn deletion_summary(&self) -> Vec<String> {
+        let mut deleted = 0;
+        let mut bytes = 0;
+        let mut pending: usize = 0;
+        for replacement in self.partitions.iter().filter_map(|row| row.replacement) {
+            if replacement.deleted {
+                deleted += replacement.lost_records;
+            } else {
+                bytes += replacement.copy_bytes;
+                pending += 1;
+            }
+        }
+        let mut notes = Vec::new();
+        if deleted > 0 {
+            let records = count(deleted, "lost record");
+            notes.push(format!("Saved on Tarn and deleted on Kafka: {records}."));
+        }
+        if pending > 0 {
+            notes.push(format!(
+                "Replace the log of {} on Kafka: save the lost records on Tarn, append Tarn's \
+                 whole log ({}), move the groups, and delete the old log. Every offset changes.",
+                count(pending, "partition"),
+                count(bytes, "byte")
+            ));
+        }
+        if !notes.is_empty() {
+            let export =
+                Command::mirror(Subcommand::ExportTruncated, &self.mirror).with("--salvaged");
+            notes.push(format!(
+                "The saved records are not replicated. Export them: {export}"
+            ));
+        }
+        notes
+    }
+
+    /// The lines of a plan that are about keeping offsets.
+    pub fn padding_notes(&self) -> Vec<String> {
+        let Some(plan) = &self.padding else {
+            return Vec::new();
+        };
+        let mut notes = vec![plan.cost()];
+        let mut list = |text: &str, names: &[String]| {
+            if !names.is_empty() {
+                notes.push(format!("{text}: {}", some_of(names)));
+            }
+        };
+        list(
+            "These topics show no transactions, so these may be their first markers",
+            &plan.first_markers,
+        );
+        list(
+            "Offsets cannot be equal where Kafka has used them already, so stored positions can \
+             repeat records in",
+            &self.partitions_where(|offsets| !offsets.equal || offsets.ends_higher),
+        );
+        let too_slow = format!(
+            "The copy handles about {} a second in each partition, so it cannot catch up until \
+             the producers stop in",
+            count(plan.transactions_per_second, "transaction")
+        );
+        list(&too_slow, &plan.cannot_catch_up);
+        notes.push(
+            "Some clients deliver markers as records, such as kafka-python 2.0.2 and the Reader \
+             of kafka-go 0.4.51. Markers cannot be removed."
+                .into(),
+        );
+        notes.push(OLD_CONSUMERS.into());
+        notes.extend(plan.suggested_gap.map(|gap| {
+            format!(
+                "For the next failover, an offset gap of {gap} would cover ten minutes of lag at \
+                 the average rate of the busiest partition."
+            )
+        }));
+        notes
+    }
+
+    fn partitions_where(&self, applies: fn(PartitionOffsets) -> bool) -> Vec<String> {
+        let rows = self
+            .partitions
+            .iter()
+            .filter(|row| row.offsets.is_some_and(applies));
+        Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)))
+    }
+
+    /// What to do before applications start on Kafka, after a verified copy.
+    pub fn stored_offsets(&self) -> String {
+        let changed = self.partitions.iter().filter(|row| row.offsets.is_none());
+        let mut changed = Vec::from_iter(changed.map(|row| row.topic.clone()));
+        changed.dedup();
+        if self.partitions.iter().any(|row| row.replacement.is_some()) {
+            return format!("{CHANGED_OFFSETS}\n{REPLACED_OFFSETS}");
+        }
+        if self.padding.is_none() {
+            return CHANGED_OFFSETS.into();
+        }
+        if !changed.is_empty() {
+            let topics = some_of(&changed);
+            return format!("For the topics without --keep-offsets ({topics}):\n{CHANGED_OFFSETS}");
+        }
+        let result = match self.partitions_where(|offsets| !offsets.equal).is_empty() {
+            true => {
+                "Each copied record has the same offset on Kafka, so stored positions stay valid."
+            }
+            false => "No copied record has a lower offset on Kafka, so stored positions skip none.",
+        };
+        format!("{result}\n{KEPT_OFFSETS}")
+    }
+
+    fn higher_offsets_warning(&self) -> Option<String> {
+        let names = self.partitions_where(|offsets| offsets.higher_records > 0);
+        (!names.is_empty()).then(|| {
+            format!(
+                "some offsets are higher on Kafka, so stored positions can repeat records in: {}",
+                some_of(&names)
+            )
+        })
+    }
+
+    fn skipped_records_warning(&self) -> Option<String> {
+        let mut skipped: BTreeMap<(&str, &str), i64> = BTreeMap::new();
+        for row in self.groups.iter().filter(|row| row.skipped_records > 0) {
+            let reader = (row.group.as_str(), row.topic.as_str());
+            *skipped.entry(reader).or_default() += row.skipped_records;
+        }
+        let mut items = Vec::new();
+        for ((group, topic), records) in skipped {
+            let records = count(records, "record");
+            items.push(format!("{group} (up to {records} of {topic})"));
+        }
+        (!items.is_empty()).then(|| {
+            format!(
+                "these groups skip records that Kafka has deleted before they were read: {}. Tarn \
+                 may still have those records until mirroring resumes",
+                some_of(&items)
+            )
+        })
+    }
+
+    /// The sum of a figure over all partitions.
+    pub fn sum(&self, figure: fn(&PartitionFailback) -> i64) -> i64 {
+        self.partitions.iter().map(figure).sum()
+    }
+
+    /// What the operator must know about the result.
+    pub fn warnings(&self) -> Vec<String> {
+        let warning = |applies: fn(&GroupTranslation) -> bool, text: &str| {
+            let rows = self.groups.iter().filter(|it| applies(it));
+            let names = Vec::from_iter(BTreeSet::from_iter(rows.map(|it| it.group.as_str())));
+            (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
+        };
+        let expired = self.sum(|it| it.expired_offsets);
+        let duplicates = self.sum(|it| it.duplicate_records);
+        let is_reconciled = self.sum(|it| it.reconciled_keys) > 0;
+        let ahead = warning(
+            |it| it.kafka_offset > it.translated_offset,
+            "these groups had read further on Kafka than on Tarn, and the reconciled tables lack \
+             the effect of those records",
+        );
+        let warnings = [
+            (duplicates > 0).then(|| format!("Kafka has {duplicates} of the copied records twice")),
+            ahead.filter(|_| is_reconciled),
+            self.weaker_topics.clone(),
+            self.unresolved_warning(),
+            self.higher_offsets_warning(),
+            self.skipped_records_warning(),
+            (expired > 0)
+                .then(|| format!("Tarn deleted {} before the copy", count(expired, "offset"))),
+            warning(
+                |it| it.passes_kafka_only,
+                "these groups continue after records that only Kafka has, without having read them",
+            ),
+            warning(
+                |it| !it.exact && it.skipped_records == 0,
+                "these groups may receive some records again",
+            ),
+            warning(
+                |it| it.outcome == GroupOutcome::ShareGroup,
+                "set the start offsets of these share groups with tarn group reset",
+            ),
+        ];
+        warnings.into_iter().flatten().collect()
+    }
+
+    pub(crate) fn unresolved_warning(&self) -> Option<String> {
+        let rows = self.partitions.iter();
+        let rows = rows.filter(|row| row.unresolved_transactions > 0);
+        let names = Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)));
+        (!names.is_empty()).then(|| {
+            format!(
+                "transactions that were open at the failover may have ended differently on the \
+                 two clusters, so groups can miss or repeat their records in: {}",
+                some_of(&names)
+            )
+        })
+    }
+
+    /// The choice that a verified failback leaves to the operator if tables differ. It comes before
+    /// every step that starts an application on Kafka.
+    pub fn table_choice(&self) -> Option<String> {
+        let keys = self.sum(|row| row.differing_keys.unwrap_or(0));
+        let is_open = self.verified && !self.resumed && keys > 0;
+        is_open.then(|| table_choice(Some(keys)))
+    }
+
+    /// What remains to be done after a failback that has not resumed mirroring.
+    pub fn next_steps(&self, mirror: &str) -> String {
+        let start = match self.table_choice() {
+            Some(_) => "After you have chosen the tables' values, start the applications on Kafka.",
+            None => "Start the applications on Kafka, unless the status advises another copy.",
+        };
+        if self.rebuilt.is_empty() {
+            return format!(
+                "{start} To mirror the topics again, repeat the command with --resume-mirroring.\n"
+            );
+        }
+        let delete_topics = Command::new(Subcommand::DeleteTopic).on_topics(&self.rebuilt);
+        let delete_mirror = Command::mirror(Subcommand::Delete, mirror);
+        let create_mirror =
+            Command::mirror(Subcommand::Create, mirror).option("--source", &self.target);
+        let add_topics = Command::mirror(Subcommand::Add, mirror).on_topics(&self.rebuilt);
+        format!(
+            "{start} A new topic has another ID{offsets}, so Tarn must mirror it from the \
+             start:\n  \
+             1. Delete these topics on Tarn: {}\n  \
+             2. If Kafka is a new cluster: {delete_mirror}, then {} with its former configs\n  \
+             3. {}\n{others}",
+            delete_topics.full_line(),
+            create_mirror.full_line(),
+            add_topics.full_line(),
+            offsets = if self.padding.is_some() {
+                ""
+            } else {
+                " and other offsets"
+            },
+            others = match self.topics.len() > self.rebuilt.len() {
+                true =>
+                    "To mirror the other topics again, fail them back with --resume-mirroring.\n",
+                false => "",
+            }
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn steps_after_rebuilding(topics: &str, target: &str) -> Vec<String> {
+        let report = FailbackReport {
+            target: target.into(),
+            rebuilt: topics.split(' ').map(String::from).collect(),
+            ..FailbackReport::default()
+        };
+        let text = report.next_steps("m");
+        text.lines().skip(1).map(String::from).collect()
+    }
+
+    #[test]
+    fn a_plan_with_markers_names_the_clients_that_cannot_read_past_them() {
+        let report = FailbackReport {
+            padding: Some(PaddingPlan::default()),
+            ..FailbackReport::default()
+        };
+        let notes = report.padding_notes().join("\n");
+        for words in ["kafka-python 2.0.2", "kafka-go 0.4.51", "before Kafka 0.11"] {
+            assert!(notes.contains(words), "{notes}");
+        }
+    }
+
+    #[test]
+    fn the_steps_name_every_rebuilt_topic() {
+        let expected = [
+            "  1. Delete these topics on Tarn: tarn topic delete a b c d e f g h i j k",
+            "  2. If Kafka is a new cluster: tarn mirror delete m, then tarn mirror create m \
+             --source a:9092,b:9092 with its former configs",
+            "  3. tarn mirror add m a b c d e f g h i j k",
+        ];
+        let steps = steps_after_rebuilding("a b c d e f g h i j k", "a:9092,b:9092");
+        assert_eq!(steps, expected);
+    }
+
+    #[test]
+    fn the_steps_keep_names_from_becoming_options_or_patterns() {
+        let expected = [
+            "  1. Delete these topics on Tarn: tarn topic delete -- --yes a",
+            "  2. If Kafka is a new cluster: tarn mirror delete m, then tarn mirror create m \
+             --source '[::1]:9092' with its former configs",
+            "  3. tarn mirror add -- m --yes a",
+        ];
+        assert_eq!(steps_after_rebuilding("--yes a", "[::1]:9092"), expected);
+    }
+}

@@ -1,0 +1,361 @@
+//! States all that a planned failback will do to Kafka, in the plan type that every command shares.
+//! Changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_admin::brokers::{Result, label};
+use tarn_admin::cluster_plan::{
+    Append, ClusterPlan, ResourceKind, ShortForm, TimeEstimate, TopicRecords,
+};
+use tarn_admin::some_of;
+use tarn_metadata::failback::FailbackPhase;
+use tarn_mirror_model::brief;
+use tarn_mirror_model::remedy::{Command, Subcommand};
+use tarn_mirror_model::words::count;
+
+use crate::copy::creation::unknown_definition;
+use crate::copy::duration::Workload;
+use crate::copy::space;
+use crate::failback::bounds::Progress;
+use crate::failback::checks::limits::{LimitsPlan, Removed};
+use crate::failback::padding::slots::MARKER_BYTES;
+use crate::failback::plan::{Context, Transfer};
+use crate::failback::report::rows::FailbackReport;
+use crate::failback::run::partition::Partition;
+use crate::failback::survey::readers::Readers;
+use crate::failback::survey::unmirrored::{self, UnmirroredPartition};
+use crate::failback::uncounted::Uncounted;
+
+const KEEP_OFFSETS: &str =
+    "--keep-offsets keeps them valid, but cannot be chosen once a record has been copied.";
+
+const LATER_RECORDS: &str = "\
+These numbers cover what Tarn has now. If applications still write there, the copy also appends \
+their later records.";
+
+/// Tarn has both results of such work, so no comparison of the logs finds them.
+const REPEATED_ON_TARN: &str = "\
+the work that a group has repeated on Tarn because its synced offset lagged. Kafka can get a \
+second result of that work, beyond the numbers of this plan";
+
+impl Context<'_> {
+    /// Sets the plan of the report, and its forecast of the groups that skip records.
+    pub(crate) async fn announce(&mut self, copy: &Transfer) {
+        let unmirrored = self.find_unmirrored(copy).await;
+        let report = self.report_with(copy).await;
+        let readers = Readers::read(self, copy).await;
+        let left_out = Box::pin(self.admin.groups_left_out(&report.mirror, &report.topics)).await;
+        let mut plan = ClusterPlan::new(&report.target);
+        plan.time = self.estimate_time(copy).await;
+        plan.space = space::summary(&report.limits.disks);
+        let lanes = copy.lanes.lock_all().await;
+        let mut partitions = Vec::from_iter(&copy.absent);
+        for lane in &lanes {
+            partitions.extend(&lane.partitions);
+        }
+        partitions.sort_by(|one, other| one.key.cmp(&other.key));
+        self.add_records(&mut plan, copy, &partitions);
+        add_findings(&mut plan, &report.limits);
+        self.add_topics_and_acls(&mut plan, copy);
+        let mut skipping = Vec::new();
+        match readers {
+            Ok(readers) => skipping = readers.add_to(&mut plan, self, copy, &partitions),
+            Err(error) => {
+                let what = format!("which records the groups repeat or skip: {error}");
+                plan.unchecked.push(what);
+            }
+        }
+        if plan.appends.iter().any(|append| append.records > 0) {
+            plan.unchecked.push(REPEATED_ON_TARN.to_owned());
+            let short = "further duplicates from groups whose synced offsets lagged";
+            plan.abridge(REPEATED_ON_TARN, ShortForm::Sentence(short.to_owned()));
+        }
+        plan.unchecked.extend(report.unresolved_warning());
+        if let Err(error) = unmirrored {
+            let what = format!("the records in the partitions that only Kafka has: {error}");
+            plan.unchecked.push(what);
+        }
+        if report.resumption.is_none() && partitions.iter().any(|it| it.has_returned()) {
+            let what = "the records that Tarn has accepted since the copy, and also truncates";
+            plan.unchecked.push(what.to_owned());
+        }
+        partitions.retain(|it| self.progress(it) != Progress::Finished && !it.has_returned());
+        plan.unchecked.extend(uncounted_records(&partitions));
+        plan.notes = report.plan_notes(&plan);
+        report.abridge_notes(&mut plan, self.options.resume_mirroring);
+        add_offset_notes(&mut plan, &partitions);
+        plan.notes.extend(self.unknown_definitions(copy));
+        add_groups_left_out(&mut plan, left_out);
+        let weaker = report.weaker_topics.iter();
+        plan.notes
+            .extend(weaker.map(|it| format!("Warning: {it}.")));
+        if !partitions.is_empty() {
+            plan.notes.insert(0, LATER_RECORDS.to_owned());
+            let short = "The copy also takes later records, until the applications on Tarn stop.";
+            plan.abridge(LATER_RECORDS, ShortForm::Sentence(short.to_owned()));
+            plan.give_up = Some(way_out(&report));
+        }
+        self.report.plan = plan;
+        self.report.skipping_groups = skipping;
+    }
+
+    /// A topic that was created on Tarn has never had another definition.
+    fn unknown_definitions(&self, copy: &Transfer) -> Option<String> {
+        let mut names = Vec::new();
+        for (name, topic) in &copy.known.topics {
+            let name = name.to_string();
+            if topic.is_created_without_definition() && !self.report.new_topics.contains(&name) {
+                names.push(name);
+            }
+        }
+        (!names.is_empty()).then(|| format!("{}.", unknown_definition(&some_of(&names))))
+    }
+
+    /// Reports the partitions that only Kafka has. Once a failback has finished, the applications
+    /// write to them again, and the lost records cannot be told from the new ones.
+    async fn find_unmirrored(&mut self, copy: &Transfer) -> Result<()> {
+        let returned = copy.lanes.map(|it| it.has_returned()).await;
+        let mut names = BTreeSet::from_iter(copy.topics.iter().cloned());
+        names.retain(|name| self.fence.candidate(name).phase != FailbackPhase::Finished);
+        for ((name, _), has_returned) in returned {
+            if has_returned {
+                names.remove(&name);
+            }
+        }
+        let found = unmirrored::find(&copy.kafka, &copy.known.topics, &names).await?;
+        self.report.unmirrored_partitions = found;
+        Ok(())
+    }
+
+    pub(crate) fn progress(&self, partition: &Partition) -> Progress {
+        if partition.is_behind() {
+            Progress::Behind
+        } else if self.fence.candidate(&partition.key.0).phase == FailbackPhase::Finished {
+            Progress::Finished
+        } else {
+            Progress::CaughtUp
+        }
+    }
+
+    async fn estimate_time(&self, copy: &Transfer) -> Option<TimeEstimate> {
+        let report = &self.report;
+        let limits = &report.limits;
+        if limits.topics.is_empty() {
+            return None;
+        }
+        let workload = Workload {
+            records: limits.topics.iter().map(|topic| topic.records).sum(),
+            bytes: limits.topics.iter().map(|topic| topic.bytes).sum(),
+            largest_partition_bytes: limits.largest_partition_bytes,
+            batch_bytes: report.batch_limit.as_ref()?.bytes as i64,
+            padding_seconds: report.padding.as_ref().map_or(0, |it| it.seconds),
+        };
+        Some(workload.time(&self.tarn, &copy.kafka).await)
+    }
+
+    /// `partitions` is sorted.
+    fn add_records(&self, plan: &mut ClusterPlan, copy: &Transfer, partitions: &[&Partition]) {
+        let measured = self.report.limits.topics.iter();
+        let measured = BTreeMap::from_iter(measured.map(|it| (it.topic.as_str(), it.addition)));
+        let mut is_size_unknown = false;
+        for of_topic in partitions.chunk_by(|one, other| one.key.0 == other.key.0) {
+            let name = &of_topic[0].key.0;
+            let topic = name.as_str();
+            let sum = |figure: fn(&Partition) -> i64| -> i64 {
+                of_topic.iter().map(|partition| figure(partition)).sum()
+            };
+            let addition = measured.get(topic).copied().unwrap_or_default();
+            let mut append = Append {
+                topic: topic.to_owned(),
+                records: match addition.is_estimate {
+                    true => sum(|it| it.used_offsets(it.state.next.offset..it.end)),
+                    false => addition.records,
+                },
+                markers: addition.marker_bytes / MARKER_BYTES,
+                bytes: (!addition.is_estimate).then(|| addition.bytes_max()),
+            };
+            let keys = sum(|it| it.state.differing_keys.unwrap_or(0));
+            if self.options.reconcile_tables && keys > 0 {
+                let detail = format!(
+                    "give up to {} Tarn's value or a tombstone",
+                    count(keys, "key")
+                );
+                plan.replace(topic, keys, detail);
+                append.records += keys;
+                append.bytes = None;
+                is_size_unknown = true;
+            }
+            if append.records > 0 || append.markers > 0 {
+                plan.appends.push(append);
+            }
+            if of_topic.iter().any(|it| it.state.is_replacing()) {
+                let lost = sum(lost_records);
+                let detail = format!(
+                    "the old log, with {} that the copy lacks",
+                    count(lost, "lost record")
+                );
+                plan.delete(topic, lost, detail);
+            }
+            let row = |records: i64| {
+                let topic = topic.to_owned();
+                (records > 0).then_some(TopicRecords { topic, records })
+            };
+            let twice = sum(|it| it.state.kafka_only.records + it.state.duplicates);
+            let uncounted = sum(|it| Uncounted::of(it).twice());
+            let unmirrored = self.report.unmirrored_partitions.iter();
+            let unmirrored = unmirrored.filter(|it| it.topic == topic);
+            let whole: i64 = unmirrored.map(UnmirroredPartition::records).sum();
+            plan.twice.extend(row(twice + uncounted + whole));
+            if self.options.resume_mirroring && !copy.known.topics[name].is_new {
+                let truncated = sum(|it| it.used_offsets(it.state.first_removed()..it.end));
+                let truncated = truncated.max(self.measured_truncation(topic));
+                plan.truncates.extend(row(truncated));
+            }
+        }
+        if is_size_unknown {
+            let what = "the size of the records that reconcile tables";
+            plan.unchecked.push(what.to_owned());
+        }
+    }
+
+    /// Also counts the records beyond the end of the copy.
+    fn measured_truncation(&self, topic: &str) -> i64 {
+        let resumption = self.report.resumption.as_ref();
+        let records = resumption.and_then(|it| it.records_by_topic.get(topic));
+        records.copied().unwrap_or(0)
+    }
+
+    fn add_topics_and_acls(&self, plan: &mut ClusterPlan, copy: &Transfer) {
+        let brokers = copy.kafka.cluster.view().brokers.len();
+        let mut sets_configs = false;
+        for (name, topic) in &copy.known.topics {
+            let partitions = count(topic.partitions, "partition");
+            if topic.kafka_partitions == 0 {
+                let partitions = count(topic.created_partitions(), "partition");
+                let values = topic.created_values(brokers);
+                let detail = format!("create it with {partitions}, {values}");
+                plan.reconfigure(ResourceKind::Topic, name, detail);
+            } else if topic.lacks_partitions() {
+                let detail = format!("grow it from {} to {partitions}", topic.kafka_partitions);
+                plan.reconfigure(ResourceKind::Topic, name, detail);
+            }
+            for difference in &topic.differences {
+                if self.options.copy_configs && difference.settable.is_some() {
+                    let detail = format!("set Tarn's value, since {}", difference.sentence);
+                    plan.reconfigure(ResourceKind::Topic, name, detail);
+                    sets_configs = true;
+                }
+            }
+        }
+        if sets_configs {
+            let what = "which older records Kafka removes once it has Tarn's configs";
+            plan.unchecked.push(what.to_owned());
+        }
+        for acl in &copy.acls.only_on_tarn {
+            let detail = format!("create {acl}");
+            plan.reconfigure(ResourceKind::Acl, &acl.resource_name, detail);
+        }
+        for acl in &copy.acls.only_on_kafka {
+            plan.deleted_acls.push(acl.to_string());
+        }
+    }
+}
+
+/// The records that the run deletes with the old log.
+fn lost_records(partition: &Partition) -> i64 {
+    match partition.state.replacement {
+        Some(replacement) if partition.state.is_replacing() => replacement.lost.records,
+        _ => 0,
+    }
+}
+
+/// Explains why the bounds of these partitions can be far too high.
+fn uncounted_records(unfinished: &[&Partition]) -> Option<String> {
+    let uncounted = unfinished.iter().filter(|it| !Uncounted::of(it).is_empty());
+    let names = Vec::from_iter(uncounted.map(|it| label(&it.key)));
+    (!names.is_empty()).then(|| {
+        format!(
+            "how many records only Kafka has committed in {}, because the logs do not show it. \
+             The numbers of this plan count each offset that can be such a record",
+            some_of(&names)
+        )
+    })
+}
+
+fn add_groups_left_out(plan: &mut ClusterPlan, groups: Option<Vec<String>>) {
+    match groups {
+        Some(groups) if groups.is_empty() => {}
+        Some(groups) => plan.notes.push(format!(
+            "These groups have read topics on Tarn that this failback leaves out, so they can \
+             repeat that work on Kafka: {}.",
+            groups.join(", ")
+        )),
+        None => {
+            let what = "what the groups repeat in the topics that this failback leaves out";
+            plan.unchecked.push(what.to_owned());
+        }
+    }
+}
+
+fn add_findings(plan: &mut ClusterPlan, limits: &LimitsPlan) {
+    for removal in &limits.removals {
+        let detail = removal.detail.clone();
+        match removal.removed {
+            Removed::Records(records) => plan.delete(&removal.topic, records, detail),
+            Removed::Keys(keys) => plan.replace(&removal.topic, keys, detail),
+        }
+    }
+    plan.unchecked.extend_from_slice(&limits.unchecked);
+}
+
+/// What the copy does to stored offsets. It is irreversible, so the result would be too late.
+/// These notes come first. `unfinished` is sorted.
+fn add_offset_notes(plan: &mut ClusterPlan, unfinished: &[&Partition]) {
+    let mut topics = Vec::new();
+    let mut has_begun = false;
+    let mut gap = 0;
+    for partition in unfinished.iter().filter(|it| it.state.kept.is_none()) {
+        let state = &partition.state;
+        topics.push(partition.key.0.to_string());
+        has_begun |= state.copy.is_some() || state.intent.is_some() || state.replacement.is_some();
+        gap = gap.max(partition.gap.end - partition.gap.start);
+    }
+    topics.dedup();
+    if topics.is_empty() {
+        return;
+    }
+    let mut note = format!(
+        "The copied records can get other offsets on Kafka, in: {}. Kafka Streams state \
+         directories, and offsets that applications on Tarn store outside Kafka, then become \
+         invalid.",
+        some_of(&topics)
+    );
+    let mut short = format!(
+        "Offsets can change in {}, which invalidates Kafka Streams state and stored offsets.",
+        brief::names(&topics)
+    );
+    if !has_begun {
+        note = format!("{note} {KEEP_OFFSETS}");
+        short += " --keep-offsets prevents that, but only from the first run on.";
+    }
+    plan.abridge(&note, ShortForm::Sentence(short));
+    let mut notes = vec![note];
+    if gap > 0 {
+        notes.push(format!(
+            "The failover left an offset gap of {gap}, which suggests that applications store \
+             their own offsets. On Kafka, such an offset from Tarn can skip about that many \
+             records in each partition."
+        ));
+    }
+    notes.append(&mut plan.notes);
+    plan.notes = notes;
+}
+
+fn way_out(report: &FailbackReport) -> String {
+    let failback = Command::mirror(Subcommand::Failback, &report.mirror);
+    let release = failback.on_topics(&report.topics).with("--release");
+    format!(
+        "press Ctrl-C, and run {release} to end the failback. What was appended or changed by then \
+         stays on Kafka, and a group that was not moved receives the copied records again"
+    )
+}

@@ -1,0 +1,335 @@
+//! The run's registration with Tarn. A run writes to Kafka only while it is the latest one of the
+//! failover that it was planned for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tarn_admin::brokers::{Brokers, Key, Result, Retry};
+use tarn_admin::failback_marks::FailbackMarks;
+use tarn_admin::failback_state::checkpoint_group;
+use tarn_admin::{Admin, AdminError};
+use tarn_metadata::failback::FailbackPhase;
+use tarn_mirror_model::effect::Act;
+use tarn_mirror_model::failback::{ConsentChange, FailbackAction};
+use tarn_security::acl::Operation;
+use tarn_types::now_ms;
+use tarn_wire::messages::FailbackMirrorTopicsRequest;
+use tarn_wire::messages::failback_mirror_topics_request::VerifiedOffsets;
+use tarn_wire::{Str, Uuid};
+
+use crate::copy::access::{Need, Needs};
+
+/// A confirmation that took longer is repeated, because the process may have been suspended.
+const CONFIRMATION_AGE_MAX_MS: i64 = 2_000;
+/// How long a failed run tries to learn whether it was fenced.
+const EXPLANATION_LIMIT: Duration = Duration::from_secs(5);
+const COPY_ONLY: &str = "To fail back without resuming, leave out --resume-mirroring";
+
+/// A topic that has failed over, or is in no mirror.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Candidate {
+    pub(crate) is_member: bool,
+    pub(crate) phase: FailbackPhase,
+    pub(crate) tombstone_hold_ms: i64,
+    keeps_offsets: bool,
+}
+
+pub(crate) struct Fence {
+    admin: Admin,
+    mirror: Str,
+    run: Uuid,
+    /// The choice that the run stores when it begins.
+    keep_offsets: Option<bool>,
+    retry_limit: Duration,
+    /// `None` if the broker does not support FailbackMirrorTopics.
+    planned_at_offset: Option<i64>,
+    lacks_alter: bool,
+    /// As they were when the run was planned.
+    candidates: BTreeMap<Str, Candidate>,
+}
+
+impl Fence {
+    /// Reads the state of the mirror's failbacks. Must precede everything else that a plan reads.
+    pub(crate) async fn plan(
+        admin: &Admin,
+        tarn: &Brokers,
+        mirror: &str,
+        keep_offsets: Option<bool>,
+        resumes: bool,
+    ) -> Result<Fence> {
+        let mut fence = Fence {
+            admin: admin.through(tarn.with_own_connections().cluster),
+            mirror: mirror.into(),
+            run: Uuid::random(),
+            keep_offsets,
+            retry_limit: tarn.retry_limit,
+            planned_at_offset: None,
+            lacks_alter: false,
+            candidates: BTreeMap::new(),
+        };
+        let request = fence.request(FailbackAction::Describe, &[]);
+        let response = match tarn.retrying(|| admin.call_own(&request)).await {
+            Err(AdminError::Unsupported(_)) => return Ok(fence),
+            response => response?,
+        };
+        // With `resumes`, the plan is rejected instead.
+        if response.lacks_alter && !resumes {
+            admin.events().warn(format!(
+                "Without ALTER on mirror {mirror}, this run copies but is not recorded as \
+                 finished: Kafka's new records count as a split brain, and standby listeners stay \
+                 open. To record it, repeat the command with that permission"
+            ));
+        }
+        fence.lacks_alter = response.lacks_alter;
+        fence.planned_at_offset = Some(response.metadata_offset);
+        for topic in response.topics {
+            let unknown = || AdminError::failed("The failback is in a phase of a later release");
+            let candidate = Candidate {
+                is_member: topic.is_member,
+                phase: FailbackPhase::from_code(topic.phase).ok_or_else(unknown)?,
+                tombstone_hold_ms: topic.tombstone_hold_ms,
+                keeps_offsets: topic.keeps_offsets,
+            };
+            fence.candidates.insert(topic.name.detach(), candidate);
+        }
+        Ok(fence)
+    }
+
+    /// Fails if Tarn would deny the resumption of mirroring. Changes nothing.
+    pub(crate) async fn check_resumption(&self, tarn: &Brokers, topics: &[String]) -> Result<()> {
+        if self.lacks_alter {
+            return Err(AdminError::Precondition(format!(
+                "--resume-mirroring needs ALTER on mirror {} on Tarn. {COPY_ONLY}",
+                self.mirror
+            )));
+        }
+        let mut needs = needs_to_change(topics);
+        let group = checkpoint_group(&self.mirror);
+        needs.on_group(Need::Certain, Operation::Delete, &group);
+        let events = self.admin.events();
+        needs
+            .check(tarn, events, "--resume-mirroring", Some(COPY_ONLY))
+            .await
+    }
+
+    /// Fails if Tarn would deny the registration. Changes nothing.
+    pub(crate) async fn check_rights(&self) -> Result<()> {
+        let confirmation = self.send(FailbackAction::Confirm, &[], FailbackMarks::default());
+        match tokio::time::timeout(EXPLANATION_LIMIT, confirmation).await {
+            Ok(Err(error)) if error.is_denial() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the brokers store the state of failbacks.
+    pub(crate) fn is_supported(&self) -> bool {
+        self.planned_at_offset.is_some()
+    }
+
+    /// The topics on Tarn that are in no mirror.
+    pub(crate) fn unmirrored_topics(&self) -> impl Iterator<Item = &str> {
+        let candidates = self.candidates.iter();
+        candidates.filter_map(|(name, topic)| (!topic.is_member).then_some(name.as_str()))
+    }
+
+    pub(crate) fn candidate(&self, topic: &str) -> Candidate {
+        self.candidates.get(topic).copied().unwrap_or_default()
+    }
+
+    /// The choice of this run, or else the stored one.
+    pub(crate) fn keeps_offsets(&self, topic: &str) -> bool {
+        self.keep_offsets
+            .unwrap_or(self.candidate(topic).keeps_offsets)
+    }
+
+    /// Fails if the run is fenced. Whatever was read from Tarn before the call belongs to the
+    /// failover that the run was planned for.
+    pub(crate) async fn confirm(&self, topics: &[Str]) -> Result<()> {
+        self.step(FailbackAction::Confirm, topics).await
+    }
+
+    /// Performs an action, and fails if the run is fenced.
+    pub(crate) async fn step(&self, action: FailbackAction, topics: &[Str]) -> Result<()> {
+        self.step_with(action, topics, FailbackMarks::default())
+            .await
+    }
+
+    /// A begin stores the options of `marks`, and a finish its differences.
+    pub(crate) async fn step_with(
+        &self,
+        action: FailbackAction,
+        topics: &[Str],
+        marks: FailbackMarks,
+    ) -> Result<()> {
+        let mut retry = Retry::new(self.retry_limit);
+        loop {
+            // The wall clock, because the monotonic one stops while a machine sleeps.
+            let sent_ms = now_ms();
+            let error = match self.send(action, topics, marks).await {
+                Ok(Some(reason)) => return Err(fenced(&reason)),
+                Ok(None) if now_ms() - sent_ms <= CONFIRMATION_AGE_MAX_MS => return Ok(()),
+                Ok(None) if action != FailbackAction::Confirm => return Ok(()),
+                Ok(None) => AdminError::Retriable("Tarn responds too slowly".into()),
+                Err(error) => error,
+            };
+            retry.after(error).await?;
+        }
+    }
+
+    /// Changes the consent to truncate the topics, from format level 6. Fails if the run is fenced.
+    pub(crate) async fn consent(
+        &self,
+        change: ConsentChange,
+        topics: &[Str],
+        verified: Vec<VerifiedOffsets>,
+    ) -> Result<()> {
+        let request = FailbackMirrorTopicsRequest {
+            consent_change: change as i8,
+            verified,
+            ..self.request(FailbackAction::Consent, topics)
+        };
+        let mut retry = Retry::new(self.retry_limit);
+        let response = loop {
+            match self.admin.call_own(&request).await {
+                Ok(response) => break response,
+                Err(error) => retry.after(error).await?,
+            }
+        };
+        match response.fenced_because {
+            Some(reason) => Err(fenced(&reason)),
+            None => Ok(()),
+        }
+    }
+
+    /// Records a change of Kafka in the history, unless `counts` has no partition. A failure is
+    /// only a warning, because the failback must not stop halfway for its record.
+    pub(crate) async fn record(&self, act: Act, counts: BTreeMap<Key, Option<i64>>) {
+        let mut totals = BTreeMap::<Str, i64>::new();
+        for ((topic, _), count) in counts {
+            if let Some(count) = count {
+                *totals.entry(topic).or_default() += count;
+            }
+        }
+        if totals.is_empty() || !self.is_supported() {
+            return;
+        }
+        let topics = Vec::from_iter(totals.keys().cloned());
+        let request = FailbackMirrorTopicsRequest {
+            act: act as i8,
+            counts: totals.into_values().collect(),
+            ..self.request(FailbackAction::Record, &topics)
+        };
+        let mut retry = Retry::new(self.retry_limit);
+        while let Err(error) = self.admin.call_own(&request).await {
+            if let Err(error) = retry.after(error).await {
+                let text = format!("The history and the report lack a change of Kafka: {error}");
+                self.admin.events().warn(text);
+                return;
+            }
+        }
+    }
+
+    /// Lets the status advise stopping the applications. Returns whether another attempt is
+    /// pointless: brokers of an earlier release reject the request, and the copy does not need it.
+    pub(crate) async fn report_caught_up(&self, topics: &[Str]) -> bool {
+        let report = self.send(FailbackAction::CaughtUp, topics, FailbackMarks::default());
+        !report.await.is_err_and(|error| error.is_retriable())
+    }
+
+    /// Records a guard's stop as a rejection, so that the status advises a dry run. A fenced run
+    /// records nothing. A failure is ignored.
+    pub(crate) async fn report_stop(&self, topics: &[Str]) {
+        let report = async {
+            let marks = FailbackMarks::default();
+            let confirmation = self.send(FailbackAction::Confirm, topics, marks).await;
+            if matches!(confirmation, Ok(None)) {
+                let _ = self.send(FailbackAction::Rejected, topics, marks).await;
+            }
+        };
+        let _ = tokio::time::timeout(EXPLANATION_LIMIT, report).await;
+    }
+
+    /// Replaces an error that may be a consequence of being fenced.
+    pub(crate) async fn explain(&self, error: AdminError, topics: &[Str]) -> AdminError {
+        let confirmation = self.send(FailbackAction::Confirm, topics, FailbackMarks::default());
+        match tokio::time::timeout(EXPLANATION_LIMIT, confirmation).await {
+            Ok(Ok(Some(reason))) => fenced(&reason),
+            _ => error,
+        }
+    }
+
+    /// Returns why the run is fenced, if it is.
+    async fn send(
+        &self,
+        action: FailbackAction,
+        topics: &[Str],
+        marks: FailbackMarks,
+    ) -> Result<Option<String>> {
+        if self.is_supported() {
+            let request = FailbackMirrorTopicsRequest {
+                options: marks.options,
+                differences: marks.differences,
+                ..self.request(action, topics)
+            };
+            match self.admin.call_own(&request).await {
+                // A broker that a rolling upgrade has not reached yet.
+                Err(AdminError::Unsupported(_)) if action == FailbackAction::Confirm => {}
+                response => return Ok(response?.fenced_because.map(|reason| reason.to_string())),
+            }
+        }
+        let rows = self.admin.describe(Some(&self.mirror)).await?.rows;
+        let mirrored = rows.iter().filter(|row| !row.is_removed());
+        let mirrored = BTreeSet::from_iter(mirrored.map(|row| row.topic.as_str()));
+        let topic = topics.iter().find(|it| mirrored.contains(it.as_str()));
+        Ok(topic.map(|topic| format!("topic {topic} is being mirrored")))
+    }
+
+    fn request(&self, action: FailbackAction, topics: &[Str]) -> FailbackMirrorTopicsRequest {
+        FailbackMirrorTopicsRequest {
+            mirror_name: self.mirror.clone(),
+            action: action as i8,
+            run_id: self.run,
+            topics: topics.to_vec(),
+            planned_at_offset: self.planned_at_offset.unwrap_or(-1),
+            keep_offsets: self.keep_offsets.map_or(-1, i8::from),
+            ..Default::default()
+        }
+    }
+}
+
+/// What a release or a resumption needs on its topics.
+fn needs_to_change(topics: &[String]) -> Needs {
+    let mut needs = Needs::default();
+    for topic in topics {
+        needs.on_topic(Need::Certain, Operation::AlterConfigs, &Str::from(topic));
+    }
+    needs
+}
+
+/// For a dry run: fails if Tarn would deny the release of the topics. Changes nothing.
+pub async fn check_release(admin: &Admin, mirror: &str, topics: &[String]) -> Result<()> {
+    let request = FailbackMirrorTopicsRequest {
+        mirror_name: mirror.into(),
+        action: FailbackAction::Describe as i8,
+        ..Default::default()
+    };
+    if admin
+        .call_own(&request)
+        .await
+        .is_ok_and(|response| response.lacks_alter)
+    {
+        let text = format!("--release needs ALTER on mirror {mirror} on Tarn");
+        return Err(AdminError::Precondition(text));
+    }
+    let cluster = admin.cluster().with_leader_view();
+    let tarn = Brokers::new("Tarn", cluster, Vec::new(), Duration::ZERO);
+    let needs = needs_to_change(topics);
+    needs.check(&tarn, admin.events(), "--release", None).await
+}
+
+fn fenced(reason: &str) -> AdminError {
+    AdminError::NotReached(format!(
+        "This run of the failback has stopped, because {reason}. Check tarn mirror status before \
+         you run the command again"
+    ))
+}

@@ -1,0 +1,330 @@
+//! Copies until Tarn's producers and consumers have stopped.
+//!
+//! These steps precede the first record of a run:
+//!
+//! 1. Wait until Kafka has had no other writer for the quiet period, and the groups that must move
+//!    have no members there.
+//! 2. Record on Tarn that the run may write records. A kill leaves Kafka unchanged.
+//! 3. Lower the group offsets that are beyond the end of Kafka's log (`groups.rs`). A kill leaves
+//!    some of them too high, and the next run lowers them before it copies.
+//!
+//! `copier.rs` has the steps of the copy. Topics whose applications have returned to Kafka are left
+//! out (`returned.rs`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_admin::{AdminError, Events, POLL, PartitionRow};
+use tarn_client::{PartitionEnd, Undrained, text_cut};
+use tarn_mirror_model::failback::FailbackAction;
+use tarn_wire::Str;
+
+use crate::copy::groups::Groups;
+use crate::copy::lanes::Meter;
+use crate::failback::checks::size_guard::{Budgets, SizeGuard};
+use crate::failback::phase::{Activity, Wait};
+use crate::failback::run::fence::Fence;
+use crate::failback::run::lanes::Lanes;
+use crate::failback::run::{members, tables};
+use crate::failback::survey::returned;
+
+/// After this time beyond the quiet period, a warning says what the command is waiting for.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
+/// The copy has caught up once it copies all that Tarn has within this time. That is about how long
+/// it will still need when the applications have stopped.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(10);
+/// How long the owner of an open transaction is looked up.
+const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often Kafka's groups are listed during the copy.
+const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The ends of Tarn's logs before the survey. If they stay, the survey counts as quiet time.
+pub(crate) struct PlannedEnds {
+    keys: Vec<Key>,
+    ends: Vec<PartitionEnd>,
+    listed_at: Instant,
+}
+
+impl PlannedEnds {
+    pub(crate) async fn list(tarn: &Brokers, rows: &[PartitionRow]) -> Option<PlannedEnds> {
+        let removed = rows.iter().filter(|row| row.is_removed());
+        let keys = Vec::from_iter(removed.map(|row| (Str::from(&row.topic), row.partition)));
+        if keys.is_empty() {
+            return None;
+        }
+        let ends = tarn.list_ends(&keys).await.ok()?;
+        Some(PlannedEnds {
+            keys,
+            ends,
+            listed_at: Instant::now(),
+        })
+    }
+}
+
+/// What a run has told the operator about stopping the applications.
+#[derive(Default)]
+struct StopAdvice {
+    has_read_ahead: bool,
+    caught_up_at: Option<Instant>,
+    is_reported: bool,
+    has_warned: bool,
+}
+
+pub(crate) struct Follow<'a> {
+    pub(crate) tarn: &'a Brokers,
+    pub(crate) kafka: &'a Brokers,
+    pub(crate) fence: &'a Fence,
+    pub(crate) topics: &'a [Str],
+    pub(crate) lanes: &'a Lanes,
+    pub(crate) groups: &'a Groups,
+    pub(crate) events: &'a Events,
+    pub(crate) quiet_period: Duration,
+    pub(crate) planned_ends: Option<&'a PlannedEnds>,
+    /// When the survey had read Kafka's logs to their ends.
+    pub(crate) surveyed_at: Instant,
+    pub(crate) activity: &'a Activity,
+    pub(crate) size_guard: SizeGuard<'a>,
+}
+
+impl Follow<'_> {
+    /// `will_write` makes it check Kafka as for a copy, even if there is nothing to copy.
+    pub(crate) async fn run(&self, will_write: bool, budgets: &mut Budgets) -> Result<()> {
+        let progress = self.events.progress("offsets copied and verified");
+        let meter = Arc::new(Meter::new(progress.logged()));
+        let keys = Vec::from_iter(self.copied_offsets().await.into_keys());
+        let (mut last, mut moved_at) = match self.planned_ends {
+            Some(planned) if planned.keys == keys => (planned.ends.clone(), planned.listed_at),
+            _ => (self.tarn.ends(&keys).await?, Instant::now()),
+        };
+        let mut moved = None;
+        let mut has_copied = false;
+        let mut advice = StopAdvice::default();
+        let mut groups_checked_at = Instant::now();
+        loop {
+            self.fence.confirm(self.topics).await?;
+            let listed_at = Instant::now();
+            let ends = self.tarn.ends(&keys).await?;
+            if let Some(at) = (0..keys.len()).find(|at| ends[*at].has_moved(&last[*at])) {
+                (moved_at, moved) = (Instant::now(), Some(label(&keys[at])));
+            }
+            let remaining = self.set_ends(&keys, &ends).await;
+            if remaining > 0 || (will_write && !has_copied) {
+                meter.set_remaining(remaining);
+                if !has_copied {
+                    self.before_first_write(&keys, &meter).await?;
+                    groups_checked_at = Instant::now();
+                } else if groups_checked_at.elapsed() >= GROUP_CHECK_INTERVAL {
+                    self.await_groups_on_kafka().await?;
+                    groups_checked_at = Instant::now();
+                }
+                has_copied = true;
+                let mut outcome = Box::pin(self.size_guard.admit(budgets)).await;
+                if outcome.is_ok() {
+                    outcome = self.copy(&meter).await;
+                }
+                if matches!(outcome, Err(AdminError::NotReached(_))) {
+                    Box::pin(self.fence.report_stop(self.topics)).await;
+                }
+                outcome?;
+            }
+            if listed_at.elapsed() <= CAUGHT_UP_WITHIN {
+                advice.caught_up_at.get_or_insert_with(Instant::now);
+            }
+            let is_quiet = keys.is_empty() || listed_at >= moved_at + self.quiet_period;
+            let wait = match (first_undrained(&keys, &ends), &moved) {
+                (_, Some(name)) if !is_quiet => Wait::Producers(name.clone()),
+                (Some((key, end)), _) => self.explain(key, end).await,
+                _ if !is_quiet => Wait::QuietTarn,
+                _ => match self.active_group(&keys).await? {
+                    Some(group) => Wait::Consumers(group),
+                    None if has_copied => return self.lanes.check_only_writer().await,
+                    None => return Ok(()),
+                },
+            };
+            if remaining == 0 && !matches!(wait, Wait::QuietTarn) {
+                returned::look_for_producers(self.lanes).await?;
+            }
+            self.advise_stopping(&mut advice, &wait, budgets).await?;
+            self.wait_for(&meter, wait);
+            last = ends;
+            if remaining == 0 {
+                tokio::time::sleep(POLL.min(self.quiet_period.max(POLL / 4))).await;
+            }
+        }
+    }
+
+    /// Applications that stop before the copy has caught up stand still until it has.
+    async fn advise_stopping(
+        &self,
+        advice: &mut StopAdvice,
+        wait: &Wait,
+        budgets: &mut Budgets,
+    ) -> Result<()> {
+        let Some(caught_up_at) = advice.caught_up_at else {
+            return Ok(());
+        };
+        if matches!(wait, Wait::QuietTarn) {
+            return Ok(());
+        }
+        if !advice.has_read_ahead {
+            advice.has_read_ahead = true;
+            // The copy must catch up again afterwards.
+            advice.caught_up_at = None;
+            return Box::pin(self.read_ahead(budgets)).await;
+        }
+        if !advice.is_reported {
+            advice.is_reported = self.fence.report_caught_up(self.topics).await;
+        }
+        if !advice.has_warned && caught_up_at.elapsed() >= self.quiet_period + EXPLAIN_AFTER {
+            advice.has_warned = true;
+            self.events.warn(format!(
+                "waiting for {wait}. Stop the applications on Tarn now; the copy has caught up, \
+                 and ends once they have stopped"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Makes the reads that grow with a log, and that would otherwise follow the stop.
+    async fn read_ahead(&self, budgets: &mut Budgets) -> Result<()> {
+        if !self.size_guard.context.options.reconcile_tables {
+            tables::finish_early(self.lanes).await?;
+        }
+        self.size_guard.fill(budgets).await
+    }
+
+    /// Whether Tarn has appended anything that is not copied.
+    pub(crate) async fn has_new_records(&self) -> Result<bool> {
+        let copied = self.copied_offsets().await;
+        let keys = Vec::from_iter(copied.keys().cloned());
+        let ends = self.tarn.ends(&keys).await?;
+        Ok(copied
+            .into_values()
+            .zip(ends)
+            .any(|(next, end)| next < end.end()))
+    }
+
+    /// How far the copy is in each partition that is still followed.
+    async fn copied_offsets(&self) -> BTreeMap<Key, i64> {
+        let returned = self.lanes.returned().await;
+        let mut offsets = self.lanes.map(|it| it.state.next.offset).await;
+        offsets.retain(|key, _| !returned.contains(key));
+        offsets
+    }
+
+    fn wait_for(&self, meter: &Meter, wait: Wait) {
+        meter.progress.detail(format!("(waiting for {wait})"));
+        self.activity.wait_for(wait);
+    }
+
+    /// Returns the number of offsets to copy. A partition that lacks only a gap or its padding
+    /// counts as one.
+    async fn set_ends(&self, keys: &[Key], ends: &[PartitionEnd]) -> u64 {
+        let remaining = self.lanes.map(|it| {
+            it.end = keys
+                .binary_search(&it.key)
+                .map_or(it.end, |at| ends[at].last_stable);
+            let offsets = it.used_offsets(it.state.next.offset..it.end);
+            offsets.unsigned_abs().max(it.is_behind().into())
+        });
+        remaining.await.into_values().sum()
+    }
+
+    async fn before_first_write(&self, keys: &[Key], meter: &Meter) -> Result<()> {
+        self.wait_for(meter, Wait::QuietKafka);
+        self.await_idle_kafka().await?;
+        let mut topics = Vec::from_iter(keys.iter().map(|(topic, _)| topic.clone()));
+        topics.dedup();
+        self.fence.step(FailbackAction::Copy, &topics).await?;
+        let clusters = (self.tarn, self.kafka);
+        self.groups.lower_to_log_end(clusters, self.lanes).await
+    }
+
+    /// Fails if applications still use the topics on Kafka.
+    pub(crate) async fn await_idle_kafka(&self) -> Result<()> {
+        tokio::time::sleep(self.quiet_period.saturating_sub(self.surveyed_at.elapsed())).await;
+        self.lanes.check_only_writer().await?;
+        self.await_groups_on_kafka().await
+    }
+
+    /// Waits until the groups that must move have no members on Kafka, which would receive the
+    /// copy. A Kafka that has just started lists their former members for a session timeout.
+    pub(crate) async fn await_groups_on_kafka(&self) -> Result<()> {
+        let (began, mut has_warned) = (Instant::now(), false);
+        loop {
+            let clusters = (self.tarn, self.kafka);
+            let active = self.groups.active_on_kafka(clusters, self.lanes).await?;
+            if active.is_empty() {
+                return Ok(());
+            }
+            returned::look_for_producers(self.lanes).await?;
+            if began.elapsed() >= self.kafka.retry_limit {
+                let names = active.join(", ");
+                let listed = members::sentence(self.kafka, &active).await;
+                return Err(AdminError::NotReached(format!(
+                    "These groups have members on Kafka, which would process the copied records \
+                     again: {names}{listed}. Stop them and run the command again. If they have \
+                     crashed, run it at a terminal without --yes, where it offers to remove them"
+                )));
+            }
+            let wait = Wait::MembersOnKafka(active.clone());
+            if !has_warned {
+                let listed = members::sentence(self.kafka, &active).await;
+                self.events.warn(format!("waiting for {wait}{listed}"));
+                has_warned = true;
+            }
+            self.activity.wait_for(wait);
+            tokio::time::sleep(GROUP_CHECK_INTERVAL / 2).await;
+        }
+    }
+
+    async fn copy(&self, meter: &Arc<Meter>) -> Result<()> {
+        self.lanes.check_only_writer().await?;
+        self.activity.end_wait();
+        meter.progress.detail("");
+        let copy = self.lanes.each(|mut lane| {
+            let meter = meter.clone();
+            async move { lane.copy(&meter).await }
+        });
+        copy.await.map(drop)
+    }
+
+    /// What to wait for in a partition that is not drained.
+    async fn explain(&self, key: &Key, end: &PartitionEnd) -> Wait {
+        let partition = label(key);
+        if matches!(end.undrained(), Some(Undrained::Unreplicated)) {
+            let state = end.replication();
+            return Wait::Replication { partition, state };
+        }
+        let lookup = tokio::time::timeout(LOOKUP_WAIT_MAX, self.transactional_id(key));
+        let id = lookup.await.ok().flatten();
+        Wait::Transaction {
+            partition,
+            transactional_id: id.map(|id| text_cut(&id).to_string()),
+        }
+    }
+
+    async fn transactional_id(&self, key: &Key) -> Option<Str> {
+        let producers = self.tarn.open_producers(key).await.ok()?;
+        let listed = self.tarn.transaction_of(producers.first()?.producer_id);
+        Some(listed.await.ok()??.transactional_id)
+    }
+
+    /// A group with members on Tarn that has an offset in one of the sorted `keys`.
+    async fn active_group(&self, keys: &[Key]) -> Result<Option<String>> {
+        let mut active = self.groups.read(self.tarn, &|it| it.has_members).await?;
+        active.retain(|(_, offsets)| offsets.keys().any(|key| keys.binary_search(key).is_ok()));
+        Ok(active.first().map(|it| it.0.id.to_string()))
+    }
+}
+
+fn first_undrained<'a>(
+    keys: &'a [Key],
+    ends: &'a [PartitionEnd],
+) -> Option<(&'a Key, &'a PartitionEnd)> {
+    keys.iter()
+        .zip(ends)
+        .find(|(_, end)| end.undrained().is_some())
+}

@@ -1,0 +1,360 @@
+//! Adds verified topics to their mirror again, which truncates what Tarn accepted. Kafka is not
+//! changed. The caller has marked the checkpoints as resuming, and has verified again what will not
+//! be saved.
+//!
+//! 1. Store the consent to truncate, and wait until the brokers have replayed it. A kill from here
+//!    to step 3 leaves the consent. From format level 6, it applies only to the latest failover of
+//!    these topics, and only for a day. After 15 minutes, the leaders save the verified records
+//!    too. **Below that level, it is `mirror.allow.full.truncation`, which applies to every topic
+//!    of the mirror** until the next run removes it.
+//! 2. Check what would be truncated, and add the topics. After a kill, the brokers continue to
+//!    truncate and to mirror the topics that were added.
+//! 3. Remove the consent, also after an error. From format level 6, an error leaves it for the
+//!    topics that were added, so that their leaders can finish. Below that level, the first Ctrl-C
+//!    waits for an add that has been sent, and the second one leaves the consent.
+//! 4. Report the records that were written to Tarn after the verification. Tarn has saved them with
+//!    the truncation. After a kill, the next run reports them.
+//! 5. Delete the checkpoints. They are last, because they tell a later run that a consent may be
+//!    left, and which records were verified.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_admin::failback_state::checkpoint_group;
+use tarn_admin::{
+    Action, Admin, AdminError, Cancellation, ChangePlan, ConfigChange, PlannedTruncation,
+    TopicChange, Topics,
+};
+use tarn_mirror_model::failback::{ConsentChange, FailbackAction};
+use tarn_mirror_model::remedy::{Command, Subcommand};
+use tarn_mirror_model::state::MirrorState;
+use tarn_mirror_model::task::join_all;
+use tarn_mirror_model::words::subject;
+use tarn_wire::Str;
+use tarn_wire::messages::FailbackMirrorTopicsRequest;
+use tarn_wire::messages::failback_mirror_topics_request::VerifiedOffsets;
+
+use crate::failback::checkpoint::Checkpoint;
+use crate::failback::run::fence::Fence;
+
+const CONSENT: &str = "mirror.allow.full.truncation";
+
+/// The partitions whose mirroring resumes.
+#[derive(Default)]
+pub(crate) struct Resumed {
+    /// They must be stored as resuming.
+    pub(crate) checkpoints: BTreeMap<Key, Checkpoint>,
+    /// Their applications use Kafka, so they may have records beyond the checkpoint.
+    pub(crate) returned: BTreeSet<Key>,
+    /// They are known to have such records.
+    pub(crate) late: BTreeSet<Key>,
+    /// Their copied records were verified again, and are not saved.
+    pub(crate) unsaved: BTreeSet<Key>,
+    /// An interrupted run has added them, perhaps with `mirror.allow.full.truncation`.
+    pub(crate) is_leftover: bool,
+    /// [`Resume::run`] sets it. After any other error of that function, mirroring has resumed.
+    pub(crate) has_failed_to_add: AtomicBool,
+}
+
+impl Resumed {
+    pub(crate) fn topics(&self) -> Vec<String> {
+        let mut names = Vec::from_iter(self.checkpoints.keys().map(|it| it.0.to_string()));
+        names.dedup();
+        names
+    }
+
+    /// A partition whose copied records are saved gets an empty range. It tells the leader where
+    /// the late records begin.
+    fn verified_offsets(&self) -> Vec<VerifiedOffsets> {
+        let mut verified = Vec::new();
+        for (key, state) in &self.checkpoints {
+            let first_offset = match self.unsaved.contains(key) {
+                true => state.first_removed(),
+                false => state.next.offset,
+            };
+            if state.first_removed() < state.next.offset && state.next.epoch >= 0 {
+                verified.push(VerifiedOffsets {
+                    topic_name: key.0.clone(),
+                    partition_index: key.1,
+                    first_offset,
+                    end_offset: state.next.offset,
+                    leader_epoch: state.next.epoch,
+                    ..Default::default()
+                });
+            }
+        }
+        verified
+    }
+
+    /// Why a partition must not be truncated as its leader plans to. The consent is stored, so only
+    /// a lack of room can stop the leader.
+    fn objection(&self, key: &Key, planned: &PlannedTruncation) -> Option<&'static str> {
+        let state = self.checkpoints.get(key);
+        let copied = state.map_or(0..0, |it| it.first_removed()..it.next.offset);
+        let is_below = planned.first_offset < Some(copied.start);
+        let is_beyond = planned.end_offset > Some(copied.end) && !self.returned.contains(key);
+        if planned.records > Some(0) && (is_below || is_beyond) {
+            Some("that would truncate records that were not copied. Run the command again")
+        } else if planned.obstacle.is_some() {
+            Some(
+                "its leader has no room for the records that it must save. Raise \
+                 mirror.cut.max.bytes or free disk space, and run the command again",
+            )
+        } else {
+            None
+        }
+    }
+
+    fn must_have_file(&self, key: &Key) -> bool {
+        let has_saved_copy = self.checkpoints[key].records > 0 && !self.unsaved.contains(key);
+        has_saved_copy || self.late.contains(key)
+    }
+}
+
+pub(crate) struct Resume<'a> {
+    pub(crate) admin: &'a Admin,
+    /// Sets and unsets the config. On the connections of `admin`, its withdrawal would wait
+    /// behind an interrupted request that is still waiting for the source.
+    pub(crate) consent: Admin,
+    pub(crate) tarn: &'a Brokers,
+    pub(crate) mirror: &'a str,
+    pub(crate) fence: &'a Fence,
+    /// Whether the format level allows a consent for single topics.
+    pub(crate) has_topic_consent: bool,
+}
+
+impl Resume<'_> {
+    /// Returns the number of partitions with saved records that Kafka does not have.
+    pub(crate) async fn run(
+        &self,
+        resumed: &Resumed,
+        cancellation: &Cancellation,
+    ) -> Result<usize> {
+        let added = self.add_with_consent(resumed, cancellation).await;
+        resumed
+            .has_failed_to_add
+            .store(added.is_err(), Ordering::Relaxed);
+        let change = match added {
+            Ok(()) => ConsentChange::End,
+            Err(_) => ConsentChange::Withdraw,
+        };
+        let withdrawal = self.remove_consent(resumed, change);
+        let withdrawn = cancellation.unless_abandoned(withdrawal).await;
+        if withdrawn.is_err() {
+            let consent = match self.has_topic_consent {
+                true => "The consent to truncate these topics",
+                false => CONSENT,
+            };
+            self.admin.events().warn(format!(
+                "{consent} may still be set on mirror {}. Run the command again",
+                self.mirror
+            ));
+        }
+        added.and(withdrawn)?;
+        let finish = async {
+            let late = self.tarn.retrying(|| self.late(resumed)).await?;
+            late.iter().for_each(|it| self.admin.events().warn(it));
+            let keys = Vec::from_iter(resumed.checkpoints.keys().cloned());
+            let group = checkpoint_group(self.mirror);
+            self.tarn.delete_offsets(&group, &keys).await?;
+            Ok(late.len())
+        };
+        cancellation.unless_aborted(finish).await
+    }
+
+    async fn remove_consent(&self, resumed: &Resumed, change: ConsentChange) -> Result<()> {
+        if self.has_topic_consent {
+            self.change_consent(resumed, change, Vec::new()).await?;
+        }
+        if resumed.is_leftover || !self.has_topic_consent {
+            self.unset_config().await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn unset_config(&self) -> Result<()> {
+        self.alter(ConfigChange::Unset(CONSENT.into())).await
+    }
+
+    async fn alter(&self, change: ConfigChange) -> Result<()> {
+        let alter = || (self.consent).alter_config(self.mirror, vec![change.clone()], false);
+        self.tarn.retrying(alter).await
+    }
+
+    async fn change_consent(
+        &self,
+        resumed: &Resumed,
+        change: ConsentChange,
+        verified: Vec<VerifiedOffsets>,
+    ) -> Result<()> {
+        let topics = Vec::from_iter(resumed.topics().into_iter().map(Str::from));
+        self.fence.consent(change, &topics, verified).await
+    }
+
+    async fn add_with_consent(&self, resumed: &Resumed, cancellation: &Cancellation) -> Result<()> {
+        let topics = Topics::Names(resumed.topics());
+        let rows = self
+            .tarn
+            .retrying(|| self.admin.partitions_of(self.mirror, &topics));
+        let rows = cancellation.unless_aborted(rows).await?;
+        // An interrupted run has added the topics, and their truncation is complete.
+        if rows.iter().all(|it| it.state == MirrorState::Mirroring) {
+            return Ok(());
+        }
+        // An abort waits for the response, or the withdrawal could overtake this request.
+        let consent = self.give_consent(resumed);
+        cancellation.unless_abandoned(consent).await?;
+        let replayed = async {
+            match self.has_topic_consent {
+                true => self.tarn.retrying(|| self.await_metadata()).await,
+                false => self.tarn.retrying(|| self.check_config()).await,
+            }
+        };
+        cancellation.unless_aborted(replayed).await?;
+        self.tarn.retrying(|| self.add(resumed, cancellation)).await
+    }
+
+    async fn give_consent(&self, resumed: &Resumed) -> Result<()> {
+        if self.has_topic_consent {
+            let verified = resumed.verified_offsets();
+            self.change_consent(resumed, ConsentChange::Give, verified)
+                .await
+        } else {
+            self.alter(ConfigChange::Set(CONSENT.into(), "true".into()))
+                .await
+        }
+    }
+
+    /// A broker responds to a describe only when it has replayed all committed metadata. One that
+    /// does not respond replays the consent before the add.
+    async fn await_metadata(&self) -> Result<()> {
+        let request = FailbackMirrorTopicsRequest {
+            mirror_name: self.mirror.into(),
+            action: FailbackAction::Describe as i8,
+            ..Default::default()
+        };
+        let mut calls = Vec::new();
+        for broker in self.admin.brokers().await? {
+            calls.push(self.admin.call_own_at(broker, &request));
+        }
+        join_all(calls).await;
+        Ok(())
+    }
+
+    /// Fails while a broker has not replayed the config. One that is down replays it before it
+    /// leads a partition again.
+    async fn check_config(&self) -> Result<()> {
+        for broker in self.admin.brokers().await? {
+            let value = self.admin.mirror_config_at(broker, self.mirror, CONSENT);
+            if value
+                .await
+                .is_ok_and(|value| value.as_deref() != Some("true"))
+            {
+                let text = format!("broker {broker} has not replayed {CONSENT}");
+                return Err(AdminError::Retriable(text));
+            }
+        }
+        Ok(())
+    }
+
+    async fn add(&self, resumed: &Resumed, cancellation: &Cancellation) -> Result<()> {
+        let plan = cancellation.unless_aborted(self.plan_add(resumed)).await?;
+        let add = async {
+            let report = self.admin.apply(&plan, Some(self.tarn.retry_limit)).await;
+            report.outcome(Action::Add)
+        };
+        match self.has_topic_consent {
+            // The controller puts the add and the withdrawal in an order, and both orders are safe.
+            true => cancellation.unless_aborted(add).await,
+            // The leaders need the config until they have truncated.
+            false => cancellation.unless_abandoned(add).await,
+        }
+    }
+
+    async fn plan_add(&self, resumed: &Resumed) -> Result<ChangePlan> {
+        let (admin, topics) = (self.admin, Topics::Names(resumed.topics()));
+        let rows = admin.partitions_of(self.mirror, &topics).await?;
+        let writable = rows.iter().filter(|it| it.is_removed());
+        let mut writable = Vec::from_iter(writable.map(|it| it.topic.clone()));
+        writable.dedup();
+        self.check_truncation(&writable, resumed).await?;
+        let change = TopicChange::new(self.mirror, Action::Add, topics);
+        let plan = admin.plan(change).await?;
+        plan.expected.outcome(Action::Add)?;
+        Ok(plan)
+    }
+
+    /// Fails if the brokers would truncate a record that must be copied first, or could not save
+    /// one. A partition without a preview is left to the check that the add makes itself.
+    async fn check_truncation(&self, topics: &[String], resumed: &Resumed) -> Result<()> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let preview = self.admin.preview_truncation(self.mirror, topics).await?;
+        for planned in preview.partitions {
+            let key = (Str::from(&planned.topic), planned.partition);
+            if let Some(reason) = resumed.objection(&key, &planned) {
+                return Err(AdminError::NotReached(format!(
+                    "Mirroring of {} was not resumed, and it stays writable: {reason}",
+                    label(&key)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// A line for each truncation that saved records beyond the verified ones.
+    async fn late(&self, resumed: &Resumed) -> Result<Vec<String>> {
+        let verified = &resumed.checkpoints;
+        let topics = Topics::Names(resumed.topics());
+        let saved = self.admin.truncations(Some(self.mirror), &topics, &[]);
+        let saved = saved.await?;
+        let mut found = BTreeMap::<_, Vec<_>>::new();
+        for it in saved.truncations.iter().filter(|file| !file.salvaged) {
+            let key = (it.topic.as_str().into(), it.partition);
+            if verified
+                .get(&key)
+                .is_some_and(|state| it.time_ms >= state.failed_over_at_ms)
+            {
+                found.entry(key).or_default().push(it);
+            }
+        }
+        // A broker that is down matters only if it may have truncated one of the partitions.
+        let mut unseen = verified.keys().filter(|key| !found.contains_key(*key));
+        match saved.outcome() {
+            Err(error) if unseen.clone().any(|key| resumed.must_have_file(key)) => {
+                return Err(error.into_retriable());
+            }
+            Err(error) if unseen.next().is_some() => self.admin.events().warn(format!(
+                "{error}. If it led a partition during this command, run {} when it is back",
+                Command::mirror(Subcommand::ListTruncated, self.mirror)
+            )),
+            _ => {}
+        }
+        let mut lines = Vec::new();
+        for (key, truncations) in found {
+            let (partition, first) = (label(&key), verified[&key].next.offset);
+            for it in truncations.into_iter().filter(|it| first < it.end_offset) {
+                let (last, id) = (it.end_offset - 1, &it.id);
+                lines.push(format!(
+                    "{partition}: offsets {first} to {last} are only in truncation {id}"
+                ));
+            }
+        }
+        Ok(lines)
+    }
+}
+
+/// Fails if the truncation has saved records that Kafka does not have.
+pub(crate) fn late_outcome(partitions: usize, mirror: &str) -> Result<()> {
+    if partitions == 0 {
+        return Ok(());
+    }
+    Err(AdminError::Differs(format!(
+        "Mirroring has resumed, but {} written to on Tarn after the verification, or had records \
+         that Kafka has lost. Kafka does not have these records. Export them with: {}",
+        subject(partitions, "partition", ["was", "were"]),
+        Command::mirror(Subcommand::ExportTruncated, mirror)
+    )))
+}

@@ -1,0 +1,203 @@
+//! Measures what the truncation will remove from Tarn when mirroring resumes. Changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_admin::overlap::overlap;
+use tarn_admin::{Admin, AdminError};
+use tarn_metadata::WAY_BACK_FORMAT;
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_types::NodeId;
+use tarn_wire::messages::PreviewMirrorCutsRequest;
+use tarn_wire::messages::preview_mirror_cuts_request::CutQuestion;
+
+use crate::failback::report::resumption::Resumption;
+use crate::failback::run::lanes::Lanes;
+use crate::failback::run::partition::Partition;
+use crate::failback::run::saving::{self, TailSize};
+use crate::failback::survey::partitions::Known;
+
+/// The most partitions that a broker accepts in one request.
+const PARTITIONS_PER_REQUEST: usize = 512;
+/// Nothing measures how fast a mirror can copy until it has a backlog.
+const ASSUMED_BYTES_PER_SECOND: i64 = 50_000_000;
+
+pub(crate) struct Standby<'a> {
+    pub(crate) admin: &'a Admin,
+    pub(crate) mirror: &'a str,
+    pub(crate) tarn: &'a Brokers,
+    pub(crate) lanes: &'a Lanes,
+    /// The partitions that Kafka does not have yet.
+    pub(crate) absent: &'a [Partition],
+    pub(crate) known: &'a Known,
+}
+
+pub(crate) struct Measurement {
+    pub(crate) resumption: Resumption,
+    /// The partitions whose copied records the leaders have no room for.
+    pub(crate) unsaved: BTreeSet<Key>,
+    /// The partitions with records that are not copied, because the applications use Kafka.
+    pub(crate) late: BTreeSet<Key>,
+}
+
+/// What the truncation removes from one log.
+struct Removal {
+    /// The offset to which the leader truncates. It saves what follows.
+    start: i64,
+    /// Set if the rest of the log goes too, because Kafka's is replaced.
+    replaced_from: Option<i64>,
+    /// Includes the late records.
+    records: i64,
+    late_records: i64,
+}
+
+impl Removal {
+    fn of(partition: &Partition, log_end: i64) -> Removal {
+        let state = &partition.state;
+        let copy_end = match partition.has_returned() {
+            true => state.next.offset,
+            false => log_end,
+        };
+        Removal {
+            start: state.start,
+            replaced_from: state.replacement.map(|_| state.first_removed()),
+            records: partition.used_offsets(state.first_removed()..log_end),
+            late_records: partition.used_offsets(copy_end..log_end),
+        }
+    }
+}
+
+impl Standby<'_> {
+    /// `None` if Kafka has new topics for all selected ones, so that mirroring cannot resume.
+    pub(crate) async fn measure(&self) -> Result<Option<Measurement>> {
+        let removals = self.removals().await?;
+        if removals.is_empty() {
+            return Ok(None);
+        }
+        let config = || self.admin.mirror_config(self.mirror);
+        let config = MirrorConfig::new(self.tarn.retrying(config).await?);
+        let throttle = config.number("mirror.throttled.rate");
+        let mut resumption = Resumption {
+            bytes_per_second: throttle.clamp(1, ASSUMED_BYTES_PER_SECOND),
+            is_throttled: throttle <= ASSUMED_BYTES_PER_SECOND,
+            ..Resumption::default()
+        };
+        let mut late = BTreeSet::new();
+        let mut truncated = BTreeMap::new();
+        let mut replaced = BTreeMap::new();
+        let mut only_late = BTreeMap::new();
+        for (key, removal) in removals {
+            resumption.records += removal.records;
+            let of_topic = resumption.records_by_topic.entry(key.0.to_string());
+            *of_topic.or_default() += removal.records;
+            resumption.late_records += removal.late_records;
+            if removal.late_records > 0 {
+                resumption.late_topics.push(key.0.to_string());
+                late.insert(key.clone());
+            }
+            if let Some(offset) = removal.replaced_from {
+                replaced.insert(key.clone(), offset);
+            }
+            if removal.records > removal.late_records {
+                truncated.insert(key, removal.start);
+            } else if removal.records > 0 {
+                only_late.insert(key, removal.start);
+            }
+        }
+        resumption.late_topics.dedup();
+        resumption.replaced_partitions = replaced.len();
+        let mut unsaved = BTreeSet::new();
+        if self.known.format_level >= WAY_BACK_FORMAT {
+            let mut sizes = self.tarn.retrying(|| self.sizes(&truncated)).await?;
+            unsaved = saving::unsaved(&sizes);
+            resumption.unsaved_partitions = unsaved.len();
+            sizes.extend(self.tarn.retrying(|| self.sizes(&only_late)).await?);
+            sizes.extend(self.tarn.retrying(|| self.sizes(&replaced)).await?);
+            add_sizes(&mut resumption, &sizes);
+        }
+        Ok(Some(Measurement {
+            resumption,
+            unsaved,
+            late,
+        }))
+    }
+
+    async fn removals(&self) -> Result<BTreeMap<Key, Removal>> {
+        let mut keys = Vec::from_iter(self.lanes.map(|_| ()).await.into_keys());
+        keys.extend(self.absent.iter().map(|partition| partition.key.clone()));
+        keys.retain(|(topic, _)| !self.known.topics[topic].is_new);
+        let ends = self.tarn.ends(&keys).await?;
+        let ends = BTreeMap::from_iter(keys.into_iter().zip(ends));
+        let mut removals = BTreeMap::new();
+        let mut add = |partition: &Partition| {
+            if let Some(end) = ends.get(&partition.key) {
+                removals.insert(partition.key.clone(), Removal::of(partition, end.end()));
+            }
+        };
+        self.lanes.map(|partition| add(partition)).await;
+        self.absent.iter().for_each(add);
+        Ok(removals)
+    }
+
+    /// The size of each log from its offset on.
+    async fn sizes(&self, offsets: &BTreeMap<Key, i64>) -> Result<BTreeMap<Key, TailSize>> {
+        let mut jobs = Vec::new();
+        for (leader, led) in self.tarn.by_leader(offsets.clone(), |(key, _)| key)? {
+            for chunk in led.chunks(PARTITIONS_PER_REQUEST) {
+                jobs.push(self.sizes_at(leader, chunk.to_vec()));
+            }
+        }
+        let sizes = BTreeMap::from_iter(overlap(jobs).await?.into_iter().flatten());
+        match offsets.keys().find(|key| !sizes.contains_key(*key)) {
+            Some(key) => Err(self.tarn.omitted(key)),
+            None => Ok(sizes),
+        }
+    }
+
+    async fn sizes_at(
+        &self,
+        leader: NodeId,
+        offsets: Vec<(Key, i64)>,
+    ) -> Result<Vec<(Key, TailSize)>> {
+        let mut request = PreviewMirrorCutsRequest {
+            mirror_name: self.mirror.into(),
+            ..Default::default()
+        };
+        for ((topic_name, partition_index), measure_from) in offsets {
+            request.partitions.push(CutQuestion {
+                topic_name,
+                partition_index,
+                measure_from,
+                ..Default::default()
+            });
+        }
+        let mut sizes = Vec::new();
+        for row in self.admin.call_own_at(leader, &request).await?.partitions {
+            let key = (row.topic_name.detach(), row.partition_index);
+            if row.size_bytes < 0 || row.room_bytes < 0 {
+                return Err(AdminError::Retriable(format!(
+                    "Tarn has not reported the size of {}: {}",
+                    label(&key),
+                    row.error_message.unwrap_or_default()
+                )));
+            }
+            let size = TailSize {
+                leader,
+                bytes: row.size_bytes,
+                room_bytes: row.room_bytes,
+            };
+            sizes.push((key, size));
+        }
+        Ok(sizes)
+    }
+}
+
+fn add_sizes(resumption: &mut Resumption, sizes: &BTreeMap<Key, TailSize>) {
+    let mut by_leader: BTreeMap<NodeId, i64> = BTreeMap::new();
+    for size in sizes.values() {
+        *by_leader.entry(size.leader).or_default() += size.bytes;
+    }
+    let busiest = by_leader.values().copied().max().unwrap_or(0);
+    resumption.bytes = Some(by_leader.values().sum());
+    resumption.seconds = Some((busiest / resumption.bytes_per_second).max(1));
+}

@@ -1,0 +1,129 @@
+//! The plan and the result of an undo for a person at a terminal. The result leaves out what the
+//! plan has said. Pure.
+
+use std::collections::BTreeSet;
+
+use tarn_admin::cluster_plan::{amount, grouped};
+use tarn_mirror_model::brief::names;
+use tarn_mirror_model::words::count;
+
+use crate::undo::report::rows::{GroupEffect, UndoReport};
+
+impl UndoReport {
+    /// The plan of a run that has topics.
+    pub fn brief_plan(&self) -> String {
+        let mut steps = Vec::new();
+        for topic in &self.topics {
+            for step in &topic.brief_steps {
+                steps.push((step.as_str(), topic.topic.as_str()));
+            }
+        }
+        let mut lines = Vec::new();
+        for (step, topics) in grouped(steps) {
+            lines.push(format!("{}: {step}.", names(topics)));
+        }
+        if !self.unchanged.is_empty() {
+            lines.push(format!("Nothing to undo: {}.", names(&self.unchanged)));
+        }
+        lines.push("The records get new offsets, and stay even if you give up.".to_owned());
+        self.plan.brief_text(lines)
+    }
+
+    /// The result of the run that had the `plan`.
+    pub fn brief_result(&self, plan: &UndoReport) -> String {
+        let rows = self.partitions.iter();
+        let records = amount(rows.map(|row| (row.topic.as_str(), row.records)), "record");
+        let records = records.unwrap_or_else(|| count(0, "record"));
+        if !self.verified {
+            return format!("The undo is not complete. So far it has returned {records}.\n");
+        }
+        let mut lines = vec![format!("Returned {records}.")];
+        // Groups keep reading during the run, so their bounds can change.
+        let announced = plan.brief_groups();
+        let groups = self.brief_groups().into_iter();
+        lines.extend(groups.filter(|line| !announced.contains(line)));
+        let printable = lines.iter().map(|line| line.replace(char::is_control, " "));
+        Vec::from_iter(printable).join("\n") + "\n"
+    }
+
+    fn brief_groups(&self) -> Vec<String> {
+        let line = |verb: &str, figure: fn(&GroupEffect) -> i64| {
+            let rows = Vec::from_iter(self.groups.iter().filter(|row| figure(row) > 0));
+            let by_topic = rows.iter().map(|row| (row.topic.as_str(), figure(row)));
+            let records = amount(by_topic, "record")?;
+            let groups = names(BTreeSet::from_iter(rows.iter().map(|row| &row.group)));
+            Some(format!(
+                "These groups can {verb} up to {records}: {groups}."
+            ))
+        };
+        let skips = line("skip", |row| if row.may_miss { row.unread } else { 0 });
+        let repeats = line("repeat", |row| row.read_again_max);
+        skips.into_iter().chain(repeats).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::undo::checkpoint::Mistake;
+    use crate::undo::report::rows::{UndonePartition, UndoneTopic};
+
+    fn report(topics: usize) -> UndoReport {
+        let mut report = UndoReport::default();
+        for number in 0..topics {
+            let topic = format!("t{number:03}");
+            report.topics.push(UndoneTopic {
+                topic: topic.clone(),
+                mistake: Mistake::LostTopic,
+                resumed: false,
+                steps: Vec::new(),
+                brief_steps: vec!["append the records".into(), "replace the copy".into()],
+            });
+            report.partitions.push(UndonePartition {
+                topic: topic.clone(),
+                partition: 0,
+                start_offset: 0,
+                end_offset: 10,
+                new_start_offset: 0,
+                new_end_offset: None,
+                records: 10,
+                uncertain_keys: 0,
+                uncertain_offsets: Vec::new(),
+            });
+            report.groups.push(GroupEffect {
+                group: "shop".into(),
+                topic,
+                partition: 0,
+                new_offset: None,
+                skipped: 0,
+                read_again: 4,
+                read_again_max: 4,
+                unread: 6,
+                may_miss: false,
+            });
+        }
+        report
+    }
+
+    #[test]
+    fn a_brief_undo_has_a_line_for_each_kind_of_step_and_reports_only_changed_bounds() {
+        for topics in [12, 120] {
+            let plan = report(topics);
+            let text = plan.brief_plan();
+            let step = format!("t003 and {} more: replace the copy.", topics - 4);
+            assert!(text.contains(&step), "{text}");
+            assert_eq!(text.lines().count(), 6, "{text}");
+
+            let mut result = plan.clone();
+            let text = result.brief_result(&plan);
+            assert!(text.starts_with("The undo is not complete."), "{text}");
+            result.verified = true;
+            result.groups[0].may_miss = true;
+            let text = result.brief_result(&plan);
+            let lines = Vec::from_iter(text.lines());
+            assert!(lines[0].starts_with(&format!("Returned {} records (", topics * 10)));
+            let skips = "These groups can skip up to 6 records in t000: shop.";
+            assert_eq!(lines[1..], [skips]);
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! The plan of an undo and its result, which have the same parts.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use tarn_admin::cluster_plan::{ClusterPlan, ResourceKind, ShortForm};
+use tarn_admin::{point_time, utc};
+use tarn_mirror_model::words::count;
+
+use crate::copy::configs::TopicConfigs;
+use crate::copy::target::Topic;
+use crate::undo::checkpoint::Mistake;
+use crate::undo::context::{Step, TopicUndo};
+use crate::undo::report::rollback_text;
+use crate::undo::run::compaction;
+
+/// What an undo will do, or has done.
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UndoReport {
+    /// The bootstrap servers of the cluster that gets the records.
+    pub target: String,
+    /// The topics that get records.
+    pub topics: Vec<UndoneTopic>,
+    /// The selected topics that have nothing to undo.
+    pub unchanged: Vec<String>,
+    /// The partitions of `topics`.
+    pub partitions: Vec<UndonePartition>,
+    /// Their groups. In a rollback, all groups keep their offsets and none is listed.
+    pub groups: Vec<GroupEffect>,
+    /// What is not exact.
+    pub warnings: Vec<String>,
+    /// Whether the undo is complete.
+    pub verified: bool,
+    /// What the run does to the target, as planned before its first change.
+    pub plan: ClusterPlan,
+}
+
+/// A topic of an undo.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UndoneTopic {
+    /// Its name.
+    pub topic: String,
+    /// What has happened to it.
+    pub mistake: Mistake,
+    /// Whether an earlier run has begun its undo.
+    pub resumed: bool,
+    /// What is done, in order.
+    pub steps: Vec<String>,
+    /// The steps that are no reconfiguration, without numbers, so that topics can share a line.
+    #[serde(skip)]
+    pub(crate) brief_steps: Vec<String>,
+}
+
+/// A partition of an undo.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UndonePartition {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The first original offset that is returned.
+    pub start_offset: i64,
+    /// The original offset after the last one.
+    pub end_offset: i64,
+    /// The new offset of the first record. In a plan, it is the lowest possible one.
+    pub new_start_offset: i64,
+    /// The new offset after the last record, if any has been appended.
+    pub new_end_offset: Option<i64>,
+    /// The records that have been appended and read back.
+    pub records: i64,
+    /// The keys that may not have their value of the time of a rollback afterwards.
+    pub uncertain_keys: i64,
+    /// The offset of a record of each of the first thousand.
+    pub uncertain_offsets: Vec<i64>,
+}
+
+/// What an undo means for a group in one partition.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupEffect {
+    /// The group.
+    pub group: String,
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The offset that is committed for it; `None` if it keeps its own.
+    pub new_offset: Option<i64>,
+    /// The returned offsets that it has read, and is moved past.
+    pub skipped: i64,
+    /// Those that it is known to have read, and reads again.
+    pub read_again: i64,
+    /// The most offsets that it can read twice.
+    pub read_again_max: i64,
+    /// The returned offsets that it is not known to have read.
+    pub unread: i64,
+    /// It has no valid offset and cannot be given one, so `auto.offset.reset` decides.
+    pub may_miss: bool,
+}
+
+/// Without the number of keys.
+fn copy_step(topic: &TopicUndo) -> String {
+    let records = match topic.task.mistake {
+        Mistake::Deletion {
+            since_ms: Some(time_ms),
+        } => format!(
+            "the records deleted since the restore point of {}",
+            point_time(time_ms)
+        ),
+        Mistake::LostTopic if !topic.is_lost_at_source() => {
+            "the records of the deleted topic".to_owned()
+        }
+        Mistake::Deletion { since_ms: None } | Mistake::LostTopic => {
+            "the records that only Tarn has".to_owned()
+        }
+        Mistake::BadValues {
+            point_ms,
+            keep_after_ms,
+        } => return rollback_text::copy_step(topic, point_ms, keep_after_ms),
+    };
+    match topic.task.is_table {
+        true => format!("of {records}, append the last one of each key that has no newer record"),
+        false => format!("append {records} in their original order, after any newer ones"),
+    }
+}
+
+/// The words that complete [`copy_step`] for a compacted topic.
+fn copied_keys(topic: &TopicUndo) -> String {
+    if matches!(topic.task.mistake, Mistake::BadValues { .. }) {
+        let keys = topic.task.changed_keys.map(|keys| count(keys, "key"));
+        return keys.map_or(String::new(), |keys| format!(" of up to {keys}"));
+    }
+    if !topic.task.is_table {
+        return String::new();
+    }
+    let states = topic.partitions.iter();
+    let offsets: i64 = states.map(|state| state.lost_below(i64::MAX)).sum();
+    format!(" (at most {})", count(offsets, "key"))
+}
+
+impl UndoReport {
+    /// Adds a warning about one topic or group. A brief report lists all of them after `lead`.
+    pub(crate) fn warn_about(&mut self, name: &str, lead: &'static str, warning: String) {
+        let name = name.to_owned();
+        self.plan
+            .abridge(&warning, ShortForm::Listed { lead, name });
+        self.warnings.push(warning);
+    }
+
+    /// `lacking` is the comparison of a lost topic. `configs` are those that it will have.
+    pub(crate) fn add_topic(
+        &mut self,
+        topic: &TopicUndo,
+        lacking: Option<&Topic>,
+        configs: Option<&TopicConfigs>,
+    ) {
+        let resumed = topic.step != Step::Planned;
+        let mut steps = Vec::new();
+        if resumed {
+            steps.push(format!(
+                "continue the undo of {}",
+                utc(topic.task.planned_ms)
+            ));
+        }
+        if let Some(lacking) = lacking {
+            let partitions = count(lacking.partitions, "partition");
+            if lacking.kafka_partitions == 0 {
+                let partitions = count(lacking.created_partitions(), "partition");
+                steps.push(format!("create it with {partitions} and its configs"));
+            } else if lacking.lacks_partitions() {
+                steps.push(format!("grow it to {partitions}"));
+            }
+            if ![0, lacking.partitions].contains(&lacking.kafka_partitions) {
+                let warning = format!(
+                    "{} was recreated with another partition count, so a key can be in two \
+                     partitions",
+                    topic.name
+                );
+                let lead = "The partition count has changed, so a key can be in two partitions of";
+                self.warn_about(&topic.name, lead, warning);
+            }
+            for difference in &lacking.differences {
+                steps.extend(
+                    difference
+                        .settable
+                        .iter()
+                        .map(|value| format!("set {}={value}", difference.name)),
+                );
+            }
+        }
+        if topic.task.is_table {
+            let limit = match configs.is_some_and(compaction::suspends) {
+                true => " and suspend its retention.bytes",
+                false => "",
+            };
+            steps.push(format!(
+                "pause its compaction{limit} until the undo is complete"
+            ));
+        }
+        for change in steps.iter().skip(usize::from(resumed)) {
+            let plan = &mut self.plan;
+            plan.reconfigure(ResourceKind::Topic, &topic.name, change.clone());
+        }
+        self.add_copy(topic, steps);
+    }
+
+    /// `steps` are those before the copy.
+    fn add_copy(&mut self, topic: &TopicUndo, mut steps: Vec<String>) {
+        let resumed = topic.step != Step::Planned;
+        let mut brief_steps = Vec::new();
+        if resumed {
+            brief_steps.push("continue the unfinished undo".to_owned());
+        }
+        brief_steps.push(copy_step(topic));
+        steps.push(copy_step(topic) + copied_keys(topic).as_str());
+        if topic.task.last_point_ms.is_some() {
+            let warning = format!(
+                "{} left the mirror when it was deleted on Tarn, so it gets no more restore points",
+                topic.name
+            );
+            let lead = "These topics have left the mirror, and get no more restore points";
+            self.warn_about(&topic.name, lead, warning);
+        } else if topic.is_lost() {
+            let step = "replace Tarn's copy with a mirror of the new topic";
+            steps.push(step.to_owned());
+            brief_steps.push(step.to_owned());
+            let warning = format!(
+                "Records of {} that were not mirrored before its deletion cannot be returned, and \
+                 their number is unknown",
+                topic.name
+            );
+            let lead = "An unknown number of records was never mirrored, and cannot be returned to";
+            self.warn_about(&topic.name, lead, warning);
+        }
+        self.topics.push(UndoneTopic {
+            topic: topic.name.to_string(),
+            mistake: topic.task.mistake,
+            resumed,
+            steps,
+            brief_steps,
+        });
+    }
+
+    pub(crate) fn with_progress(mut self, topics: &[TopicUndo]) -> UndoReport {
+        for topic in topics {
+            if topic.task.is_table && topic.step == Step::Staged && !self.verified {
+                let warning = format!(
+                    "The compaction of {} stays paused until its undo is complete",
+                    topic.name
+                );
+                let lead = "Until the undo is complete, compaction stays paused in";
+                self.warn_about(&topic.name, lead, warning);
+            }
+            self.warnings.extend(rollback_text::warnings(topic));
+            for (partition, state) in (0..).zip(&topic.partitions) {
+                let uncertain = state.uncertain.clone().unwrap_or_default();
+                let copy = state.copy.as_ref();
+                self.partitions.push(UndonePartition {
+                    topic: topic.name.to_string(),
+                    partition,
+                    start_offset: state.span().start,
+                    end_offset: state.span().end,
+                    new_start_offset: copy.map_or(state.planned_end, |copy| copy.start),
+                    new_end_offset: copy.map(|copy| copy.end),
+                    records: state.records,
+                    uncertain_keys: uncertain.keys(),
+                    uncertain_offsets: Vec::from_iter(uncertain.offsets),
+                });
+                if state.duplicates > 0 {
+                    self.warnings.push(format!(
+                        "{}-{partition} has {} twice, because a request was delayed",
+                        topic.name,
+                        count(state.duplicates, "record")
+                    ));
+                }
+            }
+        }
+        let at_risk = self.groups.iter().filter(|effect| effect.may_miss);
+        let at_risk = BTreeSet::from_iter(at_risk.map(|effect| effect.group.clone()));
+        for group in at_risk {
+            let warning = format!(
+                "Group {group} has no valid offset, and has members, is a share group or is not \
+                 synced. If it resets to the latest offset, or has kept its position in a \
+                 recreated topic, it can miss records. Stop it before an undo, or reset its offsets"
+            );
+            let lead = "These groups have no valid offset and can miss records. Stop them before \
+                        an undo, or reset their offsets";
+            self.warn_about(&group, lead, warning);
+        }
+        self
+    }
+}

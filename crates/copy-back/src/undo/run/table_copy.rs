@@ -1,0 +1,243 @@
+//! Appends the values that a compacted partition has lost. Each run compares the tables again, so
+//! it writes only what is still missing.
+//!
+//! 1. Read the staging topic and the target.
+//! 2. Append again each newer record that an interrupted run has overwritten.
+//! 3. Append one batch of old values, and read the target to its end.
+//! 4. If a producer wrote one of these keys just before the batch, append its record again. Then
+//!    continue with step 3.
+//! 5. For a rollback, append the old values that the target got after the restore point, and then a
+//!    tombstone for each new key, in the same way as in steps 3 and 4.
+//!
+//! No progress is stored. A kill leaves some keys without their old value. **A kill between steps 3
+//! and 4 leaves an old value or a tombstone after a newer record,** and consumers see it until the
+//! next run's step 2. The paused compaction keeps the newer record for that run.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::time::Instant;
+
+use tarn_admin::AdminError;
+use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_client::Bound;
+use tarn_types::now_ms;
+
+use crate::copy::batches::{Batch, Producer, TopicRules, pack_selected};
+use crate::copy::disks::DiskGuard;
+use crate::copy::records;
+use crate::undo::checkpoint::{CopyState, Mistake, Task, is_undo};
+use crate::undo::checks::size_meter::SizeMeter;
+use crate::undo::context::staging_key;
+use crate::undo::keys::{Keys, Purpose};
+use crate::undo::reader::{Deleted, Reader, unreadable};
+use crate::undo::survey::rollback_scan;
+
+pub(crate) struct TableCopy<'a> {
+    pub(crate) tarn: &'a Brokers,
+    pub(crate) target: &'a Brokers,
+    pub(crate) task: &'a Task,
+    pub(crate) key: Key,
+    /// The partitions in which a recreated topic with another partition count has its keys.
+    pub(crate) misplaced: Vec<Key>,
+    pub(crate) rules: TopicRules,
+    pub(crate) state: &'a mut CopyState,
+    pub(crate) keys: Keys,
+    pub(crate) producer: Producer,
+    pub(crate) disks: &'a DiskGuard,
+    pub(crate) meter: SizeMeter,
+}
+
+/// What is done about the newer records that an undo has overwritten.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Repair {
+    Count,
+    Append,
+}
+
+async fn high_watermark(brokers: &Brokers, key: &Key) -> Result<i64> {
+    Ok(brokers
+        .offsets(slice::from_ref(key), Bound::HighWatermark)
+        .await?[0])
+}
+
+impl TableCopy<'_> {
+    pub(crate) async fn run(mut self) -> Result<()> {
+        let key = self.key.clone();
+        let staging = staging_key(&key);
+        // The last batch of an interrupted run must be readable before the tables are compared.
+        self.target.replicated_ends(slice::from_ref(&key)).await?;
+        let cut = self.state.cut.clone();
+        if let Some(cut) = cut.clone() {
+            // Compaction can have removed more records since the plan. It is paused now.
+            let end = self.state.planned_end;
+            let rule = rollback_scan::read_rule(self.target, &key, cut, end).await?;
+            self.keys.limit_to(rule);
+        }
+        while self.keys.needs_pass() {
+            self.load(&staging).await?;
+            self.repair().await?;
+            let old = Reader::new(self.tarn, &staging, self.state.span(), Deleted::Fail);
+            self.append_all(old, Purpose::OldValue).await?;
+            if let Some(cut) = &cut {
+                let offsets = cut.point_stable..cut.around_to.start;
+                let later = Reader::new(self.target, &key, offsets, Deleted::Skip);
+                self.append_all(later, Purpose::ValueAfterPoint).await?;
+            }
+            if matches!(self.task.mistake, Mistake::BadValues { .. }) {
+                let current =
+                    Reader::new(self.target, &key, 0..self.state.planned_end, Deleted::Skip);
+                self.append_all(current, Purpose::Tombstone).await?;
+            }
+            if let wrong @ 1.. = self.keys.end_pass() {
+                return Err(AdminError::Differs(format!(
+                    "{} was compacted or truncated during the undo, and {wrong} of its keys may \
+                     have an outdated value. Run the command again",
+                    label(&key)
+                )));
+            }
+        }
+        if cut.is_some() {
+            self.state.uncertain = Some(self.keys.uncertain);
+        }
+        Ok(())
+    }
+
+    /// Takes only step 2, which needs no staging topic. Returns the most keys that need it.
+    pub(crate) async fn run_repair(&mut self, repair: Repair) -> Result<i64> {
+        self.target
+            .replicated_ends(slice::from_ref(&self.key))
+            .await?;
+        let mut keys = 0;
+        while self.keys.needs_pass() {
+            self.state.target_next = self.state.planned_end;
+            self.catch_up().await?;
+            keys += self.keys.overwritten.len() as i64;
+            if repair == Repair::Append {
+                self.repair().await?;
+            }
+            self.keys.overwritten.clear();
+            self.keys.end_pass();
+        }
+        Ok(keys)
+    }
+
+    /// Reads both tables from their start.
+    async fn load(&mut self, staging: &Key) -> Result<()> {
+        let end = high_watermark(self.tarn, staging).await?;
+        let old = Reader::new(self.tarn, staging, 0..end, Deleted::Skip);
+        old.for_each(|_, record| self.keys.add_old(record, self.state.is_lost(record.offset)))
+            .await?;
+        for other in &self.misplaced {
+            let end = high_watermark(self.target, other).await?;
+            let add = |producer_id, record: &tarn_records::Record| {
+                if !is_undo(producer_id) {
+                    self.keys.add_misplaced(record);
+                }
+            };
+            Reader::new(self.target, other, 0..end, Deleted::Skip)
+                .for_each(add)
+                .await?;
+        }
+        // Each pass has other keys, so it reads the whole target.
+        self.state.target_next = 0;
+        self.catch_up().await
+    }
+
+    /// Reads the target up to the end that it has now.
+    async fn catch_up(&mut self) -> Result<()> {
+        let end = high_watermark(self.target, &self.key).await?;
+        let reader = Reader::new(
+            self.target,
+            &self.key,
+            self.state.target_next..end,
+            Deleted::Skip,
+        );
+        let state = &mut *self.state;
+        let add = |producer_id, record: &tarn_records::Record| {
+            self.keys.add_current(record, producer_id);
+            let counted_to = state
+                .copy
+                .as_ref()
+                .map_or(state.planned_end, |copy| copy.end);
+            if is_undo(producer_id) && record.offset >= counted_to {
+                state.add_returned(record.offset..record.offset + 1);
+            }
+        };
+        reader.for_each(add).await?;
+        state.target_next = state.target_next.max(end);
+        Ok(())
+    }
+
+    async fn append_all(&mut self, mut reader: Reader<'_>, purpose: Purpose) -> Result<()> {
+        while let Some(batches) = reader.next().await? {
+            while self.append(&batches, purpose).await? {
+                self.repair().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends one batch of what is due among `batches`, and returns whether there was any.
+    async fn append(&mut self, batches: &[Batch], purpose: Purpose) -> Result<bool> {
+        self.catch_up().await?;
+        let now_ms = now_ms();
+        let select = |record| self.keys.select(purpose, record, now_ms);
+        let packed = pack_selected(batches, select, self.producer, &self.rules);
+        // Only the first batch is sent. Producers may write the other keys in the meantime.
+        let Some(batch) = packed
+            .map_err(|error| unreadable(&self.key, error))?
+            .pop_front()
+        else {
+            return Ok(false);
+        };
+        // A full disk or a size limit must not leave an old value after a newer one.
+        if purpose != Purpose::NewerValue {
+            let end = self.state.target_next;
+            self.disks.admit(&[&self.key], batch.stored_bytes).await?;
+            self.meter.admit(self.target, end, &batch).await?;
+        }
+        let before = self.state.records;
+        let request = BTreeMap::from([(self.key.clone(), batch.bytes.clone())]);
+        self.target
+            .retrying(|| records::produce(self.target, &request))
+            .await?;
+        self.meter.count(&batch);
+        self.producer.1 = batch.intent.next_sequence(self.producer.1);
+        self.catch_up().await?;
+        if self.state.records == before {
+            return Err(AdminError::Differs(format!(
+                "{} does not have the batch that was acknowledged. Run the command again",
+                label(&self.key)
+            )));
+        }
+        Ok(true)
+    }
+
+    /// Appends the newer records that the undo has overwritten.
+    async fn repair(&mut self) -> Result<()> {
+        let began = Instant::now();
+        while let Some(&offset) = self.keys.overwritten.first() {
+            if began.elapsed() > self.target.retry_limit {
+                return Err(AdminError::NotReached(format!(
+                    "Keys of {} change too fast, and may have an outdated value. Run the command \
+                     again",
+                    label(&self.key)
+                )));
+            }
+            let mut reader = Reader::new(
+                self.target,
+                &self.key,
+                offset..self.state.target_next,
+                Deleted::Skip,
+            );
+            let batches = reader.next().await?.unwrap_or_default();
+            let read = offset..reader.position();
+            if !self.append(&batches, Purpose::NewerValue).await? {
+                self.keys
+                    .overwritten
+                    .retain(|offset| !read.contains(offset));
+            }
+        }
+        Ok(())
+    }
+}
