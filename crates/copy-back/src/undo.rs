@@ -43,6 +43,7 @@ mod context;
 mod format;
 mod keys;
 mod obstacle;
+mod producer;
 mod reader;
 mod report;
 mod rollback_rule;

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use tarn_admin::brokers::{Brokers, Key, OPEN_TRANSACTION_REMEDY, Result, Retry, label};
 use tarn_admin::failback_state::checkpoint_group;
-use tarn_admin::{Admin, AdminError, MirrorRow, PartitionRow, Topics, format_level, some_of};
+use tarn_admin::{Admin, AdminError, PartitionRow, Topics, format_level, some_of};
 use tarn_client::{Cluster, text_cut};
 use tarn_metadata::failback::FailbackPhase;
 use tarn_metadata::{PARTIAL_FAILURE_FORMAT, WAY_BACK_FORMAT};
@@ -23,7 +23,6 @@ use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::Str;
 
-use super::FailbackOptions;
 use crate::copy::batch_limit::BatchLimit;
 use crate::copy::definitions;
 use crate::copy::groups::Groups;
@@ -31,13 +30,13 @@ use crate::copy::target::{self, Comparison, Topic};
 use crate::failback::checkpoint::Checkpoint;
 use crate::failback::checks::limits;
 use crate::failback::checks::permissions::PermissionCheck;
+use crate::failback::context::{Context, Failback, Leftover, PlannedEnds, Transfer, checkpoints};
+use crate::failback::options::FailbackOptions;
 use crate::failback::padding::keeping;
 use crate::failback::padding::markers::check_markers_allowed;
 use crate::failback::replacement::replace::Replace;
 use crate::failback::report::rows::{FailbackReport, PaddingPlan};
-use crate::failback::run::acls::AclDifferences;
 use crate::failback::run::fence::Fence;
-use crate::failback::run::follow::PlannedEnds;
 use crate::failback::run::lanes::Lanes;
 use crate::failback::run::partition::{OtherWriter, Partition};
 use crate::failback::run::tables;
@@ -45,50 +44,6 @@ use crate::failback::survey::partitions::{self, Known};
 use crate::failback::survey::returned::Returns;
 use crate::failback::survey::state::{self, StatePlanner};
 use crate::failback::survey::supersession;
-
-/// A failback that is planned, and has changed nothing until it runs.
-pub struct Failback<'a> {
-    pub(crate) context: Context<'a>,
-    pub(crate) leftover: Option<Leftover>,
-    /// `None` if no topic has failed over.
-    pub(crate) copy: Option<Transfer>,
-}
-
-/// What the plan and all phases of a failback share.
-pub(crate) struct Context<'a> {
-    pub(crate) admin: &'a Admin,
-    pub(crate) mirror: MirrorRow,
-    pub(crate) options: FailbackOptions,
-    pub(crate) tarn: Brokers,
-    pub(crate) fence: Arc<Fence>,
-    /// Everything but the partitions and the tables.
-    pub(crate) report: FailbackReport,
-    pub(crate) planned_ends: Option<PlannedEnds>,
-}
-
-/// What an earlier run has left, which was interrupted while it resumed mirroring.
-pub(crate) enum Leftover {
-    /// Its consent to truncate may still be set. It has added none of the selected topics.
-    Consent,
-    /// It has added the topics of these checkpoints to the mirror.
-    Added(BTreeMap<Key, Checkpoint>),
-}
-
-/// The plan for the topics that have failed over, and the progress of their copy.
-pub(crate) struct Transfer {
-    pub(crate) kafka: Brokers,
-    /// Sorted.
-    pub(crate) topics: Vec<Str>,
-    pub(crate) groups: Groups,
-    comparison: Comparison,
-    pub(crate) known: Arc<Known>,
-    pub(crate) lanes: Lanes,
-    /// The partitions that Kafka does not have yet.
-    pub(crate) absent: Vec<Partition>,
-    /// The changes to make on Kafka.
-    pub(crate) acls: AclDifferences,
-    pub(crate) surveyed_at: Instant,
-}
 
 /// Compares the topics that have failed over with Kafka. Changes nothing.
 pub async fn plan<'a>(
@@ -237,11 +192,6 @@ fn check_format(known: &Known, option: &str) -> Result<()> {
         )));
     }
     Ok(())
-}
-
-pub(crate) async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, Checkpoint>> {
-    let offsets = tarn.committed(&checkpoint_group(mirror)).await?;
-    Ok(Checkpoint::parse_all(offsets))
 }
 
 impl Context<'_> {

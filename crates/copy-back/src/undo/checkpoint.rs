@@ -9,20 +9,10 @@ use tarn_mirror_model::undo::Keeping;
 
 use crate::undo::rollback_rule::{Cut, Uncertain};
 
-/// The upper half of the producer IDs of an undo: "taru" in ASCII.
-const PRODUCER_MARK: i64 = 0x7461_7275;
 /// Older ranges are merged, so that a receipt fits the default of `offset.metadata.max.bytes`.
 const RANGES_MAX: usize = 32;
 /// The deletions that only older undos have covered count as open again.
 const COVERED_MAX: usize = 4;
-
-pub(crate) fn producer_id(identity: &[u8]) -> i64 {
-    (PRODUCER_MARK << 32) | i64::from(tarn_records::crc32c(identity))
-}
-
-pub(crate) fn is_undo(producer_id: i64) -> bool {
-    producer_id >> 32 == PRODUCER_MARK
-}
 
 /// The parts of `offsets` outside the ascending `holes`.
 pub(crate) fn without(mut offsets: Range<i64>, holes: &[Range<i64>]) -> Vec<Range<i64>> {

@@ -9,7 +9,8 @@ use std::ops::Range;
 use tarn_records::Record;
 
 use crate::copy::key_slices::{KeySlices, Latest};
-use crate::undo::checkpoint::{Mistake, is_undo};
+use crate::undo::checkpoint::Mistake;
+use crate::undo::producer::is_undo;
 use crate::undo::rollback_rule::{RollbackRule, Uncertain, Write, Writes};
 
 #[derive(Clone, Copy, Default)]
@@ -211,7 +212,7 @@ impl Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::undo::checkpoint::producer_id;
+    use crate::undo::producer::producer_id;
     use crate::undo::rollback_rule::Cut;
 
     /// `KEY=VALUE`, or `KEY` for a tombstone. Its timestamp is its offset.

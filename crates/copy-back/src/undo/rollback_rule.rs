@@ -12,7 +12,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::copy::key_slices::Latest;
-use crate::undo::checkpoint::is_undo;
+use crate::undo::producer::is_undo;
 
 /// The most keys of a partition that a report identifies. It counts all of them.
 const LISTED_KEYS_MAX: usize = 1_000;
@@ -354,7 +354,7 @@ impl RollbackRule {
 mod tests {
     use super::Choice::*;
     use super::*;
-    use crate::undo::checkpoint;
+    use crate::undo::producer;
 
     const PRODUCER: i64 = 7;
 
@@ -410,7 +410,7 @@ mod tests {
             let producer_id = match symbol {
                 'k' => -1,
                 't' => PRODUCER,
-                'r' | 'u' | 'l' | 'd' => checkpoint::producer_id(b"undo"),
+                'r' | 'u' | 'l' | 'd' => producer::producer_id(b"undo"),
                 _ => continue,
             };
             let value = NonZeroU64::new(match symbol {

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
 use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_admin::overlap::overlap;
 use tarn_admin::some_of;
@@ -19,85 +18,11 @@ use crate::copy::disks::{DiskUse, Disks, Growth};
 use crate::copy::limits::Limits;
 use crate::copy::space::{self, reject_if_any};
 use crate::failback::checks::displacement::{Displacement, Need, SizeCheck};
-use crate::failback::plan::{Context, Transfer};
+use crate::failback::context::{Context, Transfer};
+use crate::failback::report::rows::{LimitsPlan, Removal, Removed, TopicAddition};
 use crate::failback::run::partition::Partition;
 use crate::failback::survey::pending::Pending;
 use crate::failback::survey::supersession::{self, Superseded, Table};
-
-/// What a run appends to Kafka, and how that compares with Kafka's limits.
-#[derive(Debug, Clone, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct LimitsPlan {
-    /// The topics that grow.
-    pub topics: Vec<TopicAddition>,
-    /// The log directories that grow, as far as their free space is known.
-    pub disks: Vec<DiskUse>,
-    /// The records and values that Kafka can remove because of the copy. The operator has accepted
-    /// them, a salvage has saved them, or the evidence was too weak to reject the plan.
-    pub removals: Vec<Removal>,
-    /// What could not be checked, and why.
-    pub unchecked: Vec<String>,
-    /// The most that is appended to one partition.
-    #[serde(skip)]
-    pub(crate) largest_partition_bytes: i64,
-    /// For each partition with `retention.bytes`, the offset on Tarn up to which it was checked.
-    #[serde(skip)]
-    pub(crate) size_limited_ends: BTreeMap<Key, i64>,
-}
-
-/// What Kafka can remove from a topic because of the copy.
-#[derive(Debug, Clone, Serialize)]
-pub struct Removal {
-    /// The topic.
-    pub topic: String,
-    /// An upper bound.
-    #[serde(flatten)]
-    pub removed: Removed,
-    /// That bound and its cause, in words.
-    pub detail: String,
-}
-
-/// The amount of a [`Removal`].
-#[derive(Debug, Clone, Copy, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Removed {
-    /// Retention deletes so many records.
-    Records(i64),
-    /// The copy supersedes the values of so many keys.
-    Keys(i64),
-}
-
-impl Removal {
-    fn new(topic: &str, removed: Removed, detail: String) -> Removal {
-        Removal {
-            topic: topic.to_owned(),
-            removed,
-            detail,
-        }
-    }
-
-    fn superseded(topic: &str, keys: i64, evidence: &str) -> Removal {
-        let values = count(keys, "key");
-        let detail = format!("the copy supersedes Kafka's value of {values}. {evidence}");
-        Removal::new(topic, Removed::Keys(keys), detail)
-    }
-}
-
-/// What remained to be appended to a topic when the run was planned.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TopicAddition {
-    /// The topic.
-    pub topic: String,
-    /// The committed records.
-    pub records: i64,
-    /// Their size and that of the markers, before replication.
-    pub bytes: i64,
-    /// Whether both figures are estimated from samples. They are then no upper bounds.
-    pub estimated: bool,
-    #[serde(skip)]
-    pub(crate) addition: Addition,
-}
 
 pub(crate) async fn plan(context: &Context<'_>, copy: &Transfer) -> Result<LimitsPlan> {
     let lanes = copy.lanes.lock_all().await;

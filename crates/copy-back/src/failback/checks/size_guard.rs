@@ -25,8 +25,8 @@ use crate::failback::checks::displacement::{Displacement, SizeCheck, SizeFinding
 use crate::failback::checks::limits::{
     ACCEPT_REMOVAL, Check, displacement_removals, salvage_choice,
 };
+use crate::failback::context::{Context, Transfer};
 use crate::failback::padding::slots::MARKER_BYTES;
-use crate::failback::plan::{Context, Transfer};
 use crate::failback::survey::pending::Pending;
 use crate::failback::survey::state;
 

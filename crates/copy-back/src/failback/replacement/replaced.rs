@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
 use tarn_admin::brokers::Result;
 use tarn_admin::{AdminError, some_of, utc};
 use tarn_mirror_model::remedy::{Command, Subcommand};
@@ -11,10 +10,10 @@ use tarn_mirror_model::words::count;
 use tarn_types::now_ms;
 use tarn_wire::Str;
 
-use crate::failback::plan::{Context, Transfer};
+use crate::failback::context::{Context, Transfer};
 use crate::failback::replacement::deletion::{can_give_up, is_same_replacement};
 use crate::failback::replacement::usage::{self, Usage};
-use crate::failback::report::rows::FailbackReport;
+use crate::failback::report::rows::{FailbackReport, ReplacedTopic};
 
 /// The warning for every use of the option.
 pub const DELETION_IS_DEPRECATED: &str = "\
@@ -38,22 +37,6 @@ const MUST_FINISH: &str = "\
 An earlier run has begun to copy the replaced logs, so every failback finishes the replacement. \
 The only other choice is to run no failback. Kafka then keeps the old logs and that part of the \
 copy, which its consumers receive as new records, and it lacks the rest of Tarn's records.";
-
-/// A topic in which at least one log is replaced.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ReplacedTopic {
-    /// The topic.
-    pub topic: String,
-    /// An upper bound of the mirrored records that Kafka appends again. A reader that is not moved
-    /// into the copy receives them a second time.
-    pub repeated_records: i64,
-    /// About when `retention.ms` removes the segment with the end of the old log, whose timestamps
-    /// mislead a search by time. `None` if the topic has no such limit.
-    pub searches_fail_until_ms: Option<i64>,
-    /// Whether applications have written to the topic on Tarn since the failover.
-    pub written_on_tarn: bool,
-}
 
 impl Context<'_> {
     /// Adds the effects of the replacements to the report. Fails if they would erase a topic that

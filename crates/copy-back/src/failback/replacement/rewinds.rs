@@ -10,45 +10,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
 use tarn_admin::brokers::{Brokers, Group, Key, Result};
 use tarn_client::Bound;
 use tarn_mirror_model::words::subject;
-use tarn_wire::Str;
 
 use crate::copy::groups::Groups;
 use crate::failback::checkpoint::{Checkpoint, ReplacementStage, translation_id};
 use crate::failback::kafka_offset::KafkaOffset;
-use crate::failback::report::rows::FailbackReport;
+use crate::failback::report::rows::{FailbackReport, GroupRewind};
 use crate::failback::run::lanes::Lanes;
 use crate::failback::spanning::{Placement, Spanning};
-
-/// A group that will read records again that it has read on Kafka. In a replaced partition, both
-/// offsets refer to the old log, and the group continues at the copy of `to_offset`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct GroupRewind {
-    /// The group.
-    pub group: String,
-    /// The topic.
-    pub topic: String,
-    /// The partition.
-    pub partition: i32,
-    /// The offset on Kafka before the failback.
-    pub from_offset: i64,
-    /// The offset to which the group goes back.
-    pub to_offset: i64,
-    /// An upper bound of the mirrored records that the group reads again.
-    pub repeated_records: i64,
-}
-
-impl GroupRewind {
-    /// The group and the partition.
-    pub(crate) fn position(&self) -> (Str, Key) {
-        let key = (Str::from(self.topic.as_str()), self.partition);
-        (Str::from(self.group.as_str()), key)
-    }
-}
 
 /// One partition of a failback that replaces any log.
 struct Log<'a> {
@@ -205,6 +176,8 @@ impl FailbackReport {
 
 #[cfg(test)]
 mod tests {
+    use tarn_wire::Str;
+
     use super::*;
     use crate::failback::checkpoint::{KafkaOnly, Replacement};
     use crate::failback::report::rows::{GroupOutcome, GroupTranslation};

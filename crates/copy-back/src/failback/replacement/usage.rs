@@ -15,8 +15,8 @@ use tarn_wire::Str;
 
 use crate::copy::batches::Batch;
 use crate::failback::checkpoint::Checkpoint;
+use crate::failback::context::{Context, Transfer};
 use crate::failback::kafka_offset::KafkaOffset;
-use crate::failback::plan::{Context, Transfer};
 use crate::failback::run::partition::Partition;
 use crate::failback::survey::supersession::{Accepted, Dating, RecordedEnd, recorded_ends};
 

@@ -1,14 +1,17 @@
 //! What a failback has done, or has found before it starts.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
+use tarn_admin::brokers::Key;
 use tarn_admin::cluster_plan::ClusterPlan;
+use tarn_mirror_model::words::count;
 use tarn_wire::Str;
 
+use crate::copy::addition::Addition;
 use crate::copy::batch_limit::BatchLimit;
+use crate::copy::disks::DiskUse;
 use crate::failback::checkpoint::{Replacement, ReplacementStage};
-use crate::failback::checks::limits::LimitsPlan;
-use crate::failback::replacement::replaced::ReplacedTopic;
-use crate::failback::replacement::rewinds::GroupRewind;
 use crate::failback::report::resumption::{Resumption, UNMEASURED_RESULT};
 use crate::failback::run::partition::Partition;
 use crate::failback::spanning::SpanningTransaction;
@@ -384,4 +387,122 @@ pub enum GroupOutcome {
     ActiveOnKafka,
     /// It was not committed, because it is the start offset of a share group.
     ShareGroup,
+}
+
+/// What a run appends to Kafka, and how that compares with Kafka's limits.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LimitsPlan {
+    /// The topics that grow.
+    pub topics: Vec<TopicAddition>,
+    /// The log directories that grow, as far as their free space is known.
+    pub disks: Vec<DiskUse>,
+    /// The records and values that Kafka can remove because of the copy. The operator has accepted
+    /// them, a salvage has saved them, or the evidence was too weak to reject the plan.
+    pub removals: Vec<Removal>,
+    /// What could not be checked, and why.
+    pub unchecked: Vec<String>,
+    /// The most that is appended to one partition.
+    #[serde(skip)]
+    pub(crate) largest_partition_bytes: i64,
+    /// For each partition with `retention.bytes`, the offset on Tarn up to which it was checked.
+    #[serde(skip)]
+    pub(crate) size_limited_ends: BTreeMap<Key, i64>,
+}
+
+/// What Kafka can remove from a topic because of the copy.
+#[derive(Debug, Clone, Serialize)]
+pub struct Removal {
+    /// The topic.
+    pub topic: String,
+    /// An upper bound.
+    #[serde(flatten)]
+    pub removed: Removed,
+    /// That bound and its cause, in words.
+    pub detail: String,
+}
+
+/// The amount of a [`Removal`].
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Removed {
+    /// Retention deletes so many records.
+    Records(i64),
+    /// The copy supersedes the values of so many keys.
+    Keys(i64),
+}
+
+impl Removal {
+    pub(crate) fn new(topic: &str, removed: Removed, detail: String) -> Removal {
+        Removal {
+            topic: topic.to_owned(),
+            removed,
+            detail,
+        }
+    }
+
+    pub(crate) fn superseded(topic: &str, keys: i64, evidence: &str) -> Removal {
+        let values = count(keys, "key");
+        let detail = format!("the copy supersedes Kafka's value of {values}. {evidence}");
+        Removal::new(topic, Removed::Keys(keys), detail)
+    }
+}
+
+/// What remained to be appended to a topic when the run was planned.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TopicAddition {
+    /// The topic.
+    pub topic: String,
+    /// The committed records.
+    pub records: i64,
+    /// Their size and that of the markers, before replication.
+    pub bytes: i64,
+    /// Whether both figures are estimated from samples. They are then no upper bounds.
+    pub estimated: bool,
+    #[serde(skip)]
+    pub(crate) addition: Addition,
+}
+
+/// A topic in which at least one log is replaced.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplacedTopic {
+    /// The topic.
+    pub topic: String,
+    /// An upper bound of the mirrored records that Kafka appends again. A reader that is not moved
+    /// into the copy receives them a second time.
+    pub repeated_records: i64,
+    /// About when `retention.ms` removes the segment with the end of the old log, whose timestamps
+    /// mislead a search by time. `None` if the topic has no such limit.
+    pub searches_fail_until_ms: Option<i64>,
+    /// Whether applications have written to the topic on Tarn since the failover.
+    pub written_on_tarn: bool,
+}
+
+/// A group that will read records again that it has read on Kafka. In a replaced partition, both
+/// offsets refer to the old log, and the group continues at the copy of `to_offset`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupRewind {
+    /// The group.
+    pub group: String,
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The offset on Kafka before the failback.
+    pub from_offset: i64,
+    /// The offset to which the group goes back.
+    pub to_offset: i64,
+    /// An upper bound of the mirrored records that the group reads again.
+    pub repeated_records: i64,
+}
+
+impl GroupRewind {
+    /// The group and the partition.
+    pub(crate) fn position(&self) -> (Str, Key) {
+        let key = (Str::from(self.topic.as_str()), self.partition);
+        (Str::from(self.group.as_str()), key)
+    }
 }

@@ -33,7 +33,8 @@ use crate::copy::records;
 use crate::failback::padding::markers::write_markers;
 use crate::failback::padding::slots::MARKER_BYTES;
 use crate::failback::run::fence::Fence;
-use crate::failback::run::partition::{Partition, SCAN_BYTES};
+use crate::failback::run::partition::Partition;
+use crate::failback::sections::SCAN_BYTES;
 
 /// Partitions in one fetch.
 pub(crate) const FETCH_PARTITIONS: usize = 200;

@@ -12,9 +12,9 @@ use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
 use crate::failback::checks::size_guard::{Budgets, SizeGuard};
+use crate::failback::context::{Context, Transfer, checkpoints};
 use crate::failback::padding::keeping;
 use crate::failback::phase::{Activity, RunPhase};
-use crate::failback::plan::{Context, Transfer, checkpoints};
 use crate::failback::replacement::replace::Replace;
 use crate::failback::report::rows::{GroupOutcome, StateKind};
 use crate::failback::run::follow::Follow;

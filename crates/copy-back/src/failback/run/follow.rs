@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tarn_admin::brokers::{Brokers, Key, Result, label};
-use tarn_admin::{AdminError, Events, POLL, PartitionRow};
+use tarn_admin::{AdminError, Events, POLL};
 use tarn_client::{PartitionEnd, Undrained, text_cut};
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
@@ -24,6 +24,7 @@ use tarn_wire::Str;
 use crate::copy::groups::Groups;
 use crate::copy::lanes::Meter;
 use crate::failback::checks::size_guard::{Budgets, SizeGuard};
+use crate::failback::context::PlannedEnds;
 use crate::failback::phase::{Activity, Wait};
 use crate::failback::run::fence::Fence;
 use crate::failback::run::lanes::Lanes;
@@ -39,29 +40,6 @@ const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(10);
 const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How often Kafka's groups are listed during the copy.
 const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The ends of Tarn's logs before the survey. If they stay, the survey counts as quiet time.
-pub(crate) struct PlannedEnds {
-    keys: Vec<Key>,
-    ends: Vec<PartitionEnd>,
-    listed_at: Instant,
-}
-
-impl PlannedEnds {
-    pub(crate) async fn list(tarn: &Brokers, rows: &[PartitionRow]) -> Option<PlannedEnds> {
-        let removed = rows.iter().filter(|row| row.is_removed());
-        let keys = Vec::from_iter(removed.map(|row| (Str::from(&row.topic), row.partition)));
-        if keys.is_empty() {
-            return None;
-        }
-        let ends = tarn.list_ends(&keys).await.ok()?;
-        Some(PlannedEnds {
-            keys,
-            ends,
-            listed_at: Instant::now(),
-        })
-    }
-}
 
 /// What a run has told the operator about stopping the applications.
 #[derive(Default)]

@@ -12,7 +12,7 @@ use tarn_client::text_cut;
 use tarn_mirror_model::brief::names;
 use tarn_wire::Str;
 
-use crate::failback::plan::Failback;
+use crate::failback::context::Failback;
 
 const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A running consumer learns of its removal with its next heartbeat. By default, Kafka's clients

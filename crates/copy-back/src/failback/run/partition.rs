@@ -15,12 +15,9 @@ use crate::failback::checks::newer_values::NewerValues;
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::padding::allowance::Padding;
 use crate::failback::padding::markers::marker_of;
+use crate::failback::recorded::Recorded;
+use crate::failback::sections::{SCAN_BYTES, Sections};
 use crate::failback::spanning::Spanning;
-use crate::failback::survey::outcomes::Recorded;
-use crate::failback::survey::translation::Sections;
-
-/// The fetch size of a scan.
-pub(crate) const SCAN_BYTES: i32 = 1 << 20;
 
 /// A sign of another producer on Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

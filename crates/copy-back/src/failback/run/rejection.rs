@@ -5,8 +5,9 @@ use tarn_admin::brokers::Result;
 use tarn_admin::failback_marks::StoredOption;
 use tarn_admin::{Admin, AdminError, Topics};
 
-use crate::failback::FailbackOptions;
-use crate::failback::plan::{Failback, plan};
+use crate::failback::context::Failback;
+use crate::failback::options::FailbackOptions;
+use crate::failback::plan::plan;
 
 /// As [`plan`], for a failback that is about to run.
 pub async fn plan_run<'a>(

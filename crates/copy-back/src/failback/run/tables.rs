@@ -33,7 +33,8 @@ use crate::failback::checkpoint;
 use crate::failback::run::copier::{Copier, select};
 use crate::failback::run::key_table::{Differences, Extent, KeyTable, Side};
 use crate::failback::run::lanes::{Lane, Lanes};
-use crate::failback::run::partition::{Partition, SCAN_BYTES};
+use crate::failback::run::partition::Partition;
+use crate::failback::sections::SCAN_BYTES;
 
 /// The tables of one lane that are reconciled at a time. Each holds a fetch response.
 const RECONCILED_MAX: usize = 16;

@@ -20,13 +20,14 @@ use crate::copy::target::{TargetTopics, Topic};
 use crate::failback::checkpoint::{self, Checkpoint, KafkaOnly, Kept};
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::padding::allowance::Padding;
+use crate::failback::recorded::Recorded;
 use crate::failback::run::fence::Fence;
 use crate::failback::run::lanes::Lane;
 use crate::failback::run::partition::{Partition, Return, has_last_batch};
+use crate::failback::sections::Sections;
 use crate::failback::spanning::{Origin, Spanning};
 use crate::failback::survey::boundary::Batches;
-use crate::failback::survey::outcomes::{self, Recorded};
-use crate::failback::survey::translation::Sections;
+use crate::failback::survey::outcomes::{self};
 
 /// The latest failover of a partition.
 pub(crate) struct Failover {

@@ -16,7 +16,7 @@ use tarn_types::now_ms;
 use tarn_wire::Str;
 
 use crate::copy::target;
-use crate::failback::FailbackOptions;
+use crate::failback::options::FailbackOptions;
 use crate::failback::report::rows::{FailbackReport, StateItem, StateKind};
 use crate::failback::run::acls::{self, AclComparison, AclDifferences};
 use crate::failback::run::fence::Fence;

@@ -19,10 +19,10 @@ use tokio::sync::Semaphore;
 
 use crate::copy::batches::Batch;
 use crate::copy::key_slices::{KEYS_MAX, KeySlices, Latest};
-use crate::failback::FailbackOptions;
 use crate::failback::checkpoint::{self, Checkpoint};
 use crate::failback::checks::newer_values::NewerValues;
 use crate::failback::kafka_offset::KafkaOffset;
+use crate::failback::options::FailbackOptions;
 use crate::failback::run::lanes::Lanes;
 use crate::failback::run::partition::{OtherWriter, Partition};
 

@@ -9,48 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use tarn_admin::brokers::{Brokers, Result};
 
 use crate::copy::batches::Batch;
-use crate::failback::checkpoint::Checkpoint;
 use crate::failback::kafka_offset::KafkaOffset;
-use crate::failback::run::partition::{Partition, SCAN_BYTES};
+use crate::failback::run::partition::Partition;
+use crate::failback::sections::Border;
 use crate::failback::spanning::Placement;
 
 /// An offset on Kafka, and whether it is exact. One that is not exact is too low.
 type Translated = (KafkaOffset, bool);
-
-/// An offset on Tarn, and the number of copied records before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Border {
-    offset: i64,
-    records: i64,
-}
-
-impl Border {
-    fn at_end_of(state: &Checkpoint) -> Border {
-        Border {
-            offset: state.next.offset,
-            records: state.records,
-        }
-    }
-}
-
-/// Divides the copy into sections of about one fetch. What earlier runs have copied is one section.
-#[derive(Default)]
-pub(crate) struct Sections {
-    borders: Vec<Border>,
-    /// The size of the last section on Kafka.
-    bytes: usize,
-}
-
-impl Sections {
-    /// Call it before `state` advances over a copied batch of this size.
-    pub(crate) fn add(&mut self, state: &Checkpoint, bytes: usize) {
-        if self.borders.is_empty() || self.bytes >= SCAN_BYTES as usize {
-            self.borders.push(Border::at_end_of(state));
-            self.bytes = 0;
-        }
-        self.bytes += bytes;
-    }
-}
 
 impl Partition {
     /// The translation of each of `offsets`.

@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 
 use crate::copy::batches::{Batch, Outgoing};
 use crate::copy::configs;
-use crate::undo::checkpoint::is_undo;
+use crate::undo::producer::is_undo;
 use crate::undo::reader::scan;
 use crate::undo::run::compaction::is_suspended;
 
@@ -198,7 +198,7 @@ impl SizeMeter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::undo::checkpoint::producer_id;
+    use crate::undo::producer::producer_id;
 
     /// Each letter is a batch: `p` from a producer, `u` from an undo, and `a` aborted.
     fn fill(planned: &str, later: &str, protected: Protected) -> Fill {

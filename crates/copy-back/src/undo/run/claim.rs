@@ -17,8 +17,9 @@ use tarn_records::{BatchBuilder, Record};
 use tarn_wire::{Str, Uuid};
 
 use crate::copy::records;
-use crate::undo::checkpoint::{Receipt, producer_id};
+use crate::undo::checkpoint::Receipt;
 use crate::undo::context::{Context, TopicUndo, parse, staging_name};
+use crate::undo::producer::producer_id;
 use crate::undo::reader::{Deleted, Reader};
 
 /// The votes are among so many offsets at the end of the first partition.

@@ -24,8 +24,8 @@ use tarn_wire::Str;
 
 use crate::copy::batches::Batch;
 use crate::copy::configs::{self, TopicConfigs};
-use crate::undo::checkpoint::is_undo;
 use crate::undo::context::{Context, Displaced};
+use crate::undo::producer::is_undo;
 use crate::undo::reader::scan;
 
 const LAGS: [&str; 2] = [MIN_LAG, MAX_LAG];
@@ -249,7 +249,7 @@ pub(crate) async fn resume(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::undo::checkpoint::producer_id;
+    use crate::undo::producer::producer_id;
 
     #[test]
     fn a_size_limit_returns_only_if_it_deletes_no_key_that_must_stay() {

@@ -25,10 +25,11 @@ use tarn_types::now_ms;
 use crate::copy::batches::{Batch, Producer, TopicRules, pack_selected};
 use crate::copy::disks::DiskGuard;
 use crate::copy::records;
-use crate::undo::checkpoint::{CopyState, Mistake, Task, is_undo};
+use crate::undo::checkpoint::{CopyState, Mistake, Task};
 use crate::undo::checks::size_meter::SizeMeter;
 use crate::undo::context::staging_key;
 use crate::undo::keys::{Keys, Purpose};
+use crate::undo::producer::is_undo;
 use crate::undo::reader::{Deleted, Reader, unreadable};
 use crate::undo::survey::rollback_scan;
 

@@ -8,7 +8,7 @@ use tarn_client::Bound;
 use tarn_records::Record;
 use tarn_types::TimeMs;
 
-use crate::undo::checkpoint::is_undo;
+use crate::undo::producer::is_undo;
 use crate::undo::reader::{Deleted, Reader, visit_records};
 use crate::undo::rollback_rule::{Cut, Produced, RollbackRule};
 use crate::undo::survey::time_window::TimeWindow;

@@ -1,6 +1,7 @@
 //! Finds out what each topic has lost, and what earlier undos have returned. Changes nothing.
 
 mod accepted;
+mod archived;
 mod candidate;
 mod past;
 mod tables;
@@ -19,8 +20,7 @@ use tarn_mirror_model::undo::{Keeping, Selected};
 use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::{ArchiveTopic, RestoredPartition};
 
-use self::candidate::Candidate;
-use self::past::Past;
+use self::archived::Past;
 use crate::copy::configs::{self, TopicConfigs};
 use crate::copy::definitions::{self, Definitions};
 use crate::undo::checkpoint::{Checkpoint, Extent, MirrorTopic, Mistake, Receipt, Task};
@@ -754,4 +754,12 @@ impl<'a> Survey<'a> {
             }
         }
     }
+}
+
+/// A topic whose records have yet to be selected.
+pub(super) struct Candidate {
+    /// It has no partitions yet.
+    pub(super) topic: TopicUndo,
+    pub(super) former: Former,
+    pub(super) logs: Vec<Available>,
 }

@@ -10,17 +10,11 @@ use tarn_mirror_model::words::subject;
 use tarn_wire::Uuid;
 
 use super::{Found, Survey};
-use crate::undo::checkpoint::{CopyState, Mistake, Receipt, Task, producer_id};
+use crate::undo::checkpoint::{CopyState, Mistake, Receipt, Task};
 use crate::undo::context::{Logs, TopicUndo, keys_of};
-use crate::undo::survey::losses::{Available, Former};
-
-/// A topic whose records have yet to be selected.
-pub(super) struct Candidate {
-    /// It has no partitions yet.
-    pub(super) topic: TopicUndo,
-    pub(super) former: Former,
-    pub(super) logs: Vec<Available>,
-}
+use crate::undo::producer::producer_id;
+use crate::undo::survey::losses::Former;
+use crate::undo::survey::topics::Candidate;
 
 fn offset_count<'r>(ranges: impl Iterator<Item = &'r Range<i64>>) -> i64 {
     ranges.map(|range| range.end - range.start).sum()

@@ -1,0 +1,94 @@
+//! What the plan and the steps of a failback share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use tarn_admin::brokers::{Brokers, Key, Result};
+use tarn_admin::failback_state::checkpoint_group;
+use tarn_admin::{Admin, MirrorRow, PartitionRow};
+use tarn_client::PartitionEnd;
+use tarn_wire::Str;
+
+use crate::copy::groups::Groups;
+use crate::copy::target::Comparison;
+use crate::failback::checkpoint::Checkpoint;
+use crate::failback::options::FailbackOptions;
+use crate::failback::report::rows::FailbackReport;
+use crate::failback::run::acls::AclDifferences;
+use crate::failback::run::fence::Fence;
+use crate::failback::run::lanes::Lanes;
+use crate::failback::run::partition::Partition;
+use crate::failback::survey::partitions::Known;
+
+/// A failback that is planned, and has changed nothing until it runs.
+pub struct Failback<'a> {
+    pub(crate) context: Context<'a>,
+    pub(crate) leftover: Option<Leftover>,
+    /// `None` if no topic has failed over.
+    pub(crate) copy: Option<Transfer>,
+}
+
+/// What the plan and all phases of a failback share.
+pub(crate) struct Context<'a> {
+    pub(crate) admin: &'a Admin,
+    pub(crate) mirror: MirrorRow,
+    pub(crate) options: FailbackOptions,
+    pub(crate) tarn: Brokers,
+    pub(crate) fence: Arc<Fence>,
+    /// Everything but the partitions and the tables.
+    pub(crate) report: FailbackReport,
+    pub(crate) planned_ends: Option<PlannedEnds>,
+}
+
+/// What an earlier run has left, which was interrupted while it resumed mirroring.
+pub(crate) enum Leftover {
+    /// Its consent to truncate may still be set. It has added none of the selected topics.
+    Consent,
+    /// It has added the topics of these checkpoints to the mirror.
+    Added(BTreeMap<Key, Checkpoint>),
+}
+
+/// The plan for the topics that have failed over, and the progress of their copy.
+pub(crate) struct Transfer {
+    pub(crate) kafka: Brokers,
+    /// Sorted.
+    pub(crate) topics: Vec<Str>,
+    pub(crate) groups: Groups,
+    pub(crate) comparison: Comparison,
+    pub(crate) known: Arc<Known>,
+    pub(crate) lanes: Lanes,
+    /// The partitions that Kafka does not have yet.
+    pub(crate) absent: Vec<Partition>,
+    /// The changes to make on Kafka.
+    pub(crate) acls: AclDifferences,
+    pub(crate) surveyed_at: Instant,
+}
+
+/// The ends of Tarn's logs before the survey. If they stay, the survey counts as quiet time.
+pub(crate) struct PlannedEnds {
+    pub(crate) keys: Vec<Key>,
+    pub(crate) ends: Vec<PartitionEnd>,
+    pub(crate) listed_at: Instant,
+}
+
+impl PlannedEnds {
+    pub(crate) async fn list(tarn: &Brokers, rows: &[PartitionRow]) -> Option<PlannedEnds> {
+        let removed = rows.iter().filter(|row| row.is_removed());
+        let keys = Vec::from_iter(removed.map(|row| (Str::from(&row.topic), row.partition)));
+        if keys.is_empty() {
+            return None;
+        }
+        let ends = tarn.list_ends(&keys).await.ok()?;
+        Some(PlannedEnds {
+            keys,
+            ends,
+            listed_at: Instant::now(),
+        })
+    }
+}
+
+pub(crate) async fn checkpoints(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, Checkpoint>> {
+    let offsets = tarn.committed(&checkpoint_group(mirror)).await?;
+    Ok(Checkpoint::parse_all(offsets))
+}
