@@ -240,7 +240,7 @@ lint() {
   phase shellcheck shellcheck .cargo/rustc.sh .ci/run bin/test.sh tests/install.sh \
     tests/idle-loop.sh tests/limit-files.sh bench/recovery.sh
   phase "shellcheck of the packaging" shellcheck bin/package.sh config/debian/p* \
-    config/helm/tarn/files/*.sh tests/cases/install/root.sh
+    config/helm/tarn/files/*.sh config/tutorial/*.sh tests/cases/install/root.sh
   phase tidy tidy
   phase "console scripts" await lint_console
   phase dependencies await lint_dependencies

@@ -117,6 +117,7 @@ fn the_tarball_mirrors_and_fails_over_without_privileges() {
     let home = format!("/opt/tarn-{VERSION}");
     let run = |line: &str| machine.shell(&Login::new(NOBODY, &home), line);
     run("test -s config/server.properties -a -s LICENSE -a -s docs/install.md");
+    run("cd config/tutorial && test -x create-credentials.sh -a -s tarn-server.properties");
     run("test -s licenses/tokio-1.*/LICENSE -a -s licenses/zstd-sys-*/zstd/LICENSE");
     assert!(run("cat licenses/INDEX").contains("\nrustls v"));
     assert!(!run("readelf --sections bin/tarn").contains(".symtab"));
@@ -141,6 +142,7 @@ fn the_debian_package_runs_as_its_user_and_keeps_config_and_data() {
     let owners = machine.as_root("stat -c '%U:%G %a' /etc/tarn /var/lib/tarn");
     assert_eq!(owners, "root:tarn 750\ntarn:tarn 700\n");
     machine.as_root("test -s /usr/share/bash-completion/completions/tarn");
+    machine.as_root("test -x /usr/share/tarn/config/tutorial/create-credentials.sh");
 
     let (port, controller) = (free_port(), free_port());
     let edit = format!("sed -i 's/:9094/:{port}/; s/:9095/:{controller}/' {CONFIG}");

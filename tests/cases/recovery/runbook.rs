@@ -1,6 +1,6 @@
 //! The recovery guides as one story. A shell runs each command of `runbook/transcript.txt`, which
 //! must print what the file shows, except for times, sizes and ids. `TARN_TEST_RUNBOOK=write`
-//! records each output that differs instead, and copies the plans into docs/mistakes.md.
+//! records each output that differs instead.
 
 mod applications;
 mod mistakes;
@@ -149,6 +149,7 @@ impl Site {
             "the shop runs" => self.mistakes = Some(Mistakes::start(kafka)),
             "records are deleted" => self.mistakes.as_mut().expect("the shop").begin(&self.home),
             "more mistakes" => self.mistakes.as_mut().expect("the shop").add(&self.home),
+            "the earlier prices are on Kafka" => mistakes::check_restored_prices(&kafka, &home),
             "the shop reads everything" => {
                 self.mistakes.take().expect("the shop").finish(&self.home)
             }
@@ -379,7 +380,6 @@ fn the_commands_of_the_runbook_print_what_it_shows() {
     }
     if writes {
         fs::write(transcript::path(), recorded).unwrap();
-        transcript::write_plans();
     }
     // Orders 1000 to 1002 were billed on both clusters, and Kafka keeps both bills.
     let kafka = site.kafka.cluster();
@@ -400,8 +400,9 @@ fn the_transcript_has_the_commands_of_the_guides() {
 fn the_manual_warns_of_harm_that_no_command_can_detect() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     for (page, words) in [
-        ("salvage.md", "Replay only inputs"),
-        ("runbook.md", "Replay only inputs"),
+        ("return.md", "Replay only inputs"),
+        ("return.md", "Never replay a compacted topic"),
+        ("return.md", "Replay only once"),
         ("mistakes.md", "correct the config in its resource"),
         ("failover.md", "Strimzi's User Operator"),
         ("failover.md", "clients that use IAM access control"),

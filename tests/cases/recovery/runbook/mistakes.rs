@@ -1,7 +1,7 @@
 //! The mistakes of docs/mistakes.md, and the application that must have every record afterwards.
 //!
-//! A producer writes to a topic while its undo runs, but not before. So the previews, which the
-//! page shows, have the same numbers in every run.
+//! A producer writes to a topic while its undo runs, but not before. So the previews in the
+//! transcript have the same numbers in every run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -120,6 +120,18 @@ fn await_reported(standby: &Tarn, topics: &[&str]) -> BTreeMap<String, i64> {
         let is_complete = reported == expected;
         is_complete.then_some(times).ok_or(verdict.to_string())
     })
+}
+
+/// Checks that Kafka has the table from before the wrong values in a new topic, and removes it.
+pub(super) fn check_restored_prices(kafka: &Cluster, standby: &Cluster) {
+    let topic = "restore.prices";
+    let live = numbered("live", BEFORE_THE_MISTAKES);
+    let earlier = [live, numbered("old", 10_000..10_300)].concat();
+    assert_eq!(table(kafka, topic), earlier);
+    await_config(kafka, topic, "cleanup.policy", "compact");
+    for cluster in [kafka, standby] {
+        cluster.call("delete_topic", json!({"topic": topic}));
+    }
 }
 
 pub(super) struct Mistakes {

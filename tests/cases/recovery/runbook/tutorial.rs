@@ -1,5 +1,6 @@
 //! A new user follows `docs/tutorial.md` at a terminal, with only the `tarn` binary and Kafka's
 //! scripts. Only the ports differ from the page. `TARN_TEST_RUNBOOK=write` records the output.
+//! `tutorial/unprinted.txt` has the output that the page leaves out.
 //! Between the steps, the user tries the other guides on the same cluster.
 
 mod guides;
@@ -25,6 +26,7 @@ use self::terminal::{Outcome, QUESTION, Terminal};
 use super::{CONSOLE_CONSUMER, LIMIT, steady};
 
 const PAGE: &str = "tutorial.md";
+const UNPRINTED: &str = "tests/cases/recovery/runbook/tutorial/unprinted.txt";
 const REGENERATE: &str = "TARN_TEST_RUNBOOK=write bin/test.sh runbook::tutorial";
 /// The scripts of a Kafka download, with their classes and log levels.
 const KAFKA_SCRIPTS: [(&str, &str, &str); 4] = [
@@ -67,9 +69,12 @@ const SCREENS: [(&str, bool); 3] = [
 const SCREEN_LINES_MAX: usize = 25;
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
 fn doc_path(name: &str) -> PathBuf {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
-    docs.join(name)
+    repository().join("docs").join(name)
 }
 
 fn read_doc(name: &str) -> String {
@@ -108,12 +113,35 @@ impl Machine {
         let home = scratch.path().canonicalize().unwrap();
         let programs = home.join("programs");
         install(&programs);
-        Machine {
+        let mut machine = Machine {
             terminal: Terminal::open(&home, &programs),
             addresses: ADDRESSES.map(|shown| (shown, format!("localhost:{}", free_port()))),
             dir: home.join("tutorial"),
             _scratch: scratch,
+        };
+        machine.install_samples(&home.join("samples/tutorial"));
+        machine.enter("SAMPLES=$PWD/samples\n").unwrap();
+        machine
+    }
+
+    /// Copies the samples with their permissions, and with the addresses of this machine.
+    fn install_samples(&self, dir: &Path) {
+        fs::create_dir_all(dir).unwrap();
+        for entry in fs::read_dir(repository().join("config/tutorial")).unwrap() {
+            let sample = entry.unwrap();
+            let copy = dir.join(sample.file_name());
+            fs::copy(sample.path(), &copy).unwrap();
+            let text = fs::read_to_string(&copy).unwrap();
+            fs::write(copy, self.with_addresses(&text)).unwrap();
         }
+    }
+
+    fn with_addresses(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for (shown, actual) in &self.addresses {
+            text = text.replace(shown, actual);
+        }
+        text
     }
 
     /// A file of the tutorial, which is empty until a step has written it.
@@ -138,25 +166,21 @@ impl Machine {
 
     /// Runs commands of a page with the addresses of this machine.
     fn enter(&mut self, commands: &str) -> Outcome {
-        let mut commands = commands.to_owned();
-        for (shown, actual) in &self.addresses {
-            commands = commands.replace(shown, actual);
-        }
+        let commands = self.with_addresses(commands);
         self.terminal.run(&commands)
     }
 
-    /// Runs commands of another guide, and returns their output.
+    /// Runs commands that the tutorial lacks, and returns their output.
     fn visit(&mut self, visit: &Visit) -> String {
-        let guide = visit.guide;
-        let commands = visit.commands(&read_doc(guide));
-        print!("--- docs/{guide}\n{commands}");
+        let commands = visit.commands();
+        print!("--- A visit\n{commands}");
         let outcome = self.enter(&commands);
-        let output = outcome.unwrap_or_else(|it| panic!("docs/{guide} fails:\n{commands}{it}"));
+        let output = outcome.unwrap_or_else(|it| panic!("This visit fails:\n{commands}{it}"));
         print!("--- It printed:\n{output}");
         let words = visit.prints;
         assert!(
             output.contains(words),
-            "docs/{guide} does not print {words}:\n{output}"
+            "This visit does not print {words}:\n{commands}{output}"
         );
         output
     }
@@ -257,6 +281,9 @@ fn assert_screens(steps: &[Step], outputs: &[String]) {
 fn the_tutorial_works_as_printed() {
     let writes = env::var("TARN_TEST_RUNBOOK").is_ok_and(|it| it == "write");
     let text = read_doc(PAGE);
+    let unprinted = fs::read_to_string(repository().join(UNPRINTED)).unwrap();
+    let mut unprinted_steps = page::steps(&unprinted).into_iter().peekable();
+    let mut unprinted_outputs = Vec::new();
     let mut machine = Machine::new();
     let mut outputs = Vec::new();
     let mut differences = Vec::new();
@@ -266,18 +293,28 @@ fn the_tutorial_works_as_printed() {
             visited.push(machine.visit(visit));
         }
         print!("--- docs/{PAGE}:{}\n{}", step.line, step.commands);
-        let shown = step.output.clone().map(|range| &text[range]);
+        let is_this_step = |it: &Step| step.output.is_none() && it.commands == step.commands;
+        let recorded = unprinted_steps.next_if(is_this_step);
+        let recorded = recorded.map(|it| &unprinted[it.output.unwrap()]);
+        let shown = step.output.clone().map(|range| &text[range]).or(recorded);
         let output = machine.run(&step, shown.filter(|_| !writes));
         print!("--- It printed:\n{output}");
         if let Some(shown) = shown.filter(|it| !is_same(it, &output)) {
-            let difference = describe(&step, "prints other text than the page shows", &output);
-            differences.push(format!("{difference}--- The page shows:\n{shown}"));
+            let difference = describe(&step, "prints other text than is recorded", &output);
+            differences.push(format!("{difference}--- The record has:\n{shown}"));
+        }
+        if recorded.is_some() {
+            unprinted_outputs.push(output.clone());
         }
         outputs.push(output);
     }
+    let unknown = unprinted_steps.next().map(|it| it.commands);
+    assert_eq!(unknown, None, "the page lacks this step of {UNPRINTED}");
     // All blocks come from one run, so that their times fit together.
     if writes && !differences.is_empty() {
         fs::write(doc_path(PAGE), page::with_outputs(&text, &outputs)).unwrap();
+        let updated = page::with_outputs(&unprinted, &unprinted_outputs);
+        fs::write(repository().join(UNPRINTED), updated).unwrap();
         differences.clear();
     }
     assert_eq!(visited.len(), VISITS.len(), "each visit precedes one step");
@@ -300,7 +337,8 @@ fn the_tutorial_works_as_printed() {
 
 #[test]
 fn the_tutorial_runs_the_commands_of_the_setup_guide() {
-    let wanted = page::commands(&read_doc("setup.md"));
+    // The tutorial keeps the secrets in its own directory.
+    let wanted = page::commands(&read_doc("setup.md").replace("/etc/tarn/", ""));
     assert!(!wanted.is_empty());
     let mut run = page::commands(&read_doc(PAGE)).into_iter();
     for command in wanted {

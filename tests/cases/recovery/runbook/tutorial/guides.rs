@@ -1,8 +1,9 @@
-//! Selects the commands of other guides that run between the steps of the tutorial.
+//! The commands that run between the steps of the tutorial. Most are from other guides.
 //!
 //! Before the last step, a visit must leave the cluster as the rest of the tutorial expects it.
 
 use super::page::{self, Step};
+use super::read_doc;
 
 // The first lines of steps of the tutorial.
 const PAUSE: &str = "tarn mirror pause prod orders";
@@ -12,14 +13,48 @@ const FAILBACK: &str =
     "tarn mirror failback prod --all --to-command-config source-admin.properties";
 const CLEAN_UP: &str = "tarn mirror report prod --output prod.html";
 
-const EVERY_LINE: &[&str] = &[""];
+const DRILLS: &str = r#"
+tarn acl create --principal User:shop --operation read --group drill.billing
+cat > smoke-test.sh <<'END'
+#!/bin/sh
+kafka-console-consumer.sh --bootstrap-server "$TARN_DRILL_BOOTSTRAP_SERVER" \
+  --command-config shop.properties --topic "${TARN_DRILL_PREFIX}orders" \
+  --group "${TARN_DRILL_PREFIX}billing" --max-messages 1 --timeout-ms 60000 | grep order
+END
+chmod +x smoke-test.sh
+tarn mirror drill create prod orders
+kafka-console-consumer.sh $SHOP_ON_TARN --topic drill.orders --group drill.billing \
+  --max-messages 2 2>/dev/null
+tarn mirror drill delete prod
+tarn mirror drill create prod --run ./smoke-test.sh
+tarn acl delete --principal User:shop --operation read --group drill.billing
+"#;
+const READINESS: &str = "
+tarn cluster status
+tarn mirror check prod --strict --wait 1h
+tarn mirror failover prod --all --dry-run
+tarn mirror status prod --groups
+tarn mirror config prod --set 'mirror.groups.outputs=reports;'
+";
+const MORE_TOPICS: &str = "
+tarn topic create audit clicks old-orders signups visits --partitions 1 $KAFKA
+tarn topic create prices profiles stock --partitions 1 --set cleanup.policy=compact $KAFKA
+for topic in audit clicks old-orders prices profiles signups stock visits; do
+  tarn acl create --principal User:shop --operation read,write --topic $topic $KAFKA
+done
+tarn acl create --principal User:shop --operation read --group shop $KAFKA
+";
+
+enum Commands {
+    /// The commands of this guide that contain one of these selectors.
+    Guide(&'static str, &'static [&'static str]),
+    Script(&'static str),
+}
 
 pub(super) struct Visit {
     /// The first line of the step that follows the visit.
     before: &'static str,
-    pub(super) guide: &'static str,
-    /// A line of the guide's commands runs if it contains one of these.
-    selectors: &'static [&'static str],
+    commands: Commands,
     /// The output must contain this text.
     pub(super) prints: &'static str,
 }
@@ -27,67 +62,66 @@ pub(super) struct Visit {
 pub(super) const VISITS: [Visit; 10] = [
     Visit {
         before: PAUSE,
-        guide: "drills.md",
-        selectors: EVERY_LINE,
+        commands: Commands::Script(DRILLS),
         prints: "order-4\norder-5\n",
     },
     Visit {
         before: FAILOVER,
-        guide: "emergency.md",
-        selectors: &["export TARN", "mirror status", "--dry-run"],
+        commands: Commands::Guide(
+            "emergency.md",
+            &["export TARN", "mirror status", "--dry-run"],
+        ),
         prints: "has been unreachable",
     },
     Visit {
         before: REPLAY,
-        guide: "runbook.md",
-        selectors: &["--to-topic orders --dry-run"],
+        commands: Commands::Guide("return.md", &["--to-topic orders --dry-run"]),
         prints: "Append to orders: up to 2 records",
     },
     Visit {
         before: FAILBACK,
-        guide: "runbook.md",
-        selectors: &["--output lost.jsonl", "source-admin.properties --dry-run"],
+        commands: Commands::Guide(
+            "return.md",
+            &["--output lost.jsonl", "source-admin.properties --dry-run"],
+        ),
         prints: "Nothing is deleted or replaced on",
     },
     Visit {
         before: CLEAN_UP,
-        guide: "checklist.md",
-        selectors: &["cluster status", "mirror check", "--dry-run"],
+        commands: Commands::Script(READINESS),
         prints: "Mirror prod is ready for a failover",
     },
     Visit {
         before: CLEAN_UP,
-        guide: "monitoring.md",
-        selectors: EVERY_LINE,
+        commands: Commands::Guide(
+            "monitoring.md",
+            &[
+                "mirror status",
+                "mirror verify",
+                "mirror check",
+                "mirror history",
+            ],
+        ),
         prints: "by User:admin",
     },
     Visit {
         before: CLEAN_UP,
-        guide: "upgrading.md",
-        selectors: &["tarn features"],
+        commands: Commands::Guide("upgrading.md", &["tarn features"]),
         prints: "Feature: tarn.format.version",
     },
     Visit {
         before: CLEAN_UP,
-        guide: "bucket.md",
-        selectors: &["--list"],
+        commands: Commands::Guide("restore.md", &["--list"]),
         prints: "restore point",
     },
     Visit {
         before: CLEAN_UP,
-        guide: "applications.md",
-        selectors: &["tarn mirror"],
+        commands: Commands::Guide("applications.md", &["tarn mirror"]),
         prints: "Altered mirror prod",
     },
     Visit {
         before: CLEAN_UP,
-        guide: "mistakes.md",
-        selectors: &[
-            "tarn topic create",
-            "for topic in",
-            "tarn acl create",
-            "done",
-        ],
+        commands: Commands::Script(MORE_TOPICS),
         prints: "signups",
     },
 ];
@@ -97,14 +131,21 @@ impl Visit {
         step.commands.lines().next() == Some(self.before)
     }
 
-    /// The selected commands of the guide's `text`, in their order.
-    pub(super) fn commands(&self, text: &str) -> String {
-        let mut lines = page::commands(text);
-        for selector in self.selectors {
-            let is_found = lines.iter().any(|line| line.contains(selector));
-            assert!(is_found, "{} has no command with {selector}", self.guide);
+    pub(super) fn commands(&self) -> String {
+        match self.commands {
+            Commands::Guide(guide, selectors) => selected(guide, selectors),
+            Commands::Script(script) => script.to_owned(),
         }
-        lines.retain(|line| self.selectors.iter().any(|it| line.contains(it)));
-        lines.join("\n") + "\n"
     }
+}
+
+/// The selected commands of a guide, in their order.
+fn selected(guide: &str, selectors: &[&str]) -> String {
+    let mut lines = page::commands(&read_doc(guide));
+    for selector in selectors {
+        let is_found = lines.iter().any(|line| line.contains(selector));
+        assert!(is_found, "{guide} has no command with {selector}");
+    }
+    lines.retain(|line| selectors.iter().any(|it| line.contains(it)));
+    lines.join("\n") + "\n"
 }
