@@ -118,3 +118,14 @@ impl Guide {
         assert_eq!(output.code, 0, "{script}");
     }
 }
+
+/// The runbook's clients follow a bootstrap name with the configs of its transcript.
+#[test]
+fn the_configs_for_one_dns_name_are_the_tested_ones() {
+    let page = include_str!("../../../docs/moving-clients.md");
+    let (_, section) = page.split_once("\n## One DNS name\n").expect("the heading");
+    let (_, block) = section.split_once("```properties\n").expect("a block");
+    let (configs, _) = block.split_once("```").expect("the end of the block");
+    let transcript = include_str!("../recovery/runbook/transcript.txt");
+    assert!(transcript.contains(&format!("client.properties <<END\n{configs}END\n")));
+}

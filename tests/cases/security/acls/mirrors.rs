@@ -513,7 +513,7 @@ fn a_user_fails_over_her_own_topics_and_no_others() {
     assert!(!run("--describe --config").contains("team"));
 }
 
-/// The same permissions by `kafka-acls.sh` and `tarn mirror-acls`, then as in docs/acls.md.
+/// The same permissions by `kafka-acls.sh` and `tarn mirror-acls`, then as in docs/security.md.
 #[test]
 fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
     let world = World::new();
@@ -578,7 +578,7 @@ fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
     );
     assert_eq!(world.tool("super", "mirror-acls --list").stdout, "");
 
-    let page = include_str!("../../../../docs/acls.md");
+    let page = include_str!("../../../../docs/security.md");
     for command in page.lines().filter_map(|line| line.strip_prefix("tarn ")) {
         let output = world.tool("super", command);
         assert_eq!(output.code, 0, "{command}: {output:?}");
