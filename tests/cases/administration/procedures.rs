@@ -1,5 +1,5 @@
 //! Three nodes are secured, get a fourth node, lose the first one and replace a disk, by the
-//! commands and configs of `docs/operating.md`.
+//! commands and configs of `docs/install.md` and `docs/operating.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,21 +13,21 @@ use tarn_tests::pki::{Authority, Keys, Store, pairs};
 use tarn_tests::ports::{Placement, free_port, placements};
 use tarn_tests::process::Scratch;
 use tarn_tests::raw::id_text;
-use tarn_tests::sasl::{PLAIN_MODULE, SCRAM_MODULE};
 use tarn_tests::settings::with_settings;
-use tarn_tests::tarn::{Tarn, write_config};
+use tarn_tests::tarn::Tarn;
 
 use super::reassignment::{
     Ports, assert_drained, await_acknowledgements, interrupt_drain, producers, replicas,
 };
 use super::{LIMIT, Shell, column, create_topic};
 
-/// The lines of the code blocks in this language under a heading.
+/// The lines of the code blocks in this language under a heading of either page.
 fn documented(heading: &str, language: &str) -> Vec<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operating.md");
-    let page = fs::read_to_string(page).unwrap();
-    let (_, section) = page.split_once(&format!("# {heading}\n")).unwrap();
-    let section = section.lines().take_while(|line| !line.starts_with('#'));
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let pages = ["install.md", "operating.md"].map(|it| fs::read_to_string(docs.join(it)).unwrap());
+    let pages = pages.concat();
+    let (_, section) = pages.split_once(&format!("# {heading}\n")).unwrap();
+    let section = section.lines().take_while(|line| !line.starts_with("##"));
     let section = Vec::from_iter(section.map(str::trim))
         .join("\n")
         .replace("\\\n", "");
@@ -55,7 +55,10 @@ impl Operator {
         let mut operator = Operator {
             shell: Shell::new(String::new(), dir),
             placements: placements(4),
-            names: vec![("CLUSTER_ID".into(), CLUSTER_ID.into())],
+            names: vec![
+                ("CLUSTER_ID".into(), CLUSTER_ID.into()),
+                ("PASSWORD".into(), "admin-secret".into()),
+            ],
             prepared: BTreeMap::new(),
             nodes: BTreeMap::new(),
         };
@@ -78,49 +81,38 @@ impl Operator {
         for (place, rack) in operator.placements.iter().zip(["a", "b", "c", "a"]) {
             operator.configure(place, rack, node_stores);
         }
-        for (user, mechanism, module) in [
-            ("node", "PLAIN", PLAIN_MODULE),
-            ("admin", "SCRAM-SHA-512", SCRAM_MODULE),
-        ] {
-            let client = format!(
-                "security.protocol=SASL_SSL\nsasl.mechanism={mechanism}\nsasl.jaas.config=\
-                 {module} required username=\"{user}\" password=\"{user}-secret\";\n"
-            );
-            let client = with_settings(client, &pairs(client_stores));
-            fs::write(dir.join(format!("{user}.properties")), client).unwrap();
-        }
-        for user in ["admin", "shop"] {
-            fs::write(
-                dir.join(format!("{user}.password")),
-                format!("{user}-secret\n"),
-            )
-            .unwrap();
-        }
+        let client = documented("Log in", "properties").join("\n") + "\n";
+        let client = with_settings(operator.here(&client), &pairs(client_stores));
+        fs::write(dir.join("tarn.properties"), client).unwrap();
+        fs::write(dir.join("shop.password"), "shop-secret\n").unwrap();
         operator.shell.bootstrap = operator.here("node-1:9094,node-2:9094,node-3:9094");
-        operator.shell.config = "admin.properties";
+        operator.shell.config = "tarn.properties";
         operator
     }
 
+    /// Writes the document's file for a node, with the ports and paths of this machine.
     fn configure(&self, place: &Placement, rack: &str, stores: &Keys) {
-        let secured = documented("Securing a new cluster", "properties").join("\n");
-        let secured = secured.replace("node-1", &format!("node-{}", place.id));
-        let secured = self
-            .here(&secured)
-            .replace("${env:NODE_PASSWORD}", "node-secret");
-        let mut settings = Vec::from_iter(secured.lines().map(|it| it.split_once('=').unwrap()));
-        settings.extend(pairs(stores));
+        let dir = self.prepared[&place.id].path();
+        let file = documented("Configure the nodes", "properties").join("\n") + "\n";
+        let file = file
+            .replace("node.id=1", &format!("node.id={}", place.id))
+            .replace("://node-1", &format!("://node-{}", place.id))
+            .replace("/var/lib/tarn", dir.join("data").to_str().unwrap())
+            .replace("//:9404", &format!("//127.0.0.1:{}", free_port()))
+            .replace(":8080", &format!(":{}", free_port()));
+        let mut settings = pairs(stores);
         // The tests' librdkafka has neither TLS nor SCRAM, so the producers are anonymous.
         let plaintext = format!("PLAINTEXT://127.0.0.1:{}", place.port);
-        let quorum = self.here("node-1:9095,node-2:9095,node-3:9095");
         settings.extend([
             ("listeners+", &*plaintext),
             ("advertised.listeners+", &*plaintext),
             ("listener.security.protocol.map+", "PLAINTEXT:PLAINTEXT"),
-            ("controller.quorum.bootstrap.servers", &*quorum),
             ("broker.rack", rack),
             ("offsets.topic.num.partitions", "2"),
+            ("group.initial.rebalance.delay.ms", "0"),
         ]);
-        write_config(self.prepared[&place.id].path(), place, &settings);
+        let file = with_settings(self.here(&file), &settings);
+        fs::write(dir.join("server.properties"), file).unwrap();
     }
 
     fn here(&self, line: &str) -> String {
@@ -178,7 +170,7 @@ impl Operator {
 
     /// Formats and starts three nodes with a dynamic quorum.
     fn form(&mut self) {
-        let format = documented("Forming a cluster", "sh").pop().unwrap();
+        let format = documented("Form the cluster", "sh").remove(0);
         for id in 1..=3 {
             let mut line = format.replace("node-1.properties", &format!("node-{id}.properties"));
             for voter in 1..=3 {
@@ -188,11 +180,7 @@ impl Operator {
             self.launch(id);
         }
         self.nodes.values_mut().for_each(Tarn::await_ready);
-        let status = "tarn cluster status -b node-1:9096 --command-config node.properties";
-        let running = json!([true, true, true]);
-        self.shell.until(&self.here(status), |it| {
-            column(&it["brokers"], "running") == running
-        });
+        self.await_healthy();
     }
 }
 
@@ -204,7 +192,10 @@ fn a_secured_cluster_adds_a_node_retires_the_first_under_load_and_replaces_a_dis
     let mut operator = Operator::prepare(scratch.path(), &stores, &trust);
     let ports = Ports::from_iter(operator.placements.iter().map(|it| (it.id, it.port)));
     operator.form();
-    operator.follow("Securing a new cluster");
+    operator.run("tarn user create shop --password-file shop.password");
+    operator.run("tarn acl create --principal User:shop --operation read,write --topic orders");
+    operator.run("tarn acl create --principal User:shop --operation read --group billing");
+    operator.run("tarn user login shop --password-file shop.password");
     let everything = "--operation all --cluster --topic '*' --group '*'";
     operator.run(&format!(
         "tarn acl create --principal User:ANONYMOUS {everything}"
@@ -220,8 +211,8 @@ fn a_secured_cluster_adds_a_node_retires_the_first_under_load_and_replaces_a_dis
         .fails("tarn cluster drain 1 --yes", "rejected");
     assert!(error.contains("Too few brokers"), "{error}");
 
-    operator.follow("Adding a broker");
-    operator.follow("Adding and removing controllers");
+    operator.follow("Add a broker");
+    operator.follow("Add a controller");
     let mut placed = replicas(&operator.shell);
     placed.sort();
     assert_eq!(
@@ -234,7 +225,7 @@ fn a_secured_cluster_adds_a_node_retires_the_first_under_load_and_replaces_a_dis
     await_acknowledgements(&load);
 
     interrupt_drain(&operator.shell, &ports);
-    for line in documented("Retiring a broker", "sh") {
+    for line in documented("Retire a node", "sh") {
         operator.run(&line);
         if line.starts_with("tarn cluster drain") {
             assert_drained(&operator.shell, &ports);
@@ -265,7 +256,7 @@ fn a_secured_cluster_adds_a_node_retires_the_first_under_load_and_replaces_a_dis
     let lost = voters(&operator.shell)[1]["directory"].clone();
     operator.node(3).kill();
     wipe(operator.node(3));
-    operator.follow("Replacing a controller whose disk is gone");
+    operator.follow("Replace a disk");
     let replaced = voters(&operator.shell);
     assert_eq!(column(&replaced, "node"), json!([2, 3, 4]));
     assert_ne!(replaced[1]["directory"], lost);

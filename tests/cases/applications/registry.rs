@@ -2,7 +2,6 @@
 //!
 //! The registry is Apicurio, used through its Confluent-compatible API.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -89,33 +88,14 @@ impl Registry {
         version["globalId"].as_u64().unwrap()
     }
 
-    /// Moves both ID sequences ahead. Apicurio ignores the ID of a registration in IMPORT mode, so
-    /// this takes an archive in the format of its exports.
-    fn import_placeholder(&self, dir: &Path) {
-        let manifest = json!({"exportVersion": "3.0", "systemVersion": "3"});
-        let content = json!({"contentId": PLACEHOLDER_ID, "contentHash": "placeholder",
-            "canonicalHash": "placeholder", "contentType": "application/json"});
-        let artifact = json!({"artifactId": "placeholder", "artifactType": "AVRO"});
-        let version = json!({"artifactId": "placeholder", "version": "1", "versionOrder": 1,
-            "state": "ENABLED", "globalId": PLACEHOLDER_ID, "contentId": PLACEHOLDER_ID});
-        let mut jar = Command::new("jar");
-        jar.current_dir(dir).args(["cfM", "placeholder.zip"]);
-        for (name, document) in [
-            ("placeholder.Manifest.json", manifest),
-            ("placeholder.Content.json", content),
-            ("placeholder.Content.data", json!("null")),
-            ("placeholder.Artifact.json", artifact),
-            ("placeholder.ArtifactVersion.json", version),
-        ] {
-            fs::write(dir.join(name), document.to_string()).unwrap();
-            jar.arg(name);
-        }
-        let output = process::run(jar, LIMIT).unwrap();
+    /// Moves both ID sequences ahead, with the sample script.
+    fn import_placeholder(&self) {
+        let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let mut script = Command::new(repository.join("config/apicurio/reserve-ids.sh"));
+        script.arg(format!("http://127.0.0.1:{}", self.port));
+        script.arg(PLACEHOLDER_ID.to_string());
+        let output = process::run(script, LIMIT).unwrap();
         assert_eq!(output.code, 0, "{output:?}");
-        let archive = fs::read(dir.join("placeholder.zip")).unwrap();
-        let line = "POST /apis/registry/v3/admin/import?requireEmptyRegistry=false";
-        let response = http::send(self.port, line, "application/zip", &archive).unwrap();
-        assert_eq!(response.status, 204, "{response:?}");
     }
 }
 
@@ -168,7 +148,7 @@ fn a_placeholder_keeps_a_lost_schema_id_from_being_reused() {
     assert_eq!(ids_in_records(&tarn.bootstrap()), [kept, lost]);
     assert_eq!(registry.resolve(kept).as_deref(), Some("Customer"));
     assert_eq!(registry.resolve(lost), None);
-    registry.import_placeholder(dir);
+    registry.import_placeholder();
     assert_eq!(registry.register("Refund"), PLACEHOLDER_ID + 1);
     assert_eq!(registry.global_id("Refund"), u64::from(PLACEHOLDER_ID + 1));
     // The sequences are rebuilt from the topic.

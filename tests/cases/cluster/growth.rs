@@ -1,5 +1,5 @@
 //! One node becomes three while it serves, and a controller gets a new disk, by exactly the
-//! commands that `docs/operating.md` gives.
+//! commands that `docs/nodes.md` and `docs/operating.md` give.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,11 +22,12 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 const CLIENTS: u16 = 9094;
 const CONTROLLERS: u16 = 9095;
 
-/// The lines of the shell blocks under a heading of `docs/operating.md`.
+/// The lines of the shell blocks under a heading of either page.
 fn commands(heading: &str) -> Vec<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operating.md");
-    let page = fs::read_to_string(page).unwrap();
-    let (_, section) = page.split_once(&format!("\n### {heading}\n")).unwrap();
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let pages = ["nodes.md", "operating.md"].map(|it| fs::read_to_string(docs.join(it)).unwrap());
+    let pages = pages.concat();
+    let (_, section) = pages.split_once(&format!("\n## {heading}\n")).unwrap();
     let section = section.lines().take_while(|line| !line.starts_with('#'));
     let section = section.map(str::trim).collect::<Vec<_>>().join("\n");
     let blocks = section.split("```sh\n").skip(1);
@@ -211,7 +212,7 @@ fn one_node_becomes_three_while_it_serves_and_one_of_them_gets_a_new_disk() {
     wipe(operator.node(3));
     let log = operator.folder(3).join("tarn.log");
     fs::remove_file(log).unwrap();
-    for command in commands("Replacing a controller whose disk is gone") {
+    for command in commands("Replace a disk") {
         operator.run(&command);
         await_more(&load, 20);
     }
@@ -264,7 +265,7 @@ fn three_voters_of_the_configuration_become_those_of_the_log() {
         .each_ref()
         .map(|(key, value)| (*key, value.as_str()));
     write_config(operator.node(3).dir(), &place, &joining);
-    for command in commands("Replacing a controller whose disk is gone") {
+    for command in commands("Replace a disk") {
         operator.run(&command);
     }
     assert_eq!(

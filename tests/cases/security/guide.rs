@@ -1,4 +1,4 @@
-//! The example in `docs/mirror-security.md`, run by a shell as it is written.
+//! A shell gives a mirror its login on a secured source, within the limits of `docs/install.md`.
 
 use std::fs;
 use std::path::Path;
@@ -25,7 +25,20 @@ const TOOLS: [(&str, &str); 2] = [
 
 const EXPORT: &str =
     "export TARN_BOOTSTRAP_SERVER=localhost:9094 TARN_COMMAND_CONFIG=admin.properties";
-/// Continues the page, with its variable and its file.
+const LOGIN: &str = r#"
+    SECRETS=$PWD/secrets
+    KAFKA='--bootstrap-server localhost:9092 --command-config source-admin.properties'
+    tarn user create mirror --password-file $SECRETS/password $KAFKA
+    tarn acl create --principal User:mirror --for-mirror $KAFKA
+    cat > mirror.properties <<END
+security.protocol=SASL_SSL
+ssl.truststore.location=$SECRETS/ca.pem
+sasl.mechanism=SCRAM-SHA-512
+sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+  username="mirror" password="\${directory:$SECRETS:password}";
+END
+"#;
+/// Continues `LOGIN`, with its variable and its file.
 const MIRROR: &str = "
     echo hello | kafka-console-producer.sh $KAFKA --topic orders
     tarn mirror create main --source kafka:9092 --config-file mirror.properties
@@ -38,15 +51,16 @@ const DRILL_AND_FAILOVER: &str = "
     tarn mirror failover main orders --yes
     echo again | kafka-console-producer.sh $copy --topic orders";
 
-/// The page's code blocks in one language.
-fn documented(language: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/mirror-security.md");
+/// The lines of the documented node file that restrict a mirror.
+fn documented_limits() -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/install.md");
     let page = fs::read_to_string(path).unwrap();
-    let start = format!("```{language}\n");
-    let blocks = page.split(&start).skip(1);
-    blocks
-        .map(|rest| rest.split_once("```").unwrap().0)
-        .collect()
+    let line_of = |key| page.lines().find(|it| it.starts_with(key)).expect(key);
+    let keys = [
+        "config.providers.remote.allowed.paths=",
+        "mirror.source.allowed.addresses=",
+    ];
+    keys.map(line_of).join("\n")
 }
 
 /// A shell in `dir` that has the programs of the document.
@@ -85,7 +99,7 @@ fn the_commands_of_the_document_secure_a_broker_and_a_mirror() {
     run(include_str!("guide.sh"));
     run(&format!(
         "echo '{}' >> copy.properties",
-        documented("properties")
+        documented_limits()
     ));
     let servers = ["main", "copy"].map(|name| {
         let server = shell(dir, &format!("exec tarn server --config {name}.properties"));
@@ -97,7 +111,7 @@ fn the_commands_of_the_document_secure_a_broker_and_a_mirror() {
             has_started.then_some(()).ok_or_else(|| server.tail(20))
         });
     }
-    run(&(documented("sh") + MIRROR));
+    run(&[LOGIN, MIRROR].concat());
     let copy_has = |value: &str| {
         let log = fs::read(dir.join("copy/orders-0/00000000000000000000.log"));
         log.is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(value))

@@ -1,10 +1,10 @@
-//! Keeps the table in docs/troubleshooting.md equal to the rules.
+//! Keeps the table in docs/verdicts.md equal to the rules.
 
 use super::{Attention, Cause, Promote};
 use crate::check::CheckStatus;
 use crate::remedy::Remedy;
 
-const HEAD: &str = "| Cause (kind) | Meaning | Effect | Remedy |\n|---|---|---|---|\n";
+const HEAD: &str = "| Cause (kind) | Meaning | Effect |\n|---|---|---|\n";
 
 fn row(cause: Cause) -> String {
     let rule = cause.rule();
@@ -25,12 +25,12 @@ fn row(cause: Cause) -> String {
         false => format!("`{}` (`{}`)", rule.name, rule.kind),
     };
     let meaning = rule.summary.trim_end_matches(':');
-    format!("| {name} | {meaning} | {effects} | {} |\n", rule.advice)
+    format!("| {name} | {meaning} | {effects} |\n")
 }
 
 #[test]
-fn the_troubleshooting_page_lists_the_remedies() {
-    let page = include_str!("../../../../docs/troubleshooting.md");
+fn the_verdicts_page_lists_the_remedies() {
+    let page = include_str!("../../../../docs/verdicts.md");
     let remedies = page.split_once("## Remedies").unwrap().1;
     let remedies = remedies.split("\n## ").next().unwrap();
     let steps = Remedy::STEPS
@@ -45,8 +45,8 @@ fn the_troubleshooting_page_lists_the_remedies() {
 }
 
 #[test]
-fn the_troubleshooting_page_lists_the_rules() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/troubleshooting.md");
+fn the_verdicts_page_lists_the_rules() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/verdicts.md");
     let page = std::fs::read_to_string(path).unwrap();
     let (before, rest) = page.split_once(HEAD).expect("the head of the table");
     let after = rest.split_once("\n\n").expect("the end of the table").1;
@@ -55,7 +55,7 @@ fn the_troubleshooting_page_lists_the_rules() {
     if std::env::var("TARN_TEST_DOCS").is_ok_and(|value| value == "write") {
         std::fs::write(path, current).unwrap();
     } else {
-        let hint = "TARN_TEST_DOCS=write bin/test.sh crates troubleshooting";
+        let hint = "TARN_TEST_DOCS=write bin/test.sh crates verdicts_page";
         assert!(page == current, "the page is out of date: {hint}");
     }
 }
