@@ -4,8 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The pages whose code blocks must be in the transcript.
-const GUIDES: [&str; 5] = [
+const GUIDES: [&str; 7] = [
     "emergency.md",
+    "failback.md",
+    "mirroring.md",
     "mistakes.md",
     "monitoring.md",
     "return.md",
