@@ -66,8 +66,8 @@ stage() { # directory
     "$program" completion zsh "$name" > "$1/completions/zsh/_$name"
     "$program" completion fish "$name" > "$1/completions/fish/$name.fish"
   done
-  cp -r config docs README.md CHANGELOG.md CONTRIBUTING.md LICENSE "$1"
-  rm -r "$1/config/debian"
+  cp -r config docs README.md CHANGELOG.md LICENSE "$1"
+  rm -r "$1/config/debian" "$1/docs/development"
   collect_licenses "$1/licenses"
   chmod -R u=rwX,go=rX "$1"
 }
@@ -85,7 +85,7 @@ build_deb() { # staged directory, file
   cp -r "$1/completions/bash" "$share/bash-completion/completions"
   cp -r "$1/completions/zsh" "$share/zsh/vendor-completions"
   cp -r "$1/completions/fish" "$share/fish/vendor_completions.d"
-  cp -r "$1"/{README.md,CHANGELOG.md,CONTRIBUTING.md,docs,licenses} "$share/doc/tarn"
+  cp -r "$1"/{README.md,CHANGELOG.md,docs,licenses} "$share/doc/tarn"
   cp "$1/LICENSE" "$share/doc/tarn/copyright"
   cp -r "$1/config" "$share/tarn"
   ln -s ../../tarn/config "$share/doc/tarn/config"

@@ -16,8 +16,8 @@ const USAGE: &str = "\
 usage: cargo run -p xtask -- TASK
   config-doc                                 write docs/configuration.md
   import-schemas --jar FILE [--jar FILE …]   read Kafka's schemas into crates/wire/schema/kafka
-  protocol-doc                               write docs/protocol.md, and the blocks
-                                             of docs/mirror-protocol.md
+  protocol-doc                               write protocol.md, and the blocks of
+                                             mirror-protocol.md, in docs/development
   tidy                                       check the rules of the repository (also a test)";
 
 fn main() -> Result<()> {

@@ -1,4 +1,4 @@
-//! The parts of docs/mirror-protocol.md that are made from code: the fields of each message, from
+//! The parts of mirror-protocol.md that are made from code: the fields of each message, from
 //! the schemas of `crates/wire/schema/tarn`. Golden bytes are compared in `tidy`.
 
 use std::fs;
@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context as _, Result};
 
 /// Where the page is.
-pub(crate) const PAGE: &str = "docs/mirror-protocol.md";
+pub(crate) const PAGE: &str = "docs/development/mirror-protocol.md";
 /// Where the schemas are.
 pub(crate) const SCHEMAS: &str = "crates/wire/schema/tarn/";
 

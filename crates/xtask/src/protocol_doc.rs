@@ -1,5 +1,5 @@
-//! `protocol-doc`: writes docs/protocol.md from the API table of `tarn-wire` and the table of
-//! routes of `tarn-server`.
+//! `protocol-doc`: writes docs/development/protocol.md from the API table of `tarn-wire` and the
+//! table of routes of `tarn-server`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ const INTRODUCTION: &str = "\
 
 Tarn implements the protocol of Apache Kafka 4.3. The tables list every API of that release, the
 cluster mirroring APIs and Tarn's own. For the missing features, see
-[kafka-differences.md](kafka-differences.md).
+[Differences from Kafka](../kafka-differences.md).
 
 * **Supported**: an API marked *no* is not advertised.
 * **Advertised**: the versions that ApiVersions lists.
@@ -27,13 +27,13 @@ cluster mirroring APIs and Tarn's own. For the missing features, see
 
 * As in Kafka, a malformed request, an unsupported API or an unsupported version closes the
   connection. An unsupported version of ApiVersions gets UNSUPPORTED_VERSION instead.
-* The versions that Kafka 4.0 removed are [served](compatibility.md#old-clients) as in Kafka 3.9. A
-  controller listener serves Fetch only from version 4.
+* The versions that Kafka 4.0 removed are served as in Kafka 3.9. A controller listener serves
+  Fetch only from version 4.
 * Fetch 19 is accepted but not advertised. InitProducerId 6 is advertised only with
   `unstable.api.versions.enable=true`.
 * While `transaction.version` is 0, FindCoordinator and InitProducerId reject a transactional id
   with UNSUPPORTED_VERSION.
-* DescribeClientQuotas also returns copied [quotas](quotas.md) that are not enforced.
+* DescribeClientQuotas also returns copied quotas that are not enforced.
 * A response omits a field that its version lacks if Kafka omits it too. If any other value cannot
   be encoded in that version, the response carries UNKNOWN_SERVER_ERROR and the broker logs an
   error.
@@ -41,8 +41,8 @@ cluster mirroring APIs and Tarn's own. For the missing features, see
 ## Features
 
 ApiVersions reports `metadata.version`, `mirror.version`, `kraft.version`, `transaction.version`,
-`group.version`, `share.version`, `streams.version` and `tarn.format.version`
-([upgrading.md](upgrading.md)). It does not report `eligible.leader.replicas.version`.
+`group.version`, `share.version`, `streams.version` and `tarn.format.version`. It does not report
+`eligible.leader.replicas.version`.
 
 ## Which clients see the mirror APIs
 
@@ -58,11 +58,11 @@ CreateTopics 8 are therefore advertised only to:
 [mirror-protocol.md](mirror-protocol.md) describes the messages. AppendMetadata is internal: a node
 sends metadata records to the active controller, which appends them only if the log still ends at
 the offset that the node expected. So is RelayMessages, which carries requests between brokers
-that [cannot reach each other](internals.md#requests-between-brokers).
+that cannot reach each other.
 ";
 
 /// Where the page is.
-pub(crate) const PAGE: &str = "docs/protocol.md";
+pub(crate) const PAGE: &str = "docs/development/protocol.md";
 /// First key of the APIs that are neither Kafka's nor the mirror's.
 const OWN_FROM: i16 = 10_000;
 

@@ -63,7 +63,7 @@ pub(super) fn check_layers(repository: &Repository, violations: &mut Violations)
 }
 
 /// Where the crates are listed for readers, and the heading above that list.
-const CODE_MAP: (&str, &str) = ("docs/architecture.md", "## Code map");
+const CODE_MAP: (&str, &str) = ("docs/development/architecture.md", "## Code map");
 
 /// Holds the list of the crates against [`LAYERS`]: whoever reads it takes its order for the rule.
 pub(super) fn check_code_map(repository: &Repository, violations: &mut Violations) {
@@ -270,7 +270,7 @@ mod tests {
         let client = "| `client` | what |\n";
         assert_eq!(
             found(&rows.replace(client, "")),
-            ["docs/architecture.md: the code map does not list client"]
+            ["docs/development/architecture.md: the code map does not list client"]
         );
         assert_eq!(
             found(&format!(
@@ -278,8 +278,8 @@ mod tests {
                 rows.replace(client, "")
             )),
             [
-                "docs/architecture.md: client stands below a crate that uses it",
-                "docs/architecture.md: more is listed and has no layer"
+                "docs/development/architecture.md: client stands below a crate that uses it",
+                "docs/development/architecture.md: more is listed and has no layer"
             ]
         );
     }

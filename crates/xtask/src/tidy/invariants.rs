@@ -1,4 +1,4 @@
-//! The catalogue of invariants, docs/invariants.md, and the code agree: each id once, with a test
+//! The catalogue of invariants, invariants.md, and the code agree: each id once, with a test
 //! that exists, and cited; what code cites is in the catalogue.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Repository, Violations, pattern};
 
 /// The catalogue.
-const CATALOGUE: &str = "docs/invariants.md";
+const CATALOGUE: &str = "docs/development/invariants.md";
 
 /// Compares catalogue and code.
 pub(super) fn check(repository: &Repository, violations: &mut Violations) {
@@ -94,11 +94,11 @@ mod tests {
                 &[(CATALOGUE, catalogue), ("crates/a/src/b.rs", source)]
             ),
             [
-                "crates/a/src/b.rs: cites L-3, which is not in docs/invariants.md",
-                "docs/invariants.md: L-1 names the test gone, which is not there",
-                "docs/invariants.md: L-1 stands there twice",
-                "docs/invariants.md: L-2 has no test",
-                "docs/invariants.md: L-2 is cited nowhere in the code",
+                "crates/a/src/b.rs: cites L-3, which is not in docs/development/invariants.md",
+                "docs/development/invariants.md: L-1 names the test gone, which is not there",
+                "docs/development/invariants.md: L-1 stands there twice",
+                "docs/development/invariants.md: L-2 has no test",
+                "docs/development/invariants.md: L-2 is cited nowhere in the code",
             ]
         );
     }

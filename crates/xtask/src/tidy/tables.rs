@@ -11,7 +11,7 @@ const ROUTES: &str = "crates/server/src/dispatch/routes.rs";
 /// The golden bytes of the mirror protocol.
 const GOLDEN: &str = "crates/wire/src/tests/golden.rs";
 
-/// Compares docs/protocol.md with the table of routes.
+/// Compares docs/development/protocol.md with the table of routes.
 pub(super) fn check_protocol(repository: &Repository, violations: &mut Violations) {
     let (Some(page), Some(routes)) = (repository.file(protocol_doc::PAGE), repository.file(ROUTES))
     else {
@@ -24,7 +24,7 @@ pub(super) fn check_protocol(repository: &Repository, violations: &mut Violation
     }
 }
 
-/// Compares the blocks of docs/mirror-protocol.md with the schemas, and its bytes with those of the
+/// Compares the blocks of mirror-protocol.md with the schemas, and its bytes with those of the
 /// test.
 pub(super) fn check_mirror_protocol(repository: &Repository, violations: &mut Violations) {
     let Some(page) = repository.file(mirror_protocol_doc::PAGE) else {
@@ -112,7 +112,7 @@ mod tests {
         ];
         assert_eq!(
             violations_of(check_protocol, &files),
-            ["docs/protocol.md: is old: cargo run -p xtask -- protocol-doc"]
+            ["docs/development/protocol.md: is old: cargo run -p xtask -- protocol-doc"]
         );
     }
 

@@ -1,5 +1,5 @@
 //! Tests assert no upper limit on real time, because a busy machine exceeds it. "Writing a stable
-//! case" in docs/testing.md has the alternatives.
+//! case" in docs/development/testing.md has the alternatives.
 //!
 //! The check reads the conditions of assertions, so it finds only the usual spellings. It accepts
 //! lower limits, a paused or simulated clock, and the deadline of a loop that waits.

@@ -7,7 +7,7 @@ const COLUMNS_MAX: usize = 100;
 
 /// Written by programs, or notes that a program takes over as they are.
 const GENERATED: &[&str] = &[
-    "docs/protocol.md",
+    "docs/development/protocol.md",
     "docs/performance.md",
     "bench/results/",
     "crates/wire/schema/",
@@ -117,7 +117,7 @@ mod tests {
         for (name, text) in [
             ("docs/a.md", format!("| {long} |\n")),
             ("docs/a.md", format!("```\n{long}\n```\n")),
-            ("docs/protocol.md", format!("{long}\n")),
+            ("docs/development/protocol.md", format!("{long}\n")),
             (
                 "crates/a/src/a.rs",
                 format!("use a::{};\n", "a".repeat(120)),
