@@ -14,18 +14,20 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from the config tables by `cargo run -p xtask -- config-doc`. Do not edit. -->
 
-[Broker configs](#broker-configs) · [Topic configs](#topic-configs) ·
-[Group configs](#group-configs) · [Mirror configs](#mirror-configs) ·
+[Mirror configs](#mirror-configs) · [Broker configs](#broker-configs) ·
+[Topic configs](#topic-configs) · [Group configs](#group-configs) ·
 [Ignored configs](#ignored-configs)
 
 *Default* is the value that DescribeConfigs reports for a config that is not set. Where a
 description says what happens \"if not set\", that applies instead, and setting the config, even to
-its default, overrides it. Limits that no config changes are in [limits.md](limits.md).
+its default, overrides it. Limits that no config changes are in [Fixed limits](limits.md).
+";
 
+const BROKERS: &str = "
 ## Broker configs
 
 Set these in `server.properties`, with `tarn server --override` or as
-[environment variables](deployment.md#environment-variables). An invalid value fails startup,
+[environment variables](nodes.md#environment-variables). An invalid value fails startup,
 and an unknown name logs a warning. `tarn cluster config` overrides the file for configs with one
 of these marks. A change of any other is rejected, or stored without effect.
 
@@ -86,7 +88,7 @@ Set these at any time with `tarn mirror apply` or `tarn mirror config`. A `mirro
 `server.properties` is the default for all mirrors, except `mirror.source.cluster.id`,
 `mirror.start.position`, `mirror.acl.*`, `mirror.quotas.sync.enable`, `mirror.failover.consistent`,
 `mirror.failover.fence` and `mirror.promote.require.check`. Defaults that are marked
-*Broker default* here, or *Dynamic* [above](#mirroring), can also be changed for a running broker.
+*Broker default* here, or *Dynamic* [below](#mirroring), can also be changed for a running broker.
 A mirror inherits nothing else, including `ssl.*` and `sasl.*`.
 ";
 
@@ -95,7 +97,7 @@ const IGNORED: &str = "
 
 Tarn validates these configs and reports them in DescribeConfigs, so existing files and tools keep
 working, but they have no effect. A broker logs those in its file at startup. See also
-[kafka-differences.md](kafka-differences.md).
+[Differences from Kafka](kafka-differences.md).
 ";
 
 const UNENFORCED: &str = "
@@ -107,6 +109,15 @@ Ignoring these would weaken security, so a broker does not start if one differs 
 /// The text of `docs/configuration.md`.
 pub fn configuration_page() -> String {
     let mut page = INTRODUCTION.to_owned();
+    page += MIRRORS;
+    page += &table(MIRROR_CONFIGS.iter().map(|def| (def, mirror_mark(def))));
+    page += "\n### Aliases\n\n| Alias | Mirror config |\n|---|---|\n";
+    page.extend(
+        ALIASES
+            .iter()
+            .map(|(alias, name)| format!("| `{alias}` | `{name}` |\n")),
+    );
+    page += BROKERS;
     for (title, _) in SECTIONS {
         let rows = keys::all().filter(|key| section(key) == *title && !is_listed_elsewhere(key));
         page += &format!("\n### {title}\n");
@@ -117,14 +128,6 @@ pub fn configuration_page() -> String {
     page += &table(topic_configs().map(|def| (def, "")));
     page += GROUPS;
     page += &table(GROUP_CONFIGS.iter().map(|def| (def, "")));
-    page += MIRRORS;
-    page += &table(MIRROR_CONFIGS.iter().map(|def| (def, mirror_mark(def))));
-    page += "\n### Aliases\n\n| Alias | Mirror config |\n|---|---|\n";
-    page.extend(
-        ALIASES
-            .iter()
-            .map(|(alias, name)| format!("| `{alias}` | `{name}` |\n")),
-    );
     let broker = |unenforced| {
         let keys = keys::all().filter(move |key| key.unenforced == unenforced);
         by_reason(keys.map(|key| &key.def))
