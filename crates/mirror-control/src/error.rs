@@ -346,7 +346,7 @@ mod tests {
     /// The table of docs/mirror-protocol.md §6.
     #[test]
     fn numbers_are_the_documented_ones() {
-        let page = include_str!("../../../docs/mirror-protocol.md");
+        let page = include_str!("../../../docs/development/mirror-protocol.md");
         let x = || "x".to_owned();
         let not_empty = MirrorError::NotEmpty {
             mirror: x(),

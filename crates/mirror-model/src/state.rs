@@ -242,7 +242,7 @@ mod tests {
     /// The table of docs/mirror-protocol.md §5.
     #[test]
     fn names_and_bytes_are_the_documented_ones() {
-        let page = include_str!("../../../docs/mirror-protocol.md");
+        let page = include_str!("../../../docs/development/mirror-protocol.md");
         for (_, ours, april, july, later) in TABLE {
             let cell = |(name, byte): (&str, i8)| format!("{name} | {byte}");
             let cells = [ours, april, july, later].map(cell).join(" | ");

@@ -117,6 +117,7 @@ fn the_tarball_mirrors_and_fails_over_without_privileges() {
     let home = format!("/opt/tarn-{VERSION}");
     let run = |line: &str| machine.shell(&Login::new(NOBODY, &home), line);
     run("test -s config/server.properties -a -s LICENSE -a -s docs/install.md");
+    run("test ! -e docs/development");
     run("cd config/tutorial && test -x create-credentials.sh -a -s tarn-server.properties");
     run("test -s licenses/tokio-1.*/LICENSE -a -s licenses/zstd-sys-*/zstd/LICENSE");
     assert!(run("cat licenses/INDEX").contains("\nrustls v"));

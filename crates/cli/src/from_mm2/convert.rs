@@ -76,8 +76,7 @@ const STRUCTURE: [&str; 6] = [
 const REASONS: [(&[&str], &str); 11] = [
     (
         &["source.authentication", "source.tls."],
-        "Kubernetes secrets are not read: add the sasl.* and ssl.* configs \
-         (docs/mirror-security.md)",
+        "Kubernetes secrets are not read: add the sasl.* and ssl.* configs (docs/security.md)",
     ),
     (
         &["target.", "producer."],
@@ -203,7 +202,7 @@ impl Mirror {
         match self.keys.get("mirror.acl.sync.enable").map(|it| it.trim()) {
             Some(off) if off.eq_ignore_ascii_case("false") => {}
             Some(_) => {
-                remark("group ACLs and WRITE permissions are copied, too (docs/mirror-security.md)")
+                remark("group ACLs and WRITE permissions are copied, too (docs/security.md)")
             }
             None => remark("ACLs are not copied unless you add mirror.acl.sync.enable=true"),
         }

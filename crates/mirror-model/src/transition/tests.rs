@@ -20,7 +20,7 @@ fn record(state: MirrorState) -> PartitionRecord {
 
 /// The table of docs/mirror-internals.md, parsed from the document itself.
 fn documented() -> Vec<(MirrorState, Vec<MirrorState>)> {
-    let text = include_str!("../../../../docs/mirror-internals.md");
+    let text = include_str!("../../../../docs/development/mirror-protocol.md");
     let begin = text
         .find("<!-- transitions -->")
         .expect("marker in the document");
