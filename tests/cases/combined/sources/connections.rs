@@ -228,9 +228,12 @@ fn records_come_from_the_replica_in_the_mirrors_rack() {
                     .iter_mut()
                     .for_each(|it| it.port = ports[it.node_id as usize - 1].into());
             });
+            // A comparison can follow the copy. It asks the leader, and names no rack.
+            let mut is_copy = false;
+            exchange.on::<FetchRequest>(|request, _| is_copy = !request.rack_id.is_empty());
             exchange.on_partition(|_, data| {
                 let has_records = data.records.as_ref().is_some_and(|it| !it.is_empty());
-                served.fetch_add(has_records.into(), Ordering::Relaxed);
+                served.fetch_add((is_copy && has_records).into(), Ordering::Relaxed);
             });
         });
     }
