@@ -102,6 +102,7 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::CountOnly(api_key) => world.host.count_only(api_key),
         Step::ExpectEqualOffsets => world.expect_equal_offsets()?,
         Step::Run(command) => world.run(command)?,
+        Step::RejectAdd => world.expect_unreplicated_tail()?,
         Step::FailOverBlind => world.fail_over_blind()?,
         Step::Salvage => world.salvage()?,
         Step::SalvageAfterFailback => world.salvage_after_failback()?,

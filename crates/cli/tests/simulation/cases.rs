@@ -150,6 +150,22 @@ fn a_live_leader_keeps_the_records_that_it_alone_has_acknowledged() {
     });
 }
 
+/// In a mirror topic, a follower would replace that leader before it has saved those records.
+#[test]
+fn a_topic_is_not_mirrored_again_while_only_its_leader_has_some_records() {
+    check(&Plan {
+        shapes: [Shape::Single, Shape::SeparateController],
+        ..Plan::script([
+            Run(Failover),
+            Break(B, HalfConnected(0)),
+            WriteWithOneAck(2),
+            DistanceMs(200),
+            RejectAdd,
+            Heal,
+        ])
+    });
+}
+
 /// The reassignment raises the leader epoch while the high watermark is on its way to a follower.
 /// The runs are equal until the fault, so the slow link begins at the leader in one of them.
 #[test]

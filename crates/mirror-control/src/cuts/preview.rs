@@ -19,7 +19,7 @@ use tarn_wire::messages::preview_mirror_cuts_response::CutPreview;
 use tarn_wire::messages::{PreviewMirrorCutsRequest, PreviewMirrorCutsResponse};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::measure::measure;
@@ -44,6 +44,8 @@ const PREVIEW_TIME_MAX: Duration = Duration::from_secs(45);
 /// mirror a moment ago, and the coordinators are still loading.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(10);
 const STORE_RETRY: Duration = Duration::from_millis(100);
+/// The add repeats a check that has waited this long for the followers.
+const FOLLOWERS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Limits what the partitions of one request do at a time.
 struct Turns {
@@ -156,6 +158,14 @@ async fn check(
         Err(failure) if failure.kind == FailureKind::Connectivity => return Err(failure.text),
         Err(failure) => Some(failure.text),
     };
+    // In a mirror topic, a follower can replace the leader before that has saved its tail.
+    let end = log.log_end_offset();
+    if obstacle.is_none() && log.high_watermark() < end {
+        let _ = timeout(FOLLOWERS_WAIT_MAX, local.wait_committed(end, -1)).await;
+        if log.high_watermark() < end {
+            return Err("only its leader has its last records".into());
+        }
+    }
     Ok(CutPreview {
         obstacle: obstacle.map(Str::from),
         ..Default::default()

@@ -157,6 +157,16 @@ impl World<'_> {
         Ok(outcome.json)
     }
 
+    pub(super) fn expect_unreplicated_tail(&mut self) -> Result {
+        let reason = "only its leader has its last records";
+        self.query(&format!(
+            "config {MIRROR} --set mirror.allow.full.truncation=true"
+        ))?;
+        let outcome = self.execute(&format!("add {MIRROR} {TOPIC} --yes"), LONG)?;
+        let is_rejected = outcome.code != 0 && outcome.json.to_string().contains(reason);
+        Claim::Outcome.require(is_rejected, format_args!("{}", outcome.json))
+    }
+
     pub(super) fn run(&mut self, command: Command) -> Result {
         match command {
             Command::Failover | Command::ConsistentFailover => self.fail_over(command),

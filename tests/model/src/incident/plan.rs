@@ -132,6 +132,8 @@ pub enum Step {
     /// Runs a command. A change that fails is repeated, if necessary after a [`Step::Heal`]. One
     /// that moves the topic into or out of the mirror always ends with that step.
     Run(Command),
+    /// Fails unless an add is rejected because of records that only a leader has.
+    RejectAdd,
     /// Fails unless a deposed leader still claims its partition and serves an outdated log.
     ExpectStaleLeader(Side),
     /// Fails over while the source has records of which the destination cannot know. No report may
