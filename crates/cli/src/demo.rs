@@ -1,6 +1,6 @@
 //! `tarn demo`, which the quickstart runs: a source and a destination in one process on loopback,
-//! sample topics with a producer, and a mirror, whose describe table it prints until Ctrl-C. With
-//! `--source` the user's own Kafka is the source.
+//! sample topics with a producer and a group, and a mirror, whose status it prints until Ctrl-C.
+//! With `--source` the user's own Kafka is the source.
 //!
 //! Not here: anything that only a demo's broker or mirror could do. The brokers are configured by
 //! Kafka's keys, and the code of the mirror tools creates the mirror.
@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use tarn_admin::{
-    Admin, Events, MirrorRow, MirrorState, MirrorStatus, MirrorVerdict, PartitionRow,
+    Admin, Events, MirrorRow, MirrorState, MirrorStatus, MirrorVerdict, PartitionRow, Topics,
 };
 use tarn_security::ClientSecurity;
 use tarn_wire::ProtocolRevision;
@@ -24,18 +24,18 @@ use crate::logging::{self, LogFormat};
 use crate::mirror;
 use crate::render::{self, Layout};
 use cluster::Cluster;
-use sample_producer::SampleProducer;
+use sample_producer::{GROUP, GROUP_TOPIC, SampleProducer};
 
 /// Name of the mirror.
 const MIRROR: &str = "demo";
 /// The sample topics and their partitions.
-const TOPICS: [(&str, i32); 3] = [("clicks", 2), ("orders", 3), ("payments", 1)];
+const TOPICS: [(&str, i32); 3] = [("clicks", 2), ("orders", 3), (GROUP_TOPIC, 1)];
 /// Pause between two descriptions of the mirror.
 const REDRAW: Duration = Duration::from_millis(500);
 /// With `--once`: how long the producer writes while the mirror runs.
 const ONCE_WRITE_TIME: Duration = Duration::from_secs(3);
-/// With `--once`: how long the mirror may take to reach lag 0.
-const ONCE_LIMIT: Duration = Duration::from_secs(120);
+/// How long the mirror may take to reach lag 0.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
 
 /// Arguments of `tarn demo`.
 #[derive(Debug, clap::Args)]
@@ -107,17 +107,25 @@ async fn show(
             )
         }
     };
-    let console = destination
-        .console_url()
-        .map(|url| format!("Web console: {url}\n"));
-    let console = console.unwrap_or_default();
-    print!("{console}");
     create_mirror(&source, destination, pattern).await?;
     let view = View {
         mirror_address: destination.address(),
         source,
         producer,
     };
+    // A verification of the user's own Kafka would read all of its records again.
+    if own_source.is_some() {
+        // This covers a partition that the producer has outrun during the first verification.
+        let continuous = ["config", MIRROR, "--set", "mirror.verify.continuous=true"];
+        run_tool(&view.mirror_address, &continuous).await?;
+        view.catch_up(None).await?;
+        run_tool(&view.mirror_address, &["verify", MIRROR]).await?;
+    }
+    let console = destination
+        .console_url()
+        .map(|url| format!("Web console: {url}\n"));
+    let console = console.unwrap_or_default();
+    print!("{console}");
     if arguments.once {
         view.once().await
     } else {
@@ -158,11 +166,60 @@ struct View {
 }
 
 impl View {
-    async fn rows(&self) -> Result<Vec<PartitionRow>, CliError> {
+    async fn admin(&self) -> Result<Admin, CliError> {
         let (plain, revision) = (ClientSecurity::default(), ProtocolRevision::April2026);
-        let admin =
-            Admin::connect(&self.mirror_address, &plain, revision, Events::default()).await?;
-        Ok(admin.describe(Some(MIRROR)).await?.rows)
+        Ok(Admin::connect(&self.mirror_address, &plain, revision, Events::default()).await?)
+    }
+
+    async fn rows(&self) -> Result<Vec<PartitionRow>, CliError> {
+        Ok(self.admin().await?.describe(Some(MIRROR)).await?.rows)
+    }
+
+    /// The offsets of the sample group at the source and on the destination, if both are known.
+    async fn group_offsets(&self) -> Option<(i64, i64)> {
+        let admin = self.admin().await.ok()?;
+        let mirror = admin.groups(Some(MIRROR), &Topics::All).await.ok()?.pop()?;
+        let group = mirror.groups.iter().find(|it| it.group == GROUP)?;
+        let row = group.offsets.iter().find(|it| it.topic == GROUP_TOPIC)?;
+        row.source_offset.zip(row.offset)
+    }
+
+    /// The progress of the sample producer and of its group. Empty for the user's own source.
+    async fn samples(&self) -> String {
+        let Some(producer) = &self.producer else {
+            return String::new();
+        };
+        let mut text = format!("\n{} records written to the source.\n", producer.produced());
+        if let Some((source, destination)) = self.group_offsets().await {
+            text += &format!(
+                "Group {GROUP} is at offset {source} on the source, and at {destination} on the \
+                 destination.\n"
+            );
+        }
+        text
+    }
+
+    /// Waits until the mirror has [`caught_up`], and the sample group has equal offsets.
+    async fn catch_up(&self, produced: Option<u64>) -> Result<Vec<PartitionRow>, CliError> {
+        let deadline = Instant::now() + CATCH_UP_LIMIT;
+        let are_equal = |(source, destination)| source == destination;
+        loop {
+            let rows = self.rows().await?;
+            if caught_up(&rows, produced)
+                && (self.producer.is_none() || self.group_offsets().await.is_some_and(are_equal))
+            {
+                return Ok(rows);
+            }
+            if Instant::now() > deadline {
+                eprint!("{}{}", self.status(&rows), self.samples().await);
+                return Err(CliError::failed(format!(
+                    "the mirror of {} did not reach lag 0 within {} s",
+                    self.source,
+                    CATCH_UP_LIMIT.as_secs()
+                )));
+            }
+            tokio::time::sleep(REDRAW).await;
+        }
     }
 
     /// What `tarn mirror status` prints, without notices.
@@ -195,10 +252,9 @@ impl View {
                 _ = ticks.tick() => {}
             }
             let rows = self.rows().await?;
-            let produced = self.producer.as_ref().map(SampleProducer::produced);
             screen.draw(
                 &self.status(&rows),
-                produced,
+                &self.samples().await,
                 &screen::commands_to_try(&self.mirror_address, first_topic(&rows)),
             );
         }
@@ -221,24 +277,9 @@ impl View {
             producer.check()?;
             produced = Some(producer.produced());
         }
-        let deadline = Instant::now() + ONCE_LIMIT;
-        let rows = loop {
-            let rows = self.rows().await?;
-            if caught_up(&rows, produced) {
-                break rows;
-            }
-            if Instant::now() > deadline {
-                eprint!("{}", self.status(&rows));
-                return Err(CliError::failed(format!(
-                    "the mirror of {} did not reach lag 0 within {} s",
-                    self.source,
-                    ONCE_LIMIT.as_secs()
-                )));
-            }
-            tokio::time::sleep(REDRAW).await;
-        };
+        let rows = self.catch_up(produced).await?;
         println!("$ bin/tarn mirror status {MIRROR}");
-        print!("{}", self.status(&rows));
+        print!("{}{}", self.status(&rows), self.samples().await);
         println!("\nWhile bin/quickstart.sh runs without --once, try in another terminal:");
         print!(
             "{}",

@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::process::Command;
 
+use regex::Regex;
 use serde_json::{Value, json};
 use tarn_tests::cluster::SETTLE_LIMIT;
 use tarn_tests::ports::free_port;
@@ -402,7 +403,7 @@ fn a_failover_obeys_the_configs_and_is_followed_by_a_salvage_and_an_unfence() {
 }
 
 #[test]
-fn the_demo_prints_the_address_of_its_console() {
+fn the_demo_is_ready_without_a_warning_and_has_a_synced_group() {
     let (scratch, mut command) = (Scratch::new("demo"), Command::new(program()));
     command.arg("demo").env("TMPDIR", scratch.path());
     let demo = Process::spawn("demo", command, &scratch.path().join("demo.log")).unwrap();
@@ -415,4 +416,18 @@ fn the_demo_prints_the_address_of_its_console() {
         port.ok_or(output.clone())
     });
     Console(port).until("mirrors/demo/topics", "orders");
+    wait::until(SETTLE_LIMIT, "a check without a warning", || {
+        let check = Console(port).call("GET", "mirrors/demo/check", "")?;
+        // The free space depends on the machine.
+        let is_fine = |item: &Value| item["status"] == "pass" || item["id"] == "disk";
+        let has_passed = check["items"].as_array().unwrap().iter().all(is_fine);
+        has_passed.then_some(()).ok_or(check.to_string())
+    });
+    let line = Regex::new(r"Group billing is at offset ([1-9]\d*) on the source, and at (\d+) ");
+    let line = line.unwrap();
+    wait::until(SETTLE_LIMIT, "equal offsets", || {
+        let output = demo.output();
+        let are_equal = line.captures_iter(&output).any(|it| it[1] == it[2]);
+        are_equal.then_some(()).ok_or(output)
+    });
 }

@@ -1,4 +1,5 @@
 //! The producer of the demo: creates the sample topics and writes small readable records to them.
+//! It also commits the offsets of a sample group, as a consumer would.
 //!
 //! Not here: retries and order across errors. A batch that fails is not sent again, and the next
 //! one is written; [`SampleProducer::check`] tells the last error.
@@ -8,10 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_client::operations::{CreateOptions, ResourceError, create_topics, new_topic};
-use tarn_client::{Cluster, ClusterOptions, HostPort};
+use tarn_client::operations::{
+    Commit, CreateOptions, ResourceError, Retention, create_topics, new_topic,
+};
+use tarn_client::{Cluster, ClusterOptions, CoordinatorKind, HostPort};
 use tarn_records::BatchBuilder;
 use tarn_types::now_ms;
+use tarn_wire::{ErrorCode, Str};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +25,11 @@ use crate::CliError;
 const PAUSE: Duration = Duration::from_millis(40);
 /// Records in each batch.
 const RECORDS_PER_BATCH: u64 = 10;
+/// The sample group, and the topic with one partition that it reads.
+pub(super) const GROUP: &str = "billing";
+pub(super) const GROUP_TOPIC: &str = "payments";
+/// The offsets between two commits of the group, which are about five seconds.
+const COMMIT_INTERVAL: i64 = 200;
 
 /// What the producer's task tells the demo.
 #[derive(Debug, Default)]
@@ -115,6 +124,7 @@ async fn write(
     cancel: CancellationToken,
 ) {
     let mut ticks = tokio::time::interval(PAUSE);
+    let mut next_commit = 1;
     for (topic, partition) in partitions.into_iter().cycle() {
         tokio::select! {
             () = cancel.cancelled() => return,
@@ -128,19 +138,39 @@ async fn write(
         )
         .await
         {
-            Ok(()) => {
+            Ok(offset) => {
                 progress
                     .records
                     .fetch_add(RECORDS_PER_BATCH, Ordering::Relaxed);
                 *progress.error.lock() = None;
+                // The first commits fail while the offsets topic is created.
+                if topic == GROUP_TOPIC && offset >= next_commit && commit(&cluster, offset).await {
+                    next_commit = offset + COMMIT_INTERVAL;
+                }
             }
             Err(text) => *progress.error.lock() = Some(text),
         }
     }
 }
 
-/// Writes one batch with the records that are numbered from `first` on.
-async fn send(cluster: &Cluster, topic: &str, partition: i32, first: u64) -> Result<(), String> {
+/// Whether the source has stored the offset of the sample group.
+async fn commit(cluster: &Cluster, offset: i64) -> bool {
+    let Ok(coordinator) = cluster.coordinator(CoordinatorKind::Group, GROUP).await else {
+        return false;
+    };
+    let group = Str::from(GROUP);
+    let commits = [Commit {
+        key: (GROUP_TOPIC.into(), 0),
+        offset,
+        leader_epoch: -1,
+        metadata: Str::default(),
+    }];
+    let outcome = coordinator.commit_offsets(&group, &commits, Retention::Default);
+    matches!(outcome.await, Ok(ErrorCode::NONE))
+}
+
+/// Writes one batch with the records that are numbered from `first` on, and returns its offset.
+async fn send(cluster: &Cluster, topic: &str, partition: i32, first: u64) -> Result<i64, String> {
     let now = now_ms();
     let mut batch = BatchBuilder::new();
     for n in first..first + RECORDS_PER_BATCH {
@@ -157,8 +187,9 @@ async fn send(cluster: &Cluster, topic: &str, partition: i32, first: u64) -> Res
     let batches = [((topic.into(), partition), records.into())];
     let handle = cluster.any().await.map_err(|e| e.to_string())?;
     let results = handle.produce(&batches).await.map_err(|e| e.to_string())?;
-    match results.into_values().find_map(Result::err) {
-        Some(error) => Err(format!("{topic}-{partition}: {error}")),
-        None => Ok(()),
-    }
+    let result = results
+        .into_values()
+        .next()
+        .ok_or("the response is empty")?;
+    result.map_err(|error| format!("{topic}-{partition}: {error}"))
 }

@@ -27,9 +27,8 @@ impl Screen {
         }
     }
 
-    /// Prints the table and `commands` to try; `produced` is the number of records that the sample
-    /// producer has written.
-    pub(super) fn draw(&mut self, status: &str, produced: Option<u64>, commands: &str) {
+    /// Prints the table and `commands` to try; `samples` describes the sample producer and group.
+    pub(super) fn draw(&mut self, status: &str, samples: &str, commands: &str) {
         let first = self.draws == 0;
         self.draws = self.draws.wrapping_add(1);
         if !self.terminal && !first && !self.draws.is_multiple_of(PLAIN_EVERY) {
@@ -40,9 +39,7 @@ impl Screen {
             false => "\n".into(),
         };
         text.push_str(status);
-        if let Some(produced) = produced {
-            text.push_str(&format!("\n{produced} records written to the source.\n"));
-        }
+        text.push_str(samples);
         if self.terminal || first {
             text.push_str("\nPress Ctrl-C to stop. Try in another terminal:\n");
             text.push_str(commands);
