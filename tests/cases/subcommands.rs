@@ -232,6 +232,7 @@ fn topics_are_literal_names_and_only_the_confirmed_ones_fail_over() {
     let declined = on_terminal(tarn, "failover m --all", "echo n");
     assert_eq!(declined.code, 1, "{declined:?}");
     assert_has(&declined.stdout, "A failover now loses nothing that");
+    assert_has(&declined.stdout, "Add --offset-gap 1000000 if");
     assert_has(&declined.stdout, "Not confirmed");
     assert_eq!(states(tarn), json!([mirroring, mirroring]));
 
@@ -242,6 +243,14 @@ fn topics_are_literal_names_and_only_the_confirmed_ones_fail_over() {
     assert!(!confirmed.stdout.contains("SOURCE-END"), "{confirmed:?}");
     assert_eq!(states(tarn), json!([stopped, mirroring, stopped]));
     fails(tarn, &format!("resume m {dot}"), (1, "rejected"));
+
+    // Only a script gets the failback of topics that nobody has used.
+    await_status(tarn, "tarn mirror failback m");
+    wait::until(SOON, "the advice for a terminal", || {
+        let screen = shell(tarn, "script -qec \"tarn mirror status m\" /dev/null").stdout;
+        let is_brief = screen.contains("Mirror the topics again: tarn mirror add m");
+        is_brief.then_some(()).ok_or(screen)
+    });
 }
 
 #[test]
@@ -266,7 +275,7 @@ fn five_hundred_partitions_fit_on_a_screen() {
     }
     assert!(text(tarn, "status m --full").lines().count() > 500);
     let screen = |line| on_terminal(tarn, line, "echo n").stdout;
-    assert_has(&screen("failover m --all"), "--full shows each partition");
+    assert_has(&screen("failover m --all"), "--full shows more");
     assert!(screen("failover m --all --full").lines().count() > 500);
     let watch = "status m --watch --interval 100ms --json | head -n 2";
     let refreshes = text(tarn, watch);

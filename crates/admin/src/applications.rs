@@ -9,7 +9,6 @@ use crate::consistent::{ApplicationEffects, some_of};
 use crate::format::utc_ms;
 use crate::loss::Loss;
 
-pub(crate) const REWIND_ADVICE: &str = "Rewind stored offsets that are above LOCAL-END";
 pub(crate) const GAP_POSITION: &str = "after LOCAL-END";
 
 /// Whether a report precedes its failover, so that the options can still be changed.
@@ -106,7 +105,7 @@ fn reuse_warning(loss: &Loss, gap: i32, stage: Stage) -> Option<String> {
         Stage::Preview => {
             "To prevent that, add --offset-gap 1000000 now; it cannot be added after the failover"
         }
-        Stage::Result => REWIND_ADVICE,
+        Stage::Result => "Rewind stored offsets that are above LOCAL-END",
     };
     // An application can have read records that the source never reported to the mirror.
     let may_lose = loss

@@ -14,6 +14,7 @@ use tarn_wire::messages::DescribeMirrorLossRequest;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
+pub(crate) use self::brief::no_response;
 pub use self::report::{Loss, LossState, PartitionLoss};
 use crate::action::TopicChange;
 use crate::client::{Admin, call_own_on};

@@ -159,14 +159,18 @@ pub struct ChangePlan {
 impl ChangePlan {
     /// What the change does to the source: a failover can set a fence, and an add lifts one.
     pub fn source_plan(&self) -> Option<ClusterPlan> {
-        let mut topics = self.expected.topics.clone();
         if self.change.action == Action::Add {
+            let mut topics = self.expected.topics.clone();
             topics.retain(|topic| self.fenced.contains(topic));
             return ClusterPlan::unfence(&topics);
         }
-        topics.extend_from_slice(&self.expected.unchanged);
+        ClusterPlan::late_fence(&self.topics_to_fence())
+    }
+
+    fn topics_to_fence(&self) -> Vec<String> {
+        let mut topics = [self.expected.topics.as_slice(), &self.expected.unchanged].concat();
         topics.retain(|topic| self.change.fence && !self.absent.contains(topic));
-        ClusterPlan::late_fence(&topics)
+        topics
     }
 
     /// Fails if a topic is rejected. That does not hold up a plain failover of the others; any

@@ -18,12 +18,13 @@ mod usage;
 mod way_back;
 
 pub use self::advice::AdvisedAction;
+pub(crate) use self::advice::NO_POINT;
 pub use self::deletions::{ReportedDeletion, UndoOffer};
 pub use self::diagnosis::Diagnosis;
 pub(crate) use self::facts::{FailingItem, FailoverCost};
 pub use self::report::MirrorVerdict;
 pub use self::situation::Situation;
-pub(crate) use self::steps::{NextSteps, REWIND_STEP, fence_step};
+pub(crate) use self::steps::{FAILBACK_STEP, NextSteps, REWIND_STEP, fence_step};
 pub use self::usage::{TopicUsage, UsedSide};
 
 #[cfg(test)]

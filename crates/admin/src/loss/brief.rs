@@ -2,22 +2,30 @@
 
 use std::collections::BTreeSet;
 
+use tarn_client::ConnectFault;
 use tarn_mirror_model::brief::{by_topic, names};
+use tarn_mirror_model::notice::SourceRule;
 use tarn_mirror_model::words::count;
 
 use super::report::{Loss, PartitionLoss};
 use crate::findings::brief_finding_lines;
 use crate::format::utc;
 
+/// The start of the note with which brokers report a source that does not respond.
+pub(crate) fn no_response() -> &'static str {
+    SourceRule::of(ConnectFault::NoResponse).loss_note
+}
+
 impl Loss {
-    /// Every kind of loss and every warning, without a line for each partition or topic.
+    /// What follows [`Loss::brief_headline`]: every other kind of loss and every warning, without a
+    /// line for each partition or topic. The caller words the risk of a missing offset gap.
     pub(crate) fn brief(&self) -> Vec<String> {
-        let mut lines = Vec::from_iter(self.brief_headline());
+        let mut lines = Vec::new();
         let inexact = self.known_rows().filter(|row| !row.exact);
         if let Some(time_ms) = inexact.map(|row| row.source_end_at_ms).min() {
             let time = time_ms.map_or("its last response".into(), utc);
             lines.push(format!(
-                "Records that the source accepted after {time} are not counted, and can be lost."
+                "Records that the source accepted after {time} can be lost too."
             ));
         }
         if let truncated @ 1.. = self.truncated() {
@@ -43,13 +51,35 @@ impl Loss {
             &others,
             "have offsets beyond the end of the copy",
         ));
-        lines.extend(self.notes.iter().cloned());
-        let warnings = brief_finding_lines(&self.findings);
+        for note in &self.notes {
+            // The rest of that note is the error of each address.
+            lines.push(match note.starts_with(no_response()) {
+                true => format!("{}.", no_response()),
+                false => note.clone(),
+            });
+        }
+        let mut findings = Vec::from_iter(&self.findings);
+        if self.lacks_gap() {
+            findings.retain(|finding| self.reuse_warning.as_ref() != Some(&finding.text));
+        }
+        let warnings = brief_finding_lines(findings);
         lines.extend(warnings.iter().map(|text| format!("Warning: {text}")));
         lines
     }
 
-    fn brief_headline(&self) -> Option<String> {
+    /// Whether new records can reuse the offsets of lost ones, because no offset is skipped.
+    pub(crate) fn lacks_gap(&self) -> bool {
+        self.offset_gap == 0 && self.reuse_warning.is_some()
+    }
+
+    /// Whether the headline of this result would only repeat that of its `preview`.
+    pub(crate) fn repeats(&self, preview: &Loss) -> bool {
+        let figure = |row: &PartitionLoss| (row.topic.clone(), row.lost, row.exact);
+        let previewed = preview.partitions().map(figure);
+        self.partitions().map(figure).eq(previewed)
+    }
+
+    pub(crate) fn brief_headline(&self) -> Option<String> {
         let Some(lost @ 1..) = self.lost() else {
             return self.headline();
         };

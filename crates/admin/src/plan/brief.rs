@@ -7,42 +7,31 @@ use tarn_mirror_model::promotion::FenceState;
 use tarn_mirror_model::words::{count, subject};
 
 use super::{ChangePlan, ChangeReport};
-use crate::applications::{GAP_POSITION, REWIND_ADVICE, Stage};
+use crate::applications::{GAP_POSITION, Stage};
 use crate::consistent::Consistency;
 use crate::format::span;
-use crate::verdict::{Diagnosis, REWIND_STEP};
+use crate::loss::{Loss, no_response};
+use crate::verdict::{Diagnosis, FAILBACK_STEP, NO_POINT, REWIND_STEP};
 
-/// The phrases that scripts get beside the loss table, and their forms for a report without it.
-const REWORDED: [(&str, &str); 3] = [
-    (
-        REWIND_ADVICE,
-        "Rewind stored offsets that are above the end of the copy",
-    ),
-    (GAP_POSITION, "after the end of the copy"),
-    (
-        REWIND_STEP,
-        "rewind only those above the end of the copy to that end",
-    ),
-];
-
-fn reworded(line: &str) -> String {
-    let mut line = line.to_owned();
-    for (full, brief) in REWORDED {
-        line = line.replace(full, brief);
-    }
-    line
-}
+const LAST_CHANCE: &str = "These options are off, and cannot be added after the failover:";
+const ADD_CONSISTENT: &str =
+    "  Add --consistent if applications use transactions or Kafka Connect.";
+const ADD_GAP: &str = "  Add --offset-gap 1000000 if applications store offsets outside Kafka, as \
+                       Flink and Spark do. Otherwise they can skip new records.";
+const REWIND: &str = "If an application stores offsets outside Kafka, rewind only those above the \
+                      end of the copy to that end. Otherwise it skips new records.";
 
 impl ChangePlan {
     /// The lines that precede the question.
     pub fn brief_preview(&self) -> Vec<String> {
         let expected = &self.expected;
+        let diagnosis = expected.verdict.as_ref().map(|verdict| verdict.diagnosis);
         let mut lines = Vec::new();
         if let Some(verdict) = &expected.verdict {
             lines.push(verdict.state.clone());
-            // The advice for a source that is down is this command.
-            if verdict.diagnosis != Diagnosis::SourceDown {
-                lines.push(verdict.advice_line());
+            // Their advice is this command, or has nothing to do with it.
+            if !matches!(diagnosis, Some(Diagnosis::SourceDown | Diagnosis::Healthy)) {
+                lines.extend(verdict.brief_advice.iter().cloned());
             }
         }
         let warnings = expected.warnings.iter();
@@ -50,35 +39,72 @@ impl ChangePlan {
         let warnings = warnings.map(|text| format!("Warning: {text}"));
         lines.splice(position..position, warnings);
         let topics = self.topics_sentence("Fail over", expected);
-        lines.push(format!("{topics} --full shows each partition."));
+        lines.push(format!("{topics} --full shows more."));
+        lines.extend(expected.loss.as_ref().and_then(Loss::brief_headline));
         lines.extend(self.brief_cost(expected, Stage::Preview));
-        let point = expected.consistency.as_ref();
-        if !self.change.consistent && point.is_some_and(|it| it.available && may_tear(it)) {
-            lines.push("With --consistent, every transaction is kept whole or not at all.".into());
+        if diagnosis == Some(Diagnosis::SourceDown) {
+            lines.retain(|line| !line.starts_with(no_response()));
+        }
+        if !expected.topics.is_empty() {
+            lines.extend(self.missing_options().into_iter().map(String::from));
+        }
+        if let fenced @ [_, ..] = &self.topics_to_fence()[..] {
+            let topics = names(fenced);
+            lines.push(format!(
+                "Once the source responds, a fence denies writes to {topics} there."
+            ));
         }
         lines
+    }
+
+    /// What neither the command nor the mirror's configs have chosen. The cost describes the rest.
+    fn missing_options(&self) -> Vec<&'static str> {
+        let mut lines = Vec::new();
+        let mut options = Vec::new();
+        match &self.expected.consistency {
+            _ if self.change.consistent => {}
+            Some(point) if !point.available => lines.push(NO_POINT),
+            _ => options.push(ADD_CONSISTENT),
+        }
+        if self.expected.loss.as_ref().is_some_and(Loss::lacks_gap) {
+            options.push(ADD_GAP);
+        }
+        if !options.is_empty() {
+            lines.push(LAST_CHANCE);
+        }
+        [lines, options].concat()
     }
 
     /// The lines of the result. They omit what the preview has said, if there was one.
     pub fn brief_result(&self, report: &ChangeReport) -> Vec<String> {
         let mut heading = self.topics_sentence("Failed over", report);
+        let mut cost = Vec::new();
         if let Some(loss) = &report.loss {
             let content = match loss.is_partial {
                 true => "The loss report is not final yet. For the final one",
-                false => "For each partition's loss and the end of its copy (LOCAL-END)",
+                false => "For the loss and the end of the copy (LOCAL-END)",
             };
             let mirror = &self.change.mirror;
             heading += &format!(" {content}: tarn mirror history {mirror} --kind failover --full");
+            let preview = self.expected.loss.as_ref();
+            if !preview.is_some_and(|preview| loss.repeats(preview)) {
+                cost.extend(loss.brief_headline());
+            }
         }
+        cost.extend(self.brief_cost(report, Stage::Result));
         let shown = self.brief_cost(&self.expected, Stage::Result);
-        let cost = self.brief_cost(report, Stage::Result).into_iter();
         let has_topics = !report.topics.is_empty() || !report.unchanged.is_empty();
         let mut lines = Vec::new();
         if has_topics || report.outcome(self.change.action).is_ok() {
             lines.push(heading);
         }
-        lines.extend(cost.filter(|line| !shown.contains(line)));
-        let steps = (1..).zip(report.next_steps.iter().map(|step| reworded(step)));
+        lines.extend(cost.into_iter().filter(|line| !shown.contains(line)));
+        let steps = Vec::from_iter(report.next_steps.iter().map(|step| brief_step(step)));
+        let lacks_gap = report.loss.as_ref().is_some_and(Loss::lacks_gap);
+        if lacks_gap && steps.iter().all(|step| step != REWIND) {
+            lines.push(format!("Warning: {REWIND}"));
+        }
+        let steps = (1..).zip(steps);
         lines.extend(steps.map(|(number, step)| format!("Step {number}: {step}")));
         lines
     }
@@ -105,9 +131,10 @@ impl ChangePlan {
             None => {}
         }
         if let Some(loss) = &report.loss {
-            lines.extend(loss.brief().iter().map(|line| reworded(line)));
+            let reworded = |line: &String| line.replace(GAP_POSITION, "after the end of the copy");
+            lines.extend(loss.brief().iter().map(reworded));
         }
-        // The plan for the source and the first of the next steps describe the other fences.
+        // The preview and the first of the next steps describe the other fences.
         let mut unfenced = BTreeMap::<&str, Vec<&str>>::new();
         for fence in &report.fences {
             if fence.state == FenceState::Impossible {
@@ -147,8 +174,11 @@ fn consistent_point(point: &Consistency, stage: Stage) -> String {
     )
 }
 
-fn may_tear(point: &Consistency) -> bool {
-    point.torn_count > Some(0) || point.unmatched_commits > 0
+fn brief_step(step: &str) -> String {
+    match step.contains(REWIND_STEP) {
+        true => REWIND.into(),
+        false => step.replace(FAILBACK_STEP, "To return to Kafka"),
+    }
 }
 
 fn torn_transactions(point: &Consistency) -> Vec<String> {
@@ -175,7 +205,9 @@ fn torn_transactions(point: &Consistency) -> Vec<String> {
 mod tests {
     use std::ops::Range;
 
+    use tarn_client::ConnectFault;
     use tarn_mirror_model::findings::{Finding, FindingKind};
+    use tarn_mirror_model::state::MirrorState;
     use tarn_wire::messages::DescribeMirrorLossResponse;
     use tarn_wire::messages::describe_mirror_loss_response::{
         MirrorLossPartition, MirrorLossTopic,
@@ -183,13 +215,15 @@ mod tests {
 
     use super::*;
     use crate::action::{Action, TopicChange};
+    use crate::client_access::ClientAccess;
     use crate::consistent::TruncatedPartition;
+    use crate::describe::PartitionRow;
     use crate::error::AdminError;
-    use crate::loss::Loss;
     use crate::topics::Topics;
+    use crate::verdict::{MirrorVerdict, NextSteps};
 
-    /// The clusters, the verdict, the caution and the question.
-    const OTHER_LINES: usize = 5;
+    /// The clusters, the caution and the question.
+    const OTHER_ROWS: usize = 4;
     const PARTITIONS: Range<i32> = 0..4;
     const SKIP: &str = "Group g skips 3 records";
 
@@ -246,24 +280,125 @@ mod tests {
         report
     }
 
-    #[test]
-    fn a_result_rewinds_only_the_offsets_above_the_end_of_the_copy() {
-        let change = TopicChange::new("m", Action::Failover, Topics::All);
-        let mut result = report(&change, 3, Stage::Result);
-        result.next_steps = vec![REWIND_STEP.into()];
-        let plan = ChangePlan {
-            expected: ChangeReport::default(),
+    /// The source is down, and `orders` loses 2 records. There are no transactions.
+    fn ordinary_report(change: &TopicChange, stage: Stage) -> ChangeReport {
+        let mut report = ChangeReport::of_topics(vec!["orders".into(), "payments".into()]);
+        let mut response = DescribeMirrorLossResponse::default();
+        for (topic, source_end) in report.topics.iter().zip([7, 5]) {
+            let row = MirrorLossPartition {
+                state: "STOPPED".into(),
+                local_end: 5,
+                source_end,
+                source_end_at_ms: 1_000,
+                failed_over_at_ms: match stage {
+                    Stage::Preview => -1,
+                    Stage::Result => 9_000,
+                },
+                ..Default::default()
+            };
+            response.topics.push(MirrorLossTopic {
+                name: topic.as_str().into(),
+                partitions: vec![row],
+                ..Default::default()
+            });
+        }
+        let mut loss = Loss::default();
+        loss.add(response);
+        report.consistency = Some(Consistency {
+            available: true,
+            held_groups_complete: true,
+            ..Consistency::default()
+        });
+        let clients = ClientAccess {
+            address: "dr-1.example.com:9094,dr-2.example.com:9094,dr-3.example.com:9094".into(),
+            ..ClientAccess::default()
+        };
+        let steps = NextSteps {
+            mirror: &change.mirror,
+            clients: &clients,
+            loss: Some(&loss),
+            is_salvaged: false,
+            consumer_outlook: Loss::consumer_outlook(Some(&loss)),
+        };
+        report.next_steps = steps.list(&[FenceState::Pending]);
+        if matches!(stage, Stage::Preview) {
+            let note = format!("{}: connection refused", no_response());
+            loss.notes.insert(note);
+        }
+        report.set_loss(loss, change, stage);
+        report
+    }
+
+    fn ordinary_plan(change: TopicChange) -> ChangePlan {
+        let mut expected = ordinary_report(&change, Stage::Preview);
+        let mut row = PartitionRow::unknown("prod", "orders", 0);
+        row.state = MirrorState::Mirroring;
+        row.tarn.source_fault = Some(ConnectFault::NoResponse);
+        row.tarn.lag_unknown_since_ms = Some(1_000);
+        expected.verdict = Some(MirrorVerdict::new("prod", &[row], &[], ""));
+        ChangePlan {
+            expected,
             change,
             absent: BTreeSet::new(),
             fenced: BTreeSet::new(),
-        };
-        let text = plan.brief_result(&result).join("\n");
-        for phrase in [
-            "the end of its copy (LOCAL-END): tarn mirror history m",
-            "Rewind stored offsets that are above the end of the copy",
-            "Step 1: rewind only those above the end of the copy to that end",
+        }
+    }
+
+    #[test]
+    fn an_ordinary_failover_fits_in_25_rows_of_80_columns_and_says_each_thing_once() {
+        let mut change = TopicChange::new("prod", Action::Failover, Topics::All);
+        change.fence = true;
+        let result = ordinary_report(&change, Stage::Result);
+        let plan = ordinary_plan(change);
+        let run = [plan.brief_preview(), plan.brief_result(&result)].concat();
+        let rows: usize = run.iter().map(|line| line.len().div_ceil(80)).sum();
+        let text = run.join("\n");
+        assert!(rows + OTHER_ROWS <= 25, "{rows} rows:\n{text}");
+        for (words, times) in [
+            ("has been unreachable", 1),
+            ("did not respond", 0),
+            ("at least 2 records", 1),
+            ("after 1970-01-01T00:00:01Z can be lost too", 1),
+            ("a fence denies writes to orders, payments", 1),
+            ("--offset-gap", 1),
+            ("rewind only those above the end of the copy", 1),
+            ("(LOCAL-END): tarn mirror history prod", 1),
+            ("tarn mirror salvage prod --all", 1),
         ] {
-            assert!(text.contains(phrase), "{phrase} is not in:\n{text}");
+            assert_eq!(text.matches(words).count(), times, "{words}:\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_result_states_a_loss_that_the_preview_has_not_shown() {
+        let change = TopicChange::new("prod", Action::Failover, Topics::All);
+        let result = report(&change, 2, Stage::Result);
+        let text = ordinary_plan(change).brief_result(&result).join("\n");
+        assert!(text.contains("lost at least 80 records"), "{text}");
+    }
+
+    #[test]
+    fn a_preview_says_whether_each_option_that_cannot_be_added_later_is_on() {
+        for (consistent, has_point, gap, expected) in [
+            (false, true, 0, [ADD_CONSISTENT, ADD_GAP]),
+            (true, true, 0, ["The consistent point is", ADD_GAP]),
+            (false, true, 9, [ADD_CONSISTENT, "skips 9 offsets"]),
+            (false, false, 9, [NO_POINT, "skips 9 offsets"]),
+            (false, true, 1, [ADD_CONSISTENT, "more than the offset gap"]),
+        ] {
+            let mut change = TopicChange::new("prod", Action::Failover, Topics::All);
+            change.consistent = consistent;
+            change.offset_gap = Some(gap);
+            let mut plan = ordinary_plan(change);
+            plan.expected.consistency.as_mut().unwrap().available = has_point;
+            let text = plan.brief_preview().join("\n");
+            for words in expected {
+                assert!(text.contains(words), "{words} is not in:\n{text}");
+            }
+            for advice in [ADD_CONSISTENT, ADD_GAP] {
+                assert_eq!(text.contains(advice), expected.contains(&advice), "{text}");
+            }
+            assert_eq!(text.contains(LAST_CHANCE), has_point, "{text}");
         }
     }
 
@@ -301,13 +436,11 @@ mod tests {
                 fenced: BTreeSet::new(),
             };
             let run = [plan.brief_preview(), plan.brief_result(&result)].concat();
-            assert!(run.len() + OTHER_LINES <= 25, "{run:#?}");
+            // This plan has no verdict, which would take one more line.
+            assert!(run.len() + OTHER_ROWS < 25, "{run:#?}");
             assert_eq!(BTreeSet::from_iter(&run).len(), run.len(), "{run:#?}");
             let preview = plan.brief_preview().join("\n");
-            assert!(
-                preview.contains("add --offset-gap 1000000 now"),
-                "{preview}"
-            );
+            assert!(preview.contains(ADD_GAP), "{preview}");
 
             // With --yes, the result is the only report.
             plan.expected = ChangeReport::default();
@@ -316,11 +449,11 @@ mod tests {
                 for harm in [
                     lost,
                     &format!("{verb} {} records (8 in t00", topics * 8),
-                    "accepted after 1970-01-01T00:00:01Z are not counted",
+                    "accepted after 1970-01-01T00:00:01Z can be lost too",
                     &format!("open in {} partitions", topics * 4),
                     "such as g, have consumed lost records of t00",
                     SKIP,
-                    "New records can reuse the offsets of lost ones",
+                    "offsets outside Kafka",
                     &format!("No ACL covers t00 (--full shows {} more", topics - 1),
                 ] {
                     assert!(text.contains(harm), "{harm} is not in:\n{text}");

@@ -29,8 +29,7 @@ impl Admin {
     /// An unavailable coordinator is retried for `limit`.
     pub async fn preview(&self, plan: &mut ChangePlan, limit: Duration) -> Result<(), AdminError> {
         if plan.change.fence {
-            let mut topics = [plan.expected.topics.as_slice(), &plan.expected.unchanged].concat();
-            topics.retain(|topic| !plan.absent.contains(topic));
+            let topics = plan.topics_to_fence();
             let action = PromoteAction::PreviewLateFence;
             plan.expected.fences = self
                 .late_fences(&plan.change.mirror, &topics, action)

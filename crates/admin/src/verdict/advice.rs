@@ -16,6 +16,8 @@ use crate::consistent::some_of;
 use crate::health::Health;
 
 const SOURCE_CLIENT_CONFIG: &str = "--to-command-config FILE";
+pub(crate) const NO_POINT: &str =
+    "No consistent point is known, so a failover can tear transactions.";
 
 /// The command that a verdict advises.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -45,21 +47,81 @@ impl From<Command> for AdvisedAction {
 pub(super) struct Advice {
     pub text: String,
     pub action: Option<AdvisedAction>,
+    /// The lines for a terminal. The last one is the next step, with its command.
+    pub brief: Vec<String>,
 }
 
 impl Advice {
-    pub(super) fn run(text: impl Into<String>, command: Command) -> Advice {
-        Advice {
-            text: text.into(),
-            action: Some(command.into()),
+    pub(super) fn run(text: &str, command: Command) -> Advice {
+        Text::default().run(text, command)
+    }
+
+    fn say(sentences: impl Into<String>) -> Advice {
+        let mut text = Text::default();
+        text.add(sentences);
+        text.say()
+    }
+}
+
+/// An advice that is put together sentence by sentence. A script gets all of them in one line.
+#[derive(Default)]
+pub(super) struct Text {
+    all: Vec<String>,
+    notes: Vec<String>,
+    step: Vec<String>,
+}
+
+impl Text {
+    /// Adds to the next step, which should stay within 40 words.
+    pub(super) fn add(&mut self, sentence: impl Into<String>) {
+        let sentence = sentence.into();
+        self.reword(sentence.clone(), sentence);
+    }
+
+    /// As [`Text::add`], with fewer words for a terminal.
+    pub(super) fn reword(&mut self, released: impl Into<String>, brief: impl Into<String>) {
+        self.all.push(released.into());
+        self.step.push(brief.into());
+    }
+
+    /// Adds a fact, a risk or an alternative. A terminal shows it on a line above the step.
+    pub(super) fn note(&mut self, sentence: impl Into<String>) {
+        self.note_each([sentence.into()]);
+    }
+
+    pub(super) fn note_each(&mut self, sentences: impl IntoIterator<Item = String>) {
+        for sentence in sentences {
+            self.all.push(sentence.clone());
+            self.notes.push(sentence);
         }
     }
 
-    pub(super) fn say(text: impl Into<String>) -> Advice {
+    pub(super) fn finish(mut self, action: Option<AdvisedAction>) -> Advice {
+        let step = advice_line(&self.step.join(" "), action.as_ref());
+        self.notes.push(step);
         Advice {
-            text: text.into(),
-            action: None,
+            text: self.all.join(" "),
+            action,
+            brief: self.notes,
         }
+    }
+
+    pub(super) fn say(self) -> Advice {
+        self.finish(None)
+    }
+
+    pub(super) fn run(mut self, last: &str, command: Command) -> Advice {
+        self.add(last);
+        self.finish(Some(command.into()))
+    }
+
+    /// For a command in which neither `--all` nor a placeholder can stand for the topics.
+    pub(super) fn run_in_full(mut self, last: &str, command: Command) -> Advice {
+        self.add(last);
+        self.finish(Some(AdvisedAction {
+            command: command.full_line(),
+            ..AdvisedAction::from(command)
+        }))
     }
 }
 
@@ -123,8 +185,8 @@ impl Facts<'_> {
             Diagnosis::ReverseMirror => self.mirror_in_reverse(),
             Diagnosis::SplitBrain => self.end_split(),
             Diagnosis::Unsalvaged => self.save_lost_records(),
-            Diagnosis::Fenced => self.lift_fence(),
-            Diagnosis::FailedOver => self.fail_back(),
+            Diagnosis::Fenced => self.unless_unused(self.lift_fence()),
+            Diagnosis::FailedOver => self.unless_unused(self.fail_back()),
             Diagnosis::FailingBack if self.has_notice(Cause::FailbackUnfinished) => {
                 self.repeat_failback()
             }
@@ -161,7 +223,7 @@ impl Facts<'_> {
             self.for_source(abandon)
         );
         let preview = self.on_mirror(Subcommand::Undo).on_topics(topics);
-        Advice::run(text, self.for_source(preview))
+        Advice::run(&text, self.for_source(preview))
     }
 
     /// It has no action, because the operator may also discard the records.
@@ -241,18 +303,18 @@ impl Facts<'_> {
             (Some(true), false) => action.with("--consistent=false"),
             _ => action,
         };
-        let risk = match &self.point {
-            None if self.is_point_unread => {
+        let mut text = Text::default();
+        match &self.point {
+            None if self.is_point_unread => text.note(
                 "The consistent point could not be read in time. If that persists, tarn cluster \
-                 status shows which node of this cluster to repair or stop. "
-            }
-            _ if is_consistent => "",
-            Some(point) if point.available => "",
-            _ => "No consistent point is known, so a failover can tear transactions. ",
-        };
-        let text =
-            format!("{risk}Mirroring resumes if the source {recovers}. If it is lost, fail over:");
-        Advice::run(text, action)
+                 status shows which node of this cluster to repair or stop.",
+            ),
+            _ if is_consistent => {}
+            Some(point) if point.available => {}
+            _ => text.add(NO_POINT),
+        }
+        text.add(format!("Mirroring resumes if the source {recovers}."));
+        text.run("If it is lost, fail over:", action)
     }
 
     /// Whether the topic of the advised undo is mirrored, so that it writes to the source.
@@ -262,17 +324,16 @@ impl Facts<'_> {
     }
 
     fn undo_deletion(&self) -> Advice {
-        let text = "If it was a mistake, see what an undo would append, and what each group would \
-                    read twice:";
-        match self.is_deleted_at_source() {
-            true => Advice {
-                text: format!("That is no reason to fail over. {text}"),
-                action: self.undo_action().map(|undo| self.for_source(undo).into()),
-            },
-            false => Advice {
-                text: text.into(),
-                action: self.undo_action().map(AdvisedAction::from),
-            },
+        let mut text = Text::default();
+        let mut undo = self.undo_action();
+        if self.is_deleted_at_source() {
+            text.add("That is no reason to fail over.");
+            undo = undo.map(|undo| self.for_source(undo));
         }
+        text.add(
+            "If it was a mistake, see what an undo would append, and what each group would read \
+             twice:",
+        );
+        text.finish(undo.map(AdvisedAction::from))
     }
 }

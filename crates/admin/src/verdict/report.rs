@@ -31,6 +31,9 @@ pub struct MirrorVerdict {
     pub failing_items: Vec<String>,
     /// What to do. It ends with a colon if there is an action.
     pub advice: String,
+    /// The advice for a terminal: a line for each fact or risk, and then the next step.
+    #[serde(skip)]
+    pub brief_advice: Vec<String>,
     /// The next command.
     pub action: Option<AdvisedAction>,
     /// The command of the `situation` alone, for released scripts. Nothing shows it.
@@ -91,6 +94,7 @@ impl MirrorVerdict {
             loss,
             failing_items: facts.failing_ids(),
             advice: advice.text,
+            brief_advice: advice.brief,
             action: advice.action,
             released_command: released::command(facts, situation),
             undo: facts.undo(),
@@ -102,6 +106,12 @@ impl MirrorVerdict {
             next_steps: facts.next_steps(),
             is_salvaged: facts.is_salvaged(),
         }
+    }
+
+    /// Gives the text of the verdict the advice for a terminal, which includes its command.
+    pub fn shorten(&mut self) {
+        self.advice = self.brief_advice.join("\n");
+        self.action = None;
     }
 
     /// The advice with its command.

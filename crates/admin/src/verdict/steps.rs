@@ -13,6 +13,7 @@ use crate::loss::{Loss, PartitionLoss};
 const CHANGELOG_SUFFIX: &str = "-changelog";
 
 pub(crate) const REWIND_STEP: &str = "rewind them to the end of the copy";
+pub(crate) const FAILBACK_STEP: &str = "For each step of the failback to Kafka";
 
 /// The facts about a failover whose failback has not begun.
 pub(crate) struct NextSteps<'a> {
@@ -88,9 +89,7 @@ impl NextSteps<'_> {
             ));
         }
         let status = Command::mirror(Subcommand::Status, self.mirror);
-        steps.push(format!(
-            "Keep the mirror. For each step of the failback to Kafka: {status}"
-        ));
+        steps.push(format!("Keep the mirror. {FAILBACK_STEP}: {status}"));
         steps
     }
 }

@@ -62,6 +62,15 @@ fn notice_of(topic: &str, cause: Cause) -> NoticeRow {
     }
 }
 
+/// Every verdict of these tests passes here, so that each next step is counted.
+#[track_caller]
+fn verdict_of(facts: &Facts<'_>) -> MirrorVerdict {
+    let verdict = MirrorVerdict::of(facts);
+    let step = verdict.brief_advice.last().unwrap();
+    assert!(step.split_whitespace().count() <= 40, "{step}");
+    verdict
+}
+
 fn verdict(rows: &[PartitionRow], causes: &[Cause]) -> MirrorVerdict {
     let notices = Vec::from_iter(causes.iter().map(|cause| notice_of("a", *cause)));
     let mut facts = Facts::new("m", rows, &notices);
@@ -70,7 +79,7 @@ fn verdict(rows: &[PartitionRow], causes: &[Cause]) -> MirrorVerdict {
         let report = report_of(&row.topic, failed_over_partition(0, 0));
         facts.recorded_loss.add(report);
     }
-    MirrorVerdict::of(&facts)
+    verdict_of(&facts)
 }
 
 #[test]
@@ -201,7 +210,7 @@ fn the_advised_failover_follows_its_plan_and_the_configs() {
             torn_count: Some(torn),
             ..Consistency::default()
         });
-        let verdict = MirrorVerdict::of(&facts);
+        let verdict = verdict_of(&facts);
         assert_eq!(verdict.advice.contains("can tear"), !available);
         assert_eq!(verdict.action.unwrap().options.concat(), options);
     }
@@ -218,7 +227,7 @@ fn a_point_that_could_not_be_read_in_time_is_no_reason_for_a_plain_failover() {
         let mut facts = Facts::new("m", &rows, &[]);
         facts.is_consistent_by_default = by_default;
         facts.is_point_unread = true;
-        let verdict = MirrorVerdict::of(&facts);
+        let verdict = verdict_of(&facts);
         assert!(verdict.advice.contains("could not be read"), "{verdict}");
         assert_eq!(verdict.action.unwrap().options.concat(), options);
     }
@@ -230,7 +239,7 @@ fn the_last_check_counts_only_for_what_the_partitions_do_not_show() {
     for (item, diagnosis) in [("rpo", Diagnosis::Healthy), ("acls", Diagnosis::NotReady)] {
         let mut facts = Facts::new("m", &rows, &[]);
         facts.memory.failing_items = vec![item.into()];
-        assert_eq!(MirrorVerdict::of(&facts).diagnosis, diagnosis);
+        assert_eq!(verdict_of(&facts).diagnosis, diagnosis);
     }
 }
 
@@ -311,7 +320,7 @@ fn a_source_that_has_responded_is_not_awaited() {
     let mut facts = Facts::new("m", &rows, &[]);
     facts.memory.records_steps = true;
     facts.recorded_loss = exact_loss("a", 3, 0);
-    let advice = MirrorVerdict::of(&facts).advice;
+    let advice = verdict_of(&facts).advice;
     assert!(advice.ends_with(". Save the lost records:"), "{advice}");
 }
 
@@ -345,7 +354,7 @@ fn the_advised_failback_only_appends_and_says_when_work_can_be_on_kafka_twice() 
         let mut facts = Facts::new("m", &rows, &[]);
         facts.is_consistent_by_default = Some(true);
         facts.recorded_loss = loss;
-        let verdict = MirrorVerdict::of(&facts);
+        let verdict = verdict_of(&facts);
         let has_warning = verdict.advice.contains("on Kafka twice");
         assert_eq!(has_warning, warns, "{verdict}");
         let command = verdict.action.unwrap().command;
@@ -375,7 +384,7 @@ fn continuing_a_failback_that_deletes_or_replaces_is_the_operators_choice() {
         let mut facts = Facts::new("m", &rows, &notices);
         let stored = marks(&[option, StoredOption::ResumeMirroring], &[]);
         facts.memory.failbacks.insert("a".into(), stored);
-        let verdict = MirrorVerdict::of(&facts);
+        let verdict = verdict_of(&facts);
         let flag = option.flag();
         let command = format!("tarn mirror failback m --all {flag} --resume-mirroring");
         assert_eq!(verdict.action, None);
@@ -423,7 +432,7 @@ fn only_the_preview_of_a_failback_is_advised_while_its_checkpoints_are_unknown()
             if let Some(stored) = &stored {
                 facts.add_checkpoints(stored);
             }
-            let verdict = MirrorVerdict::of(&facts);
+            let verdict = verdict_of(&facts);
             let advised = verdict
                 .action
                 .as_ref()
@@ -464,7 +473,7 @@ fn a_released_failback_is_advised_only_if_its_checkpoints_show_no_deletion() {
         if let Some(checkpoint) = stored {
             facts.add_checkpoints(&checkpoints(&[("a", checkpoint)]));
         }
-        let verdict = MirrorVerdict::of(&facts);
+        let verdict = verdict_of(&facts);
         assert_eq!(verdict.diagnosis, Diagnosis::FailedOver);
         let advised = verdict.action.map(|action| action.command);
         assert_eq!(advised.as_deref(), expected, "{stored:?}");
@@ -487,7 +496,7 @@ fn stored_options_do_not_hide_that_a_deletion_is_unknown() {
         facts.memory.records_steps = true;
         let stored = marks(&[option], &[]);
         facts.memory.failbacks.insert("a".into(), stored);
-        let verdict = MirrorVerdict::of(&facts);
+        let verdict = verdict_of(&facts);
         assert_eq!(verdict.action.is_some(), has_action, "{verdict}");
         assert!(verdict.advice_line().ends_with(ending), "{verdict}");
         assert_eq!(verdict.released_command, None);
@@ -509,7 +518,7 @@ fn tables_that_differ_are_a_choice_before_any_application_starts() {
             ),
             ("c".into(), marks(&[], &[Difference::TopicIds])),
         ]);
-        let verdict = MirrorVerdict::of(&facts);
+        let verdict = verdict_of(&facts);
         assert_eq!(verdict.diagnosis, Diagnosis::TablesDiffer);
         for words in [figure, "keep Kafka's values", "--reconcile-tables"] {
             assert!(verdict.advice.contains(words), "{verdict}");
@@ -557,7 +566,7 @@ fn diagnoses_with_any_marks(mut facts: Facts<'_>) -> BTreeSet<usize> {
             let stored = marks(options, differences);
             facts.memory.failbacks.insert("a".into(), stored);
             let has_begun_deletion = may_be_deleting && stored.has(StoredOption::DeleteLostRecords);
-            let verdict = MirrorVerdict::of(&facts);
+            let verdict = verdict_of(&facts);
             let advised = verdict.action.map(|action| action.command);
             for command in advised.iter().chain(&verdict.released_command) {
                 assert_keeps_kafkas_data(command, has_begun_deletion);

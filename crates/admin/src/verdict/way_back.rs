@@ -12,7 +12,7 @@ use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::usage::SourceState;
 use tarn_mirror_model::words::{count, subject};
 
-use super::advice::{Advice, AdvisedAction};
+use super::advice::{Advice, Text};
 use super::facts::{Facts, TopicSet};
 use super::usage::{TopicUsage, UsedSide};
 use crate::consistent::some_of;
@@ -32,38 +32,6 @@ fn names(topics: &TopicSet<'_>) -> String {
     some_of(&Vec::from_iter(topics.iter().map(ToString::to_string)))
 }
 
-/// An advice that is put together sentence by sentence.
-#[derive(Default)]
-struct Text(Vec<String>);
-
-impl Text {
-    fn add(&mut self, sentence: impl Into<String>) {
-        self.0.push(sentence.into());
-    }
-
-    fn say(self) -> Advice {
-        Advice::say(self.0.join(" "))
-    }
-
-    fn run(mut self, last: &str, command: Command) -> Advice {
-        self.add(last);
-        Advice::run(self.0.join(" "), command)
-    }
-
-    /// For a command in which neither `--all` nor a placeholder can stand for the topics.
-    fn run_in_full(mut self, last: &str, command: Command) -> Advice {
-        self.add(last);
-        let action = AdvisedAction {
-            command: command.full_line(),
-            ..AdvisedAction::from(command)
-        };
-        Advice {
-            text: self.0.join(" "),
-            action: Some(action),
-        }
-    }
-}
-
 /// A failback to advise.
 struct Failback {
     command: Command,
@@ -79,18 +47,21 @@ impl Failback {
         }
     }
 
-    /// Adds the doubts to the `text`, and returns the words that precede the command.
-    fn explain(&self, text: &mut Text, purpose: &'static str) -> &'static str {
-        text.0.extend(self.doubts.iter().cloned());
+    /// Adds the doubts and the words that precede the command to the `text`.
+    fn explain(&self, text: &mut Text, purpose: &str) {
+        text.note_each(self.doubts.iter().cloned());
         match self.doubts.is_empty() {
-            true => purpose,
-            false => "To see the plan, which ends with the command that starts the failback:",
+            true => text.add(purpose),
+            false => text.reword(
+                "To see the plan, which ends with the command that starts the failback:",
+                "To see the plan of the failback:",
+            ),
         }
     }
 
-    fn advise(self, mut text: Text, purpose: &'static str) -> Advice {
-        let last = self.explain(&mut text, purpose);
-        text.run(last, self.command())
+    fn advise(self, mut text: Text, purpose: &str) -> Advice {
+        self.explain(&mut text, purpose);
+        text.finish(Some(self.command().into()))
     }
 }
 
@@ -106,11 +77,13 @@ impl Facts<'_> {
                 false => " of the failed-over topics",
             };
             let address = &self.clients.address;
-            text.add(format!(
-                "Point the applications{whose} at {address}, unless they are to stay on the source."
-            ));
+            let point = format!("Point the applications{whose} at {address}");
+            text.reword(
+                format!("{point}, unless they are to stay on the source."),
+                format!("{point}, if they are to move."),
+            );
         }
-        text.0.extend(both_sides(&usage));
+        text.note_each(both_sides(&usage));
         text
     }
 
@@ -119,12 +92,33 @@ impl Facts<'_> {
         let mut text = self.sides();
         let usage = self.usage();
         if usage.iter().all(|topic| topic.side == UsedSide::Neither) {
-            text.add(
+            text.note(
                 "Nothing has been written on either cluster since the failover. If the \
                  applications stay, lift any fence and add the topics again, without a failback.",
             );
         }
         text
+    }
+
+    /// While neither cluster has been used, a terminal shows no failback, which would copy nothing.
+    pub(super) fn unless_unused(&self, mut advice: Advice) -> Advice {
+        let is_unused = self.usage().iter().all(|it| it.side == UsedSide::Neither)
+            && !self.has_notice(Cause::NewTopic);
+        let is_source_intact = self.topics_with_begun_deletion().is_empty()
+            && self.topics_missing_at_source().is_empty()
+            && self.omitted_topics(Omission::Lost).is_empty();
+        if is_unused && is_source_intact {
+            let topics = self.failed_over_topics();
+            let mut text = Text::default();
+            text.note(format!(
+                "Neither cluster has accepted a record of {} since the failover. If groups have \
+                 read them on Tarn, only a failback returns that progress; --full shows how.",
+                names(&topics)
+            ));
+            self.offer_move(&mut text);
+            advice.brief = self.stay_on_source(text, &topics).brief;
+        }
+        advice
     }
 
     pub(super) fn await_source(&self) -> Advice {
@@ -138,10 +132,14 @@ impl Facts<'_> {
             true => String::new(),
             false => format!(" of {}", names(&awaited)),
         };
+        let check = "check the mirror's address and credentials.";
         text.add(format!(
-            "Wait until the source responds and the final loss{scope} is known. If the source has \
-             been up for a minute, check the mirror's address and credentials."
+            "Wait until the source responds and the final loss{scope} is known."
         ));
+        text.reword(
+            format!("If the source has been up for a minute, {check}"),
+            format!("If it is up, {check}"),
+        );
         text.say()
     }
 
@@ -152,22 +150,30 @@ impl Facts<'_> {
         let counts = usage.iter().filter_map(|topic| topic.only_on_kafka);
         let offsets = count(counts.fold(0, i64::saturating_add), "offset");
         let mut text = Text::default();
-        text.add(format!(
+        text.note(format!(
             "Since the failover, Tarn has accepted no record of {}, and the source has at least \
              {offsets} that Tarn lacks.",
             names(&topics)
         ));
-        text.add(format!(
-            "If their applications are to move to Tarn, point them at {}.",
-            self.clients.address
-        ));
+        self.offer_move(&mut text);
         if self.groups_ahead.is_none() {
-            text.add(
+            text.note(
                 "The offsets of the groups could not be compared. A group that has read these \
                  topics on Tarn loses that progress if they are mirrored again.",
             );
         }
-        let fenced = &topics & &self.fenced_topics();
+        self.stay_on_source(text, &topics)
+    }
+
+    fn offer_move(&self, text: &mut Text) {
+        text.add(format!(
+            "If their applications are to move to Tarn, point them at {}.",
+            self.clients.address
+        ));
+    }
+
+    fn stay_on_source(&self, text: Text, topics: &TopicSet<'_>) -> Advice {
+        let fenced = topics & &self.fenced_topics();
         if !fenced.is_empty() {
             return text.run(
                 "If they stay on the source, lift the fence there, and then add the topics again:",
@@ -190,28 +196,32 @@ impl Facts<'_> {
         let mut text = self.sides();
         let returning = self.topics_where(|row| row.usage.source == SourceState::MirrorsBack);
         if returning == topics {
+            text.note("The source has mirrored the topics back.");
             text.add(format!(
-                "The source has mirrored the topics back. To return the applications, promote the \
-                 topics there. After that, run on this cluster: {mirror_again}"
+                "To return the applications, promote the topics there. After that, run on this \
+                 cluster: {mirror_again}"
             ));
             return text.say();
         }
         let on_reverse = |subcommand| Command::mirror(subcommand, "back");
         let create = on_reverse(Subcommand::Create).with("--source HOST:PORT");
         let add = on_topics(on_reverse(Subcommand::Add));
-        text.add(format!(
+        text.note(
             "The source can mirror too, so a reverse mirror returns the topics, and saves the \
-             records that the failover lost. Stop the source's clients, and run there, with this \
-             cluster's address: {create}; {add}"
+             records that the failover lost.",
+        );
+        text.add(format!(
+            "Stop the source's clients, and run there, with this cluster's address: {create}; {add}"
         ));
         text.say()
     }
 
     pub(super) fn end_split(&self) -> Advice {
-        let mut text = Text(Vec::from_iter(both_sides(&self.usage())));
+        let mut text = Text::default();
+        text.note_each(both_sides(&self.usage()));
         let on_kafka = self.topics_ahead_on_kafka();
         if !on_kafka.is_empty() {
-            text.add(format!(
+            text.note(format!(
                 "Applications have used Tarn, but only the source has new records of {}. If no \
                  application on Tarn reads or writes these topics, you can mirror them again with \
                  {}.",
@@ -219,11 +229,14 @@ impl Facts<'_> {
                 self.on_mirror(Subcommand::Add).on_topics(on_kafka.clone())
             ));
         }
-        text.add(format!(
+        text.note(
             "If the applications belong on the source, mirror.allow.full.truncation lets you add \
              the topics again, which sets Tarn's new records aside, and resets the groups on Tarn \
-             to the source's offsets. To keep the records of both clusters, stop the source's \
-             producers, or point them at {}.",
+             to the source's offsets.",
+        );
+        text.add(format!(
+            "To keep the records of both clusters, stop the source's producers, or point them at \
+             {}.",
             self.clients.address
         ));
         match self.needs_salvage() {
@@ -257,29 +270,29 @@ impl Facts<'_> {
     pub(super) fn lift_fence(&self) -> Advice {
         let fenced = self.fenced_topics();
         let mut text = self.sides_before_failback();
-        text.add(format!(
-            "To return to Kafka, first stop the old producers of {} there, because only the fence \
-             keeps them from writing.",
+        let stop = format!(
+            "To return to Kafka, first stop the old producers of {} there",
             names(&fenced)
-        ));
+        );
+        text.reword(
+            format!("{stop}, because only the fence keeps them from writing."),
+            format!("{stop}."),
+        );
         let growing = self.topics_where(|row| row.usage.source_growth > Some(0));
         if !growing.is_empty() {
             let topics = names(&growing);
-            text.add(format!(
+            text.note(format!(
                 "Producers have written to {topics} there since the failover."
             ));
         }
+        let mut lift = "To lift the fence:".to_owned();
         // The next verdict describes a failback that finishes a deletion as a choice.
         if self.topics_with_begun_deletion().is_empty() {
             let command = self.first_failback(&mut Text::default()).command();
-            text.add(format!(
-                "Lift the fence only when you are about to run {command}."
-            ));
+            lift = format!("Lift the fence only when you are about to run {command}. {lift}");
         }
-        text.run(
-            "To lift the fence:",
-            self.on_topics(Subcommand::Unfence, &fenced),
-        )
+        text.reword(lift, "Lift the fence only just before the failback:");
+        text.finish(Some(self.on_topics(Subcommand::Unfence, &fenced).into()))
     }
 
     pub(super) fn fail_back(&self) -> Advice {
@@ -287,8 +300,7 @@ impl Facts<'_> {
         // Releasing a failback ends its notice, but not the deletion that it has begun.
         if !self.topics_with_begun_deletion().is_empty() {
             let command = self.failback_on(&self.failed_over_topics(), &[]).command;
-            text.0
-                .extend(destructive_effects(&[StoredOption::DeleteLostRecords]));
+            text.note_each(destructive_effects(&[StoredOption::DeleteLostRecords]));
             text.add(format!(
                 "Any failback finishes a deletion that has begun. If you choose to return to \
                  Kafka: {command}"
@@ -296,7 +308,7 @@ impl Facts<'_> {
             return text.say();
         }
         if !self.has_lost_nothing() {
-            text.add(
+            text.note(
                 "A failback leaves any lost records on Kafka, so work that the applications have \
                  repeated on Tarn is then on Kafka twice.",
             );
@@ -316,7 +328,7 @@ impl Facts<'_> {
         let mut topics = self.failed_over_topics();
         let lost = self.omitted_topics(Omission::Lost);
         if !lost.is_empty() {
-            text.add(format!(
+            text.note(format!(
                 "The source had deleted these topics before the failover, so only a failback that \
                  names them returns them: {}. {LOST_TOPIC_CHOICES}",
                 names(&lost)
@@ -327,7 +339,7 @@ impl Facts<'_> {
         }
         let new_topics = self.topics_with_notice(Cause::NewTopic);
         if !new_topics.is_empty() {
-            text.add(format!(
+            text.note(format!(
                 "These topics were created on Tarn after the failover: {}. A second failback \
                  copies them, before the applications start on Kafka.",
                 names(&new_topics)
@@ -371,7 +383,7 @@ impl Facts<'_> {
         if markers == 0 || !self.memory.records_steps || is_too_late {
             return;
         }
-        text.add(
+        text.note(
             "The failover left an offset gap, so --keep-offsets pads Kafka's logs until the \
              records have Tarn's offsets. It cannot be added later. Without it, an application \
              that stores offsets outside Kafka skips records, unless you reset those offsets.",
@@ -436,14 +448,14 @@ impl Facts<'_> {
         let mut text = self.copy_progress();
         let effects = destructive_effects(&options);
         if !effects.is_empty() {
-            text.0.extend(effects);
+            text.note_each(effects);
             let choice = "If its command is no longer running, and you choose to continue it:";
-            let last = failback.explain(&mut text, choice);
-            text.add(format!("{last} {}", failback.command()));
+            failback.explain(&mut text, choice);
+            text.add(failback.command().to_string());
             return text.say();
         }
         if !self.memory.records_steps {
-            text.add("The options of that run are not stored.");
+            text.note("The options of that run are not stored.");
         }
         failback.advise(text, "If its command is no longer running, run it again:")
     }
@@ -461,21 +473,25 @@ impl Facts<'_> {
         let is_caught_up = is_reported || (uncopied == Some(0) && !has_begun_only);
         let mut text = Text::default();
         if is_caught_up {
-            text.add(
-                "The copy has caught up. Stop the applications on Tarn, so that the copy can end, \
-                 but first make sure that its command is still running.",
+            text.note("The copy has caught up.");
+            text.reword(
+                "Stop the applications on Tarn, so that the copy can end, but first make sure that \
+                 its command is still running.",
+                "Make sure that its command is still running, and then stop the applications on \
+                 Tarn.",
             );
         } else if has_begun_only {
-            text.add(
-                "Keep the applications running. The copy starts once Kafka has no other producers, \
-                 and the groups that must move have no members there.",
+            text.add("Keep the applications running.");
+            text.note(
+                "The copy starts once Kafka has no other producers, and the groups that must move \
+                 have no members there.",
             );
         } else {
             text.add("Keep the applications running until the copy has caught up.");
         }
         if let Some(offsets @ 1..) = uncopied {
             let offsets = subject(offsets, "offset", ["remains", "remain"]);
-            text.add(match is_caught_up {
+            text.note(match is_caught_up {
                 true => format!("Tarn has accepted more since then: about {offsets} to be copied."),
                 false => format!("About {offsets} to be copied."),
             });
@@ -487,9 +503,10 @@ impl Facts<'_> {
         let (_, marks) = self.failback(Cause::FailbackVerified);
         let options = marks.options_among(&LASTING_OPTIONS);
         let failback = self.failback_on(&self.topics_awaiting_table_choice(), &options);
-        let choice = table_choice(self.differing_keys);
-        Advice::run(
-            format!("{choice} To count the keys of each table:"),
+        let mut text = Text::default();
+        text.note(table_choice(self.differing_keys));
+        text.run(
+            "To count the keys of each table:",
             failback.command.with("--dry-run"),
         )
     }
@@ -497,7 +514,8 @@ impl Facts<'_> {
     pub(super) fn copy_late_records(&self) -> Advice {
         let topics = self.topics_with_notice(Cause::FailbackVerified);
         let (_, marks) = self.failback(Cause::FailbackVerified);
-        let mut text = Text(Vec::from_iter(self.late_records(&topics)));
+        let mut text = Text::default();
+        text.note_each(self.late_records(&topics));
         text.add(
             "Do not start them on Kafka yet. If they already run there, add --resume-mirroring, \
              which saves the records that it cannot copy.",
@@ -517,7 +535,7 @@ impl Facts<'_> {
     pub(super) fn copy_new_topics(&self) -> Advice {
         let mut text = Text::default();
         let new_topics = self.uncopied_new_topics();
-        text.add(format!(
+        text.note(format!(
             "These topics were created on Tarn after the failover, and Kafka lacks their records: \
              {}.",
             names(&new_topics)
@@ -548,7 +566,8 @@ impl Facts<'_> {
 
     /// Starts the applications of these returned topics, if Kafka has all of their records.
     fn start_on_kafka(&self, topics: &TopicSet<'_>) -> Text {
-        let mut text = Text(Vec::from_iter(self.late_records(topics)));
+        let mut text = Text::default();
+        text.note_each(self.late_records(topics));
         match self.late_offsets(topics) {
             Some(0) => text.add(
                 "Start the applications of these topics on Kafka. If one has run on Tarn since the \
@@ -564,7 +583,7 @@ impl Facts<'_> {
         let mut others = &(&self.failed_over_topics() - &returned) | &self.uncopied_new_topics();
         others.extend(self.written_exclusions.iter().map(String::as_str));
         if !others.is_empty() {
-            text.add(format!(
+            text.note(format!(
                 "On Kafka, an application misses what it has done on Tarn in these topics, which \
                  have not returned: {}.",
                 names(&others)
@@ -579,21 +598,21 @@ impl Facts<'_> {
         let mut text = Text::default();
         if topics.is_empty() {
             topics = self.unjoined_copies();
-            text.0.extend(self.late_records(&topics));
+            text.note_each(self.late_records(&topics));
         } else {
-            text = self.start_on_kafka(&topics);
-            text.add("If Kafka is a new cluster, it needs a new mirror.");
+            text.note(self.start_on_kafka(&topics).say().text);
+            text.note("If Kafka is a new cluster, it needs a new mirror.");
         }
         if self.late_offsets(&topics) != Some(0) {
-            text.add("Save any records that Kafka lacks, because the deletion loses them.");
+            text.note("Save any records that Kafka lacks, because the deletion loses them.");
         }
         let listed = || topics.iter().copied().take(LISTED_TOPICS_MAX);
         let delete = Command::new(Subcommand::DeleteTopic).on_topics(listed());
         let add = self.on_mirror(Subcommand::Add).on_topics(listed());
+        let created = names(&topics);
+        text.note(format!("The failback has created {created} on Kafka."));
         text.add(format!(
-            "The failback has created {} on Kafka. To mirror these topics, delete them on this \
-             cluster and add them: {}; {}",
-            names(&topics),
+            "To mirror these topics, delete them on this cluster and add them: {}; {}",
             delete.full_line(),
             add.full_line()
         ));
@@ -606,10 +625,10 @@ impl Facts<'_> {
         options.push(StoredOption::ResumeMirroring);
         let mut text = self.start_on_kafka(&topics);
         if self.late_offsets(&topics) > Some(0) {
-            text.add("The command saves those records in a file if it cannot copy them.");
+            text.note("The command saves those records in a file if it cannot copy them.");
         }
         if marks.left(Difference::Tables) {
-            text.add(
+            text.note(
                 "Applications have written to these topics on Kafka since the failback, so the \
                  keys that differed keep Kafka's values.",
             );

@@ -199,14 +199,14 @@ impl Session<'_> {
                 .record(json!({"consistency": expected.consistency}));
         }
         previewed?;
-        let preview = if self.console.is_brief {
+        let text = if self.console.is_brief {
             Layout::Full.lines("", plan.brief_preview())
         } else {
             render::failover::lead(expected)
                 + &self.plan_text(&plan)
                 + &render::failover::cost(expected, is_consistent, self.console.layout)
+                + &at_source
         };
-        let text = preview + &at_source;
         if self.console.approve(&it.confirm, expected, &text)? {
             return self.run(&plan, it.no_wait).await;
         }
@@ -344,7 +344,7 @@ fn brief_promote(it: &Promote, plan: &mut PromotePlan, loss: &Loss) -> String {
         lacks_source = verdict.situation.lacks_source();
         lines.push(verdict.state.clone());
         if verdict.situation != Situation::Healthy {
-            lines.push(verdict.advice_line());
+            lines.extend(verdict.brief_advice.iter().cloned());
         }
     }
     lines.push(format!(

@@ -75,7 +75,10 @@ impl Session<'_> {
     }
 
     pub(super) async fn check(&self, it: &Check) -> Result<(), CliError> {
-        let report = self.last_check(it).await?;
+        let mut report = self.last_check(it).await?;
+        if let Some(verdict) = report.verdict.as_mut().filter(|_| self.console.is_brief) {
+            verdict.shorten();
+        }
         let text = render::check::check(&report, self.console.layout, it.strict);
         self.console.report(&report, &text);
         let objection = report.objection(it.strict);

@@ -191,7 +191,11 @@ impl Session<'_> {
             return Ok((json!({"mirrors": mirrors}), text, Ok(())));
         }
         let mut status = self.step(self.admin.status(mirror, topics)).await?;
-        if !self.console.json && !self.console.is_brief {
+        if self.console.is_brief {
+            for mirror in &mut status.mirrors {
+                mirror.verdict.shorten();
+            }
+        } else if !self.console.json {
             self.admin.find_archives(&mut status).await;
         }
         let texts = Vec::from_iter(status.mirrors.iter().map(|it| render::status(it, *layout)));

@@ -26,7 +26,7 @@ fn after_failover(
         facts.recorded_loss.add(report_of(topic, partition.clone()));
     }
     change(&mut facts);
-    MirrorVerdict::of(&facts)
+    verdict_of(&facts)
 }
 
 /// The advised command without `tarn mirror`, or an empty text.
@@ -524,7 +524,7 @@ fn a_new_topic_whose_copy_is_rejected_holds_up_no_other_topic() {
             };
             facts.memory.progress.insert(topic.into(), progress);
         }
-        let verdict = MirrorVerdict::of(&facts);
+        let verdict = verdict_of(&facts);
         assert_eq!(command(&verdict), format!("failback m {expected}"));
         assert!(verdict.advice.contains(": x, y."), "{verdict}");
     }
@@ -570,7 +570,7 @@ fn a_problem_of_other_topics_does_not_hide_the_way_back() {
             let mut facts = Facts::new("m", &rows, &notices);
             facts.memory.failing_items.extend(item.map(String::from));
             facts.recorded_loss.add(report_of("b", used(0, [0, 4])));
-            let verdict = MirrorVerdict::of(&facts);
+            let verdict = verdict_of(&facts);
             assert_eq!(verdict.diagnosis, expected, "{verdict}");
             assert_eq!(verdict.situation, Situation::NeedsAttention, "{verdict}");
             let named = item.unwrap_or("has problems");
@@ -585,4 +585,58 @@ fn the_lag_of_other_topics_does_not_hide_the_way_back() {
     assert_eq!(command(&verdict), "failback m a");
     assert_eq!(verdict.situation, Situation::Lagging);
     assert!(verdict.state.contains("has not caught up"), "{verdict}");
+}
+
+#[test]
+fn a_terminal_advises_no_failback_while_neither_cluster_has_been_used() {
+    let fence = ("a", Cause::Fence);
+    let new_topic = ("dlq", Cause::NewTopic);
+    for (written, causes, ending) in [
+        (
+            0,
+            vec![fence],
+            "add the topics again: tarn mirror unfence m --all",
+        ),
+        (0, vec![], "Mirror the topics again: tarn mirror add m a"),
+        (0, vec![new_topic], "tarn mirror failback m --all"),
+        (
+            4,
+            vec![fence],
+            "before the failback: tarn mirror unfence m --all",
+        ),
+        (
+            4,
+            vec![],
+            "To return to Kafka: tarn mirror failback m --all",
+        ),
+    ] {
+        let mut verdict = after_failover(&[("a", used(0, [0, written]))], &causes, |_| {});
+        verdict.shorten();
+        let text = verdict.to_string();
+        assert!(text.trim_end().ends_with(ending), "{text}");
+        assert_eq!(text.contains("dr:9092"), written == 0, "{text}");
+    }
+}
+
+#[test]
+fn a_terminal_shows_each_risk_of_a_failback_above_its_command() {
+    let partition = MirrorLossPartition {
+        can_displace: true,
+        offset_gap: 1_000,
+        ..used(3, [9, 4])
+    };
+    let verdict = after_failover(&[("a", partition)], &[], |facts| {
+        facts.memory.salvaged.insert("a".into());
+    });
+    let expected = [
+        "Both clusters were used",
+        "is then on Kafka twice",
+        "It cannot be added later",
+        "can remove records that only Kafka has",
+        "tarn mirror failback m --all --keep-offsets --dry-run",
+    ];
+    assert_eq!(verdict.brief_advice.len(), expected.len(), "{verdict:?}");
+    for (line, words) in verdict.brief_advice.iter().zip(expected) {
+        assert!(line.contains(words), "{line}");
+    }
 }
