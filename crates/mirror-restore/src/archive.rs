@@ -10,6 +10,7 @@ mod backfill;
 mod build;
 mod catalog;
 mod choice;
+mod compacted;
 mod coverage;
 mod deleted_topics;
 mod deletions;
@@ -47,7 +48,7 @@ use tarn_mirror_model::archive::ArchiveConfig;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::task::Task;
 use tarn_tiering::Remote;
-use tarn_wire::Str;
+use tarn_wire::{Str, Uuid};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -75,6 +76,8 @@ pub struct Archive {
     point_tasks: Mutex<BTreeMap<Str, Task>>,
     /// The latest unusual deletion, by mirror and topic.
     deletions: Mutex<BTreeMap<(Str, Str), Deletion>>,
+    /// The logs that have gained `compact`, by mirror and topic ID, each with a time before that.
+    compacted: Mutex<BTreeMap<(Str, Uuid), i64>>,
     /// `None` while this broker has no archive.
     bounds: Mutex<Option<DelayedBounds>>,
     handover: Handover,
@@ -106,6 +109,7 @@ impl Archive {
             enabled: watch::Sender::default(),
             point_tasks: Mutex::default(),
             deletions: Mutex::default(),
+            compacted: Mutex::default(),
             bounds: Mutex::default(),
             handover: Handover::default(),
             findings: Findings::default(),

@@ -573,6 +573,15 @@ causes! {
                  mirror.archive.expected.deletions.",
         remedy: Remedy::Decide,
     }
+    Compacted = "compacted" {
+        attention: Attention::Fact,
+        check: Some((Item::Configs, CheckStatus::Warn)),
+        visibility: Visibility::Topic,
+        summary: "Logs whose cleanup.policy has gained compact in the last hour:",
+        advice: "If it was a mistake, correct the policy. tarn mirror restore copies the earlier \
+                 records into a new topic.",
+        remedy: Remedy::Decide,
+    }
     LostTopic = "lost-topic" {
         attention: Attention::Problem,
         replaces_partition_remedy: true,

@@ -46,8 +46,6 @@ pub(super) struct Deletion {
     pub offsets: i64,
     /// For each partition, the offset below which records were deleted.
     ends: BTreeMap<i32, i64>,
-    /// For each partition, the offsets that the first deletion has removed.
-    first_ranges: BTreeMap<i32, Range<i64>>,
     kept_by: KeptBy,
 }
 
@@ -106,6 +104,8 @@ struct Seen {
     undeleting_ms: Option<i64>,
     /// When `message.timestamp.type` was last `LogAppendTime`.
     append_time_ms: Option<i64>,
+    /// When `cleanup.policy` last had `compact`.
+    compacting_ms: Option<i64>,
 }
 
 /// A limit has no effect unless `cleanup.policy` has `delete`.
@@ -141,6 +141,9 @@ impl Seen {
         self.retention_bytes.update(retention_bytes, sample);
         if !config.delete {
             self.undeleting_ms = Some(sample.now_ms);
+        }
+        if config.compact {
+            self.compacting_ms = Some(sample.now_ms);
         }
         if config.timestamp_type == TimestampType::LogAppendTime {
             self.append_time_ms = Some(sample.now_ms);
@@ -226,7 +229,6 @@ impl Suspect {
             last_ms: now_ms,
             offsets: returned.end - returned.start,
             ends: BTreeMap::new(),
-            first_ranges: BTreeMap::new(),
             kept_by,
         })
     }
@@ -348,7 +350,14 @@ impl Watch {
             }
             let partition = &watched.partition;
             let previous = watched.last.as_ref().map(|last| last.seen_at(checked_ms));
+            let was_known = watched.last.as_ref().is_some_and(|it| it.config.is_some());
+            // A table that gets back its policy has been corrected.
+            let compacting_ms = previous.and_then(|seen| seen.compacting_ms);
+            let was_log = was_known && compacting_ms.is_none_or(|ms| checked_ms - ms >= MEMORY_MS);
             let sampled = inspect(archive, partition, previous, &mut points, now_ms).await;
+            if was_log && sampled.seen.compacting_ms.is_some_and(|ms| ms == now_ms) {
+                archive.note_compaction(partition, checked_ms);
+            }
             watched.has_remote_part = partition.log().has_remote_part();
             watched.settled_at = sampled.is_settled().then_some(sampled.sample.start_offset);
             watched.last = Some(sampled);
@@ -516,21 +525,6 @@ impl Archive {
         }
     }
 
-    /// The offsets that the first reported deletion has removed from a partition; empty if this
-    /// broker reports none.
-    pub(super) fn first_deletion(
-        &self,
-        mirror: &Str,
-        topic: &Str,
-        key: TopicIdPartition,
-    ) -> Range<i64> {
-        let all = self.deletions.lock();
-        let deletion = all.get(&(mirror.clone(), topic.clone()));
-        let deletion = deletion.filter(|it| it.topic_id == key.topic_id);
-        let offsets = deletion.and_then(|it| it.first_ranges.get(&key.partition));
-        offsets.cloned().unwrap_or_default()
-    }
-
     fn sample(&self, partition: &Partition, now_ms: i64) -> Sample {
         // The fetcher records the source's offsets before it moves the log start.
         let start_offset = partition.log().log_start_offset();
@@ -620,8 +614,6 @@ impl Archive {
             return;
         };
         this.ends.insert(name.partition, suspect.offsets.end);
-        let offsets = suspect.offsets.clone();
-        this.first_ranges.insert(name.partition, offsets.clone());
         let mut all = self.deletions.lock();
         all.retain(|(mirror, _), it| now_ms - it.last_ms < MEMORY_MS && it.is_open(&image, mirror));
         let event = Event::of_topic(
@@ -636,7 +628,6 @@ impl Archive {
                 known.last_ms = now_ms;
                 known.offsets += this.offsets;
                 known.ends.extend(this.ends);
-                known.first_ranges.entry(name.partition).or_insert(offsets);
             }
             None => {
                 // An undo begins before this time, and the judgement can have waited.

@@ -357,12 +357,9 @@ impl Archive {
                     ..Default::default()
                 },
             };
-            let deletion = self.first_deletion(&loaded.mirror, &asked.topic_name, key);
             Some(RestoredPartition {
                 topic_name: asked.topic_name.clone(),
                 partition_index: asked.partition_index,
-                first_deletion_start_offset: deletion.start,
-                first_deletion_end_offset: deletion.end,
                 ..found
             })
         };
@@ -491,10 +488,6 @@ impl Archive {
         if let Ok(log) = &mut chosen {
             let in_bucket_ms = since::deleted_ms_in_objects(loaded, key, &objects);
             log.deleted_timestamp_ms = log.deleted_timestamp_ms.max(in_bucket_ms);
-            if let Some(probe) = probes.values().find(|it| it.first_deletion_end_offset > 0) {
-                log.first_deletion_start_offset = probe.first_deletion_start_offset;
-                log.first_deletion_end_offset = probe.first_deletion_end_offset;
-            }
             if let Some(doubt) = self.doubt(loaded, key, log, &probes, &probed.silent) {
                 log.obstacle = Some(doubt.into());
             }

@@ -97,6 +97,7 @@ impl Archive {
                 notices.push(notice.since(deletion.first_ms));
             }
         }
+        notices.extend(self.compaction_notices(&image, mirror));
         notices.extend(undo::notices(&image, mirror));
         let problems = self
             .local_problems(mirror, now_ms)
