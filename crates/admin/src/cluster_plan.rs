@@ -126,7 +126,7 @@ pub enum ResourceKind {
 }
 
 /// What a change means for one group in one topic.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupBounds {
     /// The group.
@@ -135,8 +135,8 @@ pub struct GroupBounds {
     pub topic: String,
     /// The records that it can receive although it has received them, or the same work, before.
     pub repeats: i64,
-    /// The records that it may never receive.
-    pub skips: i64,
+    /// The records that it may never receive; `None` if their number has no bound.
+    pub skips: Option<i64>,
     /// The part of `skips` that applies only if the group starts to read on Tarn.
     pub skips_if_started: i64,
 }

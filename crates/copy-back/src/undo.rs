@@ -69,8 +69,8 @@ use self::context::{
 };
 pub use self::context::{UndoOptions, UndoScope};
 use self::obstacle::Obstacle;
-use self::report::definition;
 pub use self::report::rows::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
+use self::report::{definition, rollback_text};
 pub use self::run::abandon::{AbandonReport, AbandonedTopic, Abandonment, plan_abandonment};
 use self::run::groups::{Readers, Review};
 use self::run::{claim, compaction, copy, groups, marks, staging, target};
@@ -138,6 +138,8 @@ pub async fn plan<'a>(
     if let Some(denial) = denial.filter(|_| !found.topics.is_empty()) {
         return Err(denial);
     }
+    checks::tables::check_partitions(&context, &found.topics).await?;
+    checks::tables::check_transactions(&context, &found.topics).await?;
     rollback::complete(
         &context,
         &mut found.topics,
@@ -298,7 +300,8 @@ impl Undo<'_> {
         self.report.clone().with_progress(&self.topics)
     }
 
-    /// Runs the undo. After any error it can be planned and run again.
+    /// Runs the undo. After any error it can be planned and run again. A rollback that has spared
+    /// keys also fails, but is finished.
     pub async fn run(&mut self, cancellation: &Cancellation) -> Result<()> {
         match cancellation
             .unless_aborted(Box::pin(self.run_steps()))
@@ -307,7 +310,7 @@ impl Undo<'_> {
             Err(AdminError::Interrupted) => Err(AdminError::NotReached(
                 "The undo was interrupted. Run the command again to continue".into(),
             )),
-            outcome => outcome,
+            outcome => outcome.and_then(|()| rollback_text::check_decided(&self.topics)),
         }
     }
 
@@ -318,13 +321,15 @@ impl Undo<'_> {
         let topics = &mut self.topics;
         let needs_check = topics.iter().any(TopicUndo::awaits_restore);
         staging::stage(context, topics, self.restore.take()).await?;
-        if needs_check && self.room == Room::Doubtful {
-            let outcome = Box::pin(loads::check_restored(context, &self.config, topics)).await;
-            if let Err(error) = outcome {
-                // If this fails, the next undo deletes the staging topics.
-                let _ = staging::remove(context, topics, Step::Planned).await;
-                return Err(error);
-            }
+        // A producer can have created a lost topic since the plan.
+        let mut outcome = checks::tables::check_partitions(context, topics).await;
+        if outcome.is_ok() && needs_check && self.room == Room::Doubtful {
+            outcome = Box::pin(loads::check_restored(context, &self.config, topics)).await;
+        }
+        if let Err(error) = outcome {
+            // If this fails, the next undo deletes the staging topics.
+            let _ = staging::remove(context, topics, Step::Planned).await;
+            return Err(error);
         }
         staging::acquire(context, topics).await?;
         if needs_check {

@@ -6,6 +6,7 @@ mod permissions;
 mod races;
 mod replicas;
 mod sizes;
+mod tables;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -334,6 +335,11 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
     let [topic, group] = &["emptied", "readers"].map(unique);
     source.create_topic(topic, 1, json!({"retention.ms": "604800000"}));
     write(source, topic, "old", 0..100);
+    let commit = |offset: i64| {
+        let position = json!({"group": group, "topic": topic, "offset": offset});
+        source.call("commit_offset", position);
+    };
+    commit(50);
     let mut tarn = mirror(
         Settings::default(),
         "--set mirror.groups.sync.interval.ms=1000",
@@ -341,6 +347,7 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
     );
     let at = &tarn.bootstrap();
     let here = &tarn.cluster();
+    await_offset(here, group, topic, 50);
     succeeds(at, "config m --set mirror.archive.retention.ms=3600000");
     wait::until(SOON, "the first point", || {
         points(at).pop().ok_or(String::new())
@@ -352,13 +359,11 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
         "is not compacted",
     );
     write(source, topic, "old", 100..200);
-    source.call(
-        "commit_offset",
-        json!({"group": group, "topic": topic, "offset": 150}),
-    );
     tarn.await_caught_up(source, topic, 1, SOON);
     set(source, topic, "retention.ms", 5 * DAY_MS);
     await_config(here, topic, "retention.ms", "432000000");
+    commit(150);
+    await_offset(here, group, topic, 150);
     delete_records(source, topic, 0, -1);
     await_offset(here, group, topic, 200);
 
@@ -370,7 +375,8 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
     await_offset(here, &format!("restore.{group}"), copy, 150);
     succeeds(at, &undo);
     assert_eq!(values(source, topic, ""), numbered("old", 0..200));
-    await_offset(source, group, topic, 350);
+    // Only the offset in the restore point before the mistake counts as read.
+    await_offset(source, group, topic, 250);
 
     let writer = &unique("writer");
     leave_open(source, topic, writer, 5);

@@ -62,9 +62,20 @@ impl Append {
 }
 
 impl GroupBounds {
-    /// The records that the group can skip without starting on Tarn.
+    /// The bounds of a group that neither repeats nor skips a record.
+    pub fn unaffected(group: &str, topic: &str) -> GroupBounds {
+        GroupBounds {
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            repeats: 0,
+            skips: Some(0),
+            skips_if_started: 0,
+        }
+    }
+
+    /// The records that the group can skip without starting on Tarn, as far as they have a bound.
     pub fn skips_as_it_is(&self) -> i64 {
-        self.skips - self.skips_if_started
+        self.skips.map_or(0, |skips| skips - self.skips_if_started)
     }
 
     fn sentence(&self) -> String {
@@ -72,11 +83,12 @@ impl GroupBounds {
         if self.repeats > 0 {
             effects.push(format!("repeat up to {}", count(self.repeats, "record")));
         }
-        let skip = format!("skip up to {}", count(self.skips, "record"));
-        if self.skips_as_it_is() > 0 {
-            effects.push(skip);
-        } else if self.skips > 0 {
-            effects.push(format!("{skip} if it starts to read on Tarn"));
+        let skip = |skips| format!("skip up to {}", count(skips, "record"));
+        match self.skips {
+            None => effects.push("skip an unknown number of records".to_owned()),
+            Some(0) => {}
+            Some(skips) if self.skips_as_it_is() > 0 => effects.push(skip(skips)),
+            Some(skips) => effects.push(skip(skips) + " if it starts to read on Tarn"),
         }
         let effects = effects.join(", and ");
         format!("Group {} in {}: can {effects}", self.group, self.topic)
@@ -164,7 +176,8 @@ impl ClusterPlan {
                  {amounts}."
             ));
         }
-        let groups = largest_first(&self.groups, |row| (row.skips_as_it_is(), row.repeats));
+        let harm = |row: &GroupBounds| (row.skips.is_none(), row.skips_as_it_is(), row.repeats);
+        let groups = largest_first(&self.groups, harm);
         lines.section(groups, GroupBounds::sentence);
         let stale_keys = largest_first(&self.stale_keys, |row| row.keys);
         lines.section(stale_keys, |row| {
@@ -210,7 +223,7 @@ pub(super) mod tests {
             group: name.into(),
             topic: "orders".into(),
             repeats,
-            skips,
+            skips: Some(skips),
             skips_if_started,
         }
     }

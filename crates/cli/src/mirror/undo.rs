@@ -35,7 +35,7 @@ pub(super) struct Undo {
     #[arg(conflicts_with_all = ["to", "keep_after"])]
     since: Option<i64>,
     /// Give each key of a compacted topic that was written after this time its value of this time.
-    /// A key is spared and reported if the time of its write or that value is unknown.
+    /// A key is spared if the time of its write or that value is unknown. The exit code is then 2.
     #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser())]
     to: Option<i64>,
     /// With --to, keep the values that were written after this time.
@@ -52,7 +52,8 @@ pub(super) struct Undo {
     accept_removal: bool,
     /// Repeat a finished --to or an abandoned undo, and leave out open transactions and records
     /// that are unavailable. With --to, a key then gets its last known value. With --to, or with
-    /// --since and named topics, data whose deletion was accepted returns too.
+    /// --since and named topics, data whose deletion was accepted returns too. A compacted topic
+    /// returns even if it was recreated with another partition count.
     #[arg(long)]
     force: bool,
     /// Give up an unfinished undo. What it has appended stays, and compaction resumes. With

@@ -39,6 +39,7 @@ mod system;
 mod tables;
 mod undo_decisions;
 mod undo_sizes;
+mod undo_tables;
 mod verification;
 
 use std::fs;

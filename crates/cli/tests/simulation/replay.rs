@@ -48,7 +48,7 @@ fn report_of(printed: &Printed) -> Value {
     output["stdout"].take()
 }
 
-fn bounds(group: &str, repeats: i64, skips: i64) -> Value {
+fn bounds(group: &str, repeats: i64, skips: Option<i64>) -> Value {
     json!({"group": group, "topic": "t", "repeats": repeats, "skips": skips, "skipsIfStarted": 0})
 }
 
@@ -59,10 +59,10 @@ fn an_undo_states_its_replay_first_and_moves_the_groups_that_it_can() {
             panic!("{printed:?}");
         };
         let groups = [
-            bounds("behind", 3, 0),
-            bounds("current", 4, 0),
-            bounds("g", 4, 0),
-            bounds("unsynced", 4, 4),
+            bounds("behind", 3, Some(0)),
+            bounds("current", 4, Some(0)),
+            bounds("g", 4, Some(0)),
+            bounds("unsynced", 4, None),
         ];
         for output in [preview, run] {
             let plan = &report_of(output)["plan"];
@@ -73,7 +73,7 @@ fn an_undo_states_its_replay_first_and_moves_the_groups_that_it_can() {
         for text in [preview.text.as_str(), before_the_change] {
             for words in [
                 "Group g in t: can repeat up to 4 records.",
-                "Group unsynced in t: can repeat up to 4 records, and skip up to 4 records.",
+                "Group unsynced in t: can repeat up to 4 records, and skip an unknown number of",
                 "Stale keys in t: an older record follows a newer one for up to 2 keys.",
                 "To avoid a replay: stop the producers",
             ] {
@@ -118,15 +118,55 @@ A delete-records 5
 settle
 print-json undo m t --yes
 A consumer expect reset t 6
-A consumer expect late t 7
+A consumer expect late t 5
 ";
 
 #[test]
 fn a_group_that_a_deletion_has_reset_is_not_moved_past_the_records_that_it_has_missed() {
     judge_script(&format!("{ARCHIVED}{TWO_DELETIONS}"), |printed| {
-        let groups = [bounds("late", 2, 0), bounds("reset", 5, 0)];
+        let groups = [bounds("late", 5, Some(0)), bounds("reset", 5, Some(0))];
         assert_eq!(report_of(&printed[0])["plan"]["groups"], json!(groups));
     });
+}
+
+/// Both deletions reach Tarn together. The first one has reset the group `reset` from offset 1 to
+/// 3, and the second one leaves the running group `g` without a valid offset.
+const DELETIONS_DURING_A_PAUSE: &str = "
+A write t 0
+A write t 1
+A write t 2
+A write t 3
+A write t 4
+A consumer commit reset t 1
+A consumer commit g t 1
+run add m t
+settle
+B consumer expect reset t 1
+settle
+run pause m t
+settle
+A delete-records 3
+A consumer commit reset t 3
+A delete-records 5
+run resume m t
+settle
+A consumer join
+print-json undo m t --yes
+A consumer expect reset t 6
+";
+
+#[test]
+fn only_the_restore_point_shows_what_a_group_has_read_and_a_running_one_gets_no_bound() {
+    judge_script(
+        &format!("{ARCHIVED}{DELETIONS_DURING_A_PAUSE}"),
+        |printed| {
+            let report = report_of(&printed[0]);
+            let groups = [bounds("g", 5, None), bounds("reset", 5, Some(0))];
+            assert_eq!(report["plan"]["groups"], json!(groups));
+            let warnings = report["warnings"].to_string();
+            assert!(warnings.contains("Group g has no valid"), "{warnings}");
+        },
+    );
 }
 
 /// The group `g` has read two records of the first topic `t`, and none of its successor. With the
@@ -184,7 +224,7 @@ A consumer expect young t 0
 fn a_group_that_is_younger_than_the_restore_point_gets_a_bound_and_an_offset() {
     judge_script(&format!("{ARCHIVED}{YOUNG_GROUP}"), |printed| {
         let plan = &report_of(&printed[0])["plan"];
-        assert_eq!(plan["groups"], json!([bounds("young", 3, 0)]));
+        assert_eq!(plan["groups"], json!([bounds("young", 3, Some(0))]));
     });
 }
 

@@ -5,3 +5,4 @@ pub(crate) mod permissions;
 pub(crate) mod regular_expiry;
 pub(crate) mod retention;
 pub(crate) mod size_meter;
+pub(crate) mod tables;

@@ -111,11 +111,6 @@ impl Keys {
         });
     }
 
-    /// Takes a newer record from another partition of the target.
-    pub(crate) fn add_misplaced(&mut self, record: &Record) {
-        self.entries.update(record, |entry, _| entry.is_kept = true);
-    }
-
     /// Takes the next record of the target.
     pub(crate) fn add_current(&mut self, record: &Record, producer_id: i64) {
         let keep_after_ms = match self.mistake {

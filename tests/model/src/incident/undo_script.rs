@@ -8,6 +8,8 @@
 //! | `remember-checkpoint` | Reads the checkpoint |
 //! | `commit-checkpoint` | Commits that checkpoint again, as a delayed request of its undo would |
 //! | `write-as-undo` | Appends a new record with the undo's producer ID and next sequence number |
+//! | `begin-long-transaction` | Writes a record in a transaction that stays open for minutes |
+//! | `abort-long-transaction` | Restarts its producer |
 //! | `limit-segment-age MS` | Sets `segment.ms` |
 //! | `expect-ending COUNT` | Fails unless the log ends with the script's first records, in order |
 //! | `expect-values KEY=ID...` | Waits until the table has exactly these records. IDs begin at 1 |
@@ -22,7 +24,7 @@ use super::records::append;
 use super::script::number;
 use super::world::World;
 use crate::cluster::text;
-use crate::requests::{Offset, Producer, Result, TOPIC};
+use crate::requests::{End, Offset, Producer, Result, TOPIC, Transaction};
 use crate::state::Side;
 
 /// The number of digits in the lag with which an undo pauses compaction.
@@ -44,6 +46,8 @@ impl World<'_> {
                 metadata: fs::read_to_string(file).map_err(text)?,
             }),
             ["write-as-undo"] => self.write_as_undo(side),
+            ["begin-long-transaction"] => self.begin_long_transaction(side),
+            ["abort-long-transaction"] => self.start_long_producer(side).map(drop),
             ["limit-segment-age", ms] => self.set_config(side, TOPIC, "segment.ms", ms),
             ["expect-ending", count] => self.expect_ending(side, number(count)?),
             ["expect-values", ref pairs @ ..] => {
@@ -56,6 +60,25 @@ impl World<'_> {
             }
             _ => Err("the request is unknown".into()),
         }
+    }
+
+    fn start_long_producer(&self, side: Side) -> Result<(Transaction, Producer)> {
+        let transaction = Transaction {
+            id: 0,
+            end: End::Commit,
+            ..self.next_transaction()
+        };
+        let producer = self.available(side, "start a producer", |cluster| {
+            cluster.init_transactions(&transaction)
+        })?;
+        Ok((transaction, producer))
+    }
+
+    fn begin_long_transaction(&mut self, side: Side) -> Result {
+        let (transaction, producer) = self.start_long_producer(side)?;
+        let mut batch = self.next_batch(0, Some(producer));
+        batch.transaction = Some(transaction);
+        append(self[side].client(), &batch).map(drop)
     }
 
     fn expect_retained_values(&self, side: Side, expected: &BTreeMap<u32, u32>) -> Result {

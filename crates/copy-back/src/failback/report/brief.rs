@@ -224,8 +224,9 @@ mod tests {
             report.plan.groups.push(GroupBounds {
                 group: "billing".into(),
                 topic: topic.clone(),
-                skips: 3,
-                ..GroupBounds::default()
+                repeats: 0,
+                skips: Some(3),
+                skips_if_started: 0,
             });
             report.plan.twice.push(TopicRecords { topic, records: 3 });
         }

@@ -239,11 +239,8 @@ impl Sides {
         let mut lowered = Vec::new();
         let mut is_held_back = false;
         for topic in BTreeSet::from_iter(keys.map(|(topic, _)| topic)) {
-            let mut row = GroupBounds {
-                group: id.to_string(),
-                topic: topic.to_string(),
-                ..GroupBounds::default()
-            };
+            let mut row = GroupBounds::unaffected(id, topic);
+            let mut skips = 0;
             // A group can also read the partitions in which it has no offset yet.
             for (key, log) in logs.range((topic.clone(), 0)..=(topic.clone(), i32::MAX)) {
                 let on_tarn = self.tarn_offsets.get(key).map(|(offset, _)| *offset);
@@ -259,7 +256,7 @@ impl Sides {
                     runs_on_kafka,
                 });
                 row.repeats += outlook.repeats;
-                row.skips += outlook.skips + outlook.skips_if_started;
+                skips += outlook.skips + outlook.skips_if_started;
                 row.skips_if_started += outlook.skips_if_started;
                 will_skip |= outlook.will_skip;
                 is_held_back |= outlook.is_held_back;
@@ -273,9 +270,10 @@ impl Sides {
                     .get(&(topic.clone(), partition.partition));
                 let offset = committed.map(|(offset, _)| *offset);
                 row.repeats += partition.repeats(offset);
-                row.skips += partition.skips(offset);
+                skips += partition.skips(offset);
             }
-            if row.repeats > 0 || row.skips > 0 {
+            row.skips = Some(skips);
+            if row.repeats > 0 || skips > 0 {
                 plan.groups.push(row);
             }
         }

@@ -70,20 +70,18 @@ fn add_groups(plan: &mut ClusterPlan, effects: &[GroupEffect]) {
         let mut rows: BTreeMap<&str, GroupBounds> = BTreeMap::new();
         let mut moved = Vec::new();
         for effect in of_group {
-            let row = rows.entry(&effect.topic).or_insert_with(|| GroupBounds {
-                group: group.clone(),
-                topic: effect.topic.clone(),
-                ..GroupBounds::default()
-            });
+            let unaffected = || GroupBounds::unaffected(group, &effect.topic);
+            let row = rows.entry(&effect.topic).or_insert_with(unaffected);
             row.repeats += effect.read_again_max;
             if effect.may_miss {
-                row.skips += effect.unread;
+                // Its consumers can also skip any number of newer records.
+                row.skips = None;
             }
             if effect.new_offset.is_some() {
                 moved.push(effect.topic.clone());
             }
         }
-        rows.retain(|_, row| row.repeats > 0 || row.skips > 0);
+        rows.retain(|_, row| row.repeats > 0 || row.skips != Some(0));
         plan.groups.extend(rows.into_values());
         moved.dedup();
         if !moved.is_empty() {

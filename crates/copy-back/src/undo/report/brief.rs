@@ -7,7 +7,7 @@ use tarn_admin::cluster_plan::{amount, grouped};
 use tarn_mirror_model::brief::names;
 use tarn_mirror_model::words::count;
 
-use crate::undo::report::rows::{GroupEffect, UndoReport};
+use crate::undo::report::rows::UndoReport;
 
 impl UndoReport {
     /// The plan of a run that has topics.
@@ -39,26 +39,20 @@ impl UndoReport {
         }
         let mut lines = vec![format!("Returned {records}.")];
         // Groups keep reading during the run, so their bounds can change.
-        let announced = plan.brief_groups();
-        let groups = self.brief_groups().into_iter();
-        lines.extend(groups.filter(|line| !announced.contains(line)));
+        let repeats = self.brief_repeats();
+        lines.extend(repeats.filter(|line| plan.brief_repeats().as_ref() != Some(line)));
         let printable = lines.iter().map(|line| line.replace(char::is_control, " "));
         Vec::from_iter(printable).join("\n") + "\n"
     }
 
-    fn brief_groups(&self) -> Vec<String> {
-        let line = |verb: &str, figure: fn(&GroupEffect) -> i64| {
-            let rows = Vec::from_iter(self.groups.iter().filter(|row| figure(row) > 0));
-            let by_topic = rows.iter().map(|row| (row.topic.as_str(), figure(row)));
-            let records = amount(by_topic, "record")?;
-            let groups = names(BTreeSet::from_iter(rows.iter().map(|row| &row.group)));
-            Some(format!(
-                "These groups can {verb} up to {records}: {groups}."
-            ))
-        };
-        let skips = line("skip", |row| if row.may_miss { row.unread } else { 0 });
-        let repeats = line("repeat", |row| row.read_again_max);
-        skips.into_iter().chain(repeats).collect()
+    fn brief_repeats(&self) -> Option<String> {
+        let rows = self.groups.iter().filter(|row| row.read_again_max > 0);
+        let groups = names(BTreeSet::from_iter(rows.clone().map(|row| &row.group)));
+        let by_topic = rows.map(|row| (row.topic.as_str(), row.read_again_max));
+        let records = amount(by_topic, "record")?;
+        Some(format!(
+            "These groups can repeat up to {records}: {groups}."
+        ))
     }
 }
 
@@ -66,7 +60,7 @@ impl UndoReport {
 mod tests {
     use super::*;
     use crate::undo::checkpoint::Mistake;
-    use crate::undo::report::rows::{UndonePartition, UndoneTopic};
+    use crate::undo::report::rows::{GroupEffect, UndonePartition, UndoneTopic};
 
     fn report(topics: usize) -> UndoReport {
         let mut report = UndoReport::default();
@@ -119,11 +113,13 @@ mod tests {
             assert!(text.starts_with("The undo is not complete."), "{text}");
             result.verified = true;
             result.groups[0].may_miss = true;
+            assert_eq!(result.brief_result(&plan).lines().count(), 1);
+            result.groups.truncate(1);
             let text = result.brief_result(&plan);
             let lines = Vec::from_iter(text.lines());
             assert!(lines[0].starts_with(&format!("Returned {} records (", topics * 10)));
-            let skips = "These groups can skip up to 6 records in t000: shop.";
-            assert_eq!(lines[1..], [skips]);
+            let repeats = "These groups can repeat up to 4 records in t000: shop.";
+            assert_eq!(lines[1..], [repeats]);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What the plan and the result of a rollback say. Pure.
 
-use tarn_admin::{point_time, utc_ms};
+use tarn_admin::brokers::Result;
+use tarn_admin::{AdminError, point_time, some_of, utc_ms};
 use tarn_mirror_model::words::count;
 
 use crate::undo::context::{Step, TopicUndo};
@@ -70,6 +71,36 @@ pub(crate) fn warnings(topic: &TopicUndo) -> Vec<String> {
     let changes_nothing =
         topic.task.changed_keys == Some(0) || (topic.step == Step::Verified && records == 0);
     warnings_of(&topic.name, cut, &total, changes_nothing)
+}
+
+/// Fails if a finished rollback has left keys whose right value it could not decide. A key whose
+/// deletion is accepted has been decided by the operator.
+pub(crate) fn check_decided(topics: &[TopicUndo]) -> Result<()> {
+    let mut spared = Vec::new();
+    for topic in topics {
+        let is_forced = first_cut(topic).is_some_and(|cut| cut.is_forced);
+        let mut keys = 0;
+        for uncertain in topic.partitions.iter().flat_map(|state| &state.uncertain) {
+            keys += uncertain.unknown_time
+                + if is_forced {
+                    0
+                } else {
+                    uncertain.unknown_value
+                };
+        }
+        if keys > 0 {
+            let keys = count(keys, "key");
+            spared.push(format!("{keys} that it could not decide in {}", topic.name));
+        }
+    }
+    if spared.is_empty() {
+        return Ok(());
+    }
+    Err(AdminError::NotReached(format!(
+        "The rollback has ended, but wrong values can remain. It has spared {}. tarn mirror \
+         restore with --to puts the earlier table into a new topic",
+        some_of(&spared)
+    )))
 }
 
 /// The `known` keys, and at most `unread` more. `None` if there are none.

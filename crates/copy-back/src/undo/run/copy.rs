@@ -24,7 +24,7 @@ use crate::copy::target::rules;
 use crate::undo::checkpoint::{CopyState, Mistake, Task};
 use crate::undo::checks::regular_expiry::Deletion;
 use crate::undo::checks::size_meter::{Protected, SizeLimit, SizeMeter};
-use crate::undo::context::{Context, Displaced, Logs, Step, TopicUndo, keys_of};
+use crate::undo::context::{Context, Displaced, Logs, Step, TopicUndo};
 use crate::undo::keys::Keys;
 use crate::undo::obstacle::Obstacle;
 use crate::undo::producer::producer_id;
@@ -35,7 +35,6 @@ use crate::undo::run::table_copy::{Repair, TableCopy};
 struct Job<'a> {
     task: &'a Task,
     key: Key,
-    partitions: i32,
     rules: TopicRules,
     limit: SizeLimit,
     /// The log end up to which the plan has counted the records as displaced.
@@ -88,15 +87,10 @@ impl<'a> Job<'a> {
         let Job {
             task,
             key,
-            partitions,
             rules,
             state,
             ..
         } = self;
-        let mut misplaced = Vec::new();
-        if task.mistake == Mistake::LostTopic && task.target_partitions != partitions {
-            misplaced = keys_of(&key.0, task.target_partitions);
-        }
         TableCopy {
             tarn: &context.tarn,
             keys: Keys::new(task.mistake, state.planned_end, KEYS_MAX),
@@ -105,7 +99,6 @@ impl<'a> Job<'a> {
             target,
             task,
             key,
-            misplaced,
             rules,
             state,
             disks,
@@ -143,7 +136,6 @@ pub(crate) async fn repair(
             let job = Job {
                 task: &topic.task,
                 key,
-                partitions: topic.partitions.len() as i32,
                 rules,
                 limit: SizeLimit::default(),
                 displaced_end: None,
@@ -166,7 +158,6 @@ pub(crate) async fn run(
 ) -> Result<()> {
     let mut jobs = VecDeque::new();
     for topic in topics.iter_mut().filter(|topic| topic.step == Step::Staged) {
-        let partitions = topic.partitions.len() as i32;
         let limit = SizeLimit::default();
         let is_rollback = matches!(topic.task.mistake, Mistake::BadValues { .. });
         for (key, state) in topic.keys().into_iter().zip(&mut topic.partitions) {
@@ -178,7 +169,6 @@ pub(crate) async fn run(
                 jobs.push_back(Job {
                     task: &topic.task,
                     key,
-                    partitions,
                     rules,
                     limit: limit.clone(),
                     displaced_end,

@@ -65,9 +65,8 @@ impl Position {
     fn learn(&mut self, partition: &Partition<'_>, review: Review) {
         let log = &partition.log;
         if !partition.topic.is_lost() {
-            if let Some(offset) = self.committed
-                && self.has_read_to(offset, partition.state, &partition.first_deletion)
-            {
+            // A higher offset proves nothing, because a deletion can have reset the group to it.
+            if let Some(offset) = self.committed.filter(|offset| *offset <= self.read_to) {
                 self.read_to = offset;
                 self.is_exact = !self.is_fixed;
             }
@@ -75,18 +74,6 @@ impl Position {
             self.rewound = self.valid(log).map_or(0, |offset| offset - log.start);
             self.committed = None;
         }
-    }
-
-    /// Whether its committed `offset` proves that it has read the deleted records below it. Each
-    /// deletion can have reset the group to a higher offset. The `first_deletion` was a single one,
-    /// so no reset has ended within it.
-    fn has_read_to(self, offset: i64, state: &CopyState, first_deletion: &Range<i64>) -> bool {
-        let highest_reset = match first_deletion.contains(&offset) {
-            true => first_deletion.start,
-            false => offset,
-        };
-        offset < state.span().end
-            && state.lost_below(highest_reset) <= state.lost_below(self.read_to)
     }
 
     /// Whether its offset in a recreated topic may have continued from the old topic. A consumer
@@ -159,8 +146,6 @@ pub(crate) struct Readers {
     pub(crate) unreadable: Vec<String>,
     /// The groups that had no valid offset in a partition at some review.
     pub(crate) without_valid_offset: BTreeSet<Str>,
-    /// The offsets that the first reported deletion has removed from each partition.
-    pub(crate) first_deletions: BTreeMap<Key, Range<i64>>,
     positions: BTreeMap<Key, BTreeMap<Str, Position>>,
 }
 
@@ -170,7 +155,6 @@ impl Readers {
             groups,
             unreadable: Vec::new(),
             without_valid_offset: BTreeSet::new(),
-            first_deletions: BTreeMap::new(),
             positions: BTreeMap::new(),
         }
     }
@@ -293,7 +277,6 @@ impl Readers {
                         key,
                         log,
                         passable: passable.remove(key).unwrap_or(first..first),
-                        first_deletion: self.first_deletions.get(key).cloned().unwrap_or_default(),
                         state,
                     };
                     effects.extend(partition.review(context, positions, review).await?);
@@ -354,8 +337,6 @@ struct Partition<'a> {
     log: Range<i64>,
     /// The offsets without a committed record that end at the first returned record.
     passable: Range<i64>,
-    /// The original offsets that the first reported deletion has removed; empty if unknown.
-    first_deletion: Range<i64>,
     state: &'a CopyState,
 }
 
@@ -462,34 +443,6 @@ mod tests {
                 ..Position::default()
             };
             assert_eq!(position.may_be_carried_over(), expected, "{position:?}");
-        }
-    }
-
-    #[test]
-    fn an_offset_that_a_reset_can_have_raised_proves_nothing() {
-        let state = CopyState {
-            lost: vec![10..20, 20..30],
-            ..CopyState::default()
-        };
-        for (read_to, committed, first_deletion, expected) in [
-            (15, 15, 0..0, true),
-            (15, 12, 0..0, true),
-            (0, 10, 0..0, true),
-            (15, 16, 0..0, false),
-            (0, 29, 10..30, true),
-            (15, 30, 10..30, false),
-            (15, 19, 10..20, true),
-            (15, 20, 10..20, false),
-            (15, 25, 10..20, false),
-            (15, 25, 20..30, false),
-            (20, 25, 20..30, true),
-        ] {
-            let position = Position {
-                read_to,
-                ..Position::default()
-            };
-            let found = position.has_read_to(committed, &state, &first_deletion);
-            assert_eq!(found, expected, "{read_to} {committed} {first_deletion:?}");
         }
     }
 

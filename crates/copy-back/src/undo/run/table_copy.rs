@@ -27,6 +27,7 @@ use crate::copy::disks::DiskGuard;
 use crate::copy::records;
 use crate::undo::checkpoint::{CopyState, Mistake, Task};
 use crate::undo::checks::size_meter::SizeMeter;
+use crate::undo::checks::tables::{RUN_WAIT, stable_ends};
 use crate::undo::context::staging_key;
 use crate::undo::keys::{Keys, Purpose};
 use crate::undo::producer::is_undo;
@@ -38,8 +39,6 @@ pub(crate) struct TableCopy<'a> {
     pub(crate) target: &'a Brokers,
     pub(crate) task: &'a Task,
     pub(crate) key: Key,
-    /// The partitions in which a recreated topic with another partition count has its keys.
-    pub(crate) misplaced: Vec<Key>,
     pub(crate) rules: TopicRules,
     pub(crate) state: &'a mut CopyState,
     pub(crate) keys: Keys,
@@ -128,25 +127,24 @@ impl TableCopy<'_> {
         let old = Reader::new(self.tarn, staging, 0..end, Deleted::Skip);
         old.for_each(|_, record| self.keys.add_old(record, self.state.is_lost(record.offset)))
             .await?;
-        for other in &self.misplaced {
-            let end = high_watermark(self.target, other).await?;
-            let add = |producer_id, record: &tarn_records::Record| {
-                if !is_undo(producer_id) {
-                    self.keys.add_misplaced(record);
-                }
-            };
-            Reader::new(self.target, other, 0..end, Deleted::Skip)
-                .for_each(add)
-                .await?;
-        }
         // Each pass has other keys, so it reads the whole target.
         self.state.target_next = 0;
-        self.catch_up().await
+        self.keep_up().await
+    }
+
+    /// As [`TableCopy::catch_up`], but fails if a long transaction would outdate what it reads.
+    async fn keep_up(&mut self) -> Result<()> {
+        let ends = stable_ends(self.target, slice::from_ref(&self.key), RUN_WAIT).await?;
+        self.read_to(ends[0]).await
     }
 
     /// Reads the target up to the end that it has now.
     async fn catch_up(&mut self) -> Result<()> {
         let end = high_watermark(self.target, &self.key).await?;
+        self.read_to(end).await
+    }
+
+    async fn read_to(&mut self, end: i64) -> Result<()> {
         let reader = Reader::new(
             self.target,
             &self.key,
@@ -180,7 +178,10 @@ impl TableCopy<'_> {
 
     /// Appends one batch of what is due among `batches`, and returns whether there was any.
     async fn append(&mut self, batches: &[Batch], purpose: Purpose) -> Result<bool> {
-        self.catch_up().await?;
+        match purpose {
+            Purpose::NewerValue => self.catch_up().await?,
+            _ => self.keep_up().await?,
+        }
         let now_ms = now_ms();
         let select = |record| self.keys.select(purpose, record, now_ms);
         let packed = pack_selected(batches, select, self.producer, &self.rules);
@@ -220,8 +221,8 @@ impl TableCopy<'_> {
         while let Some(&offset) = self.keys.overwritten.first() {
             if began.elapsed() > self.target.retry_limit {
                 return Err(AdminError::NotReached(format!(
-                    "Keys of {} change too fast, and may have an outdated value. Run the command \
-                     again",
+                    "Keys of {} change too fast, and may have an outdated value. Stop its \
+                     producer, and run the command again",
                     label(&self.key)
                 )));
             }

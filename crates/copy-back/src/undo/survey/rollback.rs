@@ -147,8 +147,8 @@ pub(crate) async fn complete(
         }
         if let Some(time_ms) = rollback.done_to_ms(topic)? {
             warnings.push(format!(
-                "{name} has been rolled back to {}. --force with --dry-run shows what another \
-                 rollback would change",
+                "{name} has been rolled back to {}, except for any keys that were spared. --force \
+                 with --dry-run shows what another rollback would change",
                 utc_ms(time_ms)
             ));
             done.insert(name);
@@ -320,8 +320,8 @@ impl<'a> Rollback<'a> {
         }
     }
 
-    /// Finds the times in one partition. The target is readable up to `stable_end`.
-    async fn cut(&self, key: &Key, task: &Task, state: &CopyState, stable_end: i64) -> Result<Cut> {
+    /// Finds the times in one partition.
+    async fn cut(&self, key: &Key, task: &Task, state: &CopyState) -> Result<Cut> {
         let planned_end = state.planned_end;
         let target = &self.context.target;
         let planned = self.planned_point(key);
@@ -340,11 +340,12 @@ impl<'a> Rollback<'a> {
             }
         }
         let window = TimeWindow::new(self.to_ms, &points, planned_end, TimeMs(now_ms));
-        let around_to = rollback_scan::locate(target, key, window, stable_end).await?;
+        let around_to = rollback_scan::locate(target, key, window, planned_end).await?;
         let mut around_keep_after = None;
         if let Some(time_ms) = self.keep_after_ms {
             let window = TimeWindow::new(time_ms, &points, planned_end, TimeMs(now_ms));
-            around_keep_after = Some(rollback_scan::locate(target, key, window, stable_end).await?);
+            around_keep_after =
+                Some(rollback_scan::locate(target, key, window, planned_end).await?);
         }
         Ok(Cut {
             to_ms: self.to_ms,
@@ -364,13 +365,9 @@ impl<'a> Rollback<'a> {
     async fn cut_topic(&self, topic: &mut TopicUndo) -> Result<Option<String>> {
         let target = &self.context.target;
         let keys = topic.keys();
-        let last_stable = target.offsets(&keys, Bound::LastStable).await?;
-        let mut stable_ends = Vec::new();
         let mut jobs = Vec::new();
-        for (index, state) in topic.partitions.iter().enumerate() {
-            let stable_end = last_stable[index].min(state.planned_end);
-            stable_ends.push(stable_end);
-            jobs.push(self.cut(&keys[index], &topic.task, state, stable_end));
+        for (key, state) in keys.iter().zip(&topic.partitions) {
+            jobs.push(self.cut(key, &topic.task, state));
         }
         let cuts = overlap(jobs).await?;
         let mut offsets = 0;
@@ -385,16 +382,14 @@ impl<'a> Rollback<'a> {
         let mistake = topic.task.mistake;
         let mut jobs = Vec::new();
         for (index, cut) in cuts.into_iter().enumerate() {
-            let end = stable_ends[index];
+            let end = topic.partitions[index].planned_end;
             let point = topic.partitions[index].span();
             jobs.push(count_keys(target, &keys[index], mistake, cut, point, end));
         }
         let counts = overlap(jobs).await?;
         let mut changed_keys = 0;
-        for (index, (changed, uncertain)) in counts.into_iter().enumerate() {
-            let state = &mut topic.partitions[index];
-            // The records behind an open transaction are not readable yet.
-            changed_keys += changed + (state.planned_end - stable_ends[index]);
+        for (state, (changed, uncertain)) in topic.partitions.iter_mut().zip(counts) {
+            changed_keys += changed;
             state.uncertain = Some(uncertain);
         }
         topic.task.changed_keys = Some(changed_keys);

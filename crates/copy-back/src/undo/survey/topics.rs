@@ -192,6 +192,14 @@ impl<'a> Survey<'a> {
                  or explained by the retention. They return if the topic is named with --since"
             ));
         }
+        let mut names = self.selection.names.iter();
+        let is_reported = names.any(|name| self.notice(name, Cause::Compacted).is_some());
+        let has_time = matches!(self.context.options.scope, UndoScope::Since(_));
+        if is_reported || (has_time && found.topics.is_empty()) {
+            let text = "An undo cannot return records that compaction has removed. tarn mirror \
+                        restore with --to copies them into a new topic";
+            found.warnings.push(text.to_owned());
+        }
         found.warn_of_accepted(self.selection.selected);
         found.topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(found)
@@ -698,11 +706,6 @@ impl<'a> Survey<'a> {
                 let key = (offset.topic_name.clone(), offset.partition_index);
                 readers.add_reader(key, &group.group_id, group.is_share);
             }
-        }
-        for log in found.restore.iter().flat_map(|plan| &plan.logs) {
-            let key = (log.topic_name.clone(), log.partition_index);
-            let offsets = log.first_deletion_start_offset..log.first_deletion_end_offset;
-            readers.first_deletions.insert(key, offsets);
         }
         self.add_earlier_offsets(found, readers).await;
         Ok(())

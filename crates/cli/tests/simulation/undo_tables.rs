@@ -1,0 +1,174 @@
+//! A table returns only if its result will be right, and an undo says what it cannot return.
+
+use serde_json::Value;
+use tarn_model::incident::Printed;
+
+use crate::judge_script;
+
+const CREATE: &str = "run create m --config-file mirror.properties \
+    --set mirror.source.topic.deletion.after.ms=0 --set mirror.archive.retention.ms=600000";
+const FREQUENT_POINTS: &str = "--set mirror.archive.point.interval.ms=1000";
+/// The table has the records 1 and 2.
+const TABLE: &str = "A set-policy t compact,delete
+    A write t 0
+    A write t 1
+    run add m t
+    settle
+    mark
+    settle";
+
+#[track_caller]
+fn assert_ends(printed: &Printed, code: i32, words: &[&str]) {
+    let text = &printed.text;
+    assert!(text.starts_with(&format!("exit code {code}")), "{text}");
+    for part in words {
+        assert!(text.contains(part), "{part} is not in {text}");
+    }
+}
+
+fn report(printed: &Printed) -> Value {
+    let mut output: Value = serde_json::from_str(&printed.json).unwrap();
+    output["stdout"].take()
+}
+
+/// The successor of the table has one partition, and a newer value of the key 0 in it. The original
+/// has that key in its second partition.
+#[test]
+fn a_table_returns_to_other_partitions_only_by_force() {
+    let script = format!(
+        "{CREATE} {FREQUENT_POINTS}
+        A delete t
+        A create-table t
+        A grow 2
+        A write-to-partition 1
+        run add m t
+        settle
+        mark
+        settle
+        A delete t
+        A create t
+        await deletion
+        print undo m t --dry-run
+        A write t 0
+        print undo m t --dry-run
+        print-json undo m t --yes
+        A expect-compaction resumed
+        run restore m t --to $MARK
+        A grow 3
+        A delete-records 1
+        print undo m t --dry-run
+        print-json undo m t --force --yes"
+    );
+    judge_script(&script, |printed| {
+        let [empty, fewer, run, more, forced] = printed else {
+            panic!("{printed:?}");
+        };
+        assert_ends(empty, 0, &["grow it to 2 partitions"]);
+        for rejected in [fewer, run, more] {
+            let remedies = ["other partitions", "mirror restore m t --to", "--force"];
+            assert_ends(rejected, 1, &remedies);
+            assert!(!rejected.text.contains("elete the"), "{}", rejected.text);
+        }
+        assert_ends(forced, 0, &["a key can be in two partitions"]);
+        assert_eq!(report(forced)["partitions"][1]["records"], 1);
+    });
+}
+
+#[test]
+fn a_table_returns_under_short_transactions_and_not_under_long_ones() {
+    for (mistake, undo) in [
+        ("A delete-records 2", "undo m t"),
+        ("A write t 0", "undo m t --to $MARK"),
+        ("A delete t\nA create t", "undo m t"),
+    ] {
+        let script = format!(
+            "{CREATE} {FREQUENT_POINTS}
+            {TABLE}
+            {mistake}
+            settle
+            A begin-long-transaction
+            print {undo} --dry-run
+            print-json {undo} --force --yes
+            A expect-compaction resumed
+            A abort-long-transaction
+            settle
+            A leave-open t
+            run {undo} --yes
+            A expect-values 0=1 1=2"
+        );
+        judge_script(&script, |printed| {
+            assert_eq!(printed.len(), 2);
+            for rejected in printed {
+                assert_ends(rejected, 1, &["t-0", "Stop its producer"]);
+            }
+        });
+    }
+}
+
+#[test]
+fn a_log_returns_under_a_long_transaction() {
+    let script = format!(
+        "{CREATE}
+        A write t 0
+        run add m t
+        settle
+        A delete t
+        A create t
+        await deletion
+        A begin-long-transaction
+        print undo m t --dry-run"
+    );
+    judge_script(&script, |printed| assert_ends(&printed[0], 0, &[]));
+}
+
+/// The restore points are a minute apart, and the records between them have no timestamps.
+#[test]
+fn a_rollback_that_cannot_decide_a_key_ends_with_exit_code_2() {
+    let script = format!(
+        "{CREATE}
+        {TABLE}
+        A write-dated t absent
+        settle
+        mark
+        settle
+        print undo m t --to $MARK --dry-run
+        print-json undo m t --to $MARK --yes
+        A expect-compaction resumed
+        await healthy
+        print undo m t --to $MARK --dry-run"
+    );
+    judge_script(&script, |printed| {
+        assert_ends(&printed[0], 0, &["spares 1 key"]);
+        assert_ends(&printed[1], 2, &["1 key that it could not decide"]);
+        assert_eq!(report(&printed[1])["partitions"][0]["uncertainKeys"], 1);
+        assert_ends(&printed[2], 0, &["keys that were spared"]);
+    });
+}
+
+#[test]
+fn a_log_that_has_gained_compact_is_reported_and_a_corrected_table_is_not() {
+    let script = format!(
+        "{CREATE} {FREQUENT_POINTS}
+        A create-table other
+        A write t 0
+        A write t 0
+        run add m t other
+        settle
+        settle
+        A set-policy t compact
+        A set-policy other delete
+        settle
+        A set-policy t delete
+        A set-policy other compact
+        settle
+        print status m
+        print undo m t --since 5m --dry-run"
+    );
+    judge_script(&script, |printed| {
+        let notice = "Topic t: its cleanup.policy has gained compact";
+        assert_ends(&printed[0], 0, &[notice, "tarn mirror restore m t --to 2"]);
+        let status = &printed[0].text;
+        assert!(!status.contains("restore m other"), "{status}");
+        assert_ends(&printed[1], 0, &["that compaction has removed"]);
+    });
+}

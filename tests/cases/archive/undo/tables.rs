@@ -1,0 +1,117 @@
+//! The tables that an undo cannot make right, with Kafka's own transactions and its cleaner.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tarn_wire::ApiKey;
+
+use super::races::{Gate, exits, held};
+use super::*;
+
+const SHORT_TRANSACTION: Duration = Duration::from_millis(500);
+
+/// The table had three partitions, and its successor has one.
+fn return_to_other_partitions(source: &Cluster, at: &str, time: &str) {
+    recreate(source, "moved");
+    let newer = json!([{"partition": 0, "key": "k", "value": "new"}]);
+    source.produce("moved", newer, json!({}));
+    let undo = offered(at, &["moved"]);
+    fails(at, &undo, "would be in other partitions");
+    succeeds(at, &format!("restore m moved --to {time}"));
+    succeeds(at, &format!("{undo} --force"));
+    assert_eq!(source.end_offset("moved", 2), 1);
+}
+
+/// The first transaction precedes the plan, and the second one begins during the run. The
+/// last run has short ones.
+fn return_under_transactions(source: &Cluster, tarn: &Tarn, gate: &Gate) {
+    let at = &tarn.bootstrap();
+    let write_uncommitted = |key: &str| {
+        source.call("txn_begin", json!({"name": "sink"}));
+        let records = json!([{"partition": 0, "key": key, "value": format!("new {key}")}]);
+        let request = json!({"topic": "busy", "name": "sink", "records": records});
+        source.call("produce", request);
+    };
+    recreate(source, "busy");
+    let undo = offered(at, &["busy"]);
+    crate::fixture::open_transactional(source, "sink");
+    write_uncommitted("0");
+    fails(at, &undo, "Stop its producer");
+    source.call("txn_commit", json!({"name": "sink"}));
+
+    let pause = gate.trap(ApiKey::INCREMENTAL_ALTER_CONFIGS, b"min.compaction.lag.ms");
+    let line = format!("{undo} --to-bootstrap-server {}", gate.link.bootstrap());
+    let run = spawn(at, &line, &tarn.dir().join("undo.log"));
+    let pause = held(&pause, &run);
+    write_uncommitted("1");
+    drop(pause);
+    exits(run, 2, "Stop its producer");
+    source.call("txn_commit", json!({"name": "sink"}));
+
+    let has_ended = AtomicBool::new(false);
+    let output = thread::scope(|scope| {
+        scope.spawn(|| {
+            while !has_ended.load(Ordering::Relaxed) {
+                write_uncommitted("0");
+                thread::sleep(SHORT_TRANSACTION);
+                source.call("txn_commit", json!({"name": "sink"}));
+            }
+        });
+        let output = super::run(at, &undo);
+        has_ended.store(true, Ordering::Relaxed);
+        output
+    });
+    assert_eq!(output.code, 0, "{output:?}");
+    assert_eq!(table(source, "busy"), ["new 0", "new 1", "old 2"]);
+}
+
+/// The cleaner removes a write of the key 9 from between the restore point and the given time.
+fn roll_back_after_compaction(source: &Cluster, at: &str) {
+    succeeds(at, "config m --set mirror.archive.point.interval.ms=60000");
+    wait::until(SOON, "no more restore points are taken", || {
+        let age_ms = now_ms() - points(at).pop().unwrap();
+        (age_ms > 3_000).then_some(()).ok_or(age_ms.to_string())
+    });
+    write(source, "cleaned", "early", 9..10);
+    let written_ms = now_ms();
+    wait::until(SOON, "the clock has passed the write", || {
+        let has_passed = now_ms() > written_ms + 1_000;
+        has_passed.then_some(()).ok_or(String::new())
+    });
+    let undo = format!("undo m cleaned --to {} --yes", time_text(written_ms + 500));
+    write(source, "cleaned", "wrong", 0..3);
+    write(source, "cleaned", "late", 9..10);
+    // A later timestamp closes the segment.
+    write_at(source, "cleaned", "late", 8..9, now_ms() + 1_800_000);
+    wait::until(2 * SOON, "the cleaner has run", || {
+        let left = values(source, "cleaned", "early");
+        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+    });
+    let output = run(at, &undo);
+    assert_eq!(output.code, 2, "{output:?}");
+    assert!(output.stderr.contains("could not decide"), "{output:?}");
+    assert_eq!(table(source, "cleaned")[..3], numbered("wrong", 0..3));
+}
+
+#[test]
+#[ignore = "starts its own Kafka; part of the soak tests"]
+fn an_undo_does_not_succeed_with_a_wrong_table() {
+    let (gate, settings) = Gate::new();
+    let kafka = own_kafka(&settings);
+    let source = &kafka.cluster();
+    let configs = json!({"cleanup.policy": "compact", "segment.ms": "600000",
+        "min.cleanable.dirty.ratio": "0"});
+    source.create_topic("moved", 3, configs.clone());
+    let old = json!([{"partition": 2, "key": "k", "value": "old"}]);
+    source.produce("moved", old, json!({}));
+    for topic in ["busy", "cleaned"] {
+        source.create_topic(topic, 1, configs.clone());
+        write(source, topic, "old", 0..3);
+    }
+    let topics = ["busy", "cleaned", "moved"];
+    let tarn = mirror_of(&kafka, Settings::default(), ARCHIVE, &topics);
+    tarn.await_caught_up(source, "moved", 3, SOON);
+    let at = &tarn.bootstrap();
+    return_to_other_partitions(source, at, &time_text(next_point(at)));
+    return_under_transactions(source, &tarn, &gate);
+    roll_back_after_compaction(source, at);
+}
