@@ -49,12 +49,12 @@ cpu_seconds() {
 }
 cpu_at_start=$(cpu_seconds)
 
-# See tests/idle-loop.sh. Only CI has the machine to itself.
+# See .ci/idle-loop.sh. Only CI has the machine to itself.
 keep_cpus_awake() {
   local cpu
   [ "${CI:-}" = true ] || return 0
-  for cpu in $(tests/idle-loop.sh --list-cpus); do
-    tests/idle-loop.sh "$cpu" &
+  for cpu in $(.ci/idle-loop.sh --list-cpus); do
+    .ci/idle-loop.sh "$cpu" &
     idle_loop_stats+=("/proc/$!/stat")
   done
 }
@@ -238,7 +238,7 @@ lint() {
   phase rustfmt cargo fmt --check
   phase clippy "${clippy[@]}"
   phase shellcheck shellcheck .cargo/rustc.sh .ci/run bin/test.sh tests/install.sh \
-    tests/idle-loop.sh tests/limit-files.sh bench/recovery.sh
+    .ci/idle-loop.sh tests/limit-files.sh bench/recovery.sh
   phase "shellcheck of the packaging" shellcheck bin/package.sh config/debian/p* \
     config/helm/tarn/files/*.sh config/tutorial/*.sh tests/cases/install/root.sh
   phase tidy tidy

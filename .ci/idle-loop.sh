@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Keeps a virtual CPU from halting, as the kernel option idle=poll does.
-#   tests/idle-loop.sh --list-cpus   the CPUs that need the loop
-#   tests/idle-loop.sh CPU           runs the loop on one CPU until the caller ends
+#   .ci/idle-loop.sh --list-cpus   the CPUs that need the loop
+#   .ci/idle-loop.sh CPU           runs the loop on one CPU until the caller ends
 #
 # A halted virtual CPU must wait for a busy host before it continues. The processes of a test wake
 # each other thousands of times a second, so these waits can take more than half of a run. The loop
