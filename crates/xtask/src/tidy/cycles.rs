@@ -1,9 +1,12 @@
 //! The top-level modules of the mirror crates, `admin`, `copy-back` and `log` import each other
-//! without cycles.
+//! without cycles. In `copy-back`, all files do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Repository, Violations, pattern};
+
+/// The sources of the crate in which each file is checked.
+const CHECKED_BY_FILE: &str = "crates/copy-back/src/";
 
 /// The beginnings of the names of the crates that are checked.
 const CRATES: &[&str] = &["mirror", "admin", "copy-back", "log"];
@@ -13,7 +16,8 @@ type Imports = BTreeMap<String, BTreeSet<String>>;
 
 /// Reports each module that imports itself through other modules.
 pub(super) fn check(repository: &Repository, violations: &mut Violations) {
-    for (name, imports) in imports_by_crate(repository) {
+    let by_file = ("copy-back".to_owned(), imports_by_file(repository));
+    for (name, imports) in imports_by_crate(repository).into_iter().chain([by_file]) {
         for (module, direct) in &imports {
             if let Some(next) = direct.iter().find(|it| reaches(&imports, it, module)) {
                 let text = format!("module {module} imports {next}, which depends on it");
@@ -37,9 +41,7 @@ fn imports_by_crate(repository: &Repository) -> BTreeMap<String, Imports> {
         let depth = 1 + found
             .get(3)
             .map_or(0, |it| it.as_str().matches('/').count());
-        let product = file.text.split("#[cfg(test)]\nmod tests {").next();
-        let lines = product.unwrap_or_default().lines();
-        let code = Vec::from_iter(lines.filter(|it| !it.trim_start().starts_with("//"))).join(" ");
+        let code = product_code(&file.text);
         let imports = crates.entry(found[1].to_owned()).or_default();
         let imports = imports.entry(found[2].to_owned()).or_default();
         for used in path.captures_iter(&code) {
@@ -51,6 +53,52 @@ fn imports_by_crate(repository: &Repository) -> BTreeMap<String, Imports> {
         imports.remove(&found[2]);
     }
     crates
+}
+
+/// The text on one line, without its comments and tests.
+fn product_code(text: &str) -> String {
+    let product = text.split("#[cfg(test)]\nmod tests {").next();
+    let lines = product.unwrap_or_default().lines();
+    Vec::from_iter(lines.filter(|it| !it.trim_start().starts_with("//"))).join(" ")
+}
+
+fn imports_by_file(repository: &Repository) -> Imports {
+    let path = pattern(r"\b((?:crate|self|super)(?:::\w+)*)::(\w+|\{[^;]*\})");
+    let mut sources = BTreeMap::new();
+    for file in &repository.files {
+        let name = file.name.strip_prefix(CHECKED_BY_FILE);
+        if let Some(module) = name.and_then(|it| it.strip_suffix(".rs")) {
+            sources.insert(module.replace('/', "::"), product_code(&file.text));
+        }
+    }
+    let mut imports = Imports::new();
+    for (module, code) in &sources {
+        let direct = imports.entry(module.clone()).or_default();
+        for used in path.captures_iter(code) {
+            for item in used[2].split(',') {
+                let item = item.split([' ', '{', '}']).find(|it| !it.is_empty());
+                let written = format!("{}::{}", &used[1], item.unwrap_or_default());
+                direct.extend(resolve(module, &written, &sources));
+            }
+        }
+        direct.remove(module);
+    }
+    imports
+}
+
+/// The module with a file of its own that contains what `module` has `written` as a path.
+fn resolve(module: &str, written: &str, sources: &BTreeMap<String, String>) -> Option<String> {
+    let mut parts = Vec::from_iter(module.split("::"));
+    for part in written.split("::") {
+        match part {
+            "crate" => parts.clear(),
+            "super" => drop(parts.pop()),
+            "self" => {}
+            _ => parts.push(part),
+        }
+    }
+    let mut prefixes = (1..=parts.len()).rev().map(|end| parts[..end].join("::"));
+    prefixes.find(|it| sources.contains_key(it))
 }
 
 fn reaches(imports: &Imports, from: &str, to: &str) -> bool {
@@ -96,5 +144,24 @@ mod tests {
                 "crates/mirror: module c imports a, which depends on it"
             ]
         );
+    }
+
+    #[test]
+    fn a_cycle_between_the_files_of_one_module_is_found_in_copy_back() {
+        let found = |last: &str| {
+            let files = [
+                ("crates/copy-back/src/a.rs", "use self::run::b::B;"),
+                ("crates/copy-back/src/a/run.rs", "mod b; mod c;"),
+                (
+                    "crates/copy-back/src/a/run/b.rs",
+                    "use crate::a::run::{c, D};",
+                ),
+                ("crates/copy-back/src/a/run/c.rs", last),
+            ];
+            violations_of(check, &files).len()
+        };
+        assert_eq!(found("pub(super) use super::D;"), 0);
+        assert_eq!(found("use super::b::{self, B};"), 2);
+        assert_eq!(found("fn f(_: crate::a::A) {}"), 3);
     }
 }
