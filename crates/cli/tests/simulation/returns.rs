@@ -1,6 +1,8 @@
 //! Outages of a Kafka in use, after which an operator follows the status's advice.
 
-use tarn_model::returns::{Forgotten, Outage, Plan, Topic};
+use tarn_model::incident::Shape::{Combined, Single};
+use tarn_model::operator::CtrlC;
+use tarn_model::returns::{Failure, Forgotten, Outage, Pace, Phase, Plan, SecondFailure, Topic};
 use tarn_model::scratch;
 
 use crate::{child, edited_plan, run_selected, steps_of};
@@ -10,6 +12,24 @@ const RETURNS: u64 = 4;
 
 fn check(plan: &Plan) -> String {
     steps_of(|dir| child::way_back(plan, dir))
+}
+
+fn failure(failure: Failure, phase: Phase, request: usize) -> SecondFailure {
+    SecondFailure {
+        phase,
+        failure,
+        request,
+    }
+}
+
+/// Each moment has the fields of a [`CtrlC`].
+fn while_resuming(moments: &[(usize, usize, u64)]) -> Vec<(Phase, CtrlC)> {
+    let presses = moments.iter().map(|&(requests, new_apis, delay_ms)| CtrlC {
+        requests,
+        new_apis,
+        delay_ms,
+    });
+    Vec::from_iter(presses.map(|ctrl_c| (Phase::Resume, ctrl_c)))
 }
 
 #[test]
@@ -23,22 +43,86 @@ fn generated_returns_harm_no_application() {
     });
 }
 
-/// 6: the leader dies before it stores which transactions the failover has aborted, and a purge
-/// then removes their markers. 175: a topic at its size limit is mirrored again across a gap.
+/// The leader dies before it stores which transactions the failover has aborted, and a purge then
+/// removes their markers.
 #[test]
-fn returns_that_failed_once_harm_no_application() {
-    for seed in [6, 175] {
-        check(&Plan::generate_outage(seed));
-    }
+fn a_crash_during_the_failover_harms_no_application() {
+    check(&Plan {
+        seed: 6,
+        has_acls: true,
+        unmirrored_rounds: 0,
+        outage_rounds: 3,
+        has_new_topic: true,
+        forgotten: Some(Forgotten::OnTarn),
+        week_after: Some(Phase::Resume),
+        second_failure: Some(failure(Failure::TarnNode, Phase::Failover, 18)),
+        ..Plan::simple()
+    });
 }
 
-/// 4: an old producer writes to a topic that is idle on Tarn. 34: a slow producer outlasts the
-/// copy. 84: Ctrl-C comes while the topics are added again.
 #[test]
-fn running_applications_and_ctrl_c_do_not_mislead_the_advice() {
-    for seed in [4, 34, 84] {
-        check(&Plan::generate(seed));
-    }
+fn a_topic_at_its_size_limit_is_mirrored_again_across_a_gap() {
+    check(&Plan {
+        seed: 175,
+        has_acls: true,
+        records_per_round: 3,
+        outage: Outage::BrokenLink,
+        moved: vec![Topic::Traces, Topic::Readings, Topic::Orders],
+        outage_rounds: 2,
+        has_new_topic: true,
+        second_failure: Some(failure(Failure::TarnNode, Phase::Unfence, 12)),
+        ..Plan::simple()
+    });
+}
+
+#[test]
+fn an_old_producer_of_a_topic_that_is_idle_on_tarn_does_not_mislead_the_advice() {
+    check(&Plan {
+        seed: 4,
+        shapes: [Combined, Single],
+        has_acls: true,
+        pace: Pace::Slow,
+        records_per_round: 3,
+        outage_rounds: 2,
+        has_new_topic: true,
+        idle: Some(Topic::Receipts),
+        reaction_rounds: 4,
+        forgotten: Some(Forgotten::OnKafka(Topic::Receipts)),
+        second_failure: Some(failure(Failure::KafkaNode, Phase::Salvage, 14)),
+        ctrl_c: while_resuming(&[(60, 0, 323), (0, 2, 829), (81, 0, 126)]),
+        ..Plan::simple()
+    });
+}
+
+#[test]
+fn a_slow_producer_that_outlasts_the_copy_does_not_mislead_the_advice() {
+    check(&Plan {
+        seed: 34,
+        has_acls: true,
+        has_tenants: true,
+        pace: Pace::Slow,
+        records_per_round: 4,
+        unmirrored_rounds: 2,
+        reaction_rounds: 2,
+        ..Plan::simple()
+    });
+}
+
+#[test]
+fn ctrl_c_while_the_topics_are_added_again_does_not_mislead_the_advice() {
+    check(&Plan {
+        seed: 84,
+        shapes: [Combined, Single],
+        has_acls: true,
+        has_tenants: true,
+        is_distant: true,
+        pace: Pace::Slow,
+        outage_rounds: 3,
+        has_new_topic: true,
+        reaction_rounds: 3,
+        ctrl_c: while_resuming(&[(0, 2, 638)]),
+        ..Plan::simple()
+    });
 }
 
 /// The two runs are equal until the failback.

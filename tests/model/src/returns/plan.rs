@@ -163,7 +163,7 @@ impl Plan {
     }
 
     /// The outage of a seed, with steady applications and without Ctrl-C.
-    pub fn generate_outage(seed: u64) -> Self {
+    fn generate_outage(seed: u64) -> Self {
         use Shape::{Combined, Single};
         let mut random = Random(seed);
         let mut plan = Self {
