@@ -3,15 +3,12 @@
 
 mod advice;
 mod applications;
-mod bounds;
 mod fixture;
 mod incident;
 mod java;
 mod keyboard;
-mod ledger;
 mod mistakes;
 mod operator;
-mod oracle;
 mod plan;
 mod scene;
 mod seeds;

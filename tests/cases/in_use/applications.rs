@@ -2,12 +2,12 @@
 //! it has nothing left to do. Only Streams can keep running between the calls.
 
 use anyhow::ensure;
+use tarn_model::in_use::{DAY_MS, HOUR_MS, Ledger, Message, Side, Topic, now_ms, table_of};
 
 use super::java::{MirrorMaker, REPARTITION, STREAMS_GROUP, Streams};
-use super::ledger::{Ledger, Message, Side, table_of};
 use super::plan::{Feature, Plan};
-use super::site::{Member, Site, now_ms};
-use super::topics::{DAY_MS, HOUR_MS, Topic};
+use super::site::{Member, Site};
+use super::topics::configs;
 use super::transcript::note;
 
 pub(super) const BILLING: &str = "billing";
@@ -26,7 +26,7 @@ const READING_DELAYS_MS: [i64; 3] = [0, 2 * DAY_MS, 7 * DAY_MS];
 /// that of Kafka's brokers does not.
 const DEAD_LETTER_DELAY_ON_TARN_MS: i64 = 2 * DAY_MS;
 /// Kafka rejects a timestamp that is more than an hour ahead.
-const SCHEDULE_LEAD_MS: i64 = HOUR_MS / 2;
+const REMINDER_LEAD_MS: i64 = HOUR_MS / 2;
 
 #[derive(Default)]
 pub(super) struct Applications {
@@ -56,7 +56,7 @@ impl Applications {
         topics.push(Topic::Invoices);
         topics.extend(plan.has(Feature::Streams).then_some(Topic::Views));
         for topic in topics.into_iter().filter(|topic| *topic != Topic::Mails) {
-            kafka.create_topic(topic.name(), 1, &topic.configs());
+            kafka.create_topic(topic.name(), 1, &configs(topic));
         }
         let days = (0..HISTORY_DAYS).rev();
         let ages_ms = Vec::from_iter(days.map(|days| days * DAY_MS + DAY_MS / 2));
@@ -78,7 +78,7 @@ impl Applications {
 
     /// The topics of the applications, with that of Streams' repartition.
     pub(super) fn topics(&self) -> Vec<&'static str> {
-        let mut topics = Vec::from_iter(self.ledger.writes.keys().map(|topic| topic.name()));
+        let mut topics = Vec::from_iter(self.ledger.topics().map(Topic::name));
         topics.extend(self.streams.is_some().then_some(REPARTITION));
         topics
     }
@@ -108,7 +108,7 @@ impl Applications {
         for &topic in topics {
             let messages = self.round_of(topic, site.side, age_ms);
             site.append(topic.name(), &messages);
-            self.ledger.wrote(topic, messages);
+            self.ledger.wrote(site.side, topic, messages);
         }
         let numbers = first..=self.last_number;
         note!(
@@ -158,7 +158,7 @@ impl Applications {
         } else if !site.append_unless_fenced(topic.name(), &messages) {
             return false;
         }
-        self.ledger.wrote(topic, messages);
+        self.ledger.wrote(site.side, topic, messages);
         true
     }
 
@@ -174,7 +174,7 @@ impl Applications {
             Topic::Readings => Vec::from(READING_DELAYS_MS.map(|delay| now - age_ms - delay)),
             Topic::Metrics => vec![now; METRICS_PER_ROUND],
             Topic::Traces => vec![-1; RECORDS_PER_ROUND],
-            Topic::Schedules => vec![now + SCHEDULE_LEAD_MS; RECORDS_PER_ROUND],
+            Topic::Reminders => vec![now + REMINDER_LEAD_MS; RECORDS_PER_ROUND],
             Topic::DeadLetters if side == Side::Tarn => vec![now - DEAD_LETTER_DELAY_ON_TARN_MS],
             _ => vec![now; RECORDS_PER_ROUND],
         };
@@ -207,8 +207,8 @@ impl Applications {
     pub(super) fn rewrite_profiles(&self, site: &Site) {
         note!("* The latest profiles are written on {:?}", site.side);
         let mut messages = Vec::new();
-        for (key, last) in table_of(self.ledger.written(Topic::Profiles)) {
-            messages.push(Message::keyed(key.to_owned(), last.number, now_ms()));
+        for (key, number) in table_of(self.ledger.messages(Topic::Profiles)) {
+            messages.push(Message::keyed(key.to_owned(), number, now_ms()));
         }
         site.append(Topic::Profiles.name(), &messages);
     }
@@ -252,7 +252,8 @@ impl Applications {
         if let Some(streams) = &mut self.streams {
             let clicks = streams.process(site);
             self.note_reads(STREAMS_GROUP, Topic::Clicks, site, &clicks);
-            self.ledger.wrote(Topic::Views, results_of(&clicks));
+            self.ledger
+                .wrote(site.side, Topic::Views, results_of(&clicks));
         }
     }
 
@@ -303,7 +304,7 @@ impl Applications {
                 site.side
             );
         }
-        self.ledger.read(reader, topic, site.side, numbers);
+        self.ledger.read(reader, site.side, topic, numbers);
     }
 }
 

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
+use tarn_model::in_use::{
+    Bounds, DAY_MS, HOUR_MS, Harm, Ledger, Message, Oracle, Side, Topic, now_ms,
+};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::link::{Condition, Link};
 use tarn_tests::ports::free_port;
@@ -13,12 +16,9 @@ use tarn_tests::settings::Settings;
 use tarn_tests::settle::settle;
 use tarn_tests::tarn::Tarn;
 
-use super::bounds::Bounds;
-use super::ledger::{Ledger, Message, Side};
-use super::oracle::{Harm, Oracle};
 use super::shell::Shell;
-use super::site::{Broker, PRODUCER, Site, now_ms};
-use super::topics::{BROKER_RETENTION_MS, DAY_MS, HOUR_MS, Topic};
+use super::site::{Broker, PRODUCER, Site};
+use super::topics::{BROKER_RETENTION_MS, retention};
 use super::transcript::note;
 use crate::security::AUTHORIZER;
 use crate::security::acls::{PASSWORD, grant, guarded, jaas};
@@ -81,6 +81,12 @@ fn tarn_settings() -> Settings {
         .set("mirror.truncation.backoff.ms", 100)
         .set("mirror.check.min.disk.free.percent", 0)
         .set("archive.local.min.free.percent", 0)
+}
+
+#[track_caller]
+pub(super) fn assert_harmless(harms: &[Harm]) {
+    let lines = Vec::from_iter(harms.iter().map(|harm| format!("{harm:?}")));
+    assert!(lines.is_empty(), "the oracle finds:\n{}", lines.join("\n"));
 }
 
 fn login(user: &str) -> String {
@@ -265,7 +271,7 @@ impl Fixture {
     /// Asks the oracle about the records that Kafka has now.
     pub(super) fn harms(&self, ledger: &Ledger, bounds: &Bounds) -> Vec<Harm> {
         let mut kafka = BTreeMap::new();
-        for &topic in ledger.writes.keys() {
+        for topic in ledger.topics() {
             if self.kafka.has_topic(topic.name()) {
                 let log = self.kafka.log(topic.name());
                 note!(
@@ -273,13 +279,13 @@ impl Fixture {
                     log.start,
                     log.end
                 );
-                let messages = log.records.into_iter().map(|(_, message)| message);
-                kafka.insert(topic, Vec::from_iter(messages));
+                kafka.insert(topic, log.into_messages());
             }
         }
         let oracle = Oracle {
             ledger,
             bounds,
+            retention,
             kafka: &kafka,
             now_ms: now_ms(),
         };

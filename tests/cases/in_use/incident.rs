@@ -3,18 +3,17 @@
 use std::time::Duration;
 
 use serde_json::json;
+use tarn_model::in_use::{Bounds, Topic};
 use tarn_tests::driver::Cluster;
 use tarn_tests::link::Condition;
 use tarn_tests::wait;
 
 use super::advice::Advice;
-use super::bounds::Bounds;
+use super::fixture::assert_harmless;
 use super::operator::Operator;
-use super::oracle::assert_harmless;
 use super::plan::{Feature, Phase, Plan};
 use super::scene::Scene;
 use super::shell::DRY_RUN;
-use super::topics::Topic;
 use super::transcript::note;
 use crate::fixture::leave_open;
 

@@ -2,16 +2,15 @@
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use tarn_model::in_use::{Side, Topic};
 use tarn_tests::driver::Driver;
 use tarn_tests::jars::{KAFKA_CURRENT, MIRROR_MAKER};
 use tarn_tests::process::Scratch;
 
-use super::ledger::Side;
 use super::site::{Site, parse_number};
-use super::topics::Topic;
 
 pub(super) const STREAMS_GROUP: &str = "counter";
-pub(super) const REPARTITION: &str = "counter-keys-repartition";
+pub(super) const REPARTITION: &str = Topic::ClicksByKey.name();
 
 fn call(driver: &Driver, site: &Site, op: &str, mut fields: Value) -> Value {
     fields["op"] = op.into();

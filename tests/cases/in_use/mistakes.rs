@@ -39,20 +39,23 @@ fn run(plan: &Plan) {
 
 /// Causes the events of one stage, and returns what they have done to each topic.
 fn cause_all(scene: &mut Scene, operator: &mut Operator, events: &[Event]) -> Vec<Damage> {
-    let lag = scene.plan.has(Feature::Lag).then(|| scene.begin_lag());
+    let has_lag = scene.plan.has(Feature::Lag);
+    if has_lag {
+        scene.begin_lag();
+    }
     let mut damages = Vec::new();
     for of_topic in events.chunk_by(|one, other| one.topic == other.topic) {
         let mut damage = Damage::begin(of_topic[0]);
         for event in of_topic {
             damage.cause(scene, event.change);
-            if lag.is_none() {
+            if !has_lag {
                 operator.await_command(scene, &damage);
             }
         }
         damages.push(damage);
     }
-    if let Some(lag) = lag {
-        scene.end_lag(lag);
+    if has_lag {
+        scene.end_lag();
     }
     damages
 }

@@ -9,6 +9,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use regex::Regex;
+use tarn_model::in_use::{Bounds, Side, Topic};
 use tarn_model::operator::{
     CHECK_WAIT, CtrlC, Progress, offers_release, says_mirror_anew, says_start_on_kafka,
     says_stop_on_kafka, says_stop_on_tarn, shows_writes_on_kafka,
@@ -16,12 +17,9 @@ use tarn_model::operator::{
 use tarn_tests::wait;
 
 use super::advice::{Advice, Status, text};
-use super::bounds::Bounds;
-use super::ledger::Side;
 use super::plan::{Plan, Step};
 use super::scene::Scene;
 use super::shell::{DRY_RUN, Outcome, REJECTED, Shell, with_flag};
-use super::topics::Topic;
 use super::transcript::note;
 
 const ADVICE_LIMIT: Duration = Duration::from_secs(120);
@@ -191,7 +189,7 @@ impl Operator {
             }
         });
         if outcome.code != REJECTED {
-            self.bounds.raise_to(Bounds::of(&outcome.report["plan"]));
+            self.bounds.raise_to_plan(&outcome.report).unwrap();
         }
         (!outcome.is_interrupted).then_some(outcome)
     }
@@ -210,7 +208,7 @@ impl Operator {
     pub(super) fn preview(&mut self, scene: &mut Scene, line: &str) -> Outcome {
         let outcome = scene.run_beside(&with_flag(line, DRY_RUN));
         if outcome.code == 0 {
-            self.bounds.raise_to(Bounds::of(&outcome.report["plan"]));
+            self.bounds.raise_to_plan(&outcome.report).unwrap();
         }
         outcome
     }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use tarn_model::Random;
+use tarn_model::in_use::Topic;
 use tarn_model::operator::CtrlC;
 
 use super::seeds::CYCLE;
-use super::topics::Topic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outage {

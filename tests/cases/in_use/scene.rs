@@ -2,16 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use tarn_model::in_use::{Bounds, Harm, Message, Side, Topic, now_ms};
+
 use super::applications::Applications;
-use super::bounds::Bounds;
 use super::fixture::{DISTANT, Fixture, UP};
-use super::ledger::{Message, Side};
-use super::oracle::Harm;
 use super::plan::{Feature, Outage, Plan};
 use super::shell::Outcome;
-use super::site::{Site, now_ms};
+use super::site::Site;
 use super::tenants::{self, BusyGroup};
-use super::topics::Topic;
 use super::transcript::note;
 
 /// More than any partition loses.

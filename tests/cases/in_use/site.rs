@@ -1,8 +1,8 @@
 //! A client of Kafka or Tarn for partition 0 of each topic. It repeats what fails, up to a limit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::{Bytes, BytesMut};
@@ -10,10 +10,10 @@ use kafka_protocol::records::{
     Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
 use serde_json::{Value, json};
+use tarn_model::in_use::{Definition, Message, Side};
 use tarn_tests::raw::{self, RawClient};
 use tarn_tests::{sasl, wait};
 
-use super::ledger::{Message, Side};
 use crate::security::acls::{PASSWORD, error};
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -30,11 +30,6 @@ const SESSION_MS: i32 = 1_200_000;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
-
-pub(super) fn now_ms() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.expect("a time after 1970").as_millis() as i64
-}
 
 #[derive(Clone, Copy)]
 pub(super) struct Broker {
@@ -84,6 +79,10 @@ pub(super) struct Log {
 }
 
 impl Log {
+    pub(super) fn into_messages(self) -> Vec<Message> {
+        Vec::from_iter(self.records.into_iter().map(|(_, message)| message))
+    }
+
     /// The numbers that a consumer reads from `position` on. If the position is out of range, the
     /// consumer starts with the earliest record.
     pub(super) fn numbers_from(&self, position: i64) -> Vec<u64> {
@@ -103,9 +102,6 @@ pub(super) struct Member {
     id: Value,
     generation: Value,
 }
-
-/// The effective configs of a topic, and the numbers of its `partitions` and `replicas`.
-pub(super) type Definition = BTreeMap<String, String>;
 
 pub(super) struct Site {
     pub(super) side: Side,

@@ -11,6 +11,7 @@ pub mod archive;
 mod cluster;
 mod generator;
 mod host;
+pub mod in_use;
 pub mod incident;
 mod ledger;
 mod operations;

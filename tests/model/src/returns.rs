@@ -6,12 +6,9 @@
 //! applications and oracle, and deletes data instead.
 
 mod applications;
-mod bounds;
 mod judgement;
-mod ledger;
 pub mod mistakes;
 mod operator;
-mod oracle;
 mod plan;
 mod shell;
 mod topics;
@@ -20,14 +17,13 @@ mod world;
 use std::path::Path;
 
 pub use plan::{Failure, Forgotten, Outage, Pace, Phase, Plan, SecondFailure};
-pub use topics::Topic;
 
 use crate::incident::Faults;
 use crate::requests::Result;
 use applications::{Applications, OUTAGE_WORKLOAD};
 use judgement::judge;
 use operator::Operator;
-use world::World;
+use world::{KAFKA, World};
 
 /// The rounds in which the applications run on Kafka with a healthy mirror.
 const PROTECTED_ROUNDS: usize = 2;
@@ -40,7 +36,7 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     let world = World::start(plan.site(), plan, host, dir)?;
     let mut applications = Applications::start(&world, OUTAGE_WORKLOAD)?;
     if plan.has_excluded_topic {
-        applications.write_log(ledger::KAFKA)?;
+        applications.write_log(KAFKA)?;
     }
     if plan.is_distant {
         world.make_kafka_distant();

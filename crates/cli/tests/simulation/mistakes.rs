@@ -1,6 +1,6 @@
 //! Mistakes and intended deletions on a Kafka in use, which an operator answers as advised.
 
-use tarn_model::returns::Topic;
+use tarn_model::in_use::Topic;
 use tarn_model::returns::mistakes::{Change, Event, Plan};
 use tarn_model::scratch;
 

@@ -1,8 +1,9 @@
 //! Outages of a Kafka in use, after which an operator follows the status's advice.
 
+use tarn_model::in_use::Topic;
 use tarn_model::incident::Shape::{Combined, Single};
 use tarn_model::operator::CtrlC;
-use tarn_model::returns::{Failure, Forgotten, Outage, Pace, Phase, Plan, SecondFailure, Topic};
+use tarn_model::returns::{Failure, Forgotten, Outage, Pace, Phase, Plan, SecondFailure};
 use tarn_model::scratch;
 
 use crate::{child, edited_plan, run_selected, steps_of};
@@ -135,7 +136,8 @@ fn the_oracle_finds_the_newer_value_that_an_accepted_removal_loses() {
     check(&plan);
     plan.extra_option = Some("--accept-removal".into());
     let failure = child::way_back(&plan, scratch("careless").path()).unwrap_err();
-    assert!(failure.starts_with("[ValueGone { key: 0,"), "{failure}");
+    let harm = r#"[ValueGone { topic: Profiles, key: "0","#;
+    assert!(failure.starts_with(harm), "{failure}");
 }
 
 /// From the add on, the ACL sync waits for the topics that are still on Tarn.

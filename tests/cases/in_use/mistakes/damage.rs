@@ -4,11 +4,10 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::ensure;
+use tarn_model::in_use::{DAY_MS, Topic, now_ms};
 
 use super::plan::{Change, Event, Feature, Intent};
 use super::scene::Scene;
-use crate::in_use::site::now_ms;
-use crate::in_use::topics::{DAY_MS, Topic};
 use crate::in_use::transcript::note;
 
 const LOWERED_READINGS_RETENTION_MS: i64 = 3 * DAY_MS;
@@ -72,7 +71,7 @@ impl Damage {
             Change::RecreateTopic => self.recreate_topic(scene),
             Change::WriteWrongValues => return self.write_wrong_values(scene),
         }
-        let mut kept = Vec::new();
+        let mut left = Vec::new();
         if !self.is_lost {
             let after = scene.fixture.kafka.log(name);
             let (start, end) = (after.start, after.end);
@@ -82,10 +81,12 @@ impl Damage {
                 before.end
             );
             assert!(start > before.start, "{change:?} has deleted nothing");
-            kept = after.numbers_from(start);
+            left = after.into_messages();
         }
-        if self.intent == Intent::Intended {
-            scene.users.applications.ledger.erase(topic, &kept);
+        let ledger = &mut scene.users.applications.ledger;
+        match self.intent {
+            Intent::Mistake => ledger.deleted_by_mistake(topic, &left),
+            Intent::Intended => ledger.deleted_on_purpose(topic, &before.into_messages(), &left),
         }
     }
 

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use tarn_model::in_use::{Bounds, Topic};
 use tarn_tests::wait;
 
 use super::damage::Damage;
@@ -11,10 +12,8 @@ use super::plan::{Feature, Intent};
 use super::scene::Scene;
 use crate::archive::time_text;
 use crate::in_use::advice::{Advice, Status, text, texts};
-use crate::in_use::bounds::Bounds;
 use crate::in_use::fixture::SOURCE_ADMIN_FILE;
 use crate::in_use::shell::{DRY_RUN, Outcome, REJECTED, with_flag};
-use crate::in_use::topics::{Retention, Topic};
 use crate::in_use::transcript::note;
 
 const STATUS_LIMIT: Duration = Duration::from_secs(60);
@@ -143,10 +142,10 @@ impl Operator {
         }
         let mut bounds = Bounds::default();
         for report in [&preview.report, &outcome.report] {
-            bounds.raise_to(Bounds::of(&report["plan"]));
+            bounds.raise_to_plan(report).unwrap();
             // Otherwise a rollback that spares every key would pass.
             if !scene.plan.is_rollback_decidable() {
-                bounds.raise_to(Bounds::of_spared_keys(report));
+                bounds.raise_to_spared_keys(report).unwrap();
             }
         }
         note!("! The undo has announced {bounds:?}");
@@ -193,7 +192,7 @@ fn apply_remedy(scene: &mut Scene, damage: &mut Damage, rejection: &str) -> bool
     let topic = damage.topic;
     let name = topic.name();
     let kafka = &scene.fixture.kafka;
-    let can_displace = matches!(topic.retention(), Retention::Size(_))
+    let can_displace = topic == Topic::Metrics
         && scene.definitions[&topic][SIZE_LIMIT] != RAISED_SIZE_LIMIT
         && kafka.has_topic(name)
         && !kafka.log(name).records.is_empty();

@@ -14,8 +14,8 @@ use self::Feature::{
     UndatedWrongValues, WritesDuringUndo,
 };
 use crate::in_use::seeds::CYCLE;
-use crate::in_use::topics::Topic::{
-    self, Mails, Metrics, Orders, Profiles, Readings, Receipts, Schedules, Traces,
+use tarn_model::in_use::Topic::{
+    self, Mails, Metrics, Orders, Profiles, Readings, Receipts, Reminders, Traces,
 };
 
 pub(super) const POINT_INTERVAL_MS: usize = 1_500;
@@ -107,7 +107,7 @@ const SCENARIOS: [Scenario; CYCLE as usize] = [
     (&[&[intended(DeleteTopic, Receipts), mistake(DeleteOlderHalf, Orders)]], &[]),
     (&[&[mistake(DeleteAllRecords, Orders), mistake(DeleteTopic, Orders)]], &[]),
     (&[&[mistake(DeleteAllRecords, Traces)]], &[]),
-    (&[&[mistake(DeleteOlderHalf, Schedules)]], &[WritesDuringUndo]),
+    (&[&[mistake(DeleteOlderHalf, Reminders)]], &[WritesDuringUndo]),
     (&[&[mistake(DeleteTopic, Profiles)]], &[WritesDuringUndo]),
     (&[&[intended(DeleteOlderHalf, Orders)], &[mistake(DeleteAllRecords, Orders)]], &[]),
     (&[&[mistake(LowerTimeLimit, Readings), mistake(DeleteTopic, Readings)]], &[LateCorrection]),
@@ -121,7 +121,7 @@ const SCENARIOS: [Scenario; CYCLE as usize] = [
     (&[&[mistake(DeleteTopic, Metrics)]], &[Lag]),
     (&[&[mistake(WriteWrongValues, Profiles)]], &[CompactionLag, WritesDuringUndo]),
     (&[&[mistake(DeleteTopic, Receipts)], &[mistake(DeleteAllRecords, Receipts)]], &[]),
-    (&[&[intended(DeleteTopic, Schedules)]], &[NewerWrites]),
+    (&[&[intended(DeleteTopic, Reminders)]], &[NewerWrites]),
     (&[&[mistake(WriteWrongValues, Profiles)]], &[UndatedWrongValues]),
     (&[&[mistake(RecreateTopic, Traces), mistake(LosePolicy, Profiles)]], &[]),
     (&[&[mistake(DeleteTopic, Readings)]], &[]),
@@ -263,7 +263,7 @@ fn any_thirty_consecutive_seeds_have_every_mistake_and_feature() {
             assert!(is_covered, "no intended {change:?} from seed {first}");
         }
         for topic in [
-            Orders, Readings, Metrics, Profiles, Traces, Schedules, Receipts,
+            Orders, Readings, Metrics, Profiles, Traces, Reminders, Receipts,
         ] {
             let is_covered = of_intent(Intent::Mistake).any(|event| event.topic == topic);
             assert!(is_covered, "no mistake in {topic:?} from seed {first}");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::json;
+use tarn_model::in_use::{Bounds, Definition, HOUR_MS, Topic, definition_harms, now_ms};
 use tarn_model::operator::CtrlC;
 use tarn_tests::link::Condition;
 use tarn_tests::raw::RawClient;
@@ -14,12 +15,9 @@ use super::plan::{Change, Feature, POINT_INTERVAL_MS, Plan};
 use super::users::Users;
 use crate::archive::time_text;
 use crate::in_use::advice::POLL_PAUSE;
-use crate::in_use::bounds::Bounds;
-use crate::in_use::fixture::{Fixture, UP};
-use crate::in_use::oracle::{assert_harmless, definition_harms};
+use crate::in_use::fixture::{Fixture, UP, assert_harmless};
 use crate::in_use::shell::Outcome;
-use crate::in_use::site::{Definition, now_ms};
-use crate::in_use::topics::{HOUR_MS, Topic};
+use crate::in_use::topics::configs;
 use crate::in_use::transcript::note;
 
 /// The mirror notices changes within a second, instead of a minute.
@@ -33,9 +31,6 @@ const ARCHIVE_AGE: Duration = Duration::from_secs(7);
 const WORK_PAUSE: Duration = Duration::from_millis(100);
 const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 
-/// How many records had been written to each topic when the link went down.
-pub(super) struct Lag(BTreeMap<Topic, usize>);
-
 pub(super) struct Scene {
     pub(super) plan: Plan,
     pub(super) users: Users,
@@ -46,7 +41,7 @@ pub(super) struct Scene {
 }
 
 fn create_topic(plan: &Plan, fixture: &Fixture, topic: Topic) -> Definition {
-    let mut configs = topic.configs();
+    let mut configs = configs(topic);
     if topic == Topic::Profiles && plan.has(Feature::CompactionLag) {
         configs.push((COMPACTION_LAG, HOUR_MS.to_string()));
     }
@@ -160,25 +155,15 @@ impl Scene {
     }
 
     /// Closes the link, and writes a round that Tarn lacks.
-    pub(super) fn begin_lag(&mut self) -> Lag {
+    pub(super) fn begin_lag(&mut self) {
         note!("! The mirror falls behind");
         self.fixture.set_link(Condition::Closed);
-        let writes = &self.users.applications.ledger.writes;
-        let counts = writes.iter().map(|(topic, all)| (*topic, all.len()));
-        let lag = Lag(BTreeMap::from_iter(counts));
+        self.users.applications.ledger.begin_lag();
         self.produce();
-        lag
     }
 
-    /// Every event that leaves some records of a topic leaves the last round.
-    pub(super) fn end_lag(&mut self, lag: Lag) {
-        let kafka = &self.fixture.kafka;
-        for (topic, mirrored) in lag.0 {
-            if !kafka.has_topic(topic.name()) || kafka.log(topic.name()).records.is_empty() {
-                note!("! The last round of {topic:?} was never mirrored");
-                self.users.applications.ledger.forget_after(topic, mirrored);
-            }
-        }
+    pub(super) fn end_lag(&mut self) {
+        self.users.applications.ledger.end_lag();
         self.fixture.set_link(UP);
     }
 

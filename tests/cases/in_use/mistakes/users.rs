@@ -1,10 +1,10 @@
 //! The producers and groups of an incident with mistakes. All of them stay on Kafka.
 
+use tarn_model::in_use::{DAY_MS, HOUR_MS, Message, Topic, now_ms};
+
 use super::plan::{Feature, Plan};
 use crate::in_use::applications::{Applications, BILLING, MAILER};
-use crate::in_use::ledger::Message;
-use crate::in_use::site::{Member, Site, now_ms};
-use crate::in_use::topics::{DAY_MS, HOUR_MS, Topic};
+use crate::in_use::site::{Member, Site};
 use crate::in_use::transcript::note;
 
 /// The ages of the earlier rounds. The second and the third one share a segment of the readings,
@@ -65,7 +65,7 @@ impl Users {
         kafka.append(topic.name(), &messages);
         let numbers = Vec::from_iter(messages.iter().filter_map(|message| message.number));
         note!("* The producer writes {numbers:?} to {topic:?}");
-        self.applications.ledger.wrote(topic, messages);
+        self.applications.ledger.wrote(kafka.side, topic, messages);
     }
 
     /// Writes too little to make retention delete anything. In the table, it updates an old key.
@@ -86,8 +86,8 @@ impl Users {
     /// The faulty producer replaces old values and a recent one, adds a key, and deletes a key.
     pub(super) fn write_wrong_values(&mut self, kafka: &Site, timestamp_ms: i64) {
         let table = Topic::Profiles;
-        let written = self.applications.ledger.written(table);
-        let latest = written.iter().rfind(|message| message.number.is_some());
+        let written = self.applications.ledger.messages(table);
+        let latest = written.filter(|message| message.number.is_some()).last();
         let recent_key = latest.and_then(|message| message.key.clone());
         let mut messages = Vec::new();
         for key in [recent_key.expect("a key with a value"), "ghost".to_owned()] {
@@ -99,9 +99,8 @@ impl Users {
         }
         messages.last_mut().expect("an account").number = None;
         kafka.append(table.name(), &messages);
-        let ledger = &mut self.applications.ledger;
-        ledger.wrote_wrongly(table, messages);
-        note!("* The faulty producer writes {:?}", ledger.wrong_values);
+        note!("* The faulty producer writes {messages:?}");
+        self.applications.ledger.wrote_wrongly(table, messages);
     }
 
     /// Each group with each of these topics that it reads.

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::ledger::{Fate, KAFKA, Ledger, NO_TIMESTAMP, TARN, now_ms};
 use super::plan::{Forgotten, Pace, Plan};
-use super::topics::Topic;
-use super::world::World;
+use super::topics::{self, INPUTS, messages_of, value_bytes};
+use super::world::{KAFKA, TARN, World};
 use crate::cluster::Cluster;
+use crate::in_use::{Ledger, NO_TIMESTAMP, Topic, now_ms};
 use crate::random::Random;
 use crate::requests::{
     Batch, End, Offset, Produced, Producer, Protocol, Record, Result, Transaction,
@@ -57,7 +57,7 @@ pub(super) struct Workload {
 
 /// The copier stands for a downstream mirror.
 pub(super) const OUTAGE_WORKLOAD: Workload = Workload {
-    inputs: &Topic::INPUTS,
+    inputs: &INPUTS,
     readers: &[
         ("dashboard", Topic::Metrics, Position::MovingGroup),
         ("mailer", Topic::Orders, Position::StayingGroup),
@@ -115,14 +115,14 @@ fn batch_of(topic: Topic, producer: Producer, records: &[Record]) -> Batch {
 
 /// Returns the offset of the first record.
 fn append(cluster: &Cluster<'_>, topic: Topic, batch: &Batch, timestamp_ms: i64) -> Result<i64> {
-    match cluster.produce_at(batch, timestamp_ms, topic.value_bytes())? {
+    match cluster.produce_at(batch, timestamp_ms, value_bytes(topic))? {
         Produced::At(offset) => Ok(offset),
         rejected => Err(format!("{rejected:?}")),
     }
 }
 
-fn ids_of(log: &[(i64, Record)]) -> Vec<u32> {
-    Vec::from_iter(log.iter().map(|(_, record)| record.id))
+fn ids_of(log: &[(i64, Record)]) -> Vec<u64> {
+    Vec::from_iter(log.iter().map(|(_, record)| record.id.into()))
 }
 
 pub(super) struct Applications<'a> {
@@ -183,7 +183,7 @@ impl<'a> Applications<'a> {
             applications.work(HISTORY_RECORDS)?;
         }
         for topic in [Topic::Orders, Topic::Metrics, Topic::Profiles] {
-            let written = applications.ledger.written(topic).len();
+            let written = applications.ledger.messages(topic).count();
             world.retry(KAFKA, &format!("clean up {topic:?}"), |cluster| {
                 let kept = cluster.consume_retained(topic.name())?[0].records.len();
                 (kept < written)
@@ -326,7 +326,7 @@ impl<'a> Applications<'a> {
         if !topic.is_table() {
             return self.next_record(None);
         }
-        let key = 1 + self.random.below(topic.keys() as usize - 1) as u32;
+        let key = 1 + self.random.below(topics::keys(topic) as usize - 1) as u32;
         let mut record = self.next_record(Some(key));
         record.tombstone = self.random.percent(15);
         record
@@ -341,7 +341,8 @@ impl<'a> Applications<'a> {
             _ => now_ms(),
         };
         let offset = self.send(side, topic, records, timestamp_ms)?;
-        self.ledger.wrote(side, topic, records, timestamp_ms);
+        let messages = messages_of(topic, records, timestamp_ms);
+        self.ledger.wrote(side.into(), topic, messages);
         Ok(offset)
     }
 
@@ -395,8 +396,9 @@ impl<'a> Applications<'a> {
             cluster.end_transaction(&PROCESSOR, producer, true)
         })?;
         self.ledger
-            .read(PROCESSOR_GROUP, side, input, &ids_of(&unread));
-        self.ledger.wrote(side, output, &results, timestamp_ms);
+            .read(PROCESSOR_GROUP, side.into(), input, &ids_of(&unread));
+        let messages = messages_of(output, &results, timestamp_ms);
+        self.ledger.wrote(side.into(), output, messages);
         // As in Kafka Streams, the purge lags behind the commits.
         if input == Topic::Repartition && committed > 0 {
             world.retry(side, "purge a topic", |cluster| {
@@ -426,7 +428,8 @@ impl<'a> Applications<'a> {
             _ => self.committed(side, reader, topic)?,
         };
         let unread = self.world.read(side, topic, from)?;
-        self.ledger.read(reader, side, topic, &ids_of(&unread));
+        self.ledger
+            .read(reader, side.into(), topic, &ids_of(&unread));
         let Some(&(last_offset, _)) = unread.last() else {
             return Ok(());
         };
@@ -535,7 +538,7 @@ impl<'a> Applications<'a> {
             return Ok(());
         }
         self.world.note("The applications return to Kafka");
-        self.producers = BTreeMap::from(Topic::INPUTS.map(|topic| (topic, KAFKA)));
+        self.producers = BTreeMap::from(INPUTS.map(|topic| (topic, KAFKA)));
         self.idle = None;
         if plan.forgotten == Some(Forgotten::OnTarn) {
             let record = self.next_record(None);
@@ -560,7 +563,7 @@ impl<'a> Applications<'a> {
     /// stops, because it would supersede those values again.
     pub(super) fn rewrite_table(&mut self) -> Result {
         self.stop_producer(Topic::Profiles);
-        let keys = 0..Topic::Profiles.keys();
+        let keys = 0..topics::keys(Topic::Profiles);
         let records = Vec::from_iter(keys.map(|key| self.next_record(Some(key))));
         for side in Side::BOTH {
             self.write(side, Topic::Profiles, &records)?;
@@ -575,12 +578,14 @@ impl<'a> Applications<'a> {
     /// A faulty producer writes so many keys of a table, and one key that the table never had.
     pub(super) fn write_wrong_values(&mut self, topic: Topic, keys: usize) -> Result {
         let mut records = Vec::from_iter((0..keys).map(|_| self.next_input(topic)));
-        records.push(self.next_record(Some(topic.keys())));
+        records.push(self.next_record(Some(topics::keys(topic))));
         self.world
             .note(&format!("  the wrong values are {records:?}"));
-        let fates = records.iter().map(|record| (record.id, Fate::Wrong));
-        self.ledger.fates.extend(fates);
-        self.write(KAFKA, topic, &records).map(drop)
+        let timestamp_ms = now_ms();
+        self.send(KAFKA, topic, &records, timestamp_ms)?;
+        let messages = messages_of(topic, &records, timestamp_ms);
+        self.ledger.wrote_wrongly(topic, messages);
+        Ok(())
     }
 
     /// Lets every reader catch up on Kafka.

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::applications::Applications;
-use super::bounds::Bounds;
-use super::ledger::{KAFKA, now_ms};
-use super::oracle::Oracle;
+use super::topics::retention;
 use super::world::{CLEANUP_INTERVAL, World};
+use crate::in_use::{Bounds, Oracle, now_ms};
 use crate::requests::Result;
 
 pub(super) fn judge(
@@ -19,17 +18,16 @@ pub(super) fn judge(
     world.host.sleep(3 * CLEANUP_INTERVAL);
     applications.read_to_the_end()?;
     let mut kafka = BTreeMap::new();
-    let topics = applications.ledger.writes.keys();
-    for &topic in topics.filter(|topic| !applications.absent.contains(*topic)) {
-        let log = world.read(KAFKA, topic, 0)?;
-        kafka.insert(
-            topic,
-            Vec::from_iter(log.into_iter().map(|(_, record)| record)),
-        );
+    let ledger = &applications.ledger;
+    for topic in ledger.topics() {
+        if !applications.absent.contains(&topic) {
+            kafka.insert(topic, world.messages(topic)?);
+        }
     }
     let oracle = Oracle {
-        ledger: &applications.ledger,
+        ledger,
         bounds,
+        retention,
         kafka: &kafka,
         now_ms: now_ms(),
     };
@@ -39,9 +37,9 @@ pub(super) fn judge(
         return Ok(());
     }
     world.note(&format!("Kafka has {kafka:?}"));
-    world.note(&format!(
-        "The applications wrote {:?}",
-        applications.ledger.writes
-    ));
+    for topic in ledger.topics() {
+        let messages = Vec::from_iter(ledger.messages(topic));
+        world.note(&format!("The applications wrote {messages:?} to {topic:?}"));
+    }
     Err(format!("{harms:?}"))
 }

@@ -10,13 +10,11 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::applications::Applications;
-use super::bounds::Bounds;
-use super::ledger::{KAFKA, TARN};
 use super::plan::{Failure, Phase, Plan, SecondFailure};
 use super::shell::{DRY_RUN, Outcome, REJECTED, Shell, text_of, with_option};
-use super::topics::Topic;
-use super::world::World;
+use super::world::{KAFKA, TARN, World};
 use crate::cluster::text;
+use crate::in_use::{Bounds, Topic};
 use crate::incident::Interruption;
 use crate::operator::{
     CHECK_WAIT, CtrlC, Progress, failed_over_topics, offers_release, says_mirror_anew,
@@ -290,7 +288,7 @@ impl<'a> Operator<'a> {
             let command = preview.json["plan"]["command"].as_str();
             line = command.ok_or("the plan has no command")?.to_owned();
         }
-        self.bounds.raise_to(&preview.json["plan"]);
+        self.bounds.raise_to_plan(&preview.json)?;
         applications.idle = None;
         let planning = self.world.host.interrupt(None);
         let code = self.change(phase, &with_option(&line, "--yes"), planning, applications)?;
@@ -389,7 +387,7 @@ impl<'a> Operator<'a> {
         world.note(&format!(
             "  it has sent {requests} requests, and its dry run {planning}"
         ));
-        self.bounds.raise_to(&outcome.json["plan"]);
+        self.bounds.raise_to_plan(&outcome.json)?;
         if let Some(second) = second {
             match second.failure {
                 Failure::KafkaNode => world.crash_node(KAFKA, second.request)?,

@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::topics::Topic;
+use super::topics::INPUTS;
 use super::world::Site;
+use crate::in_use::Topic;
 use crate::incident::Shape;
 use crate::operator::CtrlC;
 use crate::random::Random;
@@ -140,7 +141,7 @@ impl Plan {
             records_per_round: 1,
             unmirrored_rounds: 1,
             outage: Outage::Real,
-            moved: Topic::INPUTS.to_vec(),
+            moved: INPUTS.to_vec(),
             mirrors_staying_topics: false,
             outage_rounds: 1,
             has_new_topic: false,
@@ -188,9 +189,8 @@ impl Plan {
             }
             3 => {
                 plan.outage = random.pick([Outage::Real, Outage::BrokenLink]);
-                plan.moved = random.shuffled(Topic::INPUTS);
-                plan.moved
-                    .truncate(1 + random.below(Topic::INPUTS.len() - 1));
+                plan.moved = random.shuffled(INPUTS);
+                plan.moved.truncate(1 + random.below(INPUTS.len() - 1));
             }
             _ => {}
         }
@@ -237,7 +237,7 @@ impl Plan {
 
     /// Whether no application on Tarn uses the topic of this name.
     pub(super) fn stays_on_kafka(&self, name: &str) -> bool {
-        let input = Topic::INPUTS.into_iter().find(|topic| topic.name() == name);
+        let input = INPUTS.into_iter().find(|topic| topic.name() == name);
         // The other topics belong to the processor.
         !self.moved.contains(&input.unwrap_or(Topic::Orders))
     }
@@ -267,7 +267,7 @@ impl Plan {
         if self.has_acls {
             phases.push(Phase::Unfence);
         }
-        if self.moved.len() < Topic::INPUTS.len() {
+        if self.moved.len() < INPUTS.len() {
             phases.push(Phase::Add);
         }
         if !self.moved.is_empty() {

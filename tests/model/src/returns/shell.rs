@@ -6,11 +6,10 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::applications::{Applications, TENANT_TOPIC};
-use super::ledger::{KAFKA, TARN};
-use super::topics::Topic;
-use super::world::World;
+use super::world::{KAFKA, TARN, World};
 use crate::cluster::text;
 use crate::host::Output;
+use crate::in_use::Topic;
 use crate::requests::{MIRROR, Result};
 
 pub(super) const DRY_RUN: &str = "--dry-run";

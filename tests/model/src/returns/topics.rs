@@ -1,120 +1,85 @@
-//! The topics of the applications, with their configs. Each topic has one partition.
+//! The configs and the records of the simulated topics.
 
-use serde::{Deserialize, Serialize};
+use crate::in_use::{DAY_MS, Message, Retention, Topic};
+use crate::requests::Record;
+
+/// The topics that have a plain producer before an outage.
+pub(super) const INPUTS: [Topic; 6] = [
+    Topic::Orders,
+    Topic::Readings,
+    Topic::Metrics,
+    Topic::Profiles,
+    Topic::Traces,
+    Topic::Receipts,
+];
 
 const NINE_DAYS: (&str, &str) = ("retention.ms", "777600000");
 const DAILY_SEGMENTS: (&str, &str) = ("segment.ms", "86400000");
 /// Each round of the applications begins a segment.
 const SHORT_SEGMENTS: (&str, &str) = ("segment.ms", "1000");
 
-/// A topic. It is kept forever unless its configs say otherwise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Topic {
-    /// The input of the exactly-once processor. It is at its time limit.
-    Orders,
-    /// Connects the two stages of the processor, which purges what it has read.
-    Repartition,
-    /// The output of the processor, with one record for each order.
-    Invoices,
-    /// Has event times that are late and out of order.
-    Readings,
-    /// Has large records, and is at its size limit.
-    Metrics,
-    /// A compacted table.
-    Profiles,
-    /// Has no timestamps.
-    Traces,
-    /// Has `LogAppendTime`.
-    Receipts,
-    /// Is created automatically during the outage.
-    DeadLetters,
-    /// A table with many old keys. Its `retention.ms` stands for a broker's default, and applies
-    /// only if the table loses its policy. The values of the last hour are not compacted.
-    Prices,
-    /// Has timestamps in the future.
-    Reminders,
-    /// Is excluded from the mirror, so the ledger does not have its records.
-    Logs,
+pub(super) fn configs(topic: Topic) -> &'static [(&'static str, &'static str)] {
+    match topic {
+        Topic::Orders | Topic::Invoices | Topic::Readings | Topic::Traces | Topic::Reminders => {
+            &[NINE_DAYS, DAILY_SEGMENTS]
+        }
+        Topic::Receipts => &[
+            NINE_DAYS,
+            DAILY_SEGMENTS,
+            ("message.timestamp.type", "LogAppendTime"),
+        ],
+        Topic::Metrics => &[("retention.bytes", "20000"), SHORT_SEGMENTS],
+        Topic::Profiles => &[
+            ("cleanup.policy", "compact"),
+            ("min.cleanable.dirty.ratio", "0"),
+            SHORT_SEGMENTS,
+        ],
+        // Its `retention.ms` stands for a broker's default, and applies only without the policy.
+        Topic::Prices => &[
+            ("cleanup.policy", "compact"),
+            ("min.cleanable.dirty.ratio", "0"),
+            ("min.compaction.lag.ms", "3600000"),
+            ("retention.ms", "86400000"),
+            SHORT_SEGMENTS,
+        ],
+        _ => &[],
+    }
 }
 
-impl Topic {
-    /// The topics that have a plain producer before an outage.
-    pub const INPUTS: [Self; 6] = [
-        Self::Orders,
-        Self::Readings,
-        Self::Metrics,
-        Self::Profiles,
-        Self::Traces,
-        Self::Receipts,
-    ];
-
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Orders => "orders",
-            Self::Repartition => "billing-orders-repartition",
-            Self::Invoices => "invoices",
-            Self::Readings => "readings",
-            Self::Metrics => "metrics",
-            Self::Profiles => "profiles",
-            Self::Traces => "traces",
-            Self::Receipts => "receipts",
-            Self::DeadLetters => "dead-letters",
-            Self::Prices => "prices",
-            Self::Reminders => "reminders",
-            Self::Logs => "logs",
-        }
+/// What those configs mean. The brokers' default keeps everything.
+pub(super) fn retention(topic: Topic) -> Retention {
+    match topic {
+        Topic::Metrics => Retention::Size(20_000),
+        Topic::Profiles | Topic::Prices => Retention::Compaction,
+        Topic::Repartition => Retention::Purge,
+        Topic::DeadLetters => Retention::Age(i64::MAX),
+        _ => Retention::Age(9 * DAY_MS),
     }
+}
 
-    pub(super) fn configs(self) -> &'static [(&'static str, &'static str)] {
-        match self {
-            Self::Orders | Self::Invoices | Self::Readings | Self::Traces | Self::Reminders => {
-                &[NINE_DAYS, DAILY_SEGMENTS]
-            }
-            Self::Receipts => &[
-                NINE_DAYS,
-                DAILY_SEGMENTS,
-                ("message.timestamp.type", "LogAppendTime"),
-            ],
-            Self::Metrics => &[("retention.bytes", "20000"), SHORT_SEGMENTS],
-            Self::Profiles => &[
-                ("cleanup.policy", "compact"),
-                ("min.cleanable.dirty.ratio", "0"),
-                SHORT_SEGMENTS,
-            ],
-            Self::Prices => &[
-                ("cleanup.policy", "compact"),
-                ("min.cleanable.dirty.ratio", "0"),
-                ("min.compaction.lag.ms", "3600000"),
-                ("retention.ms", "86400000"),
-                SHORT_SEGMENTS,
-            ],
-            Self::Repartition | Self::DeadLetters | Self::Logs => &[],
-        }
+/// The keys of a table are below this number.
+pub(super) fn keys(table: Topic) -> u32 {
+    match table {
+        Topic::Prices => 30,
+        _ => 6,
     }
+}
 
-    pub(super) fn is_table(self) -> bool {
-        matches!(self, Self::Profiles | Self::Prices)
+/// The values of a topic are padded to this size.
+pub(super) fn value_bytes(topic: Topic) -> usize {
+    match topic {
+        Topic::Metrics => 1_000,
+        _ => 10,
     }
+}
 
-    /// The keys of a table are below this number.
-    pub(super) fn keys(self) -> u32 {
-        match self {
-            Self::Prices => 30,
-            _ => 6,
-        }
-    }
-
-    /// The value of a numeric config, if the topic sets it.
-    pub(super) fn limit(self, config: &str) -> Option<i64> {
-        let (_, value) = self.configs().iter().find(|(name, _)| *name == config)?;
-        value.parse().ok()
-    }
-
-    /// Its values are padded to this size.
-    pub(super) fn value_bytes(self) -> usize {
-        match self {
-            Self::Metrics => 1_000,
-            _ => 10,
-        }
-    }
+/// Outside the tables, an input has its id as its key, and a result has the key of its input.
+pub(super) fn messages_of(topic: Topic, records: &[Record], timestamp_ms: i64) -> Vec<Message> {
+    let message_of = |record: &Record| Message {
+        key: Some(record.key.to_string()),
+        number: (!record.tombstone).then_some(record.id.into()),
+        timestamp_ms,
+        bytes: value_bytes(topic),
+    };
+    Vec::from_iter(records.iter().map(message_of))
 }

@@ -7,16 +7,18 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use super::ledger::{KAFKA, TARN};
-use super::topics::Topic;
+use super::topics::{configs, messages_of};
 use crate::cluster::{Cluster, text};
 use crate::host::Output;
+use crate::in_use::{self, Message, NO_TIMESTAMP, Topic};
 use crate::incident::{Faults, Link, Shape, TOOL};
 use crate::requests::{Admin, Fault, Outage, Record, Result};
 use crate::run::STEP_LOG;
 use crate::scenario::{Scenario, Topology};
 use crate::state::Side;
 
+pub(super) const KAFKA: Side = Side::A;
+pub(super) const TARN: Side = Side::B;
 /// The time between two retention checks, and between two runs of the cleaner.
 pub(super) const CLEANUP_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a running cluster may take to serve a request.
@@ -41,6 +43,15 @@ broker.heartbeat.interval.ms=800
 broker.session.timeout.ms=2500
 mirror.metadata.refresh.interval.ms=3000
 ";
+
+impl From<Side> for in_use::Side {
+    fn from(side: Side) -> Self {
+        match side {
+            KAFKA => Self::Kafka,
+            TARN => Self::Tarn,
+        }
+    }
+}
 
 fn broker_configs(side: Side) -> String {
     let interval_ms = CLEANUP_INTERVAL.as_millis();
@@ -156,7 +167,7 @@ impl<'a> World<'a> {
 
     /// Creates a topic on Kafka, with its configs.
     pub(super) fn create_topic(&self, topic: Topic) -> Result {
-        let create = Admin::CreateTopic(topic.name().into(), 1, topic.configs());
+        let create = Admin::CreateTopic(topic.name().into(), 1, configs(topic));
         self.retry(KAFKA, "create a topic", |cluster| cluster.admin(&create))
     }
 
@@ -172,6 +183,13 @@ impl<'a> World<'a> {
             log.records.retain(|(offset, _)| *offset >= from);
             Ok(log.records)
         })
+    }
+
+    /// All committed records of a topic on Kafka, without their timestamps.
+    pub(super) fn messages(&self, topic: Topic) -> Result<Vec<Message>> {
+        let log = self.read(KAFKA, topic, 0)?;
+        let records = Vec::from_iter(log.into_iter().map(|(_, record)| record));
+        Ok(messages_of(topic, &records, NO_TIMESTAMP))
     }
 
     fn await_in_sync(&self, side: Side) -> Result {

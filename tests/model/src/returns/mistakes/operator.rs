@@ -11,13 +11,12 @@ use serde_json::Value;
 use super::plan::{Change, Kill, Plan, Sequel, reveals_deletions};
 use super::scene::{Occurred, Scene};
 use crate::archive::time_argument;
+use crate::in_use::{Bounds, Topic};
 use crate::incident::{Interruption, KILLED};
 use crate::operator::Progress;
 use crate::requests::{MIRROR, Result};
 use crate::returns::applications::{Applications, Running};
-use crate::returns::bounds::Bounds;
 use crate::returns::shell::{DRY_RUN, Outcome, REJECTED, Shell, text_of, with_option};
-use crate::returns::topics::Topic;
 use crate::returns::world::World;
 
 /// The status is read once in each round of the applications.
@@ -177,7 +176,7 @@ impl<'a> Operator<'a> {
         if !has_wrong_values {
             return Ok(format!("{line} --since {began}"));
         }
-        let last_write = scene.applications.ledger.written(topic).last();
+        let last_write = scene.applications.ledger.messages(topic).last();
         let is_last = last_write.is_some_and(|written| written.timestamp_ms <= first.ended_ms);
         if is_last && !self.plan.runs_producers {
             return Ok(format!("{line} --to {began}"));
@@ -189,7 +188,7 @@ impl<'a> Operator<'a> {
     fn undo(&mut self, scene: &mut Scene<'_>, events: &[Occurred], line: &str) -> Result {
         let topic = events[0].event.topic;
         // No plan covers later writes, which displace records in the order of their offsets.
-        if topic.limit("retention.bytes").is_some() {
+        if topic == Topic::Metrics {
             scene.applications.stop_producer(topic);
         }
         let line = match &self.plan.extra_option {
@@ -302,9 +301,11 @@ impl<'a> Operator<'a> {
             }
         }
         let mut bounds = Bounds::default();
-        bounds.raise_to_undo(&preview.json);
-        bounds.raise_to_undo(&outcome.json);
-        self.bounds.add(bounds);
+        bounds.raise_to_plan(&preview.json)?;
+        bounds.raise_to_spared_keys(&preview.json)?;
+        bounds.raise_to_plan(&outcome.json)?;
+        bounds.raise_to_spared_keys(&outcome.json)?;
+        self.bounds.include(bounds);
         Ok(outcome)
     }
 }

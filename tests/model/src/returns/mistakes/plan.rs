@@ -4,10 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::in_use::Topic;
 use crate::incident::Shape;
 use crate::operator::CtrlC;
 use crate::random::Random;
-use crate::returns::topics::Topic;
 use crate::returns::world::Site;
 
 /// The default of `mirror.archive.point.interval.ms`.

@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::plan::{Change, Event, Plan};
+use crate::in_use::{Message, Topic, definition_harms, now_ms};
 use crate::requests::{Configs, Result};
 use crate::returns::applications::Position::StayingGroup;
 use crate::returns::applications::{Applications, Running, Workload};
-use crate::returns::ledger::{Fate, KAFKA, TARN, now_ms};
-use crate::returns::topics::Topic;
-use crate::returns::world::{CLEANUP_INTERVAL, World};
+use crate::returns::topics::value_bytes;
+use crate::returns::world::{CLEANUP_INTERVAL, KAFKA, TARN, World};
 use crate::state::Side;
 
 /// Every reader is a group, because no plan has a bound for an offset that is stored elsewhere.
@@ -50,17 +50,6 @@ pub(super) struct Occurred {
     pub(super) event: Event,
     pub(super) began_ms: i64,
     pub(super) ended_ms: i64,
-}
-
-fn differences(right: &Configs, found: &Configs) -> Vec<String> {
-    let mut differences = Vec::new();
-    for name in BTreeSet::from_iter(right.keys().chain(found.keys())) {
-        let (right, found) = (right.get(name), found.get(name));
-        if right != found {
-            differences.push(format!("{name} is {found:?} instead of {right:?}"));
-        }
-    }
-    differences
 }
 
 pub(super) struct Scene<'a> {
@@ -111,17 +100,11 @@ impl<'a> Scene<'a> {
     }
 
     /// It waits for the end of any open transaction.
-    fn ids_on_kafka(&self, topic: Topic) -> Result<BTreeSet<u32>> {
-        if self.applications.absent.contains(&topic) {
-            return Ok(BTreeSet::new());
+    fn on_kafka(&self, topic: Topic) -> Result<Vec<Message>> {
+        match self.applications.absent.contains(&topic) {
+            true => Ok(Vec::new()),
+            false => self.world.messages(topic),
         }
-        let log = self.world.read(KAFKA, topic, 0)?;
-        Ok(log.iter().map(|(_, record)| record.id).collect())
-    }
-
-    fn written_ids(&self, topic: Topic) -> BTreeSet<u32> {
-        let writes = self.applications.ledger.written(topic).iter();
-        writes.map(|written| written.record.id).collect()
     }
 
     /// Waits until Tarn has followed both ends of Kafka's log, unless the topic is lost.
@@ -129,7 +112,7 @@ impl<'a> Scene<'a> {
         if self.lost.contains(&topic) {
             return Ok(());
         }
-        self.ids_on_kafka(topic)?;
+        self.on_kafka(topic)?;
         let on_kafka = self.offsets(KAFKA, topic, &(0..0))?;
         self.offsets(TARN, topic, &on_kafka).map(drop)
     }
@@ -141,14 +124,14 @@ impl<'a> Scene<'a> {
         self.applications.running = Running::ALL;
         self.applications.run_rounds(event.rounds_before)?;
         self.await_mirrored(topic)?;
-        let mirrored = self.written_ids(topic);
         if event.has_lag {
             world.break_link();
+            self.applications.ledger.begin_lag();
             self.applications.run_rounds(1)?;
         }
         world.host.sleep(Duration::from_millis(event.pause_ms));
 
-        let before = self.ids_on_kafka(topic)?;
+        let before = self.on_kafka(topic)?;
         let began_ms = now_ms();
         world.note(&format!("* {event}. The topic has {before:?}"));
         world.host.sleep(MARGIN);
@@ -167,9 +150,15 @@ impl<'a> Scene<'a> {
         self.await_mirrored(topic)?;
         // Tarn looks at its logs once a second.
         world.host.sleep(CLEANUP_INTERVAL);
-        if event.change != Change::WrongValues {
-            self.record_fates(event, &mirrored, &before)?;
+        let left = self.on_kafka(topic)?;
+        world.note(&format!("  it has {left:?} now"));
+        let ledger = &mut self.applications.ledger;
+        match event.change {
+            Change::WrongValues => {}
+            _ if event.is_intended => ledger.deleted_on_purpose(topic, &before, &left),
+            _ => ledger.deleted_by_mistake(topic, &left),
         }
+        ledger.end_lag();
         self.applications.running = Running {
             producers: self.plan.runs_producers,
             readers: self.plan.runs_groups,
@@ -179,27 +168,6 @@ impl<'a> Scene<'a> {
             began_ms,
             ended_ms,
         }))
-    }
-
-    /// `mirrored` was written before any lag began, and `before` was on Kafka at the event.
-    fn record_fates(
-        &mut self,
-        event: Event,
-        mirrored: &BTreeSet<u32>,
-        before: &BTreeSet<u32>,
-    ) -> Result {
-        let written = self.written_ids(event.topic);
-        let left = self.ids_on_kafka(event.topic)?;
-        let (fate, affected) = match event.is_intended {
-            true if event.change.deletes_topic() => (Fate::Erased, written),
-            true => (Fate::Erased, before - &left),
-            false => (Fate::Unmirrored, &(&written - mirrored) - &left),
-        };
-        self.world
-            .note(&format!("  it has {left:?} now. {fate:?}: {affected:?}"));
-        let fates = affected.into_iter().map(|id| (id, fate));
-        self.applications.ledger.fates.extend(fates);
-        Ok(())
     }
 
     /// Returns whether the change has an effect.
@@ -224,7 +192,7 @@ impl<'a> Scene<'a> {
             }
             Change::LowerRetentionMs => self.configure(topic, "retention.ms", "86400000")?,
             Change::LowerRetentionBytes => {
-                let bytes = 5 * topic.value_bytes();
+                let bytes = 5 * value_bytes(topic);
                 self.configure(topic, RETENTION_BYTES, &bytes.to_string())?;
             }
             Change::LoseCleanupPolicy => world.retry(KAFKA, "remove a config", |cluster| {
@@ -355,15 +323,8 @@ impl<'a> Scene<'a> {
             cluster.effective_configs(name)
         })?;
         let is_retired = self.applications.absent.contains(&topic);
-        let differences = match (found, is_retired) {
-            (None, true) => Vec::new(),
-            (Some(_), true) => vec!["it exists again".to_owned()],
-            (None, false) => vec!["it does not exist".to_owned()],
-            (Some(found), false) => differences(&self.right_configs(topic), &found),
-        };
-        match differences.is_empty() {
-            true => Ok(()),
-            false => Err(format!("topic {name} is not as before: {differences:?}")),
-        }
+        let right = (!is_retired).then(|| self.right_configs(topic));
+        let harms = definition_harms(topic, right.as_ref(), found.as_ref());
+        harms.is_empty().then_some(()).ok_or(format!("{harms:?}"))
     }
 }

@@ -1,0 +1,201 @@
+//! What the applications wrote and read. It has neither offsets nor anything that Tarn reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::topics::Topic;
+
+/// The timestamp of a record that has none.
+pub const NO_TIMESTAMP: i64 = -1;
+
+/// The time of day of the applications and of both clusters.
+pub fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+/// One of the two clusters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// The source of the mirror.
+    Kafka,
+    /// The standby.
+    Tarn,
+}
+
+/// A record that an application has written, or that a cluster has.
+#[derive(Clone)]
+pub struct Message {
+    /// Outside a table, records with the same key are the same work.
+    pub key: Option<String>,
+    /// The value, or `None` in a tombstone. Records with the same number are the same work.
+    pub number: Option<u64>,
+    /// It can be [`NO_TIMESTAMP`].
+    pub timestamp_ms: i64,
+    /// The value is padded to this size.
+    pub bytes: usize,
+}
+
+impl Message {
+    /// A record without a key.
+    pub fn new(number: u64, timestamp_ms: i64) -> Self {
+        Self {
+            key: None,
+            number: Some(number),
+            timestamp_ms,
+            bytes: 0,
+        }
+    }
+
+    /// A record of a table.
+    pub fn keyed(key: String, number: Option<u64>, timestamp_ms: i64) -> Self {
+        Self {
+            key: Some(key),
+            number,
+            timestamp_ms,
+            bytes: 0,
+        }
+    }
+
+    /// Timestamps are not compared, because a cluster can replace them.
+    pub(super) fn is_among<'a>(&self, others: impl IntoIterator<Item = &'a Self>) -> bool {
+        let mut others = others.into_iter();
+        others.any(|other| other.number == self.number && other.key == self.key)
+    }
+}
+
+impl fmt::Debug for Message {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(key) = &self.key {
+            write!(f, "{key}=")?;
+        }
+        match self.number {
+            Some(number) => write!(f, "{number}"),
+            None => write!(f, "null"),
+        }
+    }
+}
+
+/// Why Kafka does not have to keep a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// It was deleted on purpose.
+    Erased,
+    /// A faulty producer has written it.
+    Wrong,
+    /// It was written and deleted while the link between the clusters was broken.
+    Unmirrored,
+}
+
+/// An acknowledged or committed write.
+pub(super) struct Written {
+    pub(super) message: Message,
+    pub(super) side: Side,
+    pub(super) fate: Option<Fate>,
+    /// Kafka lacked it after an intended deletion, even if that deletion has not removed it.
+    pub(super) must_not_return: bool,
+}
+
+/// The numbers that a reader has processed, in order, each with its cluster.
+pub(super) type Reads = Vec<(Side, u64)>;
+
+/// All that the oracle knows of the applications.
+#[derive(Default)]
+pub struct Ledger {
+    /// The writes to both clusters, in the order of their acknowledgements.
+    pub(super) writes: BTreeMap<Topic, Vec<Written>>,
+    /// A group is named by its id.
+    pub(super) reads: BTreeMap<(&'static str, Topic), Reads>,
+    /// The numbers of the results that the billing group found on Tarn when it moved there.
+    pub(crate) mirrored_results: BTreeSet<u64>,
+    /// While the link is broken, how many writes each topic had before.
+    mirrored_counts: BTreeMap<Topic, usize>,
+}
+
+impl Ledger {
+    /// Notes that a cluster has acknowledged these records.
+    pub fn wrote(&mut self, side: Side, topic: Topic, messages: Vec<Message>) {
+        self.add(side, topic, messages, None);
+    }
+
+    /// The same for a faulty producer. The right value of each key stays the earlier one, or none.
+    pub fn wrote_wrongly(&mut self, topic: Topic, messages: Vec<Message>) {
+        self.add(Side::Kafka, topic, messages, Some(Fate::Wrong));
+    }
+
+    fn add(&mut self, side: Side, topic: Topic, messages: Vec<Message>, fate: Option<Fate>) {
+        let written = messages.into_iter().map(|message| Written {
+            message,
+            side,
+            fate,
+            must_not_return: false,
+        });
+        self.writes.entry(topic).or_default().extend(written);
+    }
+
+    /// Notes that a reader has processed these numbers.
+    pub fn read(&mut self, reader: &'static str, side: Side, topic: Topic, numbers: &[u64]) {
+        let reads = self.reads.entry((reader, topic)).or_default();
+        reads.extend(numbers.iter().map(|&number| (side, number)));
+    }
+
+    /// Tarn lacks what is written from now on, until [`Ledger::end_lag`].
+    pub fn begin_lag(&mut self) {
+        let counts = self.writes.iter().map(|(topic, all)| (*topic, all.len()));
+        self.mirrored_counts = BTreeMap::from_iter(counts);
+    }
+
+    /// Tarn has again all that Kafka has.
+    pub fn end_lag(&mut self) {
+        self.mirrored_counts.clear();
+    }
+
+    /// A mistake has left only these records on Kafka. Nothing can return those that Tarn lacks.
+    pub fn deleted_by_mistake(&mut self, topic: Topic, left: &[Message]) {
+        let mirrored = self.mirrored_counts.get(&topic).copied();
+        let writes = self.writes.get_mut(&topic).into_iter().flatten();
+        for written in writes.skip(mirrored.unwrap_or(usize::MAX)) {
+            if !written.message.is_among(left) {
+                written.fate = Some(Fate::Unmirrored);
+            }
+        }
+    }
+
+    /// The owner has reduced the records on Kafka from `before` to `left`. A record that was missing
+    /// before still counts as lost.
+    pub fn deleted_on_purpose(&mut self, topic: Topic, before: &[Message], left: &[Message]) {
+        let writes = self.writes.get_mut(&topic).into_iter().flatten();
+        for written in writes.filter(|written| !written.message.is_among(left)) {
+            written.must_not_return = true;
+            if written.message.is_among(before) {
+                written.fate = Some(Fate::Erased);
+            }
+        }
+    }
+
+    /// The topics that have been written to.
+    pub fn topics(&self) -> impl Iterator<Item = Topic> {
+        self.writes.keys().copied()
+    }
+
+    /// All writes to a topic, in order.
+    pub fn messages(&self, topic: Topic) -> impl DoubleEndedIterator<Item = &Message> {
+        self.written(topic).iter().map(|written| &written.message)
+    }
+
+    pub(super) fn written(&self, topic: Topic) -> &[Written] {
+        self.writes.get(&topic).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// The last value of each key.
+pub fn table_of<'a>(
+    messages: impl IntoIterator<Item = &'a Message>,
+) -> BTreeMap<&'a str, Option<u64>> {
+    let mut table = BTreeMap::new();
+    for message in messages {
+        if let Some(key) = &message.key {
+            table.insert(key.as_str(), message.number);
+        }
+    }
+    table
+}

@@ -1,0 +1,283 @@
+//! Judges Kafka after an outage or a mistake, by the applications' ledger and the printed bounds.
+//! Pure.
+//!
+//! Every reader must have read Kafka to its end. What a reader repeats on Tarn is not judged,
+//! because a failover cannot know how far the readers got after the link broke.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::bounds::{Bounds, Measure, NO_GROUP};
+use super::ledger::{Fate, Ledger, Message, NO_TIMESTAMP, Reads, Side, table_of};
+use super::topics::{Retention, Topic};
+
+/// More than a record needs besides its value, even in a batch of its own.
+const RECORD_OVERHEAD_BYTES: usize = 100;
+
+/// The effective configs of a topic, and how many partitions and replicas it has.
+pub type Definition = BTreeMap<String, String>;
+
+/// What an incident has done to the applications.
+#[expect(missing_docs, reason = "each variant explains its fields")]
+#[derive(Debug, PartialEq, Eq)]
+pub enum Harm {
+    /// Kafka lacks acknowledged records that the topic's limits would have kept.
+    RecordsGone { topic: Topic, numbers: Vec<u64> },
+    /// Kafka has records again that were deleted on purpose.
+    ErasedRecordsBack { topic: Topic, records: String },
+    /// A key of a table does not have the right value that was acknowledged last.
+    ValueGone {
+        topic: Topic,
+        key: String,
+        expected: Option<u64>,
+        found: Option<u64>,
+    },
+    /// More keys than a rollback has announced still have the value of the faulty producer.
+    WrongValuesStay {
+        topic: Topic,
+        keys: Vec<String>,
+        bound: u64,
+    },
+    /// A reader or a topic exceeds its bound. A group that has lost its progress repeats records.
+    BeyondBound {
+        measure: Measure,
+        reader: &'static str,
+        topic: Topic,
+        numbers: Vec<u64>,
+        bound: u64,
+    },
+    /// Kafka lacks a topic that is in use.
+    TopicGone(Topic),
+    /// Kafka has a topic again that was deleted on purpose.
+    RetiredTopicBack(Topic),
+    /// A config, or the number of partitions or replicas, is not what the topic's owner has chosen.
+    DefinitionChanged {
+        topic: Topic,
+        name: String,
+        expected: Option<String>,
+        found: Option<String>,
+    },
+}
+
+/// Compares a topic on Kafka with what its owner has chosen. `None` means that there is no topic.
+pub fn definition_harms(
+    topic: Topic,
+    expected: Option<&Definition>,
+    found: Option<&Definition>,
+) -> Vec<Harm> {
+    let (expected, found) = match (expected, found) {
+        (Some(expected), Some(found)) => (expected, found),
+        (Some(_), None) => return vec![Harm::TopicGone(topic)],
+        (None, Some(_)) => return vec![Harm::RetiredTopicBack(topic)],
+        (None, None) => return Vec::new(),
+    };
+    let mut harms = Vec::new();
+    for name in BTreeSet::from_iter(expected.keys().chain(found.keys())) {
+        if expected.get(name) != found.get(name) {
+            harms.push(Harm::DefinitionChanged {
+                topic,
+                name: name.clone(),
+                expected: expected.get(name).cloned(),
+                found: found.get(name).cloned(),
+            });
+        }
+    }
+    harms
+}
+
+/// All that a judgement depends on.
+pub struct Oracle<'a> {
+    /// What the applications have done.
+    pub ledger: &'a Ledger,
+    /// What the plans have announced.
+    pub bounds: &'a Bounds,
+    /// The right limit of each topic.
+    pub retention: fn(Topic) -> Retention,
+    /// Kafka's committed records, after a retention check and a compaction.
+    pub kafka: &'a BTreeMap<Topic, Vec<Message>>,
+    /// A time after those records were read.
+    pub now_ms: i64,
+}
+
+/// What a reader has read on Kafka, although it had read the record before on either cluster.
+fn repeated_on_kafka(reads: &Reads) -> Vec<u64> {
+    let mut seen = BTreeSet::new();
+    let mut repeated = Vec::new();
+    for &(side, number) in reads {
+        let is_first = seen.insert(number);
+        if !is_first && side == Side::Kafka {
+            repeated.push(number);
+        }
+    }
+    repeated
+}
+
+impl Oracle<'_> {
+    /// It is empty if the incident has passed.
+    pub fn harms(&self) -> Vec<Harm> {
+        let mut harms = Vec::new();
+        for topic in self.ledger.topics() {
+            harms.extend(self.erased_records_back(topic));
+            match (self.retention)(topic) {
+                Retention::Compaction => harms.extend(self.values_gone(topic)),
+                Retention::Purge => {}
+                Retention::Age(_) | Retention::Size(_) => {
+                    harms.extend(self.records_gone(topic));
+                    harms.extend(self.beyond(Measure::Twice, NO_GROUP, topic, self.twice(topic)));
+                }
+            }
+        }
+        for (&(reader, topic), reads) in &self.ledger.reads {
+            let repeated = repeated_on_kafka(reads);
+            let mut skipped = self.retained(topic);
+            skipped.retain(|number| reads.iter().all(|(_, read)| read != number));
+            harms.extend(self.beyond(Measure::Repeats, reader, topic, repeated));
+            harms.extend(self.beyond(Measure::Skips, reader, topic, skipped));
+        }
+        harms
+    }
+
+    fn on_kafka(&self, topic: Topic) -> &[Message] {
+        self.kafka.get(&topic).map_or(&[], Vec::as_slice)
+    }
+
+    fn numbers_on_kafka(&self, topic: Topic) -> impl Iterator<Item = u64> {
+        let messages = self.on_kafka(topic).iter();
+        messages.filter_map(|message| message.number)
+    }
+
+    /// A later tombstone can equal an erased one.
+    fn erased_records_back(&self, topic: Topic) -> Option<Harm> {
+        let writes = |must_not_return: bool| {
+            let writes = self.ledger.written(topic).iter();
+            let chosen = writes.filter(move |written| written.must_not_return == must_not_return);
+            chosen.map(|written| &written.message)
+        };
+        let mut back = Vec::from_iter(self.on_kafka(topic));
+        back.retain(|message| message.is_among(writes(true)) && !message.is_among(writes(false)));
+        let records = format!("{back:?}");
+        (!back.is_empty()).then_some(Harm::ErasedRecordsBack { topic, records })
+    }
+
+    /// The numbers that Kafka would certainly have without the outage or the mistake.
+    fn retained(&self, topic: Topic) -> Vec<u64> {
+        let mut retained = Vec::new();
+        let mut later_bytes = 0;
+        for written in self.ledger.written(topic).iter().rev() {
+            let message = &written.message;
+            let can_expire = match (self.retention)(topic) {
+                // Without a timestamp, the age is that of the segment's file, which is new.
+                Retention::Age(_) if message.timestamp_ms == NO_TIMESTAMP => false,
+                Retention::Age(limit_ms) => self.now_ms - message.timestamp_ms > limit_ms,
+                Retention::Size(limit_bytes) => later_bytes >= limit_bytes,
+                Retention::Compaction => true,
+                Retention::Purge => false,
+            };
+            if !can_expire && written.fate.is_none() {
+                retained.extend(message.number);
+            }
+            later_bytes += message.bytes + RECORD_OVERHEAD_BYTES;
+        }
+        retained.reverse();
+        retained
+    }
+
+    /// Work that was acknowledged twice must be on Kafka twice.
+    fn records_gone(&self, topic: Topic) -> Option<Harm> {
+        let mut present = Vec::from_iter(self.numbers_on_kafka(topic));
+        let mut numbers = Vec::new();
+        for number in self.retained(topic) {
+            match present.iter().position(|found| *found == number) {
+                Some(index) => _ = present.swap_remove(index),
+                None => numbers.push(number),
+            }
+        }
+        (!numbers.is_empty()).then_some(Harm::RecordsGone { topic, numbers })
+    }
+
+    fn values_gone(&self, topic: Topic) -> Vec<Harm> {
+        let on_kafka = table_of(self.on_kafka(topic));
+        let mut harms = Vec::new();
+        let mut keys = Vec::new();
+        for key in table_of(self.ledger.messages(topic)).into_keys() {
+            let found = on_kafka.get(key).copied().flatten();
+            let (expected, later) = self.right_value(topic, key);
+            if found == expected || later.contains(&(Fate::Unmirrored, found)) {
+                continue;
+            }
+            let key = key.to_owned();
+            match later.first() == Some(&(Fate::Wrong, found)) {
+                true => keys.push(key),
+                false => harms.push(Harm::ValueGone {
+                    topic,
+                    key,
+                    expected,
+                    found,
+                }),
+            }
+        }
+        let bound = self.bounds.get(Measure::Spared, NO_GROUP, topic);
+        if keys.len() as u64 > bound {
+            harms.push(Harm::WrongValuesStay { topic, keys, bound });
+        }
+        harms
+    }
+
+    /// The last value of a key that must stay, and the wrong or unmirrored values that follow it.
+    /// The latest of those comes first.
+    fn right_value(&self, topic: Topic, key: &str) -> (Option<u64>, Vec<(Fate, Option<u64>)>) {
+        let mut later = Vec::new();
+        let writes = self.ledger.written(topic).iter().rev();
+        for written in writes.filter(|written| written.message.key.as_deref() == Some(key)) {
+            match written.fate {
+                None => return (written.message.number, later),
+                Some(Fate::Erased) => break,
+                Some(fate) => later.push((fate, written.message.number)),
+            }
+        }
+        (None, later)
+    }
+
+    /// The numbers that Kafka has a second time, and the results that the failover lost and that
+    /// were produced again on Tarn, with the same key and another number.
+    fn twice(&self, topic: Topic) -> Vec<u64> {
+        let mut present = BTreeSet::new();
+        let mut numbers = Vec::from_iter(self.numbers_on_kafka(topic));
+        numbers.retain(|number| !present.insert(*number));
+        let mut later_keys_on_tarn = BTreeSet::new();
+        for written in self.ledger.written(topic).iter().rev() {
+            let (Some(key), Some(number)) = (&written.message.key, written.message.number) else {
+                continue;
+            };
+            if !present.contains(&number) || self.ledger.mirrored_results.contains(&number) {
+                continue;
+            }
+            if written.side == Side::Tarn {
+                later_keys_on_tarn.insert(key);
+            } else if later_keys_on_tarn.contains(key) {
+                numbers.push(number);
+            }
+        }
+        numbers
+    }
+
+    fn beyond(
+        &self,
+        measure: Measure,
+        reader: &'static str,
+        topic: Topic,
+        numbers: Vec<u64>,
+    ) -> Option<Harm> {
+        let bound = self.bounds.get(measure, reader, topic);
+        let is_beyond = numbers.len() as u64 > bound;
+        is_beyond.then_some(Harm::BeyondBound {
+            measure,
+            reader,
+            topic,
+            numbers,
+            bound,
+        })
+    }
+}
