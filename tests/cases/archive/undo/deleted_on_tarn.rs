@@ -63,11 +63,12 @@ fn a_topic_that_is_deleted_after_a_failover_returns_with_its_last_records() {
         "Undo them separately",
     );
     let undo = &format!("undo m {log} {prices} --yes");
-    let plan = succeeds(at, &format!("{undo} --dry-run"));
+    fails(at, undo, "would be in other partitions");
+    let plan = succeeds(at, &format!("{undo} --force --dry-run"));
     assert!(plan.to_string().contains("at most 101 keys"), "{plan}");
     let duplicates = |index: usize| &plan["groups"][index]["readAgainMax"];
     assert_eq!([duplicates(0), duplicates(1)], [105, 100], "{plan}");
-    let asking = format!("undo m {log} {prices}");
+    let asking = format!("undo m {log} {prices} --force");
     crate::subcommands::confirm_on_one_screen(&tarn, &asking, "Returned ");
     assert_eq!(succeeds(at, undo)["topics"], json!([]));
 
@@ -77,7 +78,8 @@ fn a_topic_that_is_deleted_after_a_failover_returns_with_its_last_records() {
         table(here, prices),
         [numbered("old", 0..90), numbered("new", 90..101)].concat()
     );
-    assert_eq!(here.end_offset(prices, 1), 0);
+    // The key 100 is back in its own partition, although the first one has a newer value.
+    assert_eq!(here.end_offset(prices, 1), 1);
     await_config(here, log, "segment.ms", "3600000");
     await_config(here, log, "local.retention.bytes", "1");
     await_config(here, prices, "cleanup.policy", "compact");
