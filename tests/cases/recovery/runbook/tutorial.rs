@@ -67,6 +67,8 @@ const SCREENS: [(&str, bool); 3] = [
     ("tarn mirror failback ", true),
 ];
 const SCREEN_LINES_MAX: usize = 25;
+/// The failover must also fit when its lines wrap at this width.
+const SCREEN_COLUMNS: usize = 80;
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
 fn repository() -> PathBuf {
@@ -267,6 +269,11 @@ fn assert_screens(steps: &[Step], outputs: &[String]) {
             }
         }
         let first = screens.first().expect(command);
+        if command == "tarn mirror failover " {
+            let rows_of = |line: &str| line.len().div_ceil(SCREEN_COLUMNS).max(1);
+            let rows: usize = first.lines().map(rows_of).sum();
+            assert!(rows <= SCREEN_LINES_MAX, "{rows} rows:\n{first}");
+        }
         if asks {
             let (plan, _) = first.split_once(QUESTION).unwrap_or_default();
             assert!(
