@@ -1,14 +1,12 @@
 //! Seeded incidents on a Kafka that has been in use, in which an operator follows the status. An
 //! oracle that knows only the applications' writes and reads judges Kafka. See `docs/testing.md`.
 
-mod advice;
 mod applications;
 mod fixture;
 mod incident;
 mod java;
 mod keyboard;
 mod mistakes;
-mod operator;
 mod plan;
 mod scene;
 mod seeds;
@@ -18,37 +16,64 @@ mod tenants;
 mod topics;
 mod transcript;
 
+use tarn_model::in_use::outage::Phase;
+use tarn_model::operator::CtrlC;
+
 use self::plan::{Feature, Outage, Plan};
 use crate::cluster::kills::number_of;
 
-fn run_outages(seeds: &[u64]) {
-    seeds::run_all(seeds, 1, Plan::of, incident::run);
+/// Runs a plan on one broker. Ctrl-C comes at these requests of a resumption, after these delays.
+fn check(seed: u64, outage: Outage, features: &[Feature], ctrl_c: &[(usize, u64)]) {
+    let presses = ctrl_c.iter().map(|&(requests, delay_ms)| CtrlC {
+        requests,
+        new_apis: 0,
+        delay_ms,
+    });
+    let plan = Plan {
+        brokers: 1,
+        outage,
+        second_failure: None,
+        ctrl_c: Vec::from_iter(presses.map(|ctrl_c| (Phase::Resume, ctrl_c))),
+        features: features.iter().copied().collect(),
+    };
+    seeds::run_all(&[seed], 1, |_| plan.clone(), incident::run);
 }
 
 #[test(Long)]
 fn a_false_alarm_harms_no_application() {
-    let plan = Plan::of(97);
-    assert_eq!(plan.outage, Outage::FalseAlarm);
-    run_outages(&[plan.seed]);
+    let features = [
+        Feature::TimeLimit,
+        Feature::Table,
+        Feature::AbsentTimestamps,
+        Feature::StoredOffsets,
+        Feature::SmallQuota,
+        Feature::AclSweeper,
+        Feature::SlowProducer,
+    ];
+    check(97, Outage::FalseAlarm, &features, &[(53, 167), (37, 59)]);
 }
 
 #[test(Long)]
 fn an_outage_under_streams_harms_no_application() {
-    let plan = Plan::of(120);
-    assert_eq!(plan.outage, Outage::Real);
-    assert!(plan.has(Feature::Streams), "{plan:?}");
-    run_outages(&[plan.seed]);
+    use Feature::{SizeLimit, Streams, Table, TimeLimit};
+    let features = [TimeLimit, SizeLimit, Table, Streams];
+    check(120, Outage::Real, &features, &[(56, 0)]);
 }
 
 #[test(Long)]
 #[ignore = "a long form"]
 fn generated_incidents_harm_no_application() {
-    run_outages(&seeds::selected());
+    seeds::run_all(&seeds::selected(), 1, Plan::of, incident::run);
 }
 
 #[test(Long)]
 #[ignore = "a long form"]
 fn generated_mistakes_harm_no_application() {
     let threads = number_of("TARN_TEST_INCIDENT_THREADS", 2);
-    mistakes::run_all(&seeds::selected(), threads);
+    seeds::run_all(
+        &seeds::selected(),
+        threads,
+        mistakes::plan_of,
+        mistakes::run,
+    );
 }

@@ -1,11 +1,10 @@
 //! The clusters of one seed: a Kafka with ACLs, a Tarn node, and the link between them.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
 use tarn_model::in_use::{
-    Bounds, DAY_MS, HOUR_MS, Harm, Ledger, Message, Oracle, Side, Topic, now_ms,
+    Clusters, DAY_MS, Definition, HOUR_MS, Message, Outcome, Result, Side, Topic, now_ms,
 };
 use tarn_tests::kafka::Kafka;
 use tarn_tests::link::{Condition, Link};
@@ -16,17 +15,15 @@ use tarn_tests::settings::Settings;
 use tarn_tests::settle::settle;
 use tarn_tests::tarn::Tarn;
 
-use super::shell::Shell;
+use super::shell::{SOURCE_ADMIN_FILE, Shell};
 use super::site::{Broker, PRODUCER, Site};
-use super::topics::{BROKER_RETENTION_MS, retention};
+use super::topics::BROKER_RETENTION_MS;
 use super::transcript::note;
 use crate::security::AUTHORIZER;
 use crate::security::acls::{PASSWORD, grant, guarded, jaas};
 
 /// The user of the mirror.
 pub(super) const MIRROR_USER: &str = "mirror";
-/// The client properties of a super user of Kafka.
-pub(super) const SOURCE_ADMIN_FILE: &str = "source-admin.properties";
 pub(super) const UP: Condition = Condition::Up(Duration::ZERO);
 pub(super) const DISTANT: Condition = Condition::Up(Duration::from_millis(70));
 const USERS: [&str; 3] = ["super", MIRROR_USER, PRODUCER];
@@ -83,10 +80,10 @@ fn tarn_settings() -> Settings {
         .set("archive.local.min.free.percent", 0)
 }
 
+/// Panics on a failure of the operator or the oracle, which keeps the directories of both clusters.
 #[track_caller]
-pub(super) fn assert_harmless(harms: &[Harm]) {
-    let lines = Vec::from_iter(harms.iter().map(|harm| format!("{harm:?}")));
-    assert!(lines.is_empty(), "the oracle finds:\n{}", lines.join("\n"));
+pub(super) fn passed<T>(result: Result<T>) -> T {
+    result.unwrap_or_else(|failure| panic!("{failure}"))
 }
 
 fn login(user: &str) -> String {
@@ -267,28 +264,41 @@ impl Fixture {
             Ok(())
         });
     }
+}
 
-    /// Asks the oracle about the records that Kafka has now.
-    pub(super) fn harms(&self, ledger: &Ledger, bounds: &Bounds) -> Vec<Harm> {
-        let mut kafka = BTreeMap::new();
-        for topic in ledger.topics() {
-            if self.kafka.has_topic(topic.name()) {
-                let log = self.kafka.log(topic.name());
-                note!(
-                    "* Kafka has offsets {}..{} of {topic:?}",
-                    log.start,
-                    log.end
-                );
-                kafka.insert(topic, log.into_messages());
-            }
+impl Clusters for Fixture {
+    fn mirror(&self) -> &'static str {
+        "prod"
+    }
+
+    fn note(&self, text: &str) {
+        note!("* {text}");
+    }
+
+    fn query(&self, line: &str) -> Result<Outcome> {
+        Ok(self.shell.poll(line))
+    }
+
+    fn configure(&self, topic: &str, config: &str, value: &str) -> Result {
+        note!("! {topic} gets {config}={value} on Kafka");
+        self.kafka.set_topic_config(topic, config, value);
+        Ok(())
+    }
+
+    fn definition(&self, topic: Topic) -> Result<Option<Definition>> {
+        Ok(self.kafka.definition(topic.name()))
+    }
+
+    fn messages(&self, topic: Topic) -> Result<Vec<Message>> {
+        if !self.kafka.has_topic(topic.name()) {
+            return Ok(Vec::new());
         }
-        let oracle = Oracle {
-            ledger,
-            bounds,
-            retention,
-            kafka: &kafka,
-            now_ms: now_ms(),
-        };
-        oracle.harms()
+        let log = self.kafka.log(topic.name());
+        note!(
+            "* Kafka has offsets {}..{} of {topic:?}",
+            log.start,
+            log.end
+        );
+        Ok(Vec::from_iter(log.records.into_iter().map(|(_, it)| it)))
     }
 }

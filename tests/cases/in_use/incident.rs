@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tarn_model::in_use::{Bounds, Topic};
+use tarn_model::in_use::outage::{Habits, Operator, Phase, Step, shows_writes_on_kafka};
+use tarn_model::in_use::{Bounds, DRY_RUN, Result, Topic};
 use tarn_tests::driver::Cluster;
 use tarn_tests::link::Condition;
 use tarn_tests::wait;
 
-use super::advice::Advice;
-use super::fixture::assert_harmless;
-use super::operator::Operator;
-use super::plan::{Feature, Phase, Plan};
+use super::fixture::passed;
+use super::plan::{Feature, Moment, Plan};
 use super::scene::Scene;
-use super::shell::DRY_RUN;
 use super::transcript::note;
 use crate::fixture::leave_open;
 
@@ -22,75 +20,85 @@ const COPY_LIMIT: Duration = Duration::from_secs(90);
 /// Panics if the oracle finds a harm, which keeps the directories of both clusters.
 pub(super) fn run(plan: &Plan) {
     let mut scene = Scene::start(plan);
-    let mut bounds = run_outage(&mut scene, plan.second_failure);
-    if plan.second_failure == Some(Phase::Resumed) {
-        bounds.include(run_outage(&mut scene, None));
+    let mut bounds = passed(run_outage(&mut scene, plan.second_failure));
+    if plan.second_failure == Some(Moment::Resumed) {
+        bounds.include(passed(run_outage(&mut scene, None)));
     }
-    assert_harmless(&scene.judge(&bounds));
+    passed(scene.judge(&bounds));
     scene.fixture.check_tarn();
 }
 
 /// Leads from a healthy mirror to a healthy mirror, and returns what the plans have announced.
-fn run_outage(scene: &mut Scene, second_failure: Option<Phase>) -> Bounds {
-    let mut operator = Operator::new(&scene.plan);
+fn run_outage(scene: &mut Scene, second_failure: Option<Moment>) -> Result<Bounds> {
+    let mut operator = Operator::new(Habits {
+        ctrl_c: scene.plan.ctrl_c.clone(),
+        ..Habits::default()
+    });
     scene.mirror_a_backlog();
     scene.fixture.set_link(Condition::Closed);
     if !scene.plan.has(Feature::NoLoss) {
         scene.work_unmirrored();
     }
     scene.stop_kafka();
-    operator.fail_over(&scene.fixture.shell);
+    scene.is_paused = true;
+    operator.fail_over(scene)?;
+    scene.is_paused = false;
     scene.move_applications();
     scene.work_after_failover();
-    if second_failure == Some(Phase::FailedOver) {
+    if second_failure == Some(Moment::FailedOver) {
         scene.fixture.crash_tarn();
         scene.work_after_failover();
     }
     scene.start_kafka();
     scene.restore_link();
     if scene.plan.has(Feature::IdleTopic) {
-        operator.await_writes_on_kafka(scene);
+        operator.await_verdict(scene, "writes on Kafka", shows_writes_on_kafka)?;
     }
 
-    let is_on_way_back = |phase: &Phase| !matches!(phase, Phase::FailedOver | Phase::Resumed);
+    let is_on_way_back = |moment: &Moment| !matches!(moment, Moment::FailedOver | Moment::Resumed);
     let mut pending = second_failure.filter(is_on_way_back);
-    while let Some(advice) = operator.next_advice(scene) {
-        if pending.is_some_and(|phase| fail_if_due(scene, &mut operator, phase, &advice)) {
+    while let Some(step) = operator.next_step(scene)? {
+        if let Some(moment) = pending
+            && fail_if_due(scene, &mut operator, moment, &step)?
+        {
             pending = None;
             operator.progress.excuse();
         } else {
-            operator.follow(scene, &advice);
+            operator.follow(scene, &step)?;
         }
     }
-    assert_eq!(pending, None, "the advice has never reached this phase");
-    scene.return_applications();
+    assert_eq!(pending, None, "the advice has never reached this moment");
     scene.applications.stop_streams(&scene.fixture.kafka);
-    operator.bounds
+    Ok(operator.bounds)
 }
 
-/// Causes the second failure if this advice begins its phase, and returns whether it has done so.
-fn fail_if_due(scene: &mut Scene, operator: &mut Operator, phase: Phase, advice: &Advice) -> bool {
-    match phase {
-        Phase::BeforeCopy if advice.fails_back() => {
+/// Causes the second failure if this step begins its moment, and returns whether it has done so.
+fn fail_if_due(
+    scene: &mut Scene,
+    operator: &mut Operator,
+    moment: Moment,
+    step: &Step,
+) -> Result<bool> {
+    match (moment, step.phase) {
+        (Moment::BeforeCopy, Phase::Failback) => {
             scene.fixture.set_link(Condition::Closed);
             scene.work_after_failover();
-            operator.await_advice_to_wait(&scene.fixture.shell);
+            scene.is_paused = true;
+            operator.await_verdict(scene, "no step", |verdict| verdict["action"].is_null())?;
+            scene.is_paused = false;
         }
-        Phase::DuringCopy if advice.fails_back() => {
-            if operator.preview(scene, &advice.line).code != 0 {
-                return false;
-            }
-            interrupt_copy(scene, &(advice.line.replace(DRY_RUN, "") + " --yes"));
+        (Moment::DuringCopy, Phase::Failback) if operator.preview(scene, step)? => {
+            interrupt_copy(scene, &(step.line.replace(DRY_RUN, "") + " --yes"));
             scene.work_after_failover();
         }
-        Phase::BeforeResume if advice.resumes() => {
+        (Moment::BeforeResume, Phase::Resume) => {
             scene.fixture.set_link(Condition::Closed);
             scene.fixture.crash_tarn();
         }
-        _ => return false,
+        _ => return Ok(false),
     }
     scene.restore_link();
-    true
+    Ok(true)
 }
 
 /// Runs a failback until Kafka has some of the copy, and then closes the link and kills the

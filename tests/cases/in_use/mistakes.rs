@@ -2,60 +2,62 @@
 //! purpose. The operator decides every command.
 
 mod damage;
-mod operator;
 mod plan;
 mod scene;
 mod users;
 
-use self::damage::Damage;
-use self::operator::Operator;
-use self::plan::{Event, Feature, Intent, Plan};
-use self::scene::Scene;
-use super::seeds;
+use tarn_model::in_use::Result;
+use tarn_model::in_use::mistakes::{Damage, Event, Operator};
 
-pub(super) fn run_all(selected: &[u64], threads: usize) {
-    seeds::run_all(selected, threads, Plan::of, run);
-}
+pub(super) use self::plan::plan_of;
+use self::plan::{Plan, Topics};
+use self::scene::Scene;
+use super::fixture::passed;
 
 /// Panics if the oracle finds a harm, which keeps the directories of both clusters.
-fn run(plan: &Plan) {
+pub(super) fn run(plan: &Plan) {
     let mut scene = Scene::start(plan);
-    let mut operator = Operator::default();
+    let mut operator = Operator::new(plan);
     for events in &plan.stages {
-        scene.await_stage();
-        let mut damages = cause_all(&mut scene, &mut operator, events);
+        scene.await_stage(events[0]);
+        let mut damages = passed(cause_all(&mut scene, &mut operator, events));
         // An undo must leave the intended deletions alone, although nobody has accepted them yet.
-        damages.sort_by_key(|damage| damage.intent == Intent::Intended);
-        for damage in damages {
-            operator.answer(&mut scene, damage);
-        }
-        operator.await_health(&scene);
+        damages.sort_by_key(|damage| damage.first.is_intended);
+        passed(operator.answer(&mut scene, &damages));
+        passed(operator.await_health(&mut scene));
     }
-    scene.judge(&operator.bounds);
+    passed(scene.judge(&operator.bounds));
     scene.await_standby();
-    operator.await_health(&scene);
+    passed(operator.await_health(&mut scene));
     scene.fixture.check_tarn();
 }
 
-/// Causes the events of one stage, and returns what they have done to each topic.
-fn cause_all(scene: &mut Scene, operator: &mut Operator, events: &[Event]) -> Vec<Damage> {
-    let has_lag = scene.plan.has(Feature::Lag);
+/// Causes the events of one stage, and returns once the status shows what they have done.
+fn cause_all(
+    scene: &mut Scene,
+    operator: &mut Operator<'_, Topics>,
+    events: &[Event],
+) -> Result<Vec<Damage>> {
+    let has_lag = events.iter().any(|event| event.has_lag);
     if has_lag {
         scene.begin_lag();
     }
     let mut damages = Vec::new();
     for of_topic in events.chunk_by(|one, other| one.topic == other.topic) {
-        let mut damage = Damage::begin(of_topic[0]);
-        for event in of_topic {
-            damage.cause(scene, event.change);
-            if !has_lag {
-                operator.await_command(scene, &damage);
-            }
+        let mut damage = damage::cause(scene, of_topic[0])?;
+        for &event in &of_topic[1..] {
+            scene.await_notice(&damage);
+            operator.await_command(scene, &damage)?;
+            damage.last = damage::cause(scene, event)?.last;
         }
         damages.push(damage);
     }
     if has_lag {
         scene.end_lag();
     }
-    damages
+    for damage in &damages {
+        scene.await_notice(damage);
+        operator.await_command(scene, damage)?;
+    }
+    Ok(damages)
 }

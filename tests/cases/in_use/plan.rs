@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use tarn_model::Random;
 use tarn_model::in_use::Topic;
+use tarn_model::in_use::outage::Phase;
 use tarn_model::operator::CtrlC;
 
 use super::seeds::CYCLE;
@@ -22,7 +23,7 @@ pub(super) enum Outage {
 
 /// When a second failure happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum Moment {
     /// Tarn crashes while Kafka is still away.
     FailedOver,
     /// Kafka is down again when the failback is due, and the applications continue on Tarn.
@@ -73,15 +74,6 @@ pub(super) enum Feature {
     IdleTopic,
 }
 
-/// The kinds of commands that Ctrl-C interrupts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    Failback,
-    Resume,
-    /// Any other advised command that changes something.
-    Other,
-}
-
 /// The outages take turns in this order.
 const OUTAGES: [Outage; 6] = [
     Outage::Real,
@@ -92,14 +84,14 @@ const OUTAGES: [Outage; 6] = [
     Outage::ConsumersMoved,
 ];
 
-/// The phases take turns in the second half of a cycle. A false alarm has no copy, and gets only
-/// the first and the last phase.
-const PHASES: [Phase; 5] = [
-    Phase::FailedOver,
-    Phase::BeforeCopy,
-    Phase::DuringCopy,
-    Phase::BeforeResume,
-    Phase::Resumed,
+/// The moments take turns in the second half of a cycle. A false alarm has no copy, and gets only
+/// the first and the last moment.
+const MOMENTS: [Moment; 5] = [
+    Moment::FailedOver,
+    Moment::BeforeCopy,
+    Moment::DuringCopy,
+    Moment::BeforeResume,
+    Moment::Resumed,
 ];
 
 /// The first seeds of a cycle get these features in turn. Any seed also gets each feature with a
@@ -140,11 +132,11 @@ const EXCLUSIVE: [[Feature; 2]; 4] = [
 
 /// The commands that Ctrl-C interrupts, each with about its number of requests. Resuming has the
 /// most steps that depend on each other, so it counts twice.
-const INTERRUPTED: [(Step, usize); 4] = [
-    (Step::Other, 20),
-    (Step::Failback, 150),
-    (Step::Resume, 60),
-    (Step::Resume, 60),
+const INTERRUPTED: [(Phase, usize); 4] = [
+    (Phase::Other, 20),
+    (Phase::Failback, 150),
+    (Phase::Resume, 60),
+    (Phase::Resume, 60),
 ];
 
 /// The topics that the producer writes to if the plan has their feature.
@@ -159,15 +151,14 @@ const OPTIONAL_INPUTS: [(Feature, Topic); 6] = [
 
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    pub(super) seed: u64,
     /// Of Kafka.
     pub(super) brokers: usize,
     pub(super) outage: Outage,
-    pub(super) second_failure: Option<Phase>,
+    pub(super) second_failure: Option<Moment>,
     /// Each interrupts one command of its kind, in this order. The requests for the plan of a
     /// failback do not count.
-    pub(super) ctrl_c: Vec<(Step, CtrlC)>,
-    features: BTreeSet<Feature>,
+    pub(super) ctrl_c: Vec<(Phase, CtrlC)>,
+    pub(super) features: BTreeSet<Feature>,
 }
 
 impl Plan {
@@ -175,10 +166,9 @@ impl Plan {
         let turn = (seed % CYCLE) as usize;
         let has_second_failure = seed % CYCLE >= CYCLE / 2;
         let mut plan = Plan {
-            seed,
             brokers: if turn % 7 == 6 { 3 } else { 1 },
             outage: OUTAGES[turn % OUTAGES.len()],
-            second_failure: has_second_failure.then_some(PHASES[turn % PHASES.len()]),
+            second_failure: has_second_failure.then_some(MOMENTS[turn % MOMENTS.len()]),
             ctrl_c: Vec::new(),
             features: BTreeSet::new(),
         };
@@ -200,7 +190,7 @@ impl Plan {
 
     fn add_if_it_fits(&mut self, feature: Feature) {
         let is_real = self.outage == Outage::Real;
-        let repeats = self.second_failure == Some(Phase::Resumed);
+        let repeats = self.second_failure == Some(Moment::Resumed);
         let fits = match feature {
             Feature::Crash => is_real && self.brokers == 1,
             Feature::MovingStoredOffsets => is_real && !repeats,
@@ -211,7 +201,7 @@ impl Plan {
             Feature::ForgottenProducer => {
                 let returns_to_tarn = matches!(
                     self.second_failure,
-                    Some(Phase::BeforeCopy | Phase::DuringCopy)
+                    Some(Moment::BeforeCopy | Moment::DuringCopy)
                 );
                 self.moves_producer() && !returns_to_tarn
             }
@@ -271,11 +261,11 @@ fn any_thirty_consecutive_seeds_have_every_shape_and_incident() {
             let is_covered = plans.iter().any(|plan| plan.outage == outage);
             assert!(is_covered, "no {outage:?} from seed {first}");
         }
-        for phase in PHASES {
+        for moment in MOMENTS {
             let is_covered = plans
                 .iter()
-                .any(|plan| plan.outage == Outage::Real && plan.second_failure == Some(phase));
-            assert!(is_covered, "no failure {phase:?} from seed {first}");
+                .any(|plan| plan.outage == Outage::Real && plan.second_failure == Some(moment));
+            assert!(is_covered, "no failure {moment:?} from seed {first}");
         }
         let sizes = BTreeSet::from_iter(plans.iter().map(|plan| plan.brokers));
         assert_eq!(sizes, BTreeSet::from([1, 3]), "from seed {first}");

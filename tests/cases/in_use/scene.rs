@@ -1,15 +1,21 @@
 //! Everything that runs during one seed, and which cluster each application uses.
 
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use tarn_model::in_use::{Bounds, Harm, Message, Side, Topic, now_ms};
+use tarn_model::in_use::outage::{self, Step};
+use tarn_model::in_use::{
+    Bounds, Clusters, Message, Outcome, Result, Side, Topic, Work, judge, now_ms,
+};
+use tarn_model::operator::CtrlC;
 
 use super::applications::Applications;
-use super::fixture::{DISTANT, Fixture, UP};
+use super::fixture::{DISTANT, Fixture, UP, passed};
 use super::plan::{Feature, Outage, Plan};
-use super::shell::Outcome;
+use super::shell::POLL_PAUSE;
 use super::site::Site;
 use super::tenants::{self, BusyGroup};
+use super::topics::retention;
 use super::transcript::note;
 
 /// More than any partition loses.
@@ -37,13 +43,15 @@ pub(super) struct Scene {
     pub(super) plan: Plan,
     pub(super) applications: Applications,
     /// Whether the applications have been told to use Kafka again since the last failover.
-    pub(super) has_returned: bool,
+    has_returned: bool,
+    /// While this is set, no round is due.
+    pub(super) is_paused: bool,
     /// Where the producer runs, unless it is stopped.
     producer: Option<Side>,
     /// The same for the billing group and Streams.
     consumers: Option<Side>,
     /// Whether the producer has no mail to write yet.
-    pub(super) is_idle: bool,
+    is_idle: bool,
     next_round_at: Instant,
     is_forgotten_producer_running: bool,
     /// The fields are dropped in order, so the group stops before Kafka does.
@@ -62,6 +70,7 @@ impl Scene {
             plan: plan.clone(),
             applications: Applications::start(plan, &fixture.kafka),
             has_returned: true,
+            is_paused: false,
             producer: Some(Side::Kafka),
             consumers: Some(Side::Kafka),
             is_idle: false,
@@ -176,7 +185,7 @@ impl Scene {
 
     /// Lets all running applications work if their next round is due, and returns whether it was.
     pub(super) fn work_if_due(&mut self) -> bool {
-        if Instant::now() < self.next_round_at {
+        if self.is_paused || Instant::now() < self.next_round_at {
             return false;
         }
         let has_returned = self.has_returned;
@@ -204,23 +213,6 @@ impl Scene {
         true
     }
 
-    /// Runs a command while the applications work.
-    pub(super) fn run_beside(&mut self, line: &str) -> Outcome {
-        let shell = self.fixture.shell.clone();
-        shell.run_while(line, None, || _ = self.work_if_due())
-    }
-
-    pub(super) fn time_to_next_round(&self) -> Duration {
-        self.next_round_at.saturating_duration_since(Instant::now())
-    }
-
-    /// Lets the next round overlap even a short command. Slow applications keep their pace.
-    pub(super) fn hasten_next_round(&mut self) {
-        if !self.plan.has(Feature::SlowProducer) {
-            self.next_round_at = Instant::now();
-        }
-    }
-
     /// Runs the readers that never move.
     fn run_readers_of_kafka(&mut self) {
         let kafka = &self.fixture.kafka;
@@ -232,7 +224,7 @@ impl Scene {
     }
 
     /// Lets the programs act that the operator does not think of.
-    pub(super) fn run_others(&mut self) {
+    fn run_others(&mut self) {
         let kafka = &self.fixture.kafka;
         let spares_wildcard = self.plan.has(Feature::AclSweeper);
         if spares_wildcard || self.plan.has(Feature::StrictAclSweeper) {
@@ -244,43 +236,18 @@ impl Scene {
         }
     }
 
-    /// Stops the forgotten producer, and the applications that have stayed on Kafka. Returns
-    /// whether any of them was running.
-    pub(super) fn stop_on_kafka(&mut self) -> bool {
-        let has_forgotten = std::mem::take(&mut self.is_forgotten_producer_running);
-        let has_stayed = !self.has_returned && self.uses(Side::Kafka);
-        if has_stayed {
-            self.stop(Side::Kafka);
-        }
-        has_forgotten || has_stayed
-    }
-
-    pub(super) fn uses(&self, side: Side) -> bool {
+    fn uses(&self, side: Side) -> bool {
         [self.producer, self.consumers].contains(&Some(side))
     }
 
     /// Stops the producer and the consumers, as far as they run on this cluster.
-    pub(super) fn stop(&mut self, side: Side) {
+    fn stop(&mut self, side: Side) {
         for runs_on in [&mut self.producer, &mut self.consumers] {
             if runs_on.take_if(|runs_on| *runs_on == side).is_some() {
                 note!("* The operator stops an application on {side:?}");
             }
         }
         self.applications.stop_streams(self.fixture.site(side));
-    }
-
-    /// Starts the applications on Kafka, unless they are there already.
-    pub(super) fn return_applications(&mut self) {
-        if !self.has_returned {
-            note!("* The applications return to Kafka");
-            self.stop(Side::Tarn);
-            self.has_returned = true;
-            self.producer = Some(Side::Kafka);
-            self.consumers = Some(Side::Kafka);
-            self.is_idle = false;
-            self.next_round_at = Instant::now();
-            self.work_if_due();
-        }
     }
 
     /// Afterwards, every reader has read Kafka to its end.
@@ -294,12 +261,108 @@ impl Scene {
     }
 
     /// Lets every reader catch up and Kafka clean its logs, and then asks the oracle.
-    pub(super) fn judge(&mut self, bounds: &Bounds) -> Vec<Harm> {
+    pub(super) fn judge(&mut self, bounds: &Bounds) -> Result {
         self.run_all_on_kafka();
         self.fixture.await_retention_check();
         if self.plan.has(Feature::Table) {
             self.fixture.await_compaction(Topic::Profiles);
         }
-        self.fixture.harms(&self.applications.ledger, bounds)
+        judge(&self.fixture, retention, &self.applications.ledger, bounds)
+    }
+}
+
+impl Work for Scene {
+    /// These are at least three minutes.
+    const LOOKS_MAX: usize = 450;
+
+    fn clusters(&self) -> &dyn Clusters {
+        &self.fixture
+    }
+
+    fn pause(&mut self) -> Result {
+        if !self.is_paused && !self.work_if_due() {
+            self.run_others();
+        }
+        sleep(POLL_PAUSE);
+        Ok(())
+    }
+}
+
+impl outage::Scene for Scene {
+    fn run(&mut self, line: &str) -> Result<Outcome> {
+        let shell = self.fixture.shell.clone();
+        Ok(shell.run_while(line, None, || _ = self.work_if_due()))
+    }
+
+    fn take(
+        &mut self,
+        step: &Step,
+        ctrl_c: Option<CtrlC>,
+        mut watch: impl FnMut(&mut Self) -> Result,
+    ) -> Result<Outcome> {
+        self.is_idle &= !step.phase.has_plan();
+        // The next round overlaps even a short command. Slow applications keep their pace.
+        if !self.plan.has(Feature::SlowProducer) {
+            self.next_round_at = Instant::now();
+        }
+        let shell = self.fixture.shell.clone();
+        Ok(shell.run_while(&step.line, ctrl_c, || {
+            if self.work_if_due() {
+                passed(watch(self));
+            }
+        }))
+    }
+
+    fn finish_round(&mut self) -> Result {
+        sleep(self.next_round_at.saturating_duration_since(Instant::now()));
+        self.work_if_due();
+        Ok(())
+    }
+
+    fn uses_tarn(&self) -> bool {
+        self.uses(Side::Tarn)
+    }
+
+    fn has_returned(&self) -> bool {
+        self.has_returned
+    }
+
+    /// All topics have failed over.
+    fn stop_on_kafka(&mut self, _topics: &[&str]) -> Result<bool> {
+        let has_forgotten = std::mem::take(&mut self.is_forgotten_producer_running);
+        let has_stayed = !self.has_returned && self.uses(Side::Kafka);
+        if has_stayed {
+            self.stop(Side::Kafka);
+        }
+        Ok(has_forgotten || has_stayed)
+    }
+
+    fn stop_on_tarn(&mut self) -> Result {
+        self.stop(Side::Tarn);
+        Ok(())
+    }
+
+    fn return_to_kafka(&mut self) -> Result {
+        if !self.has_returned {
+            note!("* The applications return to Kafka");
+            self.stop(Side::Tarn);
+            self.has_returned = true;
+            self.producer = Some(Side::Kafka);
+            self.consumers = Some(Side::Kafka);
+            self.is_idle = false;
+            self.next_round_at = Instant::now();
+            self.work_if_due();
+        }
+        Ok(())
+    }
+
+    fn rewrite_table(&mut self) -> Result {
+        self.applications.rewrite_profiles(&self.fixture.tarn);
+        Ok(())
+    }
+
+    fn delete_on_tarn(&mut self, topic: Topic) -> Result {
+        self.run(&format!("tarn topic delete {} --yes", topic.name()))
+            .map(drop)
     }
 }

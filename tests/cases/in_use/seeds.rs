@@ -43,7 +43,7 @@ fn run_one<P: Debug>(seed: u64, plan: &P, incident: fn(&P)) -> Option<String> {
 pub(super) fn run_all<P: Debug>(
     seeds: &[u64],
     threads: usize,
-    plan_of: fn(u64) -> P,
+    plan_of: impl Fn(u64) -> P + Sync,
     incident: fn(&P),
 ) {
     assert!(!seeds.is_empty(), "no incidents are selected");

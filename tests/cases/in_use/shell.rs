@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use serde_json::Value;
+use tarn_model::in_use::{Outcome, with_option};
 use tarn_model::operator::CtrlC;
 use tarn_tests::process::{self, Process};
 use tarn_tests::tarn::{Tarn, program};
@@ -21,54 +21,16 @@ use crate::fixture::unique;
 const COMMAND_LIMIT: Duration = Duration::from_secs(180);
 /// How often the end of a command is looked for.
 const WAIT_PAUSE: Duration = Duration::from_millis(20);
+/// Each command is a process, so it is not repeated as often as other conditions are read.
+pub(super) const POLL_PAUSE: Duration = Duration::from_millis(400);
 const PID_FILE: &str = "command.pid";
-pub(super) const DRY_RUN: &str = "--dry-run";
-/// The exit code of a command whose precondition does not hold.
-pub(super) const REJECTED: i32 = 1;
-
-#[derive(Debug)]
-pub(super) struct Outcome {
-    pub(super) code: i32,
-    /// It is null if the command has printed no JSON.
-    pub(super) report: Value,
-    pub(super) stderr: String,
-    /// The number of its requests to Tarn, unless it was only polled.
-    pub(super) requests: usize,
-    /// It has got Ctrl-C, and has not succeeded.
-    pub(super) is_interrupted: bool,
-}
-
-impl Outcome {
-    pub(super) fn error(&self) -> &str {
-        let message = self.report["error"]["message"].as_str();
-        message.unwrap_or(&self.stderr)
-    }
-
-    fn print(&self) {
-        note!("{}{}", self.stderr, self.report);
-        let error = self.report["error"]["message"].as_str().unwrap_or_default();
-        note!("exit code {} {error}", self.code);
-    }
-}
-
-/// Adds a flag to a command line that lacks it.
-pub(super) fn with_flag(line: &str, flag: &str) -> String {
-    match line.split(' ').any(|word| word == flag) {
-        true => line.to_owned(),
-        false => format!("{line} {flag}"),
-    }
-}
+/// The client properties of a super user of Kafka. Advice calls that file `FILE`.
+pub(super) const SOURCE_ADMIN_FILE: &str = "source-admin.properties";
 
 fn outcome_of(command: Command) -> Outcome {
     let output = process::run(command, COMMAND_LIMIT);
     let output = output.unwrap_or_else(|error| panic!("{error:#}"));
-    Outcome {
-        code: output.code,
-        report: serde_json::from_str(&output.stdout).unwrap_or_default(),
-        stderr: output.stderr,
-        requests: 0,
-        is_interrupted: false,
-    }
+    Outcome::new(output.code, &output.stdout, output.stderr)
 }
 
 #[derive(Clone)]
@@ -96,6 +58,7 @@ impl Shell {
     /// Advised commands are quoted for a shell. That shell first runs the `prelude`.
     fn command(&self, line: &str, prelude: &str) -> Command {
         let (_program, arguments) = line.split_once(' ').expect(line);
+        let arguments = arguments.replace(" FILE", &format!(" {SOURCE_ADMIN_FILE}"));
         let mut command = Command::new("bash");
         command
             .args(["-c", &format!("{prelude}exec \"$TARN\" {arguments}")])
@@ -108,15 +71,10 @@ impl Shell {
 
     /// Runs a command with `--json`, and leaves it out of the transcript.
     pub(super) fn poll(&self, line: &str) -> Outcome {
-        outcome_of(self.command(&with_flag(line, "--json"), ""))
+        outcome_of(self.command(&with_option(line, "--json"), ""))
     }
 
-    /// Runs a command with `--json`.
-    pub(super) fn run(&self, line: &str) -> Outcome {
-        self.run_while(line, None, || {})
-    }
-
-    /// As [`Shell::run`], and repeats `work` until the command has ended.
+    /// Runs a command with `--json`, and repeats `work` until it has ended.
     pub(super) fn run_while(
         &self,
         line: &str,
@@ -125,7 +83,7 @@ impl Shell {
     ) -> Outcome {
         note!("$ {line}");
         let prelude = format!("echo $$ > {PID_FILE}; ");
-        let mut command = self.command(&with_flag(line, "--json"), &prelude);
+        let mut command = self.command(&with_option(line, "--json"), &prelude);
         command.env("TARN_BOOTSTRAP_SERVER", self.keyboard.bootstrap());
         self.keyboard.reset(ctrl_c);
         let outcome = thread::scope(|scope| {
@@ -146,13 +104,15 @@ impl Shell {
                 requests.count
             );
         }
-        outcome.print();
+        note!("{}{}", outcome.stderr, outcome.report);
+        let error = outcome.report["error"]["message"].as_str();
+        note!("exit code {} {}", outcome.code, error.unwrap_or_default());
         outcome
     }
 
     #[track_caller]
     pub(super) fn run_ok(&self, line: &str) {
-        let outcome = self.run(line);
+        let outcome = self.run_while(line, None, || {});
         assert_eq!(outcome.code, 0, "{line} failed: {}", outcome.error());
     }
 

@@ -79,10 +79,6 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub(super) fn into_messages(self) -> Vec<Message> {
-        Vec::from_iter(self.records.into_iter().map(|(_, message)| message))
-    }
-
     /// The numbers that a consumer reads from `position` on. If the position is out of range, the
     /// consumer starts with the earliest record.
     pub(super) fn numbers_from(&self, position: i64) -> Vec<u64> {

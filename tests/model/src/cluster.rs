@@ -517,7 +517,7 @@ impl<'a> Cluster<'a> {
         self.configure_topic(TOPIC, key, value)
     }
 
-    pub(crate) fn configure_topic(&self, topic: &str, key: &'static str, value: &str) -> Result {
+    pub(crate) fn configure_topic(&self, topic: &str, key: &str, value: &str) -> Result {
         self.client()
             .set_topic_config(topic, key, Some(value))
             .map_err(text)

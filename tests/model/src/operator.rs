@@ -1,9 +1,8 @@
-//! The rules that the operators of the simulator and of a real Kafka share. Pure.
+//! When an operator presses Ctrl-C, and when advice makes no progress. Pure.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::random::Random;
 
@@ -13,9 +12,6 @@ const NEW_APIS_MAX: usize = 4;
 const DELAY_MAX_MS: usize = 1_500;
 /// How often an advice may leave the state unchanged before that is a failure.
 const UNCHANGED_MAX: usize = 2;
-
-/// The operator adds this to an advised check, which cannot pass before the mirror has caught up.
-pub const CHECK_WAIT: &str = "--wait 20s";
 
 /// Finds advice that makes no progress.
 ///
@@ -97,57 +93,6 @@ impl CtrlC {
         self.new_apis = self.new_apis.saturating_sub(is_new_api.into());
         self.new_apis == 0
     }
-}
-
-fn text_of(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-/// Whether a verdict says that the copy has caught up, and only waits for the applications.
-pub fn says_stop_on_tarn(verdict: &Value) -> bool {
-    text_of(&verdict["advice"]).contains("Stop the applications on Tarn")
-}
-
-/// Whether the next step of a verdict is to start the applications on Kafka. Where tables differ,
-/// that keeps Kafka's values.
-pub fn says_start_on_kafka(verdict: &Value) -> bool {
-    match text_of(&verdict["diagnosis"]) {
-        "tablesDiffer" | "rebuilt" => true,
-        "failedBack" => text_of(&verdict["action"]["command"]).contains("--resume-mirroring"),
-        _ => false,
-    }
-}
-
-/// Whether the next step of a verdict needs Kafka's producers of the failed-over topics to stop.
-pub fn says_stop_on_kafka(verdict: &Value) -> bool {
-    match text_of(&verdict["diagnosis"]) {
-        "splitBrain" | "fenced" | "failedOver" => true,
-        "unsalvaged" => shows_writes_on_kafka(verdict),
-        _ => false,
-    }
-}
-
-/// Whether a verdict shows that Kafka has accepted records since the failover.
-pub fn shows_writes_on_kafka(verdict: &Value) -> bool {
-    let mut usage = verdict["usage"].as_array().into_iter().flatten();
-    usage.any(|row| row["writtenOnKafka"].as_u64() > Some(0))
-}
-
-/// Whether a verdict leaves it to the operator to release new topics whose copy was rejected.
-pub fn offers_release(verdict: &Value) -> bool {
-    verdict["diagnosis"] == "newTopics" && verdict["action"].is_null()
-}
-
-/// Whether nothing remains but to mirror this topic, which a failback has created on Kafka.
-pub fn says_mirror_anew(verdict: &Value, topic: &str) -> bool {
-    let is_named = text_of(&verdict["advice"]).contains(topic);
-    verdict["diagnosis"] == "rebuilt" && is_named && verdict["usage"].is_null()
-}
-
-/// The topics that have failed over according to a verdict.
-pub fn failed_over_topics(verdict: &Value) -> Vec<&str> {
-    let usage = verdict["usage"].as_array().into_iter().flatten();
-    Vec::from_iter(usage.map(|row| text_of(&row["topic"])))
 }
 
 #[cfg(test)]

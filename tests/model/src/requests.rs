@@ -11,7 +11,7 @@ pub(crate) const TOPIC: &str = "t";
 pub(crate) const DRILL_TOPIC: &str = "drill.t";
 
 /// An error is the text for the failure report.
-pub(crate) type Result<T = ()> = std::result::Result<T, String>;
+pub type Result<T = ()> = std::result::Result<T, String>;
 
 /// The effective configs of a topic. The entry `replicas` has their number for each partition.
 pub(crate) type Configs = BTreeMap<String, String>;

@@ -6,23 +6,22 @@
 //! applications and oracle, and deletes data instead.
 
 mod applications;
-mod judgement;
 pub mod mistakes;
-mod operator;
 mod plan;
+mod scene;
 mod shell;
 mod topics;
 mod world;
 
 use std::path::Path;
 
-pub use plan::{Failure, Forgotten, Outage, Pace, Phase, Plan, SecondFailure};
+pub use plan::{Failure, Forgotten, Outage, Pace, Plan, SecondFailure};
 
+use crate::in_use::outage::Operator;
 use crate::incident::Faults;
 use crate::requests::Result;
 use applications::{Applications, OUTAGE_WORKLOAD};
-use judgement::judge;
-use operator::Operator;
+use scene::Scene;
 use world::{KAFKA, World};
 
 /// The rounds in which the applications run on Kafka with a healthy mirror.
@@ -41,8 +40,7 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     if plan.is_distant {
         world.make_kafka_distant();
     }
-    let mut operator = Operator::new(&world, plan);
-    operator.shell.set_up_mirror("")?;
+    shell::set_up_mirror(&world, "")?;
     applications.run_rounds(PROTECTED_ROUNDS)?;
 
     world.break_link();
@@ -50,12 +48,17 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     if plan.outage == Outage::Real {
         world.kill_kafka()?;
     }
-    operator.fail_over(&mut applications)?;
-    applications.move_to_tarn(plan)?;
-    applications.run_rounds(plan.outage_rounds)?;
+    let mut scene = Scene::new(applications, plan);
+    let mut operator = Operator::new(plan.habits());
+    operator.fail_over(&mut scene)?;
+    scene.applications.move_to_tarn(plan)?;
+    scene.applications.run_rounds(plan.outage_rounds)?;
 
     world.end_outage()?;
-    applications.run_rounds(plan.reaction_rounds)?;
-    operator.go_back(&mut applications)?;
-    judge(&world, &mut applications, &operator.bounds)
+    scene.applications.run_rounds(plan.reaction_rounds)?;
+    while let Some(step) = operator.next_step(&mut scene)? {
+        operator.follow(&mut scene, &step)?;
+    }
+    scene.export_late_records()?;
+    scene.applications.judge(&operator.bounds)
 }

@@ -53,7 +53,7 @@ pub(crate) fn way_back(plan: &returns::Plan, dir: &Path) -> Result<(), String> {
 pub(crate) fn mistakes(plan: &mistakes::Plan, dir: &Path) -> Result<(), String> {
     let json = serde_json::to_string_pretty(plan).expect("a plan is plain data");
     fs::write(dir.join(MISTAKE_PLAN), json).expect("a file");
-    spawn(plan.seed, dir, &[])
+    spawn(plan.setting.site.seed, dir, &[])
 }
 
 fn spawn(seed: u64, dir: &Path, variables: &[(&str, &str)]) -> Result<(), String> {

@@ -1,7 +1,8 @@
 //! Mistakes and intended deletions on a Kafka in use, which an operator answers as advised.
 
 use tarn_model::in_use::Topic;
-use tarn_model::returns::mistakes::{Change, Event, Plan};
+use tarn_model::in_use::mistakes::{Change, Event};
+use tarn_model::returns::mistakes::Plan;
 use tarn_model::scratch;
 
 use crate::{child, edited_plan, run_selected, steps_of};

@@ -1,9 +1,10 @@
 //! Outages of a Kafka in use, after which an operator follows the status's advice.
 
 use tarn_model::in_use::Topic;
+use tarn_model::in_use::outage::Phase;
 use tarn_model::incident::Shape::{Combined, Single};
 use tarn_model::operator::CtrlC;
-use tarn_model::returns::{Failure, Forgotten, Outage, Pace, Phase, Plan, SecondFailure};
+use tarn_model::returns::{Failure, Forgotten, Outage, Pace, Plan, SecondFailure};
 use tarn_model::scratch;
 
 use crate::{child, edited_plan, run_selected, steps_of};

@@ -1,23 +1,25 @@
-//! Everything that runs during an incident with mistakes, and what the owners of the topics want.
+//! Everything that runs during an incident with mistakes.
 
-use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::json;
-use tarn_model::in_use::{Bounds, Definition, HOUR_MS, Topic, definition_harms, now_ms};
-use tarn_model::operator::CtrlC;
+use tarn_model::in_use::mistakes::{self, Change, Damage, Event, Feature, Scene as _};
+use tarn_model::in_use::{
+    Bounds, Clusters, DRY_RUN, Definition, HOUR_MS, Ledger, Outcome, Result, Stop, Topic, Work,
+    judge, judge_definition, now_ms,
+};
 use tarn_tests::link::Condition;
 use tarn_tests::raw::RawClient;
 
-use super::plan::{Change, Feature, POINT_INTERVAL_MS, Plan};
+use super::plan::{POINT_INTERVAL_MS, Plan};
 use super::users::Users;
 use crate::archive::time_text;
-use crate::in_use::advice::POLL_PAUSE;
-use crate::in_use::fixture::{Fixture, UP, assert_harmless};
-use crate::in_use::shell::Outcome;
-use crate::in_use::topics::configs;
+use crate::in_use::applications::MAILER;
+use crate::in_use::fixture::{Fixture, UP};
+use crate::in_use::shell::POLL_PAUSE;
+use crate::in_use::topics::{configs, retention};
 use crate::in_use::transcript::note;
 
 /// The mirror notices changes within a second, instead of a minute.
@@ -34,8 +36,6 @@ const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 pub(super) struct Scene {
     pub(super) plan: Plan,
     pub(super) users: Users,
-    /// What the owners have chosen for the topics that are in use.
-    pub(super) definitions: BTreeMap<Topic, Definition>,
     is_archive_young: bool,
     pub(super) fixture: Fixture,
 }
@@ -46,7 +46,7 @@ fn create_topic(plan: &Plan, fixture: &Fixture, topic: Topic) -> Definition {
         configs.push((COMPACTION_LAG, HOUR_MS.to_string()));
     }
     let mut replicas = 1;
-    if plan.has(Feature::ThreeBrokers) {
+    if plan.has(Feature::TwoReplicas) {
         replicas = 2;
         configs.push(("min.insync.replicas", replicas.to_string()));
     }
@@ -58,21 +58,16 @@ fn create_topic(plan: &Plan, fixture: &Fixture, topic: Topic) -> Definition {
 impl Scene {
     /// Starts a Kafka that has been in use, and mirrors it with an archive.
     pub(super) fn start(plan: &Plan) -> Scene {
-        let brokers = if plan.has(Feature::ThreeBrokers) {
-            3
-        } else {
-            1
-        };
+        let brokers = if plan.has(Feature::TwoReplicas) { 3 } else { 1 };
         let has_dedicated_controller = false;
         let fixture = Fixture::start(brokers, has_dedicated_controller);
-        let mut definitions = BTreeMap::new();
-        for &topic in &plan.topics {
-            definitions.insert(topic, create_topic(plan, &fixture, topic));
-        }
+        let define = |&topic: &Topic| (topic, create_topic(plan, &fixture, topic));
+        let definitions = plan.setting.iter().map(define).collect();
+        let mut users = Users::start(plan, &fixture.kafka);
+        users.applications.ledger.definitions = definitions;
         let mut scene = Scene {
             plan: plan.clone(),
-            users: Users::start(plan, &fixture.kafka),
-            definitions,
+            users,
             is_archive_young: true,
             fixture,
         };
@@ -84,21 +79,7 @@ impl Scene {
 
     /// The topics that are in use.
     fn topics(&self) -> Vec<Topic> {
-        Vec::from_iter(self.definitions.keys().copied())
-    }
-
-    /// Creates a topic as its owner first did.
-    pub(super) fn create_topic(&mut self, topic: Topic) {
-        let definition = create_topic(&self.plan, &self.fixture, topic);
-        self.definitions.insert(topic, definition);
-    }
-
-    /// Sets a config on Kafka that the topic is meant to keep.
-    pub(super) fn choose_config(&mut self, topic: Topic, name: &str, value: &str) {
-        let kafka = &self.fixture.kafka;
-        kafka.set_topic_config(topic.name(), name, value);
-        let definition = self.definitions.get_mut(&topic).expect("a topic in use");
-        definition.insert(name.to_owned(), value.to_owned());
+        Vec::from_iter(self.ledger().definitions.keys().copied())
     }
 
     /// One round of the producer and of the group that never stops.
@@ -125,20 +106,20 @@ impl Scene {
         self.fixture.await_standby(&names, &groups);
     }
 
-    /// Gives the stopped group a backlog, and waits for the time of the next events.
-    pub(super) fn await_stage(&mut self) {
+    /// Gives the stopped group a backlog, and waits for the time of a stage's `first` event.
+    pub(super) fn await_stage(&mut self, first: Event) {
         self.run_all();
-        self.produce();
+        for _ in 0..first.rounds_before {
+            self.produce();
+        }
         self.await_standby();
         self.await_point();
-        let deletes_records = self.plan.events().any(|event| {
-            use Change::{DeleteTopic, RecreateTopic, WriteWrongValues};
-            !matches!(event.change, DeleteTopic | RecreateTopic | WriteWrongValues)
-        });
+        let mut changes = self.plan.events().map(|event| event.change);
+        let deletes_records = changes.any(|it| it != Change::WrongValues && !it.deletes_topic());
         if std::mem::take(&mut self.is_archive_young) && deletes_records {
             sleep(ARCHIVE_AGE);
         }
-        sleep(Duration::from_millis(self.plan.delay_ms));
+        sleep(Duration::from_millis(first.pause_ms));
     }
 
     fn await_point(&self) {
@@ -167,8 +148,16 @@ impl Scene {
         self.fixture.set_link(UP);
     }
 
+    /// Waits until Tarn has seen a damage.
+    pub(super) fn await_notice(&self, damage: &Damage) {
+        match damage.is_lost() {
+            true => self.await_loss_notice(damage.first.topic),
+            false => self.await_copy(damage.first.topic),
+        }
+    }
+
     /// Waits until Tarn's copy has followed the deletions and the writes of a topic.
-    pub(super) fn await_copy(&self, topic: Topic) {
+    fn await_copy(&self, topic: Topic) {
         let name = topic.name();
         let Fixture { kafka, tarn, .. } = &self.fixture;
         tarn.until(&format!("follows {name}"), || {
@@ -182,7 +171,7 @@ impl Scene {
 
     /// Waits until Tarn knows that Kafka has lost the topic. The status can name the topic earlier,
     /// because of deleted records.
-    pub(super) fn await_loss_notice(&self, topic: Topic) {
+    fn await_loss_notice(&self, topic: Topic) {
         let name = topic.name();
         let tarn = &self.fixture.tarn;
         let fields = json!({"MirrorNames": ["prod"]});
@@ -197,54 +186,112 @@ impl Scene {
         });
     }
 
-    /// The work of the applications that nobody has stopped, between an event and its answer.
-    pub(super) fn work_after_event(&mut self, topic: Topic, is_lost: bool) {
+    /// Lets the applications continue and Kafka clean its logs, and asks the oracle.
+    pub(super) fn judge(&mut self, bounds: &Bounds) -> Result {
+        // This comes first, because the producer creates a missing topic, and a wrong config can
+        // prevent the compaction.
+        for &topic in &self.plan.setting {
+            judge_definition(&self.fixture, self.ledger(), topic)?;
+        }
+        self.run_all();
+        self.fixture.await_retention_check();
+        if self.topics().contains(&Topic::Profiles) {
+            // As if the compaction lag had passed.
+            self.choose_config(Topic::Profiles, COMPACTION_LAG, "0")?;
+            self.fixture.await_compaction(Topic::Profiles);
+        }
+        judge(&self.fixture, retention, self.ledger(), bounds)
+    }
+}
+
+impl Work for Scene {
+    /// These are at least a minute.
+    const LOOKS_MAX: usize = 150;
+
+    fn clusters(&self) -> &dyn Clusters {
+        &self.fixture
+    }
+
+    fn pause(&mut self) -> Result {
+        sleep(POLL_PAUSE);
+        Ok(())
+    }
+}
+
+impl mistakes::Scene for Scene {
+    const UNREVEALING: &'static [Topic] = &[Topic::Traces];
+    const LOGIN: &'static str = " --to-command-config FILE";
+
+    fn ledger(&self) -> &Ledger {
+        &self.users.applications.ledger
+    }
+
+    fn choose_config(&mut self, topic: Topic, config: &str, value: &str) -> Result {
+        self.users.applications.ledger.chose(topic, config, value);
+        self.fixture.configure(topic.name(), config, value)
+    }
+
+    fn create_topic(&mut self, topic: Topic) -> Result {
+        note!("! {} is created", topic.name());
+        let definition = create_topic(&self.plan, &self.fixture, topic);
+        let ledger = &mut self.users.applications.ledger;
+        ledger.definitions.insert(topic, definition);
+        Ok(())
+    }
+
+    fn running_groups(&self, _topic: Topic) -> Vec<&'static str> {
+        Vec::from_iter(self.plan.has(Feature::RunningGroup).then_some(MAILER))
+    }
+
+    /// The producer creates a topic that was deleted by mistake.
+    fn prepare(&mut self, damage: &Damage) -> Result {
+        let topic = damage.first.topic;
         let topics = self.topics();
         let kafka = &self.fixture.kafka;
         if self.plan.has(Feature::NewerWrites) && topics.contains(&topic) {
             note!("! The producer writes newer records to {topic:?}");
-            if is_lost {
+            if damage.is_lost() {
                 self.users.applications.produce(kafka, &[topic]);
             }
             self.users.write_a_little(kafka, topic);
         }
         self.users.keep_reading(kafka, &topics);
+        Ok(())
     }
 
-    /// Runs the undo of a topic beside the applications that nobody has stopped.
-    pub(super) fn run_undo(&mut self, line: &str, topic: Topic, ctrl_c: Option<CtrlC>) -> Outcome {
+    /// The applications work only during an undo that changes something.
+    fn run(&mut self, topic: Topic, line: &str, stop: Option<Stop>) -> Result<Outcome> {
+        let ctrl_c = match stop {
+            Some(Stop::Kill(_)) => return Err("only the simulator kills at a request".into()),
+            Some(Stop::CtrlC(ctrl_c)) => Some(ctrl_c),
+            None => None,
+        };
         let topics = self.topics();
-        let is_written = self.plan.has(Feature::WritesDuringUndo);
+        let is_undo = line.contains(" undo ") && !line.contains(DRY_RUN);
+        let is_written = is_undo && self.plan.has(Feature::WritesDuringUndo);
         let users = &mut self.users;
         let Fixture { kafka, shell, .. } = &self.fixture;
-        shell.run_while(line, ctrl_c, || {
+        Ok(shell.run_while(line, ctrl_c, || {
             if is_written {
                 users.write_a_little(kafka, topic);
             }
-            users.keep_reading(kafka, &topics);
+            if is_undo {
+                users.keep_reading(kafka, &topics);
+            }
             sleep(WORK_PAUSE);
-        })
+        }))
     }
 
-    /// Lets the applications continue and Kafka clean its logs. Panics if the oracle finds a harm.
-    pub(super) fn judge(&mut self, bounds: &Bounds) {
-        // This comes first, because the producer creates a missing topic, and a wrong config can
-        // prevent the compaction.
-        let mut harms = Vec::new();
-        for &topic in &self.plan.topics {
-            let found = self.fixture.kafka.definition(topic.name());
-            let expected = self.definitions.get(&topic);
-            harms.extend(definition_harms(topic, expected, found.as_ref()));
+    /// With newer writes, a later topic gets the name of one that was deleted on purpose.
+    fn resume(&mut self, damage: &Damage) -> Result {
+        let topic = damage.first.topic;
+        match self.plan.has(Feature::NewerWrites) && !self.topics().contains(&topic) {
+            true => self.create_topic(topic),
+            false => Ok(()),
         }
-        assert_harmless(&harms);
-        self.run_all();
+    }
+
+    fn await_retention_check(&self) {
         self.fixture.await_retention_check();
-        if self.definitions.contains_key(&Topic::Profiles) {
-            // As if the compaction lag had passed.
-            self.choose_config(Topic::Profiles, COMPACTION_LAG, "0");
-            self.fixture.await_compaction(Topic::Profiles);
-        }
-        let ledger = &self.users.applications.ledger;
-        assert_harmless(&self.fixture.harms(ledger, bounds));
     }
 }

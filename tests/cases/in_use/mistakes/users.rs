@@ -1,8 +1,9 @@
 //! The producers and groups of an incident with mistakes. All of them stay on Kafka.
 
+use tarn_model::in_use::mistakes::Feature;
 use tarn_model::in_use::{DAY_MS, HOUR_MS, Message, Topic, now_ms};
 
-use super::plan::{Feature, Plan};
+use super::plan::Plan;
 use crate::in_use::applications::{Applications, BILLING, MAILER};
 use crate::in_use::site::{Member, Site};
 use crate::in_use::transcript::note;
@@ -44,13 +45,13 @@ impl Users {
             member: plan.has(Feature::RunningGroup).then(|| kafka.join(MAILER)),
             updated_accounts: 0,
         };
-        if plan.topics.contains(&Topic::Profiles) {
+        if plan.setting.contains(&Topic::Profiles) {
             let timestamp_ms = now_ms() - ACCOUNT_AGE_MS;
             let accounts = (0..ACCOUNTS).map(|index| users.account(index, timestamp_ms));
             let accounts = Vec::from_iter(accounts);
             users.write(kafka, Topic::Profiles, accounts);
         }
-        let topics = Vec::from_iter(plan.topics.iter().copied());
+        let topics = Vec::from_iter(plan.setting.iter().copied());
         let applications = &mut users.applications;
         applications.write_history(kafka, &topics, &HISTORY_AGES_MS);
         users

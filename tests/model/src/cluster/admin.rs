@@ -205,11 +205,11 @@ impl Client<'_> {
     pub(super) fn set_topic_config(
         &self,
         topic: &str,
-        key: &'static str,
+        key: &str,
         value: Option<&str>,
     ) -> Result<()> {
         let config = m::incremental_alter_configs_request::AlterableConfig::default()
-            .with_name(key.into())
+            .with_name(key.to_owned().into())
             .with_config_operation(if value.is_some() { SET } else { DELETE })
             .with_value(value.map(|value| value.to_owned().into()));
         let resource = m::incremental_alter_configs_request::AlterConfigsResource::default()

@@ -10,9 +10,8 @@ use crate::requests::Result;
 /// The group of a bound that applies to a whole topic.
 pub(super) const NO_GROUP: &str = "";
 
-/// What a bound counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Measure {
+pub(super) enum Measure {
     /// The records that a group reads again.
     Repeats,
     /// The records that a group never reads.
@@ -31,20 +30,21 @@ impl Bounds {
     /// Includes the plan in a command's JSON, if it has one. All plans of one outage or undo count
     /// the same records, so their figures do not add up.
     ///
-    /// # Errors
-    /// A row of the plan lacks a figure.
-    pub fn raise_to_plan(&mut self, report: &Value) -> Result {
-        let plan = &report["plan"];
-        self.raise(Measure::Repeats, &plan["groups"], "repeats")?;
-        self.raise(Measure::Skips, &plan["groups"], "skips")?;
-        self.raise(Measure::Twice, &plan["twice"], "records")
+    /// A plan can leave open only what the `running` groups skip.
+    pub(super) fn raise_to_plan(&mut self, report: &Value, running: &[&str]) -> Result {
+        let mut groups = report["plan"]["groups"].clone();
+        for row in groups.as_array_mut().into_iter().flatten() {
+            if row["skips"].is_null() && running.iter().any(|group| row["group"] == *group) {
+                row["skips"] = u64::MAX.into();
+            }
+        }
+        self.raise(Measure::Repeats, &groups, "repeats")?;
+        self.raise(Measure::Skips, &groups, "skips")?;
+        self.raise(Measure::Twice, &report["plan"]["twice"], "records")
     }
 
     /// Includes the keys that an undo reports as uncertain.
-    ///
-    /// # Errors
-    /// A partition lacks that figure.
-    pub fn raise_to_spared_keys(&mut self, report: &Value) -> Result {
+    pub(super) fn raise_to_spared_keys(&mut self, report: &Value) -> Result {
         self.raise(Measure::Spared, &report["partitions"], "uncertainKeys")
     }
 

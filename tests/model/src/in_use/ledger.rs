@@ -13,6 +13,9 @@ pub fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
+/// The effective configs of a topic, and how many partitions and replicas it has.
+pub type Definition = BTreeMap<String, String>;
+
 /// One of the two clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
@@ -101,6 +104,8 @@ pub(super) type Reads = Vec<(Side, u64)>;
 /// All that the oracle knows of the applications.
 #[derive(Default)]
 pub struct Ledger {
+    /// What the owners have chosen for the topics that are in use. An outage has none.
+    pub definitions: BTreeMap<Topic, Definition>,
     /// The writes to both clusters, in the order of their acknowledgements.
     pub(super) writes: BTreeMap<Topic, Vec<Written>>,
     /// A group is named by its id.
@@ -150,7 +155,7 @@ impl Ledger {
     }
 
     /// A mistake has left only these records on Kafka. Nothing can return those that Tarn lacks.
-    pub fn deleted_by_mistake(&mut self, topic: Topic, left: &[Message]) {
+    pub(super) fn deleted_by_mistake(&mut self, topic: Topic, left: &[Message]) {
         let mirrored = self.mirrored_counts.get(&topic).copied();
         let writes = self.writes.get_mut(&topic).into_iter().flatten();
         for written in writes.skip(mirrored.unwrap_or(usize::MAX)) {
@@ -160,9 +165,14 @@ impl Ledger {
         }
     }
 
-    /// The owner has reduced the records on Kafka from `before` to `left`. A record that was missing
+    /// The owner has reduced the records on Kafka from `before` to `left`. A record that was lost
     /// before still counts as lost.
-    pub fn deleted_on_purpose(&mut self, topic: Topic, before: &[Message], left: &[Message]) {
+    pub(super) fn deleted_on_purpose(
+        &mut self,
+        topic: Topic,
+        before: &[Message],
+        left: &[Message],
+    ) {
         let writes = self.writes.get_mut(&topic).into_iter().flatten();
         for written in writes.filter(|written| !written.message.is_among(left)) {
             written.must_not_return = true;
@@ -170,6 +180,12 @@ impl Ledger {
                 written.fate = Some(Fate::Erased);
             }
         }
+    }
+
+    /// Notes the value that the owner of a topic in use has given a config.
+    pub fn chose(&mut self, topic: Topic, config: &str, value: &str) {
+        let definition = self.definitions.entry(topic).or_default();
+        definition.insert(config.to_owned(), value.to_owned());
     }
 
     /// The topics that have been written to.

@@ -1,5 +1,4 @@
 //! Judges Kafka after an outage or a mistake, by the applications' ledger and the printed bounds.
-//! Pure.
 //!
 //! Every reader must have read Kafka to its end. What a reader repeats on Tarn is not judged,
 //! because a failover cannot know how far the readers got after the link broke.
@@ -10,19 +9,18 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::bounds::{Bounds, Measure, NO_GROUP};
-use super::ledger::{Fate, Ledger, Message, NO_TIMESTAMP, Reads, Side, table_of};
+use super::ledger::{
+    Definition, Fate, Ledger, Message, NO_TIMESTAMP, Reads, Side, now_ms, table_of,
+};
+use super::shell::Clusters;
 use super::topics::{Retention, Topic};
+use crate::requests::Result;
 
 /// More than a record needs besides its value, even in a batch of its own.
 const RECORD_OVERHEAD_BYTES: usize = 100;
 
-/// The effective configs of a topic, and how many partitions and replicas it has.
-pub type Definition = BTreeMap<String, String>;
-
-/// What an incident has done to the applications.
-#[expect(missing_docs, reason = "each variant explains its fields")]
 #[derive(Debug, PartialEq, Eq)]
-pub enum Harm {
+enum Harm {
     /// Kafka lacks acknowledged records that the topic's limits would have kept.
     RecordsGone { topic: Topic, numbers: Vec<u64> },
     /// Kafka has records again that were deleted on purpose.
@@ -61,8 +59,52 @@ pub enum Harm {
     },
 }
 
-/// Compares a topic on Kafka with what its owner has chosen. `None` means that there is no topic.
-pub fn definition_harms(
+fn verdict_of(harms: &[Harm]) -> Result {
+    harms.is_empty().then_some(()).ok_or(format!("{harms:?}"))
+}
+
+/// Judges the records that Kafka has now, by the right `retention` of each topic.
+///
+/// # Errors
+/// The list of harms.
+pub fn judge(
+    clusters: &dyn Clusters,
+    retention: fn(Topic) -> Retention,
+    ledger: &Ledger,
+    bounds: &Bounds,
+) -> Result {
+    let mut kafka = BTreeMap::new();
+    for topic in ledger.topics() {
+        kafka.insert(topic, clusters.messages(topic)?);
+    }
+    let oracle = Oracle {
+        ledger,
+        bounds,
+        retention,
+        kafka: &kafka,
+        now_ms: now_ms(),
+    };
+    clusters.note(&format!("The plans have announced {bounds:?}"));
+    verdict_of(&oracle.harms()).inspect_err(|_| {
+        for (topic, found) in &kafka {
+            let written = Vec::from_iter(ledger.messages(*topic));
+            clusters.note(&format!("{topic:?} got {written:?}, and has {found:?}"));
+        }
+    })
+}
+
+/// Compares a topic on Kafka with what its owner has chosen.
+///
+/// # Errors
+/// The list of harms.
+pub fn judge_definition(clusters: &dyn Clusters, ledger: &Ledger, topic: Topic) -> Result {
+    let found = clusters.definition(topic)?;
+    let expected = ledger.definitions.get(&topic);
+    verdict_of(&definition_harms(topic, expected, found.as_ref()))
+}
+
+/// `None` means that there is no topic.
+fn definition_harms(
     topic: Topic,
     expected: Option<&Definition>,
     found: Option<&Definition>,
@@ -87,18 +129,14 @@ pub fn definition_harms(
     harms
 }
 
-/// All that a judgement depends on.
-pub struct Oracle<'a> {
-    /// What the applications have done.
-    pub ledger: &'a Ledger,
-    /// What the plans have announced.
-    pub bounds: &'a Bounds,
-    /// The right limit of each topic.
-    pub retention: fn(Topic) -> Retention,
+struct Oracle<'a> {
+    ledger: &'a Ledger,
+    bounds: &'a Bounds,
+    retention: fn(Topic) -> Retention,
     /// Kafka's committed records, after a retention check and a compaction.
-    pub kafka: &'a BTreeMap<Topic, Vec<Message>>,
+    kafka: &'a BTreeMap<Topic, Vec<Message>>,
     /// A time after those records were read.
-    pub now_ms: i64,
+    now_ms: i64,
 }
 
 /// What a reader has read on Kafka, although it had read the record before on either cluster.
@@ -115,8 +153,7 @@ fn repeated_on_kafka(reads: &Reads) -> Vec<u64> {
 }
 
 impl Oracle<'_> {
-    /// It is empty if the incident has passed.
-    pub fn harms(&self) -> Vec<Harm> {
+    fn harms(&self) -> Vec<Harm> {
         let mut harms = Vec::new();
         for topic in self.ledger.topics() {
             harms.extend(self.erased_records_back(topic));

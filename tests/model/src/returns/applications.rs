@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::plan::{Forgotten, Pace, Plan};
 use super::topics::{self, INPUTS, messages_of, value_bytes};
-use super::world::{KAFKA, TARN, World};
+use super::world::{CLEANUP_INTERVAL, KAFKA, TARN, World};
 use crate::cluster::Cluster;
-use crate::in_use::{Ledger, NO_TIMESTAMP, Topic, now_ms};
+use crate::in_use::{Bounds, Clusters, Ledger, NO_TIMESTAMP, Topic, judge, now_ms};
 use crate::random::Random;
 use crate::requests::{
     Batch, End, Offset, Produced, Producer, Protocol, Record, Result, Transaction,
@@ -126,7 +126,7 @@ fn ids_of(log: &[(i64, Record)]) -> Vec<u64> {
 }
 
 pub(super) struct Applications<'a> {
-    world: &'a World<'a>,
+    pub(super) world: &'a World<'a>,
     workload: Workload,
     pub(super) ledger: Ledger,
     pub(super) running: Running,
@@ -596,5 +596,14 @@ impl<'a> Applications<'a> {
             self.poll(KAFKA, reader, topic, position)?;
         }
         Ok(())
+    }
+
+    /// Lets Kafka clean up and the readers finish, and then asks the oracle.
+    pub(super) fn judge(&mut self, bounds: &Bounds) -> Result {
+        // Only an append closes the segments that have the copy, which the cleanup needs.
+        self.run_rounds(1)?;
+        self.world.host.sleep(3 * CLEANUP_INTERVAL);
+        self.read_to_the_end()?;
+        judge(self.world, topics::retention, &self.ledger, bounds)
     }
 }

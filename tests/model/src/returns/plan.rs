@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::topics::INPUTS;
 use super::world::Site;
 use crate::in_use::Topic;
+use crate::in_use::outage::{Habits, Phase};
 use crate::incident::Shape;
 use crate::operator::CtrlC;
 use crate::random::Random;
@@ -85,23 +86,6 @@ pub enum Forgotten {
     OnKafka(Topic),
     /// It writes an order to Tarn after the failback.
     OnTarn,
-}
-
-/// The command that the operator runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
-    /// `failover`.
-    Failover,
-    /// `salvage`.
-    Salvage,
-    /// `unfence`.
-    Unfence,
-    /// `add`.
-    Add,
-    /// `failback`.
-    Failback,
-    /// `failback --resume-mirroring`.
-    Resume,
 }
 
 /// A failure during the first command of a phase.
@@ -235,11 +219,20 @@ impl Plan {
         }
     }
 
-    /// Whether no application on Tarn uses the topic of this name.
-    pub(super) fn stays_on_kafka(&self, name: &str) -> bool {
-        let input = INPUTS.into_iter().find(|topic| topic.name() == name);
-        // The other topics belong to the processor.
-        !self.moved.contains(&input.unwrap_or(Topic::Orders))
+    pub(super) fn habits(&self) -> Habits {
+        let mut staying_topics = Vec::from(INPUTS);
+        staying_topics.retain(|topic| self.mirrors_staying_topics && !self.moved.contains(topic));
+        if staying_topics.contains(&Topic::Orders) {
+            staying_topics.extend([Topic::Repartition, Topic::Invoices]);
+        }
+        Habits {
+            ctrl_c: self.ctrl_c.clone(),
+            // A failback can be killed, and then prints no plan.
+            reads_every_plan: true,
+            staying_topics,
+            is_fenced: self.has_acls,
+            extra_option: self.extra_option.clone(),
+        }
     }
 
     pub(super) fn site(&self) -> Site {

@@ -7,12 +7,15 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::topics::{configs, messages_of};
 use crate::cluster::{Cluster, text};
-use crate::host::Output;
-use crate::in_use::{self, Message, NO_TIMESTAMP, Topic};
+use crate::in_use::{
+    self, Clusters, Definition, Message, NO_TIMESTAMP, Outcome, Topic, with_option,
+};
 use crate::incident::{Faults, Link, Shape, TOOL};
-use crate::requests::{Admin, Fault, Outage, Record, Result};
+use crate::requests::{Admin, Fault, MIRROR, Outage, Record, Result};
 use crate::run::STEP_LOG;
 use crate::scenario::{Scenario, Topology};
 use crate::state::Side;
@@ -27,6 +30,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// Longer than a broker's session.
 const RESTART_TIME: Duration = Duration::from_secs(3);
+/// In this time, every broker replays a change of the metadata.
+pub(super) const REPLAY_TIME: Duration = Duration::from_secs(1);
 const DISTANT: Link = Link::Distant(Duration::from_millis(35), 1 << 20);
 
 /// Offsets outlast a run, and nothing depends on how full the machine's disk is. The timeouts are
@@ -63,9 +68,10 @@ fn broker_configs(side: Side) -> String {
 }
 
 /// The clusters and how they are used, whatever happens to them.
-#[derive(Clone, Copy)]
-pub(super) struct Site {
-    pub(super) seed: u64,
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Site {
+    /// Seeds the scheduler, the nodes and the choices of the applications.
+    pub seed: u64,
     pub(super) shapes: [Shape; 2],
     pub(super) has_acls: bool,
     pub(super) has_tenants: bool,
@@ -113,13 +119,6 @@ impl<'a> World<'a> {
         Ok(world)
     }
 
-    pub(super) fn note(&self, text: &str) {
-        let line = format!("{:7.3}s {text}\n", self.host.now().as_secs_f64());
-        (&self.log)
-            .write_all(line.as_bytes())
-            .expect("a writable step log");
-    }
-
     fn topology(&self, side: Side) -> Topology {
         self.site.shapes[side as usize].topology()
     }
@@ -134,9 +133,14 @@ impl<'a> World<'a> {
         Vec::from_iter(self.topology(side).broker_ids().map(address)).join(",")
     }
 
-    /// Runs `tarn` with these arguments.
-    pub(super) fn tarn(&self, words: &[&str]) -> Result<Output> {
-        self.clusters[TARN as usize].borrow().tarn(words)
+    /// A command line with the options that every command gets.
+    pub(super) fn complete(&self, line: &str) -> String {
+        let line = with_option(line, "--json");
+        let is_address = |word| matches!(word, "-b" | "--bootstrap-server");
+        match line.split(' ').any(is_address) {
+            true => line,
+            false => format!("{line} -b {}", self.bootstrap(TARN)),
+        }
     }
 
     /// Retries as a client would.
@@ -183,13 +187,6 @@ impl<'a> World<'a> {
             log.records.retain(|(offset, _)| *offset >= from);
             Ok(log.records)
         })
-    }
-
-    /// All committed records of a topic on Kafka, without their timestamps.
-    pub(super) fn messages(&self, topic: Topic) -> Result<Vec<Message>> {
-        let log = self.read(KAFKA, topic, 0)?;
-        let records = Vec::from_iter(log.into_iter().map(|(_, record)| record));
-        Ok(messages_of(topic, &records, NO_TIMESTAMP))
     }
 
     fn await_in_sync(&self, side: Side) -> Result {
@@ -257,5 +254,50 @@ impl<'a> World<'a> {
         self.host.sleep(RESTART_TIME);
         self.inject(side, node, Fault::Up)?;
         self.await_in_sync(side)
+    }
+}
+
+impl Clusters for World<'_> {
+    fn mirror(&self) -> &'static str {
+        MIRROR
+    }
+
+    fn note(&self, text: &str) {
+        let line = format!("{:7.3}s {text}\n", self.host.now().as_secs_f64());
+        (&self.log)
+            .write_all(line.as_bytes())
+            .expect("a writable step log");
+    }
+
+    fn query(&self, line: &str) -> Result<Outcome> {
+        let line = self.complete(line);
+        let words = Vec::from_iter(line.split(' ').skip(1));
+        let output = self.clusters[TARN as usize].borrow().tarn(&words)?;
+        Ok(Outcome::new(output.code, &output.stdout, output.stderr))
+    }
+
+    fn configure(&self, topic: &str, config: &str, value: &str) -> Result {
+        self.note(&format!("  {topic} gets {config}={value}"));
+        self.retry(KAFKA, "change a config", |cluster| {
+            cluster.configure_topic(topic, config, value)
+        })?;
+        self.host.sleep(REPLAY_TIME);
+        Ok(())
+    }
+
+    fn definition(&self, topic: Topic) -> Result<Option<Definition>> {
+        self.retry(KAFKA, "describe a topic", |cluster| {
+            cluster.effective_configs(topic.name())
+        })
+    }
+
+    /// It waits for the end of any open transaction.
+    fn messages(&self, topic: Topic) -> Result<Vec<Message>> {
+        if self.definition(topic)?.is_none() {
+            return Ok(Vec::new());
+        }
+        let log = self.read(KAFKA, topic, 0)?;
+        let records = Vec::from_iter(log.into_iter().map(|(_, record)| record));
+        Ok(messages_of(topic, &records, NO_TIMESTAMP))
     }
 }

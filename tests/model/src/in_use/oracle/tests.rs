@@ -33,7 +33,7 @@ fn ledger_of(topic: Topic, written: Vec<Message>) -> Ledger {
 
 fn bounds_of(report: &Value) -> Bounds {
     let mut bounds = Bounds::default();
-    bounds.raise_to_plan(report).unwrap();
+    bounds.raise_to_plan(report, &["running"]).unwrap();
     bounds.raise_to_spared_keys(report).unwrap();
     bounds
 }
@@ -206,10 +206,24 @@ fn a_reader_repeats_and_skips_only_as_much_as_the_plan_has_said() {
 }
 
 #[test]
+fn a_plan_can_leave_open_only_what_a_running_group_skips() {
+    let report = |group: &str| {
+        let row = json!({"group": group, "topic": "orders", "repeats": 0, "skips": null});
+        json!({"plan": {"groups": [row]}})
+    };
+    let mut bounds = bounds_of(&report("running"));
+    assert_eq!(bounds.get(Skips, "running", LOG), u64::MAX);
+    let failure = bounds.raise_to_plan(&report("stopped"), &["running"]);
+    assert!(failure.unwrap_err().starts_with("no skips in"));
+}
+
+#[test]
 fn the_bounds_of_two_outages_add_up_and_those_of_two_plans_do_not() {
     let mut bounds = bounds_of(&twice("orders", 3));
     for (records, expected) in [(2, 3), (4, 4)] {
-        bounds.raise_to_plan(&twice("orders", records)).unwrap();
+        bounds
+            .raise_to_plan(&twice("orders", records), &[])
+            .unwrap();
         assert_eq!(bounds.get(Twice, NO_GROUP, LOG), expected);
     }
     bounds.include(bounds_of(&twice("orders", 2)));

@@ -1,16 +1,20 @@
-//! The topics on Kafka: the events that change them, and the configs that they should have.
+//! Causes the events on the simulated Kafka, and runs the commands beside its applications.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::plan::{Change, Event, Plan};
-use crate::in_use::{Message, Topic, definition_harms, now_ms};
-use crate::requests::{Configs, Result};
+use super::plan::Plan;
+use crate::in_use::mistakes::{
+    self, Change, Damage, Event, Feature, RAISED_SIZE_LIMIT, SIZE_LIMIT,
+};
+use crate::in_use::{Clusters, DRY_RUN, Ledger, Outcome, Stop, Topic, Work, now_ms};
+use crate::requests::Result;
 use crate::returns::applications::Position::StayingGroup;
 use crate::returns::applications::{Applications, Running, Workload};
+use crate::returns::shell;
 use crate::returns::topics::value_bytes;
-use crate::returns::world::{CLEANUP_INTERVAL, KAFKA, TARN, World};
+use crate::returns::world::{CLEANUP_INTERVAL, KAFKA, REPLAY_TIME, TARN, World};
 use crate::state::Side;
 
 /// Every reader is a group, because no plan has a bound for an offset that is stored elsewhere.
@@ -36,30 +40,14 @@ const WORKLOAD: Workload = Workload {
     ],
 };
 
-const RETENTION_BYTES: &str = "retention.bytes";
-const RAISED_RETENTION_BYTES: &str = "1000000";
 const WRONG_KEYS: usize = 3;
-/// In this time, every broker replays a change of the metadata.
-const REPLAY_TIME: Duration = Duration::from_secs(1);
-/// No write is closer than this to the times of an [`Occurred`].
+/// No write is closer than this to the times of a [`Damage`].
 const MARGIN: Duration = Duration::from_millis(50);
-
-/// An event that has happened, with the times that the operator knows.
-#[derive(Clone, Copy)]
-pub(super) struct Occurred {
-    pub(super) event: Event,
-    pub(super) began_ms: i64,
-    pub(super) ended_ms: i64,
-}
 
 pub(super) struct Scene<'a> {
     world: &'a World<'a>,
     plan: &'a Plan,
     pub(super) applications: Applications<'a>,
-    /// From before the mirror existed.
-    configs: BTreeMap<Topic, Configs>,
-    /// The topics whose `retention.bytes` the operator has raised.
-    raised: BTreeSet<Topic>,
     /// The topics that the mirror cannot follow, because they were deleted or recreated.
     lost: BTreeSet<Topic>,
 }
@@ -69,20 +57,14 @@ impl<'a> Scene<'a> {
         let mut applications = Applications::start(world, WORKLOAD)?;
         // No plan has a bound for a group that has never committed an offset.
         applications.read_to_the_end()?;
-        let mut configs = BTreeMap::new();
         for topic in applications.topics() {
-            let described = world.retry(KAFKA, "describe a topic", |cluster| {
-                let described = cluster.effective_configs(topic.name())?;
-                described.ok_or("it does not exist".into())
-            })?;
-            configs.insert(topic, described);
+            let definition = world.definition(topic)?.ok_or("a topic does not exist")?;
+            applications.ledger.definitions.insert(topic, definition);
         }
         Ok(Self {
             world,
             plan,
             applications,
-            configs,
-            raised: BTreeSet::new(),
             lost: BTreeSet::new(),
         })
     }
@@ -99,26 +81,19 @@ impl<'a> Scene<'a> {
         })
     }
 
-    /// It waits for the end of any open transaction.
-    fn on_kafka(&self, topic: Topic) -> Result<Vec<Message>> {
-        match self.applications.absent.contains(&topic) {
-            true => Ok(Vec::new()),
-            false => self.world.messages(topic),
-        }
-    }
-
     /// Waits until Tarn has followed both ends of Kafka's log, unless the topic is lost.
     pub(super) fn await_mirrored(&self, topic: Topic) -> Result {
         if self.lost.contains(&topic) {
             return Ok(());
         }
-        self.on_kafka(topic)?;
+        // This waits for the end of any open transaction.
+        self.world.read(KAFKA, topic, 0)?;
         let on_kafka = self.offsets(KAFKA, topic, &(0..0))?;
         self.offsets(TARN, topic, &on_kafka).map(drop)
     }
 
     /// Lets an event happen. It is `None` if there was nothing to delete.
-    pub(super) fn cause(&mut self, event: Event) -> Result<Option<Occurred>> {
+    pub(super) fn cause(&mut self, event: Event) -> Result<Option<Damage>> {
         let world = self.world;
         let topic = event.topic;
         self.applications.running = Running::ALL;
@@ -131,7 +106,7 @@ impl<'a> Scene<'a> {
         }
         world.host.sleep(Duration::from_millis(event.pause_ms));
 
-        let before = self.on_kafka(topic)?;
+        let before = world.messages(topic)?;
         let began_ms = now_ms();
         world.note(&format!("* {event}. The topic has {before:?}"));
         world.host.sleep(MARGIN);
@@ -150,21 +125,17 @@ impl<'a> Scene<'a> {
         self.await_mirrored(topic)?;
         // Tarn looks at its logs once a second.
         world.host.sleep(CLEANUP_INTERVAL);
-        let left = self.on_kafka(topic)?;
+        let left = world.messages(topic)?;
         world.note(&format!("  it has {left:?} now"));
-        let ledger = &mut self.applications.ledger;
-        match event.change {
-            Change::WrongValues => {}
-            _ if event.is_intended => ledger.deleted_on_purpose(topic, &before, &left),
-            _ => ledger.deleted_by_mistake(topic, &left),
-        }
-        ledger.end_lag();
+        self.applications.ledger.suffered(event, &before, &left);
+        self.applications.ledger.end_lag();
         self.applications.running = Running {
-            producers: self.plan.runs_producers,
-            readers: self.plan.runs_groups,
+            producers: self.plan.has(Feature::NewerWrites),
+            readers: self.plan.has(Feature::RunningGroup),
         };
-        Ok(has_effect.then_some(Occurred {
-            event,
+        Ok(has_effect.then_some(Damage {
+            first: event,
+            last: event,
             began_ms,
             ended_ms,
         }))
@@ -185,21 +156,21 @@ impl<'a> Scene<'a> {
         match change {
             Change::DeleteRecords(_) if log.is_empty() => return Ok(false),
             Change::DeleteRecords(percent) => {
-                let offsets = ((log.end - log.start) as u64 * percent).div_ceil(100);
+                let offsets = ((log.end - log.start) * percent + 99) / 100;
                 world.retry(KAFKA, "delete records", |cluster| {
-                    cluster.purge(name, log.start + offsets as i64)
+                    cluster.purge(name, log.start + offsets)
                 })?;
             }
-            Change::LowerRetentionMs => self.configure(topic, "retention.ms", "86400000")?,
+            Change::LowerRetentionMs => world.configure(name, "retention.ms", "86400000")?,
             Change::LowerRetentionBytes => {
                 let bytes = 5 * value_bytes(topic);
-                self.configure(topic, RETENTION_BYTES, &bytes.to_string())?;
+                world.configure(name, SIZE_LIMIT, &bytes.to_string())?;
             }
             Change::LoseCleanupPolicy => world.retry(KAFKA, "remove a config", |cluster| {
                 cluster.unset_topic_config(name, "cleanup.policy")
             })?,
             Change::DeleteTopic => _ = self.applications.absent.insert(topic),
-            Change::RecreateTopic => self.create(topic)?,
+            Change::RecreateTopic => mistakes::Scene::create_topic(self, topic)?,
             Change::RecreateWithDefaults => {
                 world.retry(KAFKA, "create a topic automatically", |cluster| {
                     cluster.request_topic(name)
@@ -213,118 +184,101 @@ impl<'a> Scene<'a> {
         }
         Ok(true)
     }
+}
 
-    fn create(&self, topic: Topic) -> Result {
+impl<'a> AsMut<Applications<'a>> for Scene<'a> {
+    fn as_mut(&mut self) -> &mut Applications<'a> {
+        &mut self.applications
+    }
+}
+
+impl Work for Scene<'_> {
+    const LOOKS_MAX: usize = 12;
+
+    fn clusters(&self) -> &dyn Clusters {
+        self.world
+    }
+
+    fn pause(&mut self) -> Result {
+        self.applications.run_rounds(1)
+    }
+}
+
+impl mistakes::Scene for Scene<'_> {
+    const UNREVEALING: &'static [Topic] = &[Topic::Readings, Topic::Traces];
+    const LOGIN: &'static str = "";
+
+    fn ledger(&self) -> &Ledger {
+        &self.applications.ledger
+    }
+
+    fn choose_config(&mut self, topic: Topic, config: &str, value: &str) -> Result {
+        self.applications.ledger.chose(topic, config, value);
+        self.world.configure(topic.name(), config, value)
+    }
+
+    /// The topic keeps a size limit that the operator has raised.
+    fn create_topic(&mut self, topic: Topic) -> Result {
+        self.world.note(&format!("  {} is created", topic.name()));
         self.world.create_topic(topic)?;
         self.world.host.sleep(REPLAY_TIME);
-        if self.raised.contains(&topic) {
-            self.configure(topic, RETENTION_BYTES, RAISED_RETENTION_BYTES)?;
+        match self.ledger().definitions[&topic][SIZE_LIMIT] == RAISED_SIZE_LIMIT {
+            true => self.choose_config(topic, SIZE_LIMIT, RAISED_SIZE_LIMIT),
+            false => Ok(()),
+        }
+    }
+
+    fn running_groups(&self, topic: Topic) -> Vec<&'static str> {
+        let is_running = self.plan.has(Feature::RunningGroup);
+        let readers = WORKLOAD.readers.iter();
+        let running = readers.filter(|(_, input, _)| is_running && *input == topic);
+        Vec::from_iter(running.map(|(group, ..)| *group))
+    }
+
+    fn prepare(&mut self, Damage { first, .. }: &Damage) -> Result {
+        // No plan covers later writes, which displace records in the order of their offsets.
+        if first.topic == Topic::Metrics && !first.is_intended {
+            self.applications.stop_producer(first.topic);
         }
         Ok(())
     }
 
-    fn configure(&self, topic: Topic, config: &'static str, value: &str) -> Result {
-        let world = self.world;
-        world.note(&format!("  {} gets {config}={value}", topic.name()));
-        world.retry(KAFKA, "change a config", |cluster| {
-            cluster.configure_topic(topic.name(), config, value)
-        })?;
-        world.host.sleep(REPLAY_TIME);
-        Ok(())
-    }
-
-    fn right_configs(&self, topic: Topic) -> Configs {
-        let mut configs = self.configs[&topic].clone();
-        if self.raised.contains(&topic) {
-            configs.insert(RETENTION_BYTES.into(), RAISED_RETENTION_BYTES.into());
-        }
-        configs
-    }
-
-    /// Sets the right value of each config that the events of an existing topic have made wrong.
-    pub(super) fn correct(&self, events: &[Occurred]) -> Result {
-        for Occurred { event, .. } in events {
-            if let Some(config) = event.change.config() {
-                let configs = self.right_configs(event.topic);
-                self.configure(event.topic, config, &configs[config])?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Creates the deleted topic of these events, with its right configs.
-    pub(super) fn create_again(&self, events: &[Occurred]) -> Result {
-        let topic = events[0].event.topic;
-        self.world
-            .note(&format!("The operator creates {}", topic.name()));
-        self.create(topic)?;
-        self.correct(events)
-    }
-
-    pub(super) fn raise_size_limit(&mut self, topic: Topic) -> Result {
-        self.raised.insert(topic);
-        self.configure(topic, RETENTION_BYTES, RAISED_RETENTION_BYTES)
-    }
-
-    /// Sets a limit that an undo has left unset. A size limit has room for all records.
-    pub(super) fn choose_limit(&mut self, topic: Topic, config: &'static str) -> Result {
-        if config == RETENTION_BYTES {
-            return self.raise_size_limit(topic);
-        }
-        self.configure(topic, config, &self.right_configs(topic)[config])
-    }
-
-    pub(super) fn is_lost(&self, topic: Topic) -> bool {
-        self.lost.contains(&topic)
-    }
-
-    /// The applications of an answered topic continue, unless it was deleted on purpose.
-    pub(super) fn resume(&mut self, last: Event) {
-        if !(last.is_intended && last.change == Change::DeleteTopic) {
-            self.applications.absent.remove(&last.topic);
-            self.lost.remove(&last.topic);
-        }
-    }
-
-    /// Runs `command` while the groups of a topic have a member, if the plan keeps them running.
-    /// Only the producers work meanwhile.
-    pub(super) fn with_members<T>(
-        &mut self,
-        topic: Topic,
-        command: impl FnOnce(&mut Applications<'a>) -> Result<T>,
-    ) -> Result<T> {
-        let mut groups = Vec::new();
-        for &(group, input, _) in WORKLOAD.readers {
-            if input == topic && self.plan.runs_groups {
-                groups.push(group);
-            }
-        }
+    /// Only the producers work during the command.
+    fn run(&mut self, topic: Topic, line: &str, stop: Option<Stop>) -> Result<Outcome> {
+        let groups = self.running_groups(topic);
         for group in &groups {
             self.world.retry(KAFKA, "accept a member", |cluster| {
                 cluster.join_group(group, topic.name())
             })?;
         }
         // A member would have to commit with its epoch.
-        let readers = std::mem::take(&mut self.applications.running.readers);
-        let result = command(&mut self.applications)?;
-        self.applications.running.readers = readers;
+        let running = self.applications.running;
+        self.applications.running = Running {
+            producers: running.producers && self.plan.has(Feature::WritesDuringUndo),
+            readers: false,
+        };
+        if !line.contains(DRY_RUN) {
+            self.applications.hasten_next_round();
+        }
+        let outcome = shell::run_beside(self, line, stop, |_| Ok(()))?;
+        self.applications.running = running;
         for group in &groups {
             self.world.retry(KAFKA, "remove a member", |cluster| {
                 cluster.leave_group(group)
             })?;
         }
-        Ok(result)
+        Ok(outcome)
     }
 
-    /// A topic must have its configs from before, or not exist if it was deleted on purpose.
-    pub(super) fn check_configs(&self, topic: Topic) -> Result {
-        let name = topic.name();
-        let found = self.world.retry(KAFKA, "describe a topic", |cluster| {
-            cluster.effective_configs(name)
-        })?;
-        let is_retired = self.applications.absent.contains(&topic);
-        let right = (!is_retired).then(|| self.right_configs(topic));
-        let harms = definition_harms(topic, right.as_ref(), found.as_ref());
-        harms.is_empty().then_some(()).ok_or(format!("{harms:?}"))
+    fn resume(&mut self, Damage { first, .. }: &Damage) -> Result {
+        if self.ledger().definitions.contains_key(&first.topic) {
+            self.applications.absent.remove(&first.topic);
+            self.lost.remove(&first.topic);
+        }
+        Ok(())
+    }
+
+    fn await_retention_check(&self) {
+        self.world.host.sleep(2 * CLEANUP_INTERVAL);
     }
 }

@@ -1,0 +1,389 @@
+//! The operator of mistakes, who knows what was intended and when, and knows no fault of Tarn.
+//!
+//! The operator corrects a wrong config, and then runs the undo or the accept that the status
+//! advises, each after its dry run. The operator writes a command only where the manual says that
+//! the status has none: for wrong values, and for deletions that the timestamps can explain.
+
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+pub use plan::{Change, Event, Feature, Plan, Sequel};
+
+use super::bounds::Bounds;
+use super::ledger::{Fate, Ledger, Message};
+use super::oracle::judge_definition;
+use super::shell::{
+    DRY_RUN, NOT_REACHED, Outcome, REJECTED, Status, Stop, Work, advised_line, has_word, rows_of,
+    text_of, with_option,
+};
+use super::topics::Topic;
+use crate::archive::time_argument;
+use crate::operator::Progress;
+use crate::requests::Result;
+
+/// The config of a size limit.
+pub const SIZE_LIMIT: &str = "retention.bytes";
+/// More than any topic of an incident needs.
+pub const RAISED_SIZE_LIMIT: &str = "67108864";
+/// A command can need several remedies, one after another.
+const ATTEMPTS_MAX: usize = 4;
+
+/// What the events of one stage have done to a topic.
+pub struct Damage {
+    /// The first of them.
+    pub first: Event,
+    /// The last one so far.
+    pub last: Event,
+    /// A time just before the first one.
+    pub began_ms: i64,
+    /// A time just after the first one.
+    pub ended_ms: i64,
+}
+
+impl Damage {
+    /// Whether the topic was deleted or recreated.
+    pub fn is_lost(&self) -> bool {
+        self.last.change.deletes_topic()
+    }
+}
+
+impl Ledger {
+    /// Notes what an event has removed. Kafka had the records `before` it, and has those `left`.
+    pub fn suffered(&mut self, event: Event, before: &[Message], left: &[Message]) {
+        match event.change {
+            Change::WrongValues => {}
+            _ if event.is_intended => self.deleted_on_purpose(event.topic, before, left),
+            _ => self.deleted_by_mistake(event.topic, left),
+        }
+        if event.is_intended && event.change == Change::DeleteTopic {
+            self.definitions.remove(&event.topic);
+        }
+    }
+}
+
+/// What the operator can do to the applications and to Kafka.
+pub trait Scene: Work {
+    /// The topics whose timestamps can make a deletion look like their retention.
+    const UNREVEALING: &'static [Topic];
+    /// What the operator's own undo needs for its login on Kafka.
+    const LOGIN: &'static str;
+    /// That of the applications.
+    fn ledger(&self) -> &Ledger;
+    /// Sets a config on Kafka that the topic is meant to keep.
+    fn choose_config(&mut self, topic: Topic, config: &str, value: &str) -> Result;
+    /// Creates a topic on Kafka as its owner does.
+    fn create_topic(&mut self, topic: Topic) -> Result;
+    /// The groups of a topic that have a member during a command.
+    fn running_groups(&self, topic: Topic) -> Vec<&'static str>;
+    /// Lets the applications act just before a damage is answered.
+    fn prepare(&mut self, damage: &Damage) -> Result;
+    /// Runs a command for a topic, beside the applications that nobody has stopped.
+    fn run(&mut self, topic: Topic, line: &str, stop: Option<Stop>) -> Result<Outcome>;
+    /// Lets the applications of an answered topic continue.
+    fn resume(&mut self, damage: &Damage) -> Result;
+    /// Waits until Kafka has applied its retention.
+    fn await_retention_check(&self);
+}
+
+/// The command with this `subcommand` that the verdict has for a topic. A build that lists no
+/// deletions has only its action.
+fn advice_of(verdict: &Value, subcommand: &str, topic: Topic) -> Option<String> {
+    let rows = rows_of(&verdict["deletions"]);
+    let listed = rows.map(|row| text_of(&row[subcommand]).to_owned());
+    let mut lines = listed.chain([advised_line(verdict)]);
+    lines.find(|line| has_word(line, subcommand) && has_word(line, topic.name()))
+}
+
+fn line_of(scene: &impl Scene, subcommand: &str, topic: Topic) -> String {
+    let mirror = scene.clusters().mirror();
+    format!("tarn mirror {subcommand} {mirror} {}", topic.name())
+}
+
+/// A rollback is also finished if it exits with 2 because it has spared keys.
+fn is_finished(outcome: &Outcome) -> bool {
+    let report = &outcome.report;
+    let mut partitions = rows_of(&report["partitions"]);
+    let has_spared = partitions.any(|row| row["uncertainKeys"].as_u64() > Some(0));
+    outcome.code == 0 || (outcome.code == NOT_REACHED && has_spared && report["verified"] == true)
+}
+
+/// The operator of one plan. Each method fails if the status or a command misleads.
+pub struct Operator<'a, S> {
+    /// The sum of what the plans have announced.
+    pub bounds: Bounds,
+    plan: &'a Plan<S>,
+    status: Status,
+    interruption: Option<(Stop, Sequel)>,
+    /// The configs that mistakes have changed, until the operator has corrected them.
+    wrong_configs: BTreeMap<Topic, &'static str>,
+    /// The limits that the present undo has left unset, according to its warnings.
+    withheld: BTreeSet<&'static str>,
+}
+
+impl<'a, S> Operator<'a, S> {
+    /// One who has not read the status yet.
+    pub fn new(plan: &'a Plan<S>) -> Self {
+        Self {
+            bounds: Bounds::default(),
+            plan,
+            status: Status::default(),
+            interruption: plan.interruption,
+            wrong_configs: BTreeMap::new(),
+            withheld: BTreeSet::new(),
+        }
+    }
+
+    /// Answers the damages of a stage in their order.
+    pub fn answer(&mut self, scene: &mut impl Scene, damages: &[Damage]) -> Result {
+        for Damage { first, .. } in damages {
+            if let Some(config) = first.change.config().filter(|_| !first.is_intended) {
+                self.wrong_configs.insert(first.topic, config);
+                let exists = scene.clusters().definition(first.topic)?.is_some();
+                if exists && !self.plan.has(Feature::LateCorrection) {
+                    self.correct_config(scene, first.topic)?;
+                }
+            }
+        }
+        for damage in damages {
+            let line = self.await_command(scene, damage)?;
+            scene.prepare(damage)?;
+            match damage.first.is_intended {
+                true => _ = self.follow(scene, damage, &line, None)?,
+                false => self.undo(scene, damage, &line)?,
+            }
+            scene.resume(damage)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the mirror is healthy.
+    pub fn await_health(&mut self, scene: &mut impl Scene) -> Result {
+        let find = |verdict: &Value| (verdict["diagnosis"] == "healthy").then_some(());
+        self.status.until(scene, "a healthy mirror", find)
+    }
+
+    /// Waits until the status shows the damage, if it can. Returns the command that answers it.
+    pub fn await_command<C: Scene>(&mut self, scene: &mut C, damage: &Damage) -> Result<String> {
+        let Event { topic, change, .. } = damage.first;
+        let is_intended = damage.first.is_intended;
+        let subcommand = if is_intended { "accept" } else { "undo" };
+        let has_wrong_values = change == Change::WrongValues;
+        let may_be_unnoticed = !change.deletes_topic() && C::UNREVEALING.contains(&topic);
+        let is_advised = !has_wrong_values && !may_be_unnoticed;
+        scene.pause()?;
+        if is_advised || damage.is_lost() {
+            let goal = format!("an {subcommand} of {}", topic.name());
+            let find = |verdict: &Value| advice_of(verdict, subcommand, topic);
+            let line = self.status.until(scene, &goal, find)?;
+            if is_advised {
+                return Ok(line);
+            }
+        } else {
+            self.status.read(scene.clusters())?;
+        }
+        let line = line_of(scene, subcommand, topic);
+        if is_intended {
+            return Ok(line);
+        }
+        let began = time_argument(damage.began_ms);
+        let ended = time_argument(damage.ended_ms);
+        let last_write = scene.ledger().written(topic).last();
+        let is_last = last_write.is_some_and(|written| written.fate == Some(Fate::Wrong))
+            && !self.plan.has(Feature::NewerWrites);
+        let times = match has_wrong_values {
+            true if is_last && self.plan.has(Feature::PlainRollback) => format!("--to {began}"),
+            true => format!("--to {began} --keep-after {ended}"),
+            false => format!("--since {began}"),
+        };
+        Ok(format!("{line} {times}{}", C::LOGIN))
+    }
+
+    fn undo(&mut self, scene: &mut impl Scene, damage: &Damage, line: &str) -> Result {
+        let topic = damage.first.topic;
+        let line = match &self.plan.extra_option {
+            Some(option) => with_option(line, option),
+            None => line.to_owned(),
+        };
+        let interruption = self.interruption.take();
+        if !self.follow(scene, damage, &line, interruption)? {
+            scene.pause()?;
+            self.status.read(scene.clusters())?;
+            if matches!(interruption, Some((_, Sequel::Abandon))) {
+                self.abandon(scene, damage)?;
+            }
+            self.follow(scene, damage, &line, None)?;
+        }
+        if self.plan.has(Feature::LateCorrection) && self.wrong_configs.contains_key(&topic) {
+            // No rejection has named the config, so Kafka applies it once more.
+            scene.await_retention_check();
+            self.correct_config(scene, topic)?;
+        }
+        self.wrong_configs.remove(&topic);
+        Ok(())
+    }
+
+    fn abandon<C: Scene>(&mut self, scene: &mut C, damage: &Damage) -> Result {
+        let topic = damage.first.topic;
+        let line = format!("{} --abandon{}", line_of(scene, "undo", topic), C::LOGIN);
+        self.follow(scene, damage, &line, None)?;
+        scene.pause()?;
+        self.status.read(scene.clusters())?;
+        // A lost topic may not have been created or configured yet.
+        match damage.is_lost() {
+            true => Ok(()),
+            false => judge_definition(scene.clusters(), scene.ledger(), topic),
+        }
+    }
+
+    /// Runs a command, and applies the remedies of its errors. Returns false if it is interrupted.
+    fn follow(
+        &mut self,
+        scene: &mut impl Scene,
+        damage: &Damage,
+        line: &str,
+        interruption: Option<(Stop, Sequel)>,
+    ) -> Result<bool> {
+        let mut line = line.to_owned();
+        let mut failure = String::new();
+        let mut progress = Progress::default();
+        for _ in 0..ATTEMPTS_MAX {
+            let outcome = self.attempt(scene, damage.first.topic, &line, interruption)?;
+            if is_finished(&outcome) {
+                return self.set_withheld_limits(scene, damage).map(|()| true);
+            }
+            if outcome.is_interrupted {
+                return Ok(false);
+            }
+            failure = format!("`{line}` exits with {}: {}", outcome.code, outcome.error());
+            if !self.apply_remedy(scene, damage, &outcome, &mut line)? {
+                break;
+            }
+            progress.follow(&failure)?;
+        }
+        Err(failure)
+    }
+
+    /// Runs the dry run, and then the command of its plan. Returns the outcome of the last one.
+    fn attempt(
+        &mut self,
+        scene: &mut impl Scene,
+        topic: Topic,
+        line: &str,
+        interruption: Option<(Stop, Sequel)>,
+    ) -> Result<Outcome> {
+        let preview = scene.run(topic, &with_option(line, DRY_RUN), None)?;
+        if preview.code != 0 {
+            return Ok(preview);
+        }
+        let command = match preview.report["plan"]["command"].as_str() {
+            Some(command) => with_option(command, "--yes"),
+            None => with_option(&line.replace(&format!(" {DRY_RUN}"), ""), "--yes"),
+        };
+        let stop = interruption.map(|(stop, _)| stop.after(preview.requests));
+        let mut outcome = scene.run(topic, &command, stop)?;
+        let is_interrupted = outcome.is_interrupted && !is_finished(&outcome);
+        if is_interrupted && matches!(interruption, Some((_, Sequel::Repeat))) {
+            outcome = scene.run(topic, &command, None)?;
+        }
+        let mut bounds = Bounds::default();
+        for report in [&preview.report, &outcome.report] {
+            bounds.raise_to_plan(report, &scene.running_groups(topic))?;
+            // Otherwise a rollback that spares every key would pass.
+            if has_word(line, "--to") && !self.plan.is_rollback_decidable(topic) {
+                bounds.raise_to_spared_keys(report)?;
+            }
+            let warnings = report["warnings"].to_string();
+            for config in [SIZE_LIMIT, "retention.ms"] {
+                if warnings.contains(&format!("recreated without {config}=")) {
+                    self.withheld.insert(config);
+                }
+            }
+        }
+        if is_interrupted || outcome.code != REJECTED {
+            self.bounds.include(bounds);
+        }
+        Ok(outcome)
+    }
+
+    /// Does what an error says, and returns whether the damage gives reason for that error.
+    fn apply_remedy(
+        &mut self,
+        scene: &mut impl Scene,
+        damage: &Damage,
+        outcome: &Outcome,
+        line: &mut String,
+    ) -> Result<bool> {
+        let Event { topic, change, .. } = damage.first;
+        let error = outcome.error();
+        let wrong_config = self.wrong_configs.get(&topic);
+        let persists = self.plan.has(Feature::Persistence);
+        let asks_to_wait = error.to_lowercase().contains("run the command again");
+        let is_unavailable = outcome.report["error"]["kind"] == "unavailable";
+        match outcome.code {
+            _ if persists && error.contains("add --force and --dry-run") => {
+                *line = with_option(line, "--force");
+            }
+            // The operator knows that the topic is a table which had lost its policy.
+            REJECTED
+                if change == Change::LoseCleanupPolicy
+                    && error.contains("was a log when it was deleted") =>
+            {
+                *line = with_option(line, "--accept-removal");
+            }
+            REJECTED if wrong_config.is_some_and(|config| error.contains(config)) => {
+                self.correct_config(scene, topic)?;
+            }
+            REJECTED if error.contains(SIZE_LIMIT) => return raise_size_limit(scene, topic),
+            REJECTED if persists && (asks_to_wait || is_unavailable) => scene.pause()?,
+            NOT_REACHED if persists && asks_to_wait => {}
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Gives the topic its right config again, and first creates it if it is deleted.
+    fn correct_config(&mut self, scene: &mut impl Scene, topic: Topic) -> Result {
+        if scene.clusters().definition(topic)?.is_none() {
+            scene.create_topic(topic)?;
+        }
+        let config = self.wrong_configs.remove(&topic);
+        config.map_or(Ok(()), |config| restore_config(scene, topic, config))
+    }
+
+    /// Sets the limits that an undo has left unset. A size limit gets room for all records.
+    fn set_withheld_limits(&mut self, scene: &mut impl Scene, damage: &Damage) -> Result {
+        let topic = damage.first.topic;
+        let is_recreated_by_others = damage.last.change == Change::RecreateWithDefaults
+            || (damage.last.change == Change::DeleteTopic && self.plan.has(Feature::NewerWrites));
+        let is_abandoned = matches!(self.plan.interruption, Some((_, Sequel::Abandon)));
+        for config in std::mem::take(&mut self.withheld) {
+            if !is_recreated_by_others && !is_abandoned {
+                return Err(format!("the undo has left {config} unset without a reason"));
+            }
+            match config {
+                SIZE_LIMIT => scene.choose_config(topic, config, RAISED_SIZE_LIMIT)?,
+                _ => restore_config(scene, topic, config)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn restore_config(scene: &mut impl Scene, topic: Topic, config: &str) -> Result {
+    let value = scene.ledger().definitions[&topic][config].clone();
+    scene.choose_config(topic, config, &value)
+}
+
+/// Returns false unless the topic has records that returned ones can displace. So a topic that was
+/// full when all of it was deleted must return under its own limit.
+fn raise_size_limit(scene: &mut impl Scene, topic: Topic) -> Result<bool> {
+    let is_raised = scene.ledger().definitions[&topic][SIZE_LIMIT] == RAISED_SIZE_LIMIT;
+    if topic != Topic::Metrics || is_raised || scene.clusters().messages(topic)?.is_empty() {
+        return Ok(false);
+    }
+    scene.choose_config(topic, SIZE_LIMIT, RAISED_SIZE_LIMIT)?;
+    Ok(true)
+}
