@@ -18,5 +18,6 @@ pub(crate) mod key_slices;
 pub(crate) mod lanes;
 pub(crate) mod limits;
 pub(crate) mod records;
+pub(crate) mod size_meter;
 pub(crate) mod space;
 pub(crate) mod target;

@@ -2,6 +2,7 @@
 
 mod loads;
 mod produce;
+mod room;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::io::Write;
@@ -173,7 +174,8 @@ pub async fn check_export_target(
 }
 
 /// What an export to a topic of the cluster at `address` does. `None` if the list has no record.
-/// `cluster` is `None` for the destination. Fails if the export would fill a disk there.
+/// `cluster` is `None` for the destination. Fails if the export would fill a disk there, or
+/// exceed the size limit of the topic.
 pub async fn export_plan(
     admin: &Admin,
     list: &Truncations,
@@ -199,8 +201,8 @@ pub async fn export_plan(
     let cluster = cluster.unwrap_or_else(|| admin.cluster().clone());
     let estimate = Sizes::estimate(&mut plan, admin, list, topic.into(), cluster.clone()).await;
     // No option overrides a rejection, so an estimate must not cause one.
-    if let Some(sizes) = estimate
-        && sizes.add_to(&mut plan).await.is_err()
+    if let Some(mut sizes) = estimate
+        && (sizes.may_grow() || sizes.add_to(&mut plan).await.is_err())
     {
         let measured = Box::pin(measure(admin, list, topic, cluster)).await?;
         sizes.add_measured_to(&mut plan, &measured).await?;

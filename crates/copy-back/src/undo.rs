@@ -5,7 +5,7 @@
 //! a kill, the same command continues the undo. The plan changes no topic. A run has these steps:
 //!
 //! 1. Put the records into a staging topic, by a restore or as a snapshot of the mirror topic.
-//!    Measure restored logs that may not fit (`loads.rs`), and store the checkpoints
+//!    Measure the restored logs (`loads.rs`), and store the checkpoints
 //!    (`staging.rs`). A kill leaves the target unchanged. The next run replaces a staging topic
 //!    that has no checkpoints.
 //! 2. Check the staged records against the target's limits (`limits.rs`), and tell the brokers of
@@ -54,7 +54,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_admin::archive::request;
 use tarn_admin::brokers::Result;
-use tarn_admin::cluster_plan::ResourceKind;
+use tarn_admin::cluster_plan::{ClusterPlan, ResourceKind};
 use tarn_admin::{Admin, AdminError, Cancellation, RestorePlan, Topics, format_level};
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::config::MirrorConfig;
@@ -62,23 +62,23 @@ use tarn_wire::Str;
 use tarn_wire::messages::MirrorArchiveRequest;
 
 pub use self::checkpoint::Mistake;
-use self::checks::retention::{Decisions, Effects, RetentionCheck};
-use self::checks::{limits, permissions, retention};
+use self::checks::reconfiguration::Effects;
+use self::checks::{limits, permissions, reconfiguration, retention};
 use self::context::{
-    Context, Displaced, STAGING_PREFIX, Step, TopicUndo, read_stored, staging_name,
+    Context, Displaced, Loads, STAGING_PREFIX, Step, TopicUndo, read_stored, staging_name,
 };
 pub use self::context::{UndoOptions, UndoScope};
 use self::obstacle::Obstacle;
 pub use self::report::rows::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
 use self::report::{definition, rollback_text};
 pub use self::run::abandon::{AbandonReport, AbandonedTopic, Abandonment, plan_abandonment};
+use self::run::compaction::Consent;
 use self::run::groups::{Readers, Review};
 use self::run::{claim, compaction, copy, groups, marks, staging, target};
 use self::survey::loads::Sizes;
 use self::survey::topics::Survey;
-use self::survey::{loads, replay, rollback, selection};
+use self::survey::{replay, rollback, selection};
 use crate::copy::groups::Groups;
-use crate::copy::space::Room;
 use crate::copy::target::{Creations, validate_creation, weaker_topics};
 
 /// An undo that is planned, and has changed nothing until it runs.
@@ -88,9 +88,8 @@ pub struct Undo<'a> {
     topics: Vec<TopicUndo>,
     /// Creates the staging topics that come from the archive.
     restore: Option<RestorePlan>,
-    /// What the plan has found about the disks of the target.
-    room: Room,
-    /// What it has found about the records of the recreated topics.
+    loads: Loads,
+    /// What the plan has found about the records of the recreated topics.
     effects: Effects,
     displaced: Displaced,
     creations: Creations,
@@ -161,7 +160,7 @@ pub async fn plan<'a>(
         config,
         topics: found.topics,
         restore: found.restore,
-        room: Room::Enough,
+        loads: Loads::new(),
         effects: Effects::default(),
         displaced: Displaced::new(),
         creations: Creations::default(),
@@ -172,25 +171,6 @@ pub async fn plan<'a>(
     undo.checked().await
 }
 
-/// Checks a plan. The log ends are read first, so the plan counts all records below them.
-async fn decide(
-    check: &RetentionCheck<'_>,
-    topics: &[TopicUndo],
-) -> Result<(Decisions, Displaced)> {
-    let mut logs = BTreeMap::new();
-    if check.context.options.accept_removal {
-        let names = Vec::from_iter(topics.iter().map(|topic| &topic.name));
-        logs = check.context.target_logs(&names).await?;
-    }
-    let decisions = check.run(topics).await?;
-    let mut displaced = Displaced::new();
-    for key in retention::displaced(&decisions) {
-        let end = logs.get(&key).map_or(0, |log| log.end);
-        displaced.insert(key, end);
-    }
-    Ok((decisions, displaced))
-}
-
 impl Undo<'_> {
     /// Checks the preconditions, and completes the report.
     async fn checked(mut self) -> Result<Self> {
@@ -198,28 +178,24 @@ impl Undo<'_> {
             self.explain_no_deletion()?;
         }
         let context = &self.context;
-        let report = &mut self.report;
         let rules = target::rules(context, &self.topics).await?;
         let mut lacking = target::compare(context, &self.config, &self.topics).await?;
         validate_creation(&context.target, &lacking).await?;
-        report.warnings.extend(weaker_topics(&lacking));
+        self.report.warnings.extend(weaker_topics(&lacking));
         self.creations = Creations::of(&lacking);
-        let restore = self.restore.as_ref();
+        self.loads = Box::pin(self.sizes(false).measure(&lacking, false)).await?;
+        let (topics, loads) = (&self.topics, &self.loads);
+        let report = &mut self.report;
         let none = Effects::default();
-        let effects = retention::withhold(context, restore, &self.topics, &mut lacking, &none);
+        let effects = reconfiguration::withhold(context, topics, loads, &mut lacking, &none);
         self.effects = Box::pin(effects).await?;
         self.effects.announce(&mut report.plan);
         self.effects.warn(&mut report.warnings);
-        let check = RetentionCheck {
-            context,
-            restore,
-            lacking: &lacking,
-        };
-        let (decisions, displaced) = Box::pin(decide(&check, &self.topics)).await?;
-        self.displaced = displaced;
+        let outlooks = Box::pin(retention::check(context, topics, &lacking, loads)).await?;
+        self.displaced = retention::displaced(&outlooks);
         let current = target::read_configs(context).await?;
         let has_archive = self.config.archive_retention_ms() > 0;
-        retention::apply(&decisions, has_archive, &mut self.topics, report);
+        retention::apply(&outlooks, has_archive, &mut self.topics, report);
         for topic in &self.topics {
             report.unchanged.retain(|name| **name != *topic.name);
             let lost = lacking.get(&topic.name);
@@ -248,17 +224,27 @@ impl Undo<'_> {
         Box::pin(check).await?;
         report.announce(&self.topics, &context.options);
         replay::add_to(&mut report.plan, context, &self.topics, &self.readers).await?;
-        let sizes = Sizes {
+        limits::check(
             context,
-            topics: &self.topics,
-            restore: self.restore.as_ref(),
-            is_restored: false,
-            lacking: &lacking,
-        };
-        limits::check(context, &self.topics, &lacking, &mut report.plan.unchecked).await?;
-        self.room = sizes.add_to(&mut report.plan).await?;
+            &self.topics,
+            &lacking,
+            loads,
+            &mut report.plan.unchecked,
+        )?;
+        let mut plan = std::mem::take(&mut report.plan);
+        self.sizes(false).add_to(&mut plan, &lacking, loads).await?;
+        self.report.plan = plan;
         self.announce_abandoned_pauses().await?;
         Ok(self)
+    }
+
+    fn sizes(&self, is_restored: bool) -> Sizes<'_> {
+        Sizes {
+            context: &self.context,
+            topics: &self.topics,
+            restore: self.restore.as_ref(),
+            is_restored,
+        }
     }
 
     /// Fails, unless an earlier undo of a selected topic has finished or has left something behind.
@@ -314,33 +300,63 @@ impl Undo<'_> {
         }
     }
 
+    /// Step 1, and the checks of the records that were only in the archive.
+    async fn stage(&mut self) -> Result<()> {
+        let needs_check = self.topics.iter().any(TopicUndo::awaits_restore);
+        staging::stage(&self.context, &mut self.topics, self.restore.take()).await?;
+        // A producer can have created a lost topic since the plan.
+        let mut outcome = checks::tables::check_partitions(&self.context, &self.topics).await;
+        if outcome.is_ok() && needs_check {
+            outcome = Box::pin(self.measure_restored()).await;
+        }
+        let context = &self.context;
+        if let Err(error) = outcome {
+            // If this fails, the next undo deletes the staging topics.
+            let _ = staging::remove(context, &self.topics, Step::Planned).await;
+            return Err(error);
+        }
+        staging::acquire(context, &mut self.topics).await?;
+        if needs_check {
+            let lacking = target::compare(context, &self.config, &self.topics).await?;
+            limits::check(
+                context,
+                &self.topics,
+                &lacking,
+                &self.loads,
+                &mut Vec::new(),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the undo would fill a disk of the target.
+    async fn measure_restored(&mut self) -> Result<()> {
+        let lacking = target::compare(&self.context, &self.config, &self.topics).await?;
+        self.loads = self.sizes(true).measure(&lacking, false).await?;
+        let (sizes, mut unused_plan) = (self.sizes(true), ClusterPlan::default());
+        sizes.add_to(&mut unused_plan, &lacking, &self.loads).await
+    }
+
     async fn run_steps(&mut self) -> Result<()> {
         // They need the plan of the restore, which the staging consumes.
         let announcements = self.announcements();
+        self.stage().await?;
         let context = &self.context;
-        let topics = &mut self.topics;
-        let needs_check = topics.iter().any(TopicUndo::awaits_restore);
-        staging::stage(context, topics, self.restore.take()).await?;
-        // A producer can have created a lost topic since the plan.
-        let mut outcome = checks::tables::check_partitions(context, topics).await;
-        if outcome.is_ok() && needs_check && self.room == Room::Doubtful {
-            outcome = Box::pin(loads::check_restored(context, &self.config, topics)).await;
-        }
-        if let Err(error) = outcome {
-            // If this fails, the next undo deletes the staging topics.
-            let _ = staging::remove(context, topics, Step::Planned).await;
-            return Err(error);
-        }
-        staging::acquire(context, topics).await?;
-        if needs_check {
-            let lacking = target::compare(context, &self.config, topics).await?;
-            limits::check(context, topics, &lacking, &mut Vec::new()).await?;
-        }
+        let (topics, loads) = (&mut self.topics, &self.loads);
         marks::begin(context, topics).await?;
         let report = &mut self.report;
         let (effects, creations) = (&self.effects, &self.creations);
-        target::prepare(context, &self.config, topics, effects, creations, report).await?;
-        retention::check_again(context, topics, &self.report.plan).await?;
+        let prepare = target::prepare(
+            context,
+            &self.config,
+            topics,
+            loads,
+            effects,
+            creations,
+            report,
+        );
+        self.effects = prepare.await?;
+        retention::check_again(context, topics, loads, &self.report.plan).await?;
         let rules = target::rules(context, topics).await?;
         self.report.groups = self
             .readers
@@ -361,7 +377,7 @@ impl Undo<'_> {
             }
         }
         compaction::pause(context, &tables).await?;
-        copy::run(context, topics, &rules, &self.displaced).await?;
+        copy::run(context, topics, &rules, loads, &self.displaced).await?;
         let mut effects = self
             .readers
             .review(context, topics, Review::AfterCopy)
@@ -369,7 +385,9 @@ impl Undo<'_> {
         groups::merge(&mut effects, &self.report.groups);
         self.report.groups = effects;
         // The retention check must see the real size limit. Step 7 reports a topic that exceeds it.
-        Box::pin(compaction::try_resume(context, &in_doubt, &self.displaced)).await?;
+        let displaced = &self.displaced;
+        let consent = Consent { topics, displaced };
+        Box::pin(compaction::try_resume(context, &in_doubt, consent)).await?;
         retention::await_check(context, topics).await?;
         // Applications and operators keep using the target, so it may have lost the copy.
         target::identify(context, topics).await?;
@@ -407,6 +425,8 @@ impl Undo<'_> {
         ended.extend(self.topics.iter().map(|topic| topic.name.clone()));
         marks::end(context, ended).await?;
         self.report.verified = true;
+        self.effects
+            .advise(&context.target, &mut self.report.warnings);
         for broker in context.tarn.cluster.view().brokers.into_keys() {
             for request in announcements {
                 // Without it, the broker only reports the deletion for the rest of the hour.
@@ -426,7 +446,13 @@ impl Undo<'_> {
             on_target.contains_key(name) && !on_tarn.contains_key(&staging_name(name))
         });
         names.extend(self.topics.iter().map(|topic| topic.name.clone()));
-        Box::pin(compaction::resume(context, &names, &self.displaced)).await
+        let (topics, displaced) = (&self.topics, &self.displaced);
+        Box::pin(compaction::resume(
+            context,
+            &names,
+            Consent { topics, displaced },
+        ))
+        .await
     }
 
     /// The requests that end the notices of the deletions, and add the undo to the history.

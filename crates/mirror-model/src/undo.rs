@@ -70,14 +70,7 @@ pub struct Partition {
     pub losses: Vec<Loss>,
     /// An operator has accepted the loss of the offsets below this one.
     pub accepted_below: i64,
-    /// The target's records that the undo has not appended. Returned records are appended behind
-    /// them.
-    pub held_records: i64,
-    /// The size of the log from the first of them on.
-    pub held_bytes: i64,
-    /// The part of the losses' size that an earlier run has appended. It needs no further room.
-    pub appended_bytes: i64,
-    /// Whether the target's `compression.type` can make the returned records larger than they were.
+    /// Whether the target's `compression.type` makes the returned records larger than they were.
     pub grows: bool,
 }
 
@@ -99,6 +92,11 @@ pub struct Facts {
     pub is_former_certain: bool,
     /// The configs that the target will have. `None` if the caller only asks what was lost.
     pub target: Option<Keeping>,
+    /// The target's `segment.ms`, if the earlier retention is known, and otherwise 0. A log in its
+    /// normal state exceeds its retention by up to one segment.
+    pub segment_ms: i64,
+    /// The same for `segment.bytes`.
+    pub segment_bytes: i64,
     /// How the topic was selected.
     pub selected: Selected,
     /// Whether `mirror.archive.expected.deletions` matches the topic.
@@ -133,17 +131,6 @@ pub enum Removal {
     },
 }
 
-/// Newer records that `retention.bytes` deletes to make room for the returned ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Displacement {
-    /// An upper bound. Clients cannot see segments, so every record of a full partition counts.
-    pub records: i64,
-    /// The limit.
-    pub retention_bytes: i64,
-    /// The size of the largest partition with the returned records.
-    pub needed_bytes: i64,
-}
-
 /// The result of [`decide`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
@@ -154,10 +141,6 @@ pub struct Decision {
     pub expired_before_ms: Option<i64>,
     /// An undo with a removal needs the operator's consent.
     pub removal: Option<Removal>,
-    /// So does an undo with a displacement.
-    pub displacement: Option<Displacement>,
-    /// The indexes of the partitions whose records the displacement counts.
-    pub displaced_partitions: Vec<usize>,
     /// The records are far beyond a limit that may be the mistake. Only the target's next retention
     /// check shows whether they stay.
     pub is_in_doubt: bool,
@@ -218,9 +201,6 @@ pub fn decide(facts: &Facts) -> Decision {
         && decision.returns_records()
     {
         decision.removal = facts.removal(target, &returned);
-        let displaced = facts.displaced_partitions(target, &returned);
-        decision.displacement = facts.displacement(target, &returned, &displaced);
-        decision.displaced_partitions = displaced;
         decision.expired_before_ms = facts.expired_before_ms(target, &returned);
         decision.is_in_doubt = facts.is_in_doubt(target, &returned);
     }
@@ -296,41 +276,6 @@ impl Facts {
         })
     }
 
-    fn remaining_bytes(&self, index: usize, returned: &Returned) -> i64 {
-        returned.bytes[index] - self.partitions[index].appended_bytes
-    }
-
-    fn needed_bytes(&self, index: usize, returned: &Returned) -> i64 {
-        let held_bytes = self.partitions[index].held_bytes;
-        held_bytes.saturating_add(self.remaining_bytes(index, returned))
-    }
-
-    fn displaced_partitions(&self, target: Keeping, returned: &Returned) -> Vec<usize> {
-        let limit = target.retention_bytes.unwrap_or(i64::MAX);
-        let mut indexes = Vec::from_iter(0..self.partitions.len());
-        indexes.retain(|&index| {
-            self.remaining_bytes(index, returned) > 0
-                && self.partitions[index].held_records > 0
-                && self.needed_bytes(index, returned) > limit
-        });
-        indexes
-    }
-
-    fn displacement(
-        &self,
-        target: Keeping,
-        returned: &Returned,
-        displaced: &[usize],
-    ) -> Option<Displacement> {
-        let held_records = |index: &usize| self.partitions[*index].held_records;
-        let needed_bytes = |index: &usize| self.needed_bytes(*index, returned);
-        Some(Displacement {
-            records: displaced.iter().map(held_records).sum(),
-            retention_bytes: target.retention_bytes?,
-            needed_bytes: displaced.iter().map(needed_bytes).max()?,
-        })
-    }
-
     fn expired_before_ms(&self, target: Keeping, returned: &Returned) -> Option<i64> {
         let retention_ms = self.former.retention_ms?.max(target.retention_ms?);
         let has_expired = self.age_on(target, returned.oldest_ms) > retention_ms;
@@ -339,11 +284,17 @@ impl Facts {
     }
 
     fn is_in_doubt(&self, target: Keeping, returned: &Returned) -> bool {
-        let exceeds = |value: i64, limit: Option<i64>| {
-            limit.is_some_and(|limit| value > limit.saturating_mul(USUAL_EXCESS))
+        let exceeds = |value: i64, limit: Option<i64>, segment: i64| {
+            let usual = |it: i64| {
+                it.saturating_mul(USUAL_EXCESS)
+                    .max(it.saturating_add(segment))
+            };
+            limit.is_some_and(|limit| value > usual(limit))
         };
-        let is_old = exceeds(self.age_on(target, returned.oldest_ms), target.retention_ms);
-        let is_large = exceeds(returned.largest_bytes(), target.retention_bytes);
+        let age_ms = self.age_on(target, returned.oldest_ms);
+        let is_old = exceeds(age_ms, target.retention_ms, self.segment_ms);
+        let bytes = returned.largest_bytes();
+        let is_large = exceeds(bytes, target.retention_bytes, self.segment_bytes);
         !self.is_former_certain && (is_old || is_large)
     }
 }

@@ -11,7 +11,7 @@ use tarn_tests::{not_run, segments};
 use super::guards::member;
 use super::tables::put;
 use super::*;
-use crate::archive::undo::{DAY_MS, now_ms, set, write_at};
+use crate::archive::undo::{DAY_MS, await_config, now_ms, set, write_at};
 use crate::damage::SmallDisk;
 use crate::fixture::{mirrored, sample_topic};
 use crate::security::acls::{call_until, produce};
@@ -27,6 +27,23 @@ fn sufficient(report: &Value, config: &str) -> i64 {
     let advice = format!("Raise {config} from ");
     let (_, rest) = message.split_once(&advice).expect(message);
     rest.split(' ').nth(2).unwrap().parse().unwrap()
+}
+
+/// Runs the command that follows `lead` in the error of a report, and waits until Kafka shows it.
+#[track_caller]
+fn follow(report: &Value, lead: &str, kafka: &Cluster, topic: &str) -> i64 {
+    let message = report["error"]["message"].as_str().unwrap();
+    let line = message.lines().find(|line| line.starts_with(lead));
+    let (_, line) = line
+        .and_then(|it| it.split_once("run: tarn "))
+        .expect(message);
+    let mut command = std::process::Command::new(tarn_tests::tarn::program());
+    command.args(line.split(' ')).arg("--yes");
+    let output = process::run(command, SOON).unwrap();
+    assert_eq!(output.code, 0, "{line}: {output:?}");
+    let (_, bytes) = line.split_once("--set retention.bytes=").expect(line);
+    await_config(kafka, topic, RETENTION, bytes);
+    bytes.parse().unwrap()
 }
 
 /// The size of partition 0 in Kafka's directory.
@@ -108,6 +125,7 @@ fn a_full_topic_returns_unless_a_group_or_markers_need_room(kafka: &Kafka, tarn:
     commit(&standby, "lagging", first, standby.end_offset(&topic, 0));
     failback(tarn, &preview);
 
+    run(tarn, &format!("salvage m {topic}"));
     let padding = format!("{topic} --keep-offsets");
     let report = rejected(tarn, &padding, 1, "to make room for markers");
     let accepted = failback(tarn, &format!("{padding} --accept-removal --dry-run"));
@@ -115,14 +133,42 @@ fn a_full_topic_returns_unless_a_group_or_markers_need_room(kafka: &Kafka, tarn:
     assert!(removals.contains("to make room for markers"), "{removals}");
     assert_eq!(production.end_offset(&topic, 0), 303);
     let limit = sufficient(&report, RETENTION);
-    set(&production, &topic, RETENTION, limit);
+    assert_eq!(follow(&report, "To raise", &production, &topic), limit);
     failback(tarn, &padding);
     let bytes = stored_bytes(kafka, &topic);
     assert!((limit * 3 / 4..=limit).contains(&bytes), "{bytes} {limit}");
 
     // A run that has nothing to copy is not judged by the records that are on Kafka already.
-    set(&production, &topic, RETENTION, 200_000);
+    assert_eq!(follow(&report, "To set", &production, &topic), 200_000);
     failback(tarn, &topic);
+
+    // The same holds for a replay of the lost records.
+    let address = kafka.bootstrap();
+    let replay =
+        format!("truncated export m {topic} --to-topic {topic} --to-bootstrap-server {address}");
+    let end = production.end_offset(&topic, 0);
+    run(tarn, &replay);
+    commit(&production, "restarted", first, 10);
+    let report = run_at(&tarn.bootstrap(), &replay, 1);
+    assert_eq!(production.end_offset(&topic, 0), end + 3);
+    follow(&report, "To raise", &production, &topic);
+    run(tarn, &replay);
+    assert_eq!(production.end_offset(&topic, 0), end + 6);
+}
+
+fn a_lower_limit_than_tarns_rejects_only_a_copy_that_exceeds_it(kafka: &Kafka, tarn: &Tarn) {
+    let production = kafka.cluster();
+    let standby = tarn.cluster();
+    let topic = unique("lower");
+    production.create_topic(&topic, 1, json!({"retention.bytes": "100000"}));
+    write_kilobytes(&production, &topic, 1);
+    mirror_and_fail_over(&production, tarn, &topic, 1);
+    set(&standby, &topic, RETENTION, -1);
+    write_kilobytes(&standby, &topic, 10);
+    failback(tarn, &topic);
+    write_kilobytes(&standby, &topic, 95);
+    rejected(tarn, &topic, 1, "copied ones that Tarn would keep");
+    assert_eq!(production.end_offset(&topic, 0), 11);
 }
 
 #[test]
@@ -132,6 +178,7 @@ fn a_size_limit_deletes_no_record_that_is_still_needed() {
     let tarn = mirrored(&kafka, &[]);
     records_that_only_kafka_has_are_not_evicted(&kafka, &tarn);
     a_full_topic_returns_unless_a_group_or_markers_need_room(&kafka, &tarn);
+    a_lower_limit_than_tarns_rejects_only_a_copy_that_exceeds_it(&kafka, &tarn);
 }
 
 #[test]

@@ -171,7 +171,48 @@ fn records_that_follow_the_plan_stop_the_copy_only_if_a_group_needs_their_room()
     });
 }
 
-/// Only the source limits the size. The first new record appears after the plan.
+/// Only the source limits the size. The 50 new records appear after the plan.
+fn lower_limit(bytes: i64, ending: &str) -> String {
+    format!(
+        "run create m --config-file mirror.properties
+        A write t 0
+        run add m t
+        settle
+        run failover m --all --consistent=false --yes
+        settle
+        A limit-size t {bytes}
+        B write-held t 50
+        print failback m --all --yes
+        {ending}"
+    )
+}
+
+#[test]
+fn a_lower_size_limit_than_tarns_stops_only_a_copy_that_exceeds_it() {
+    let reason = "copied ones that Tarn would keep. Raise retention.bytes from 500 to ";
+    judge_script(&lower_limit(500, ""), |printed| {
+        let text = &printed[0].text;
+        assert!(text.starts_with("exit code 2"), "{text}");
+        let command = "run: tarn topic config t --bootstrap-server 127.0.0.1:9000";
+        let raise = format!("To raise the limit, {command} --set retention.bytes=");
+        let set_back = format!("are read, {command} --set retention.bytes=500");
+        for words in [reason, &raise, &set_back] {
+            assert!(text.contains(words), "{text}");
+        }
+    });
+    // Resuming truncates the originals, so a complete copy must fit too.
+    let ending = "A limit-size t 500
+        settle
+        print failback m --all --resume-mirroring --dry-run";
+    judge_script(&lower_limit(1_000_000, ending), |printed| {
+        let [copied, resumed] = [&printed[0].text, &printed[1].text];
+        assert!(copied.starts_with("exit code 0"), "{copied}");
+        assert!(resumed.starts_with("exit code 1"), "{resumed}");
+        assert!(resumed.contains(reason), "{resumed}");
+    });
+}
+
+/// Only the source has a short retention. The first new record appears after the plan.
 const FIRST_RECORD: &str = "
 run create m --config-file mirror.properties
 A write t 0
@@ -179,7 +220,7 @@ run add m t
 settle
 run failover m --all --consistent=false --yes
 settle
-A limit-size t 1000000
+A limit-age t 3600000
 B write-held t 1
 print failback m --all --yes
 ";

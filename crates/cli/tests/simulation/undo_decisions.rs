@@ -48,6 +48,8 @@ fn returned_records_displace_newer_ones_only_with_consent_and_their_number() {
     judge_script(&script, |printed| {
         assert_eq!(report(&printed[0])["plan"]["deletes"], json!([]));
         assert_rejected(&printed[1], "would displace up to 2 newer records");
+        assert_rejected(&printed[1], "To raise the limit, run: tarn topic config t");
+        assert_rejected(&printed[1], "--set retention.bytes=200");
         assert_eq!(report(&printed[2])["plan"]["deletes"][0]["records"], 2);
     });
 }
@@ -69,6 +71,8 @@ fn a_full_topic_returns_to_its_empty_successor() {
     );
     judge_script(&script, |printed| {
         assert_eq!(report(&printed[0])["partitions"][0]["records"], 2);
+        let text = &printed[0].text;
+        assert!(text.contains("t was full. If a producer writes"), "{text}");
     });
 }
 
@@ -97,26 +101,33 @@ fn the_tombstones_of_a_rollback_need_room() {
 }
 
 #[test]
-fn the_codec_of_the_target_can_enlarge_the_returned_records() {
+fn only_a_codec_of_the_target_that_enlarges_the_returned_records_rejects_them() {
     let script = format!(
         "{CREATE}
+        A set-codec t lz4
         A limit-size t 2400
-        A write-padded t 2000
+        A write-padded t 5000
         run add m t
         settle
         A delete t
         A create t
+        A set-codec t zstd
         A limit-size t 2400
         settle
-        A write t 1
+        print undo m t --dry-run
+        A set-codec t uncompressed
+        settle
         print undo m t --dry-run
         A set-codec t snappy
+        A write t 1
         settle
-        print undo m t --dry-run"
+        run undo m t --yes
+        A expect-distinct t 2"
     );
     judge_script(&script, |printed| {
         assert_eq!(report(&printed[0])["plan"]["deletes"], json!([]));
-        assert_rejected(&printed[1], "would displace up to 1 newer record");
+        assert_rejected(&printed[1], "deleted again: retention.bytes is 2400");
+        assert_rejected(&printed[1], "--set retention.bytes=2400");
     });
 }
 
@@ -175,6 +186,11 @@ fn a_recreated_topic_gets_no_limit_that_would_remove_its_records() {
                 let expected = (index >= withheld, index < withheld);
                 assert_eq!((is_set, is_named), expected, "{limit}: {undo}");
             }
+        }
+        let warnings = report(&printed[2])["warnings"].to_string();
+        for limit in limits {
+            let command = format!("config t --bootstrap-server 127.0.0.1:9000 --set {limit}");
+            assert!(warnings.contains(&command), "{warnings}");
         }
     });
 }

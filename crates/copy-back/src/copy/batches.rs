@@ -1,15 +1,14 @@
 //! Turns the committed records of fetched batches into batches to produce. Pure.
 //!
-//! The copy of whole batches needs at most the sum of their [`Batch::copy_bytes_max`] on the
-//! target, however they are divided into fetches. The checks of `retention.bytes` rely on that.
+//! A batch gets the codec in which the target stores it, so its size is that which counts toward
+//! `retention.bytes`.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::slice;
 
 use bytes::Bytes;
 use tarn_records::{
-    BatchBuilder, BatchHeader, Compression, Crc32c, DECOMPRESSED_BYTES_MAX_DEFAULT, HEADER_BYTES,
-    Record, RecordIter, RecordsError, crc32c,
+    BatchBuilder, BatchHeader, Compression, Crc32c, DECOMPRESSED_BYTES_MAX_DEFAULT, Record,
+    RecordIter, RecordsError, crc32c,
 };
 
 use super::intent::{Intent, Position};
@@ -22,26 +21,9 @@ const FORWARD_BYTES: usize = 64 << 10;
 const FORWARD_GZIP_BYTES: usize = 4 << 10;
 /// An upper bound of what a record or a header needs besides its keys and values.
 const FIELD_OVERHEAD: usize = 32;
-/// What the deltas of a record's offset and timestamp may grow by in a merged batch.
-const DELTA_GROWTH: usize = 4;
-
-/// The most that a batch of this uncompressed size needs once a broker has converted it to `codec`.
-/// Every codec adds a frame, and enlarges data that it cannot compress.
-pub(crate) fn converted_bytes_max(plain_bytes: usize, codec: Compression) -> usize {
-    const FRAME_BYTES: usize = 64;
-    match codec {
-        Compression::None => plain_bytes,
-        // Snappy's own bound is a sixth, plus 36 bytes for each block of 32 KiB.
-        Compression::Snappy => plain_bytes + plain_bytes / 5 + FRAME_BYTES,
-        // These store such data as it is, with a header for each block.
-        Compression::Gzip | Compression::Lz4 | Compression::Zstd => {
-            plain_bytes + plain_bytes / 128 + FRAME_BYTES
-        }
-    }
-}
 
 /// The most that a record needs in an uncompressed batch.
-pub(crate) fn record_bytes_max(record: &Record) -> usize {
+fn record_bytes_max(record: &Record) -> usize {
     let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
     let mut size = FIELD_OVERHEAD + len(record.key.as_deref()) + len(record.value.as_deref());
     for header in &record.headers {
@@ -74,29 +56,6 @@ impl Batch {
             .records()?
             .map(|it| Ok(i64::from(it?.offset >= offset)));
         counts.sum()
-    }
-
-    /// The most that the copy of this batch needs on the target. A rebuilt batch can be larger than
-    /// the original, whose producer may have used a higher compression level.
-    pub(crate) fn copy_bytes_max(&self, rules: &TopicRules) -> Result<usize, RecordsError> {
-        let alone = merge_all(slice::from_ref(self), Selection::Rebuilt, (0, 0), rules)?;
-        Ok(self.with_growth(alone.target_bytes.max(self.bytes.len())))
-    }
-
-    /// Whether [`pack`] sends the batch as it is.
-    pub(crate) fn is_forwarded(&self, from: i64, rules: &TopicRules) -> Result<bool, RecordsError> {
-        let codec = self.header.compression()?;
-        Ok(self.header.base_offset >= from && rules.forwards(&self.header, codec))
-    }
-
-    /// Adds room for larger deltas. The header that a merge saves pays for the first of them.
-    fn with_growth(&self, bytes: usize) -> usize {
-        let records = usize::try_from(self.header.record_count).unwrap_or(0);
-        let growth = (records * DELTA_GROWTH).saturating_sub(HEADER_BYTES / 2);
-        match self.header.compression() {
-            Ok(Compression::None) => bytes + growth,
-            _ => bytes + growth.min(bytes / 8),
-        }
     }
 
     pub(crate) fn end(&self) -> Position {
@@ -150,8 +109,6 @@ pub(crate) struct TopicRules {
     pub(crate) merged_bytes_max: Option<usize>,
     /// False if Kafka uses LogAppendTime.
     pub(crate) keeps_timestamps: bool,
-    /// False if Kafka converts batches to a codec of its own, which changes their size.
-    pub(crate) keeps_compression: bool,
     /// The codec to which Kafka converts batches, if it is known to have one.
     pub(crate) stored_codec: Option<Compression>,
     /// On either cluster.
@@ -178,11 +135,10 @@ impl TopicRules {
         self.stored_codec.is_some_and(|stored| stored != codec)
     }
 
-    /// A merged batch gets the codec with the highest rank among its records. So it never gets a
-    /// codec that the log does not have, which a broker or a consumer may not support.
-    fn rank(&self, codec: Compression) -> u8 {
+    /// Unless the target has a codec, a merged batch gets the one with the highest rank among its
+    /// records. So it never gets a codec that a broker or a consumer may not support.
+    fn rank(codec: Compression) -> u8 {
         match codec {
-            _ if self.stored_codec == Some(codec) => 5,
             Compression::Zstd => 4,
             Compression::Gzip => 3,
             Compression::Lz4 => 2,
@@ -198,7 +154,7 @@ impl TopicRules {
             _ => FORWARD_BYTES,
         };
         // Kafka rejects a produced batch with gaps, and would reinterpret the two time flags.
-        self.keeps_compression
+        !self.converts(codec)
             && (least.min(self.merged_bytes() / 2)..=self.max_batch_bytes).contains(&header.size())
             && header.record_count - 1 == header.last_offset_delta
             && !header.is_log_append_time()
@@ -260,7 +216,7 @@ impl Digest {
 pub(crate) struct Outgoing {
     pub(crate) bytes: Bytes,
     pub(crate) intent: Intent,
-    /// The most that the target stores for it.
+    /// Its size.
     pub(crate) stored_bytes: i64,
 }
 
@@ -272,8 +228,6 @@ pub(crate) type Producer = (i64, i32);
 enum Selection<'a> {
     /// Those from this offset on. Large batches are forwarded.
     From(i64),
-    /// All of them. No batch is forwarded.
-    Rebuilt,
     /// What the function makes of them.
     Mapped(&'a dyn Fn(Record) -> Option<Record>),
 }
@@ -282,7 +236,6 @@ impl Selection<'_> {
     fn apply(self, record: Record) -> Option<Record> {
         match self {
             Selection::From(from) => (record.offset >= from).then_some(record),
-            Selection::Rebuilt => Some(record),
             Selection::Mapped(select) => select(record),
         }
     }
@@ -302,12 +255,6 @@ struct Packer<'a> {
     producer: Producer,
     merged: Option<Merged>,
     packed: VecDeque<Outgoing>,
-    /// The most that `packed` needs on the target, if the codec of the target is known.
-    target_bytes: usize,
-    /// The batches whose records were merged.
-    sources: Vec<&'a Batch>,
-    /// The size of the other batches of `packed`.
-    forwarded_bytes: usize,
 }
 
 /// Packs the visible records from offset `from` on.
@@ -317,7 +264,7 @@ pub(crate) fn pack(
     producer: Producer,
     rules: &TopicRules,
 ) -> Result<VecDeque<Outgoing>, RecordsError> {
-    pack_bounded(batches, Selection::From(from), producer, rules)
+    merge_all(batches, Selection::From(from), producer, rules)
 }
 
 /// Packs what `select` makes of the visible records.
@@ -327,54 +274,32 @@ pub(crate) fn pack_selected(
     producer: Producer,
     rules: &TopicRules,
 ) -> Result<VecDeque<Outgoing>, RecordsError> {
-    pack_bounded(batches, Selection::Mapped(&select), producer, rules)
+    merge_all(batches, Selection::Mapped(&select), producer, rules)
 }
 
-/// Packs each half on its own if the merged batches would need more than the checks predict.
-fn pack_bounded(
+/// Packs the selected records into as few batches as the rules allow.
+fn merge_all(
     batches: &[Batch],
     selection: Selection<'_>,
     producer: Producer,
     rules: &TopicRules,
 ) -> Result<VecDeque<Outgoing>, RecordsError> {
-    let packer = merge_all(batches, selection, producer, rules)?;
-    if batches.len() <= 1 || packer.is_within_bound()? {
-        return Ok(packer.packed);
-    }
-    drop(packer);
-    let (first, second) = batches.split_at(batches.len() / 2);
-    let mut packed = pack_bounded(first, selection, producer, rules)?;
-    let mut sequence = producer.1;
-    for batch in &packed {
-        sequence = batch.intent.next_sequence(sequence);
-    }
-    packed.extend(pack_bounded(
-        second,
-        selection,
-        (producer.0, sequence),
+    let mut packer = Packer {
         rules,
-    )?);
-    Ok(packed)
-}
-
-/// Packs the selected records into as few batches as the rules allow.
-fn merge_all<'a>(
-    batches: &'a [Batch],
-    selection: Selection<'_>,
-    producer: Producer,
-    rules: &'a TopicRules,
-) -> Result<Packer<'a>, RecordsError> {
-    let mut packer = Packer::new(rules, producer);
+        producer,
+        merged: None,
+        packed: VecDeque::new(),
+    };
     let splits_at_holes = rules.keeps_offsets && !matches!(selection, Selection::Mapped(_));
     for batch in batches.iter().filter(|batch| batch.is_visible) {
         let codec = batch.header.compression()?;
         if let Selection::From(from) = selection
-            && batch.is_forwarded(from, rules)?
+            && batch.header.base_offset >= from
+            && rules.forwards(&batch.header, codec)
         {
             packer.forward(batch, codec)?;
             continue;
         }
-        let mut is_source = false;
         for record in batch.records()? {
             let Some(record) = selection.apply(record?) else {
                 continue;
@@ -383,51 +308,18 @@ fn merge_all<'a>(
                 packer.flush()?;
             }
             packer.merge(&record, codec, batch.header.leader_epoch)?;
-            is_source = true;
-        }
-        if is_source {
-            packer.sources.push(batch);
         }
     }
     packer.flush()?;
-    Ok(packer)
+    Ok(packer.packed)
 }
 
 impl Packer<'_> {
-    fn new(rules: &TopicRules, producer: Producer) -> Packer<'_> {
-        Packer {
-            rules,
-            producer,
-            merged: None,
-            packed: VecDeque::new(),
-            target_bytes: 0,
-            sources: Vec::new(),
-            forwarded_bytes: 0,
-        }
-    }
-
-    /// Compresses the sources a second time only if their stored sizes are not enough.
-    fn is_within_bound(&self) -> Result<bool, RecordsError> {
-        let merged_bytes = self.target_bytes - self.forwarded_bytes;
-        let stored = |batch: &&Batch| batch.with_growth(batch.bytes.len());
-        let mut bound: usize = self.sources.iter().map(stored).sum();
-        for batch in &self.sources {
-            if merged_bytes <= bound {
-                break;
-            }
-            bound += batch.copy_bytes_max(self.rules)? - stored(batch);
-        }
-        Ok(merged_bytes <= bound)
-    }
-
     fn forward(&mut self, batch: &Batch, codec: Compression) -> Result<(), RecordsError> {
         self.flush()?;
         let bytes = with_producer(batch, codec, self.producer);
-        let size = bytes.len();
         let digest = batch.digest(self.rules)?;
-        self.target_bytes += size;
-        self.forwarded_bytes += size;
-        self.push(bytes, size, batch.header.record_count, digest, batch.end());
+        self.push(bytes, batch.header.record_count, digest, batch.end());
         Ok(())
     }
 
@@ -450,7 +342,7 @@ impl Packer<'_> {
             digest: Digest::new(self.rules),
             end,
         });
-        if self.rules.rank(codec) > self.rules.rank(merged.codec) {
+        if TopicRules::rank(codec) > TopicRules::rank(merged.codec) {
             merged.codec = codec;
         }
         merged.builder.add(it.timestamp, key, value, &it.headers);
@@ -461,35 +353,17 @@ impl Packer<'_> {
 
     fn flush(&mut self) -> Result<(), RecordsError> {
         if let Some(merged) = self.merged.take() {
-            let builder = merged.builder.compression(merged.codec);
+            let codec = self.rules.stored_codec.unwrap_or(merged.codec);
+            let builder = merged.builder.compression(codec);
             let bytes = builder.build()?;
-            let target_bytes = match self.rules.stored_codec {
-                Some(codec) if codec != merged.codec => {
-                    bytes.len().max(converted_bytes_max(builder.size(), codec))
-                }
-                _ => bytes.len(),
-            };
-            let is_known = self.rules.keeps_compression || self.rules.stored_codec.is_some();
-            let stored_bytes = match is_known {
-                true => target_bytes,
-                false => bytes.len().max(builder.size()),
-            };
-            self.target_bytes += target_bytes;
             let records = builder.len() as i32;
             let digest = merged.digest.finish();
-            self.push(bytes, stored_bytes, records, digest, merged.end);
+            self.push(bytes, records, digest, merged.end);
         }
         Ok(())
     }
 
-    fn push(
-        &mut self,
-        bytes: Vec<u8>,
-        stored_bytes: usize,
-        records: i32,
-        digest: u32,
-        end: Position,
-    ) {
+    fn push(&mut self, bytes: Vec<u8>, records: i32, digest: u32, end: Position) {
         let intent = Intent {
             end,
             records,
@@ -497,9 +371,9 @@ impl Packer<'_> {
         };
         self.producer.1 = intent.next_sequence(self.producer.1);
         self.packed.push_back(Outgoing {
+            stored_bytes: bytes.len() as i64,
             bytes: bytes.into(),
             intent,
-            stored_bytes: stored_bytes as i64,
         });
     }
 }
@@ -624,7 +498,6 @@ pub(super) mod tests {
             is_table: false,
             keeps_offsets: false,
             keeps_timestamps: true,
-            keeps_compression: true,
             stored_codec: None,
             is_compacted: false,
         }
@@ -665,7 +538,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn no_codec_enlarges_random_data_beyond_the_stored_bytes() {
+    fn a_batch_is_sent_with_the_codec_and_the_size_that_the_target_stores() {
         let random = &mut Random(7);
         for value_bytes in [0, 1, 100, 32 << 10, (64 << 10) + 1, 800_000] {
             let value = Vec::from_iter((0..value_bytes).map(|_| random.below(256) as u8));
@@ -677,15 +550,15 @@ pub(super) mod tests {
             let plain = parse(&build(Compression::None), &[]).unwrap();
             for codec in CODECS {
                 let rules = TopicRules {
-                    keeps_compression: false,
                     stored_codec: Some(codec),
                     ..rules(1 << 20)
                 };
                 let real = build(codec).len();
                 let packed = pack(&plain, 0, (9, 0), &rules).unwrap();
                 let case = format!("{codec:?} {value_bytes}");
-                assert!(real as i64 <= packed[0].stored_bytes, "{case}");
-                assert!(real <= plain[0].copy_bytes_max(&rules).unwrap(), "{case}");
+                let sent = BatchView::first(&packed[0].bytes).unwrap().header;
+                assert_eq!(sent.compression().unwrap(), codec, "{case}");
+                assert_eq!(packed[0].stored_bytes, real as i64, "{case}");
             }
         }
     }

@@ -76,9 +76,6 @@ pub struct DiskUse {
     pub usable_bytes: i64,
     /// The part of the free space that a copy never uses.
     pub reserved_bytes: i64,
-    /// The partitions that grow in it.
-    #[serde(skip)]
-    pub(crate) partitions: Vec<Key>,
 }
 
 impl DiskUse {
@@ -163,11 +160,9 @@ impl Disks {
                 peak_bytes: share(unplaced.peak_bytes),
                 lasting_bytes: share(unplaced.lasting_bytes),
             };
-            let mut partitions = Vec::new();
             for key in disk.sizes.keys() {
                 if let Some(of_replica) = placed.get(key) {
                     growth.include(*of_replica);
-                    partitions.push(key.clone());
                 }
             }
             if growth.peak_bytes > 0 {
@@ -178,7 +173,6 @@ impl Disks {
                     lasting_bytes: with_indexes(growth.lasting_bytes),
                     usable_bytes: disk.space.usable_bytes,
                     reserved_bytes: disk.reserved_bytes(),
-                    partitions,
                 });
             }
         }

@@ -122,6 +122,14 @@ pub(crate) async fn read(
     read_offsets(brokers, wanted, selected, Group::offset_kind).await
 }
 
+/// The latest offsets of all groups of applications in the `selected` partitions.
+pub(crate) async fn read_latest(
+    brokers: &Brokers,
+    selected: &(dyn Fn(&Key) -> bool + Sync),
+) -> Result<Vec<(Group, Offsets)>> {
+    read_offsets(brokers, &|_| true, selected, latest_kind).await
+}
+
 async fn read_offsets(
     brokers: &Brokers,
     wanted: &(dyn Fn(&Group) -> bool + Sync),

@@ -3,12 +3,13 @@
 use std::fmt;
 
 use tarn_admin::span;
-use tarn_mirror_model::compaction_pause::real_size_limit;
+use tarn_mirror_model::compaction_pause::{SIZE_LIMIT, real_size_limit};
 use tarn_records::Compression;
 
 use super::addition::Addition;
 use super::batches::TopicRules;
 use super::configs::{ConfigDifference, TopicConfigs};
+use super::size_meter::SizeLimit;
 
 /// Limits both directions before Kafka 4.0, unless the config of a direction is set.
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
@@ -41,16 +42,14 @@ pub(crate) struct Limits {
     segment_bytes: Option<Limit>,
     before_ms: Option<Limit>,
     after_ms: Option<Limit>,
-    pub(crate) retention_bytes: Option<i64>,
+    pub(crate) size: Option<SizeLimit>,
     /// The size to which retention can reduce the part of the log that is on the disk.
     local_bytes: Option<i64>,
     pub(crate) compacts: bool,
     /// The topic stores all records uncompressed.
     pub(crate) decompresses: bool,
     /// The topic converts each batch to this codec, which can make the batch smaller.
-    pub(crate) codec: Option<Compression>,
-    /// A part of the log can be in remote storage.
-    pub(crate) is_tiered: bool,
+    codec: Option<Compression>,
 }
 
 /// The limits of a topic on both clusters.
@@ -123,7 +122,7 @@ impl Limits {
             effective.filter(|_| checks_timestamps)
         };
         let deletes = configs.get("cleanup.policy").is_none() || configs.has_policy("delete");
-        let retention = limit("retention.bytes").filter(|_| deletes);
+        let retention = limit(SIZE_LIMIT).filter(|_| deletes);
         let is_tiered = configs.get("remote.storage.enable") == Some("true");
         let local_limit = |name: &'static str| limit(name).filter(|_| is_tiered);
         let local_retention = local_limit("local.retention.bytes").or(retention);
@@ -131,20 +130,26 @@ impl Limits {
             Some(_) => Some(0),
             None => local_retention.map(|limit| limit.value),
         };
+        // On Tarn, a topic can inherit the tiering of its mirror, which its configs do not show.
+        let is_on_tarn = configs.get("mirror.local.retention").is_some();
+        let size = retention.map(|limit| SizeLimit {
+            bytes: real_size_limit(limit.value),
+            is_set: configs.is_set(SIZE_LIMIT),
+            may_be_tiered: is_tiered || is_on_tarn,
+        });
         let compression = configs.get("compression.type");
         Limits {
             message_bytes: limit("max.message.bytes"),
             segment_bytes: limit("segment.bytes"),
             before_ms: timestamp_limit("message.timestamp.before.max.ms"),
             after_ms: timestamp_limit("message.timestamp.after.max.ms"),
-            retention_bytes: retention.map(|limit| real_size_limit(limit.value)),
+            size,
             local_bytes,
             compacts: configs.has_policy("compact"),
             decompresses: compression == Some("uncompressed"),
             codec: CODECS
                 .into_iter()
                 .find(|codec| compression == Some(codec.name())),
-            is_tiered,
         }
     }
 
@@ -163,7 +168,6 @@ impl Limits {
     pub(crate) fn applied_to(&self, rules: TopicRules) -> TopicRules {
         TopicRules {
             max_batch_bytes: usize::try_from(self.batch_bytes_max()).unwrap_or(usize::MAX),
-            keeps_compression: rules.keeps_compression && !self.decompresses,
             stored_codec: self.stored_codec(),
             ..rules
         }
@@ -208,13 +212,10 @@ impl Limits {
         rejections
     }
 
-    /// The least that an addition needs on the disk. A batch that the topic converts to its codec
-    /// has an unknown size.
-    pub(crate) fn known_bytes(&self, addition: &Addition) -> i64 {
-        match self.codec {
-            Some(codec) => addition.bytes_with(codec),
-            None => addition.bytes(),
-        }
+    /// For a log of which retention must delete nothing.
+    pub(crate) fn keeping_all(mut self) -> Limits {
+        self.local_bytes = None;
+        self
     }
 
     /// How much of an addition is known to stay on the disk after the next retention check, if the
@@ -225,7 +226,7 @@ impl Limits {
             Some(limit) => limit.saturating_add(segment_bytes).saturating_sub(size),
             None => i64::MAX,
         };
-        self.known_bytes(addition).min(room).max(0)
+        addition.bytes().min(room).max(0)
     }
 }
 
@@ -354,27 +355,6 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_with_a_codec_stores_at_least_the_batches_with_that_codec() {
-        let mut addition = Addition {
-            marker_bytes: 1,
-            ..Addition::default()
-        };
-        addition.add_bytes(Compression::None, 20);
-        addition.add_bytes(Compression::Gzip, 300);
-        addition.add_bytes(Compression::Zstd, 4_000);
-        for (compression, expected) in [
-            ("producer", 4_321),
-            ("uncompressed", 4_321),
-            ("gzip", 301),
-            ("zstd", 4_001),
-            ("lz4", 1),
-        ] {
-            let found = limits(&format!("compression.type={compression}"));
-            assert_eq!(found.lasting_bytes(&addition, 0), expected, "{compression}");
-        }
-    }
-
-    #[test]
     fn copied_configs_replace_kafkas_limits() {
         let difference = ConfigDifference {
             lowers_retention: false,
@@ -384,7 +364,10 @@ mod tests {
         };
         let tarn = configs("retention.bytes=7");
         let found = TopicLimits::of(&tarn, &configs(""), &[difference]);
-        assert_eq!(found.on_kafka.retention_bytes, None);
-        assert_eq!(found.with_copied_configs.retention_bytes, Some(7));
+        assert_eq!(found.on_kafka.size.map(|limit| limit.bytes), None);
+        assert_eq!(
+            found.with_copied_configs.size.map(|limit| limit.bytes),
+            Some(7)
+        );
     }
 }

@@ -5,6 +5,7 @@
 //! outcome by reading the log, or repeats the batch with the same sequence number.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use tarn_admin::AdminError;
@@ -17,6 +18,8 @@ use tarn_types::{NodeId, TimeMs};
 use tarn_wire::ErrorCode;
 
 use super::batches::{self, Batch};
+
+pub(crate) const FETCH_BYTES: i32 = 768 << 10;
 
 #[derive(Default)]
 pub(crate) struct Fetched {
@@ -82,6 +85,64 @@ pub(crate) async fn read(
             deleted_to: Some(log_start),
             ..Fetched::default()
         }),
+    }
+}
+
+/// Passes each stored batch of `offsets` to `visit`, without waiting for open transactions. A batch
+/// behind an open transaction counts as committed. Deleted offsets count as empty.
+pub(crate) async fn scan(
+    brokers: &Brokers,
+    key: &Key,
+    mut offsets: Range<i64>,
+    mut visit: impl FnMut(&Batch),
+) -> Result<()> {
+    while !offsets.is_empty() {
+        let offset = offsets.start;
+        let fetched = read(brokers, key, offset, FETCH_BYTES).await?;
+        if let Some(next) = fetched.deleted_to.or(fetched.gap_end) {
+            offsets.start = next.max(offset + 1);
+            continue;
+        }
+        let mut batches = fetched.batches;
+        if batches.is_empty() {
+            batches = Uncommitted::read(brokers, key, offset).await?.batches;
+        }
+        let Some(last) = batches.last() else {
+            let text = format!("Offset {offset} of {} is not readable yet", label(key));
+            return Err(AdminError::Retriable(text));
+        };
+        offsets.start = last.header.next_offset();
+        batches.retain(|batch| batch.header.base_offset < offsets.end);
+        batches.iter().for_each(&mut visit);
+    }
+    Ok(())
+}
+
+/// One fetch that the transactions of other producers do not hold up.
+pub(crate) struct Uncommitted {
+    pub(crate) batches: Vec<Batch>,
+    pub(crate) high_watermark: i64,
+}
+
+impl Uncommitted {
+    pub(crate) async fn read(brokers: &Brokers, key: &Key, offset: i64) -> Result<Uncommitted> {
+        let read = Read {
+            key: key.clone(),
+            offset,
+            max_bytes: FETCH_BYTES,
+        };
+        let outcome = brokers
+            .read_log(&read, IsolationLevel::ReadUncommitted)
+            .await?;
+        let (ReadOutcome::Batches { fetched, .. } | ReadOutcome::LogEnd(fetched)) = outcome else {
+            return Err(brokers.no_records(&read));
+        };
+        let batches = batches::parse(&fetched.records, &[]);
+        let unreadable = |error| AdminError::Failed(format!("Cannot read {}: {error}", label(key)));
+        Ok(Uncommitted {
+            batches: batches.map_err(unreadable)?,
+            high_watermark: fetched.high_watermark,
+        })
     }
 }
 

@@ -19,7 +19,8 @@ use super::limits::Limits;
 /// The findings of one kind that are shown.
 const LINES_MAX: usize = 10;
 
-/// What an undo or an export appends to one partition.
+/// What a copy appends to one partition.
+#[derive(Clone)]
 pub(crate) struct Load {
     pub(crate) key: Key,
     pub(crate) addition: Addition,
@@ -31,15 +32,6 @@ pub(crate) struct Load {
     pub(crate) replicas: usize,
 }
 
-/// Whether a copy that is not rejected may still run out of space.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Room {
-    /// No disk is known to be too small for it.
-    Enough,
-    /// Its upper bound does not fit, and the plan warns of that.
-    Doubtful,
-}
-
 /// Sets the space and the time of a plan whose copy writes to `lanes` partitions at a time.
 pub(crate) async fn add_to(
     plan: &mut ClusterPlan,
@@ -47,13 +39,13 @@ pub(crate) async fn add_to(
     lanes: usize,
     tarn: &Brokers,
     target: &Brokers,
-) -> Result<Room> {
+) -> Result<()> {
     if loads.is_empty() {
-        return Ok(Room::Enough);
+        return Ok(());
     }
     let keys = Vec::from_iter(loads.iter().map(|load| load.key.clone()));
     let disks = Disks::read(&target.cluster, &keys).await;
-    let room = add_space(plan, loads, &disks, target.name)?;
+    add_space(plan, loads, &disks, target.name)?;
     let bytes: i64 = loads.iter().map(|load| load.addition.bytes()).sum();
     let largest = loads.iter().map(|load| load.addition.bytes()).max();
     let workload = Workload {
@@ -64,10 +56,11 @@ pub(crate) async fn add_to(
         padding_seconds: 0,
     };
     plan.time = Some(workload.time(tarn, target).await);
-    Ok(room)
+    Ok(())
 }
 
-fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &str) -> Result<Room> {
+/// The log directories that grow.
+pub(crate) fn uses(loads: &[Load], disks: &Disks) -> Vec<DiskUse> {
     let mut placed = BTreeMap::new();
     let mut unplaced = Growth::default();
     for load in loads {
@@ -85,10 +78,12 @@ fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &st
         }
         unplaced.include(disks.of_new_partition(growth, load.replicas));
     }
-    let uses = disks.uses(&placed, unplaced);
-    let mut room = Room::Enough;
+    disks.uses(&placed, unplaced)
+}
+
+fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &str) -> Result<()> {
+    let uses = uses(loads, disks);
     for shortage in require_room(&uses, cluster)? {
-        room = Room::Doubtful;
         plan.unchecked.push(format!(
             "whether the copy fits. If it is as large as estimated and retention frees nothing in \
              time, {shortage}. The copy stops before the disk is full"
@@ -100,7 +95,7 @@ fn add_space(plan: &mut ClusterPlan, loads: &[Load], disks: &Disks, cluster: &st
         let what = "how much compressed records grow with compression.type=uncompressed";
         plan.unchecked.push(what.to_owned());
     }
-    Ok(room)
+    Ok(())
 }
 
 /// Fails if a disk has no room for what lasts. Otherwise it describes the first disks that have no
@@ -173,29 +168,28 @@ pub(crate) fn reject_if_any(summary: &str, findings: &[String], choices: &[Strin
 #[cfg(test)]
 mod tests {
     use tarn_client::operations::{DiskSpace, LogDir};
-    use tarn_records::Compression;
     use tarn_types::NodeId;
 
     use super::*;
     use crate::copy::configs::TopicConfigs;
 
-    /// A load of 1,000 bytes of gzip batches for a topic with this `compression.type`.
-    fn load(partition: i32, can_reject: bool, compression: &'static str) -> Load {
-        let mut configs = TopicConfigs::default();
-        configs.insert(&"compression.type".into(), &compression.into(), true);
-        let mut addition = Addition::default();
-        addition.add_bytes(Compression::Gzip, 1_000);
+    /// A load of 1,000 bytes.
+    fn load(partition: i32, can_reject: bool) -> Load {
+        let addition = Addition {
+            record_bytes: 1_000,
+            ..Addition::default()
+        };
         Load {
             key: ("t".into(), partition),
             addition,
             can_reject,
-            limits: Limits::of(&configs),
+            limits: Limits::of(&TopicConfigs::default()),
             replicas: 2,
         }
     }
 
     /// The plan for one partition. The only disk has `t-0`, and a reserve of 500 bytes.
-    fn plan(load: Load, usable_bytes: Option<i64>) -> Result<(ClusterPlan, Room)> {
+    fn plan(load: Load, usable_bytes: Option<i64>) -> Result<ClusterPlan> {
         let dir = LogDir {
             path: "/data".into(),
             space: usable_bytes.map(|usable_bytes| DiskSpace {
@@ -207,16 +201,14 @@ mod tests {
         let mut disks = Disks::default();
         disks.add(NodeId(1), vec![dir]);
         let mut plan = ClusterPlan::new("k");
-        let room = add_space(&mut plan, &[load], &disks, "the source")?;
-        Ok((plan, room))
+        add_space(&mut plan, &[load], &disks, "the source")?;
+        Ok(plan)
     }
 
     #[test]
     fn a_plan_is_rejected_only_if_the_expected_records_are_known_not_to_fit() {
-        let measured = |partition: i32| load(partition, true, "producer");
-        let bound = |partition: i32| load(partition, false, "producer");
-        let converted = load(0, true, "zstd");
-        let same_codec = load(0, true, "gzip");
+        let measured = |partition: i32| load(partition, true);
+        let bound = |partition: i32| load(partition, false);
         // A plan that passes has its space, and the start of what it has not checked.
         for (load, usable_bytes, expected) in [
             (measured(0), Some(1_550), Some((Some(1_050), ""))),
@@ -228,14 +220,11 @@ mod tests {
             (bound(1), Some(600), Some((Some(2_100), "whether"))),
             // A disk without its reserve has no room for any size.
             (bound(0), Some(499), None),
-            (converted, Some(600), Some((Some(1_050), "whether"))),
-            (same_codec, Some(600), None),
             (measured(0), None, Some((None, "the free disk space"))),
         ] {
             let partition = load.key.1;
             match (plan(load, usable_bytes), expected) {
-                (Ok((plan, room)), Some((space, words))) => {
-                    assert_eq!(room == Room::Doubtful, words == "whether");
+                (Ok(plan), Some((space, words))) => {
                     assert_eq!(plan.space.map(|space| space.bytes), space);
                     let unchecked = plan.unchecked.concat();
                     assert!(unchecked.starts_with(words), "{unchecked}");

@@ -433,7 +433,6 @@ pub(crate) fn rules(
         max_batch_bytes: limit.unwrap_or(1_000_000),
         merged_bytes_max,
         keeps_timestamps: kafka.get("message.timestamp.type") != Some("LogAppendTime"),
-        keeps_compression: kafka.get("compression.type") == Some("producer"),
         stored_codec: Limits::of(kafka).stored_codec(),
         is_compacted: compacts(tarn) || compacts(kafka),
         is_table: tarn.has_policy("compact"),

@@ -10,10 +10,9 @@ use tarn_admin::{Admin, AdminError, Truncations};
 use tarn_client::Cluster;
 use tarn_wire::Str;
 
+use super::room::Room;
 use crate::copy::addition::Addition;
-use crate::copy::configs;
-use crate::copy::limits::Limits;
-use crate::copy::space::{self, Load};
+use crate::copy::space::{self, Load, reject_if_any};
 
 const RESPONSE_WAIT: Duration = Duration::from_secs(10);
 /// About the size of the header that each record gains, without the name of its topic.
@@ -29,7 +28,7 @@ pub(super) struct Measured {
 
 pub(super) struct Sizes {
     tarn: Brokers,
-    target: Brokers,
+    room: Room,
     loads: Vec<Load>,
 }
 
@@ -44,16 +43,9 @@ impl Sizes {
         cluster: Cluster,
     ) -> Option<Sizes> {
         let tarn = Brokers::new("Tarn", admin.cluster().clone(), Vec::new(), Duration::ZERO);
-        let target = Brokers::new("the target", cluster, vec![topic.clone()], Duration::ZERO);
-        let outcome = tokio::time::timeout(RESPONSE_WAIT, loads(&target, list, &topic)).await;
+        let outcome = tokio::time::timeout(RESPONSE_WAIT, loads(cluster, list, &topic)).await;
         let reason = match outcome {
-            Ok(Ok(loads)) => {
-                return Some(Sizes {
-                    tarn,
-                    target,
-                    loads,
-                });
-            }
+            Ok(Ok((room, loads))) => return Some(Sizes { tarn, room, loads }),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "the request timed out".to_owned(),
         };
@@ -62,10 +54,25 @@ impl Sizes {
         None
     }
 
-    /// Fails without changing the plan if these sizes would fill a disk.
-    pub(super) async fn add_to(&self, plan: &mut ClusterPlan) -> Result<()> {
-        space::add_to(plan, &self.loads, 1, &self.tarn, &self.target).await?;
-        Ok(())
+    /// Whether the codec of a topic with a size limit can make the estimate too low.
+    pub(super) fn may_grow(&self) -> bool {
+        self.room.limits.size.is_some() && self.room.limits.stored_codec().is_some()
+    }
+
+    /// Fails without changing the plan if these sizes would exceed the size limit or fill a disk.
+    pub(super) async fn add_to(&mut self, plan: &mut ClusterPlan) -> Result<()> {
+        let room = &mut self.room;
+        room.reset();
+        let mut shortages = Vec::new();
+        for load in self.loads.iter().filter(|load| load.addition.bytes() > 0) {
+            shortages.extend(room.take(&load.key, 0, load.addition.bytes()).await?);
+        }
+        if let Some(largest) = shortages.iter().max_by_key(|it| it.needed_bytes) {
+            let summary = "The export can make retention.bytes delete records that are not read";
+            let finding = largest.sentence(&room.target);
+            reject_if_any(summary, &[finding], &[largest.commands(&room.target, 0)])?;
+        }
+        space::add_to(plan, &self.loads, 1, &self.tarn, &room.target).await
     }
 
     /// Replaces the estimate, and then does the same as [`Sizes::add_to`].
@@ -89,22 +96,18 @@ fn correct(loads: &mut [Load], measured: &Measured, unchecked: &mut Vec<String>)
     }
 }
 
-async fn loads(target: &Brokers, list: &Truncations, topic: &Str) -> Result<Vec<Load>> {
-    let info = target.topics().await?.remove(topic);
+async fn loads(cluster: Cluster, list: &Truncations, topic: &Str) -> Result<(Room, Vec<Load>)> {
+    let room = Room::open(cluster, topic).await;
+    let info = room.target.metadata().await?.remove(topic);
     let info = info.ok_or_else(|| AdminError::Failed(format!("topic {topic} does not exist")))?;
-    // An export needs no permission to read the configs. Without them, every record counts.
-    let configs = configs::read(target, vec![topic.clone()]).await.ok();
-    let configs = configs.and_then(|mut found| found.remove(topic));
-    let limits = Limits::of(&configs.unwrap_or_default());
-    // The estimate is an upper bound, so it assumes that the target converts no batch.
-    let codec = limits.codec.unwrap_or_default();
+    let limits = room.limits;
     let mut additions: BTreeMap<i32, Addition> = BTreeMap::new();
     for saved in &list.truncations {
         let header_bytes = saved.records * (ORIGIN_BYTES + saved.topic.len() as i64);
         let index = saved.partition % info.partitions.max(1);
         let addition = additions.entry(index).or_default();
         addition.records += saved.records;
-        addition.add_bytes(codec, saved.bytes + header_bytes);
+        addition.record_bytes += saved.bytes + header_bytes;
     }
     let load = |(index, addition): (i32, Addition)| Load {
         key: (topic.clone(), index),
@@ -113,12 +116,14 @@ async fn loads(target: &Brokers, list: &Truncations, topic: &Str) -> Result<Vec<
         limits,
         replicas: info.replicas,
     };
-    Ok(additions.into_iter().map(load).collect())
+    Ok((room, additions.into_iter().map(load).collect()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::copy::configs;
+    use crate::copy::limits::Limits;
 
     fn addition(record_bytes: i64) -> Addition {
         Addition {

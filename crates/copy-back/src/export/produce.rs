@@ -2,7 +2,7 @@
 //!
 //! 1. Find the leaders of the topic, which must exist.
 //! 2. Collect records of one truncation into a batch.
-//! 3. Stop if the batch could fill a disk of the target.
+//! 3. Stop if the batch could fill a disk of the target, or exceed its size limit (`room.rs`).
 //! 4. Send the batch until it is acknowledged, and continue with step 2.
 //!
 //! No progress is stored, and the producer is not idempotent. A kill leaves the first records in
@@ -20,10 +20,11 @@ use tarn_admin::{AdminError, Truncation};
 use tarn_client::{Cluster, MetadataTopics};
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
-use tarn_records::{BatchBuilder, BatchHeader, BatchView, Header, Record};
+use tarn_records::{BatchBuilder, BatchHeader, Header, Record};
 use tarn_types::NodeId;
 use tarn_wire::{ErrorCode, Str};
 
+use super::room::Room;
 use crate::copy::addition::Addition;
 use crate::copy::disks::DiskGuard;
 
@@ -43,6 +44,7 @@ pub(super) struct Producer {
     partitions: i32,
     batch: BatchBuilder,
     disks: DiskGuard,
+    room: Room,
     /// Records that were acknowledged.
     pub(super) produced: usize,
     /// If it is set, nothing is sent. It gets the size of the batches for each partition instead.
@@ -56,6 +58,7 @@ impl Producer {
         let leaders = leaders(&cluster, &topic).await.map_err(rejected)?;
         let keys = Vec::from_iter(leaders.keys().map(|index| (topic.clone(), *index)));
         let disks = DiskGuard::new(cluster.clone(), keys);
+        let room = Room::open(cluster.clone(), &topic).await;
         Ok(Producer {
             cluster,
             topic,
@@ -63,6 +66,7 @@ impl Producer {
             leaders,
             batch: BatchBuilder::new(),
             disks,
+            room,
             produced: 0,
             measured: None,
         })
@@ -92,7 +96,8 @@ impl Producer {
         if self.batch.is_empty() {
             // A large record may fit its topic only when it is compressed.
             let compression = header.compression().map_err(AdminError::failed)?;
-            self.batch = BatchBuilder::new().compression(compression);
+            let codec = self.room.limits.stored_codec().unwrap_or(compression);
+            self.batch = BatchBuilder::new().compression(codec);
         }
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         self.batch
@@ -108,15 +113,18 @@ impl Producer {
         let index = saved.partition % self.partitions;
         let bytes = Bytes::from(batch.build().map_err(AdminError::failed)?);
         if let Some(sizes) = &mut self.measured {
-            let view = BatchView::first(&bytes).map_err(AdminError::failed)?;
-            let codec = view.header.compression().map_err(AdminError::failed)?;
             let addition = sizes.entry(index).or_default();
             addition.records += batch.len() as i64;
-            addition.add_bytes(codec, bytes.len() as i64);
+            addition.record_bytes += bytes.len() as i64;
             return Ok(());
         }
-        // The configs of the topic are unknown, so the target may store the batch uncompressed.
-        self.admit(index, bytes.len().max(batch.size())).await?;
+        self.admit(index, &batch, bytes.len()).await.map_err(|error| {
+            AdminError::NotReached(format!(
+                "{error}. The export has produced {}. The produced records stay, and a new export \
+                 produces them again",
+                count(self.produced, "record")
+            ))
+        })?;
         let deadline = Instant::now() + DELIVERY_TIME_MAX;
         while let Err(why) = self.attempt(index, &bytes).await {
             if !why.is_retriable() || Instant::now() >= deadline {
@@ -136,17 +144,27 @@ impl Producer {
         Ok(())
     }
 
-    /// Fails if so many bytes could fill a disk with the partition.
-    async fn admit(&self, index: i32, bytes: usize) -> Result<(), AdminError> {
+    /// Fails if the batch, which has so many bytes, could fill a disk or exceed the size limit.
+    async fn admit(
+        &mut self,
+        index: i32,
+        batch: &BatchBuilder,
+        bytes: usize,
+    ) -> Result<(), AdminError> {
         let key = (self.topic.clone(), index);
-        let outcome = self.disks.admit(&[&key], bytes as i64).await;
-        outcome.map_err(|error| {
-            AdminError::NotReached(format!(
-                "{error}. The export has produced {}. The produced records stay, and a new export \
-                 produces them again",
-                count(self.produced, "record")
-            ))
-        })
+        // If the configs of the topic are unknown, the target may store the batch uncompressed.
+        let disk_bytes = bytes.max(batch.size());
+        self.disks.admit(&[&key], disk_bytes as i64).await?;
+        let taken = self.room.take(&key, batch.len() as i32, bytes as i64);
+        let Some(shortage) = taken.await? else {
+            return Ok(());
+        };
+        let target = &self.room.target;
+        Err(AdminError::NotReached(format!(
+            "{}\n{}\nThe export has stopped before it makes that limit delete unread records",
+            shortage.sentence(target),
+            shortage.commands(target, shortage.needed_bytes)
+        )))
     }
 
     async fn attempt(&self, index: i32, batch: &Bytes) -> Result<(), AdminError> {

@@ -6,3 +6,4 @@ pub(crate) mod newer_values;
 pub(crate) mod permissions;
 pub(crate) mod recheck;
 pub(crate) mod size_guard;
+pub(crate) mod size_watch;

@@ -103,6 +103,7 @@ pub(crate) struct Extent {
     /// The first records are left out while their timestamps are below this time.
     pub(crate) expired_before_ms: Option<i64>,
     /// Tarn keeps its only copy until the target's retention has seen the returned records.
+    /// A survey sets it if the earlier retention is unknown, and `retention.rs` then decides.
     pub(crate) awaits_retention: bool,
 }
 

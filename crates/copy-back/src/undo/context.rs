@@ -14,6 +14,7 @@ use tarn_mirror_model::archive::{UNDO_GROUP_PREFIX, UNDO_TOPIC_PREFIX};
 use tarn_security::ClientSecurity;
 use tarn_wire::Str;
 
+use crate::copy::space::Load;
 use crate::undo::checkpoint::{Checkpoint, CopyState, Mistake, Task};
 use crate::undo::format;
 
@@ -135,6 +136,12 @@ impl TopicUndo {
         keys_of(&self.name, self.partitions.len() as i32)
     }
 
+    /// The log end that the plan has seen. The target can have more partitions than the undo.
+    pub(crate) fn planned_end(&self, (_, index): &Key) -> i64 {
+        let state = self.partitions.get(*index as usize);
+        state.map_or(0, |state| state.planned_end)
+    }
+
     pub(crate) fn is_lost(&self) -> bool {
         self.task.mistake == Mistake::LostTopic
     }
@@ -152,6 +159,9 @@ impl TopicUndo {
 
 /// The log start offset and the high watermark of each partition.
 pub(crate) type Logs = BTreeMap<Key, Range<i64>>;
+
+/// What remains to be appended to each partition of the unverified topics.
+pub(crate) type Loads = BTreeMap<Key, Load>;
 
 /// The partitions whose newer records a plan counts as displaced, each with the log end up to which
 /// it has counted them.

@@ -4,13 +4,10 @@ use std::ops::Range;
 
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result, Retry, label};
-use tarn_client::{IsolationLevel, Read, ReadOutcome};
 use tarn_records::{Record, RecordsError};
 
-use crate::copy::batches::{self, Batch};
-use crate::copy::records;
-
-const FETCH_BYTES: i32 = 768 << 10;
+use crate::copy::batches::Batch;
+use crate::copy::records::{self, FETCH_BYTES};
 
 pub(crate) fn unreadable(key: &Key, error: RecordsError) -> AdminError {
     AdminError::Failed(format!("Cannot read {}: {error}", label(key)))
@@ -111,61 +108,4 @@ pub(crate) fn visit_records(
         }
     }
     Ok(())
-}
-
-/// Passes each stored batch of `offsets` to `visit`, without waiting for open transactions. A batch
-/// behind an open transaction counts as committed. Deleted offsets count as empty.
-pub(crate) async fn scan(
-    brokers: &Brokers,
-    key: &Key,
-    mut offsets: Range<i64>,
-    mut visit: impl FnMut(&Batch),
-) -> Result<()> {
-    while !offsets.is_empty() {
-        let offset = offsets.start;
-        let fetched = records::read(brokers, key, offset, FETCH_BYTES).await?;
-        if let Some(next) = fetched.deleted_to.or(fetched.gap_end) {
-            offsets.start = next.max(offset + 1);
-            continue;
-        }
-        let mut batches = fetched.batches;
-        if batches.is_empty() {
-            batches = Uncommitted::read(brokers, key, offset).await?.batches;
-        }
-        let Some(last) = batches.last() else {
-            let text = format!("Offset {offset} of {} is not readable yet", label(key));
-            return Err(AdminError::Retriable(text));
-        };
-        offsets.start = last.header.next_offset();
-        batches.retain(|batch| batch.header.base_offset < offsets.end);
-        batches.iter().for_each(&mut visit);
-    }
-    Ok(())
-}
-
-/// One fetch that the transactions of other producers do not hold up.
-pub(crate) struct Uncommitted {
-    pub(crate) batches: Vec<Batch>,
-    pub(crate) high_watermark: i64,
-}
-
-impl Uncommitted {
-    pub(crate) async fn read(brokers: &Brokers, key: &Key, offset: i64) -> Result<Uncommitted> {
-        let read = Read {
-            key: key.clone(),
-            offset,
-            max_bytes: FETCH_BYTES,
-        };
-        let outcome = brokers
-            .read_log(&read, IsolationLevel::ReadUncommitted)
-            .await?;
-        let (ReadOutcome::Batches { fetched, .. } | ReadOutcome::LogEnd(fetched)) = outcome else {
-            return Err(brokers.no_records(&read));
-        };
-        let batches = batches::parse(&fetched.records, &[]);
-        Ok(Uncommitted {
-            batches: batches.map_err(|error| unreadable(key, error))?,
-            high_watermark: fetched.high_watermark,
-        })
-    }
 }

@@ -22,9 +22,9 @@ pub const RETENTION_LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
 pub struct HeldLog {
     /// Its records.
     pub records: i64,
-    /// Their size, and that of the records that return to it.
+    /// Their size with the records that return to it. It may be 0 if that fits the wanted limit.
     pub bytes: i64,
-    /// The timestamp of its oldest batch. `None` if that is unknown.
+    /// The timestamp of its first batch. `None` if that is unknown.
     pub oldest_ms: Option<i64>,
 }
 

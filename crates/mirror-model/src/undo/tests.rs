@@ -37,6 +37,8 @@ fn facts(former: &str, target: &str, losses: Vec<Loss>) -> Facts {
         former: keeping(former),
         is_former_certain: true,
         target: Some(keeping(target)),
+        segment_ms: 0,
+        segment_bytes: 0,
         selected: ByForce,
         expects_deletions: false,
         now_ms: NOW_MS,
@@ -165,29 +167,21 @@ fn the_last_retention_of_a_deleted_topic_may_be_the_mistake() {
 }
 
 #[test]
-fn newer_records_are_displaced_only_if_both_exceed_the_size_limit() {
-    for (configs, held, expected) in [
-        ("retention.bytes=4000", 2_500, Some(2_500)),
-        ("retention.bytes=6499", 2_500, Some(2_500)),
-        ("retention.bytes=6500", 2_500, None),
-        ("retention.bytes=3500", 0, None),
-        ("retention.bytes=1 cleanup.policy=compact", 2_500, None),
+fn a_known_retention_that_is_exceeded_by_less_than_a_segment_is_not_in_doubt() {
+    for (configs, segment_ms, segment_bytes, is_in_doubt) in [
+        (DAY, 2 * DAY_MS, 0, false),
+        (DAY, 2 * DAY_MS - 1, 0, true),
+        ("retention.bytes=1000", 0, 3_000, false),
+        ("retention.bytes=1000", 0, 2_999, true),
     ] {
-        let mut facts = facts(configs, configs, vec![loss(Cause::LostTopic, 0..100, None)]);
-        // A full partition that gets no records loses none to them.
-        facts.partitions.push(Partition {
-            held_records: 9_000,
-            held_bytes: 9_000,
-            ..Partition::default()
-        });
-        facts.partitions[0].held_records = held;
-        facts.partitions[0].held_bytes = held;
-        let decision = decide(&facts);
-        let records = decision.displacement.map(|found| found.records);
-        assert_eq!(records, expected, "{configs} {held}");
-        let displaced = Vec::from_iter(expected.is_some().then_some(0_usize));
-        assert_eq!(decision.displaced_partitions, displaced);
-        assert_eq!(decision.removal, None);
+        let lost = loss(Cause::LostTopic, 0..100, Some((3, 0)));
+        let facts = Facts {
+            is_former_certain: false,
+            segment_ms,
+            segment_bytes,
+            ..facts(configs, configs, vec![lost])
+        };
+        assert_eq!(decide(&facts).is_in_doubt, is_in_doubt, "{facts:?}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! An undo is held at one request, while a producer or another undo overtakes it.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex};
 
@@ -20,6 +21,7 @@ struct Trap {
 pub(super) struct Gate {
     pub(super) link: Link,
     traps: Arc<Mutex<Vec<Trap>>>,
+    fetches: Arc<AtomicUsize>,
 }
 
 impl Gate {
@@ -28,7 +30,12 @@ impl Gate {
         let front = free_port();
         let traps = Arc::new(Mutex::new(Vec::new()));
         let armed = traps.clone();
+        let fetches = Arc::new(AtomicUsize::new(0));
+        let counted = fetches.clone();
         let link = Link::tapping(front, port, Direction::Requests, move |frame| {
+            if frame.starts_with(&ApiKey::FETCH.0.to_be_bytes()) {
+                counted.fetch_add(1, Ordering::Relaxed);
+            }
             let matches = |trap: &mut Trap| {
                 frame.starts_with(&trap.api.0.to_be_bytes())
                     && frame
@@ -43,9 +50,18 @@ impl Gate {
             }
         });
         (
-            Gate { link, traps },
+            Gate {
+                link,
+                traps,
+                fetches,
+            },
             Settings::default().listener_at("GATE", "PLAINTEXT", port, front),
         )
+    }
+
+    /// The number of Fetch requests since the last call.
+    pub(super) fn take_fetches(&self) -> usize {
+        self.fetches.swap(0, Ordering::Relaxed)
     }
 
     /// Holds the next such request, until the value that [`held`] returns is dropped.

@@ -9,6 +9,8 @@ use super::*;
 const LIMIT: &str = "retention.bytes";
 /// The partitions share what a plan may read before it takes samples.
 const PARTITIONS: i32 = 64;
+/// So many fetches read the topic `far`.
+const FAR_FETCHES: u32 = 16;
 const HOT_LIMIT: i64 = 100_000;
 
 /// The next record closes their segment, so that retention can delete them on their own.
@@ -60,6 +62,25 @@ fn create_topics(source: &Cluster) {
     source.produce_many("random", 1, 1, 800_000, json!({}));
     source.create_topic("late", 1, json!({"retention.bytes": "1600000"}));
     source.produce_many("late", 1, 3_000, 1_000, json!({}));
+    source.create_topic("far", 1, json!({}));
+    source.produce_many("far", 1, 1, 1_000, json!({}));
+    source.produce_many("far", 1, FAR_FETCHES, 800_000, json!({}));
+}
+
+/// The undo of one record reads no more of a topic whose limit is far away than without a limit.
+fn undo_far_from_limit(source: &Cluster, at: &str, gate: &Gate) {
+    delete_records(source, "far", 0, 1);
+    offered(at, &["far"]);
+    let undo = format!("undo m far --to-bootstrap-server {}", gate.link.bootstrap());
+    gate.take_fetches();
+    succeeds(at, &format!("{undo} --dry-run"));
+    let unlimited = gate.take_fetches();
+    set(source, "far", LIMIT, 100_i64 << 30);
+    succeeds(at, &format!("{undo} --yes"));
+    let limited = gate.take_fetches();
+    let most = unlimited + FAR_FETCHES as usize / 2;
+    assert!(limited < most, "{limited} and {unlimited}");
+    assert_eq!(source.end_offset("far", 0), i64::from(FAR_FETCHES) + 2);
 }
 
 /// While the rollback is held, a producer updates one key until the log exceeds its limit.
@@ -92,13 +113,15 @@ fn tombstones_conversions_and_late_writes_displace_no_record() {
     let source = &kafka.cluster();
     create_topics(source);
     let topics = ["compressible", "late", "random", "table"];
-    let mirrored = [topics.as_slice(), &["hot"]].concat();
+    let mirrored = [topics.as_slice(), &["far", "hot"]].concat();
     let tarn = mirror_of(&kafka, Settings::default(), ARCHIVE, &mirrored);
     tarn.await_caught_up(source, "compressible", PARTITIONS, SOON);
+    tarn.await_caught_up(source, "far", 1, SOON);
     let at = &tarn.bootstrap();
     let time = time_text(next_point(at));
     let rollback = format!("undo m table --to {time}");
     roll_back_hot_table(&kafka, &tarn, &gate, &time);
+    undo_far_from_limit(source, at, &gate);
 
     let wrong = |number: u32| json!({"key": format!("{number:01000}"), "value": "wrong"});
     source.produce("table", (100..300).map(wrong).collect(), json!({}));

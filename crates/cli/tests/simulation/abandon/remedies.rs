@@ -188,8 +188,23 @@ fn judge_doubtful_retention(rest: &str, judge: impl Fn(&[Printed])) {
 }
 
 #[test]
-fn an_undo_of_very_old_records_ends_after_a_retention_check_that_keeps_them() {
+fn a_quiet_topic_whose_only_segment_is_beyond_its_retention_returns_without_a_wait() {
     let rest = "await deletion
+        print-json undo m t --yes";
+    judge_doubtful_retention(rest, |printed| {
+        assert_eq!(report(&printed[0])["verified"], true);
+        let text = &printed[0].text;
+        assert!(!text.contains("retention check"), "{text}");
+    });
+}
+
+/// No segment of the recreated topic explains their age, but they share a batch with the others.
+#[test]
+fn an_undo_of_very_old_records_ends_after_a_retention_check_that_keeps_them() {
+    let rest = "A create t
+        A limit-segment-age 60000
+        A limit-batch t 100000
+        await deletion
         print-json undo m t --yes";
     judge_doubtful_retention(rest, |printed| {
         assert_eq!(report(&printed[0])["verified"], true);

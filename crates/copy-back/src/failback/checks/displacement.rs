@@ -1,9 +1,7 @@
-//! Finds the records that Kafka's `retention.bytes` would delete because of the copy, although they
-//! are still needed. Changes nothing.
+//! Finds the oldest record of each partition that is still needed, and asks the size meter whether
+//! the copy would make Kafka's `retention.bytes` delete it. Changes nothing.
 //!
-//! Kafka deletes a segment only if at least `retention.bytes` follow it. Clients cannot see the
-//! segments, so a record counts as safe if the log from that record on is within the limit. Other
-//! old records may expire, as they would have if the applications had written to Kafka. That
+//! Other old records may expire, as they would have if the applications had written to Kafka. That
 //! includes the lost records that a salvage has saved.
 //!
 //! Guards M-44.
@@ -11,19 +9,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use tarn_admin::brokers::{Brokers, Key, Result};
+use tarn_admin::Topics;
+use tarn_admin::brokers::{Key, Result};
 use tarn_admin::overlap::overlap;
-use tarn_admin::{Admin, Topics, some_of};
 use tarn_client::Bound;
+use tarn_mirror_model::remedy::{Command, Subcommand};
+use tarn_mirror_model::words::count;
 use tarn_security::acl::Operation;
 use tarn_wire::Str;
 
-use crate::copy::addition::{self, Addition, Depth};
-use crate::copy::batches::Batch;
-use crate::copy::groups::{self, Groups};
+use crate::copy::addition::{Addition, Depth};
+use crate::copy::disks::Disks;
+use crate::copy::groups;
+use crate::copy::size_meter::{Protected, Shortage, SizeLimit, SizeMeter, sufficient};
+use crate::copy::space::first_lines;
 use crate::failback::checkpoint::Checkpoint;
+use crate::failback::checks::size_watch::Watch;
+use crate::failback::context::{Context, Transfer};
 use crate::failback::kafka_offset::KafkaOffset;
-use crate::failback::padding::slots::MARKER_BYTES;
+use crate::failback::report::rows::{Removal, Removed};
 use crate::failback::run::acls::is_allowed_on_cluster;
 use crate::failback::survey::pending::Pending;
 
@@ -37,23 +41,22 @@ enum Place {
 
 /// Why records must stay.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Need {
+enum Need {
     OnlyOnKafka,
     /// With the group.
     Unread(Str),
     /// Markers take room that the applications have not used.
     Overhead,
+    /// Kafka has a lower limit than Tarn, where the copied records would stay.
+    Copied,
 }
 
 /// Needed records that Kafka can delete.
 pub(crate) struct Displacement {
-    pub(crate) topic: Str,
-    pub(crate) need: Need,
+    need: Need,
     /// An upper bound.
-    pub(crate) records: i64,
-    pub(crate) retention_bytes: i64,
-    /// A value of `retention.bytes` that keeps them.
-    pub(crate) sufficient_bytes: i64,
+    records: i64,
+    pub(crate) shortage: Shortage,
 }
 
 /// The result of a [`SizeCheck`].
@@ -62,8 +65,6 @@ pub(crate) struct SizeFindings {
     pub(crate) displaced: Vec<Displacement>,
     /// By topic, an upper bound of the salvaged records that Kafka can delete.
     pub(crate) salvaged: BTreeMap<Str, i64>,
-    /// For each partition, the bytes that can follow the copy without displacing a needed record.
-    pub(crate) room: BTreeMap<Key, i64>,
 }
 
 /// The committed offsets of a group in one partition.
@@ -87,6 +88,7 @@ struct Logs<'a> {
     /// A group beyond this offset on Tarn is moved into the copy.
     first_new: i64,
     has_overhead: bool,
+    keeps_less: bool,
     salvaged: &'a [Range<i64>],
 }
 
@@ -105,6 +107,9 @@ impl Logs<'_> {
         }
         if self.has_overhead {
             needs.push((self.first_record(), Need::Overhead));
+        }
+        if self.keeps_less {
+            needs.push((self.first_copied(), Need::Copied));
         }
         needs.into_iter().min()
     }
@@ -165,94 +170,238 @@ impl Logs<'_> {
 
     /// The first mirrored or copied record. Markers before it displace nothing.
     fn first_record(&self) -> Place {
-        let has_mirrored = self.kafka_start < KafkaOffset::shared(self.state.start);
+        match self.kafka_start < KafkaOffset::shared(self.state.start) {
+            true => Place::OnKafka(self.kafka_start),
+            false => self.first_copied(),
+        }
+    }
+
+    fn first_copied(&self) -> Place {
         match self.state.copy {
-            _ if has_mirrored => Place::OnKafka(self.kafka_start),
             Some((first, _)) => Place::OnKafka(first.max(self.kafka_start)),
             None => Place::InCopy(self.first_new.max(self.state.next.offset)),
         }
     }
 }
 
-/// The connections and the facts that all partitions share.
+/// Where a limit must be raised. `--copy-configs` would overwrite a value that only Kafka has.
+pub(crate) fn where_to_raise(context: &Context<'_>) -> &'static str {
+    match context.options.copy_configs {
+        true => "on both clusters",
+        false => "on Kafka",
+    }
+}
+
 pub(crate) struct SizeCheck<'a> {
-    pub(crate) admin: &'a Admin,
-    pub(crate) mirror: &'a str,
-    pub(crate) tarn: &'a Brokers,
-    pub(crate) kafka: &'a Brokers,
-    pub(crate) groups: &'a Groups,
-    /// The local size of the partitions on Kafka, as far as it is known.
-    pub(crate) sizes: &'a BTreeMap<Key, i64>,
+    pub(crate) context: &'a Context<'a>,
+    pub(crate) copy: &'a Transfer,
+    pub(crate) disks: &'a Disks,
 }
 
 impl SizeCheck<'_> {
-    /// Adds what it cannot check to `unchecked`.
+    /// Gives each partition with a size limit the watch for its appends. Adds what it cannot check
+    /// to `unchecked`.
     pub(crate) async fn run(
         &self,
-        all: &[Pending<'_>],
+        all: &[&Pending<'_>],
         unchecked: &mut Vec<String>,
     ) -> Result<SizeFindings> {
-        let mut findings = SizeFindings::default();
-        for pending in all {
-            let limit = pending.limits.retention_bytes.unwrap_or(i64::MAX);
-            let room = limit - self.size_after_copy(pending);
-            findings.room.insert(pending.key().clone(), room);
+        let mut near = Vec::new();
+        for &pending in all {
+            let state = &pending.partition.state;
+            // Kafka has records twice until such a replacement ends, so it must be able to end.
+            let must_end = state.replacement.is_some() && state.copy.is_some();
+            let Some(limit) = pending.limits.size.filter(|_| !must_end) else {
+                continue;
+            };
+            let end = state.kafka_next.get();
+            let meter = self.meter(pending, limit, 0);
+            let addition = &pending.addition;
+            match !addition.is_estimate && meter.has_room(end, limit, addition.bytes_max()) {
+                true => self.watch(pending, limit, meter, None).await,
+                false => near.push((pending, limit)),
+            }
         }
-        let near = Vec::from_iter(all.iter().filter(|pending| self.can_exceed_limit(pending)));
+        let mut findings = SizeFindings::default();
         if near.is_empty() {
             return Ok(findings);
         }
-        let keys = Vec::from_iter(near.iter().map(|pending| pending.key().clone()));
-        let existing = Vec::from_iter(
-            near.iter()
-                .filter(|pending| pending.exists_on_kafka)
-                .map(|pending| pending.key().clone()),
-        );
-        let tarn_starts = self.tarn.offsets(&keys, Bound::LogStart).await?;
-        let kafka_starts = self.kafka.offsets(&existing, Bound::LogStart).await?;
+        let keys = Vec::from_iter(near.iter().map(|(pending, _)| pending.key().clone()));
+        let existing = near.iter().filter(|(pending, _)| pending.exists_on_kafka);
+        let existing = Vec::from_iter(existing.map(|(pending, _)| pending.key().clone()));
+        let tarn_starts = self.context.tarn.offsets(&keys, Bound::LogStart).await?;
+        let kafka_starts = self.copy.kafka.offsets(&existing, Bound::LogStart).await?;
         let kafka_starts = BTreeMap::from_iter(existing.into_iter().zip(kafka_starts));
         let mut readers = self.readers(keys, unchecked).await?;
-        let mut salvaged = self.salvage_files(&near).await;
+        let mut salvaged = self.salvage_files(all).await;
         let mut jobs = Vec::new();
-        for (&pending, tarn_start) in near.iter().zip(tarn_starts) {
+        for (&(pending, limit), tarn_start) in near.iter().zip(tarn_starts) {
             let kafka_start = kafka_starts.get(pending.key()).copied().unwrap_or(0);
-            let log = Log {
-                pending,
-                tarn_start,
-                kafka_start: KafkaOffset::reported(kafka_start),
-                kafka_bytes: self.size_on_kafka(pending),
-                readers: readers.remove(pending.key()).unwrap_or_default(),
-                salvaged: salvaged.remove(pending.key()).unwrap_or_default(),
-            };
-            jobs.push(log.check());
+            let readers = readers.remove(pending.key()).unwrap_or_default();
+            let files = salvaged.remove(pending.key()).unwrap_or_default();
+            jobs.push(async move {
+                let partition = pending.partition;
+                let compacts = pending.limits.compacts;
+                let logs = Logs {
+                    state: &partition.state,
+                    kafka_start: KafkaOffset::reported(kafka_start),
+                    on_tarn: tarn_start..partition.end,
+                    first_new: partition.first_new_offset(pending.tarn).await?,
+                    has_overhead: has_overhead(&pending.addition, limit.bytes, compacts),
+                    keeps_less: pending.keeps_less(),
+                    salvaged: &files,
+                };
+                let displacement = self.check(pending, limit, logs.oldest_needed(&readers));
+                let displacement = displacement.await?;
+                let salvaged = self.salvaged_records(pending, limit, &logs).await?;
+                Ok((pending.key(), displacement, salvaged))
+            });
         }
-        let outcomes = overlap(jobs).await?;
-        let mut sampled = BTreeSet::new();
-        for (pending, outcome) in near.iter().zip(outcomes) {
-            let (topic, _) = pending.key();
-            findings.displaced.extend(outcome.displacement);
-            findings.room.insert(pending.key().clone(), outcome.room);
-            if outcome.salvaged_records > 0 {
-                *findings.salvaged.entry(topic.clone()).or_default() += outcome.salvaged_records;
+        for ((topic, _), displacement, salvaged) in overlap(jobs).await? {
+            findings.displaced.extend(displacement);
+            if salvaged > 0 {
+                *findings.salvaged.entry(topic.clone()).or_default() += salvaged;
             }
-            if outcome.is_sampled {
-                sampled.insert(topic.to_string());
-            }
-        }
-        if !sampled.is_empty() {
-            unchecked.push(format!(
-                "retention.bytes was compared with an estimate from samples of Kafka's log for \
-                 these topics: {}",
-                some_of(&Vec::from_iter(sampled))
-            ));
         }
         Ok(findings)
     }
 
+    /// Protects Kafka's log from this offset on.
+    fn meter(&self, pending: &Pending<'_>, limit: SizeLimit, from: i64) -> SizeMeter {
+        let mut meter = SizeMeter::new(pending.key().clone(), Protected::From(from));
+        let end = pending.partition.state.kafka_next.get();
+        let size = self.disks.sizes.get(pending.key()).copied();
+        meter.note_size(end, size.filter(|_| !limit.may_be_tiered && from < end));
+        meter
+    }
+
+    async fn watch(
+        &self,
+        pending: &Pending<'_>,
+        limit: SizeLimit,
+        meter: SizeMeter,
+        first_needed: Option<i64>,
+    ) {
+        let watch = Watch {
+            key: pending.key().clone(),
+            limit,
+            meter,
+            first_needed,
+            checked_end: pending.partition.end,
+        };
+        let is_wanted = !self.context.options.accept_removal;
+        *pending.partition.watch.lock().await = is_wanted.then_some(watch);
+    }
+
+    /// Measures the log after the copy, from the oldest `needed` record on.
+    async fn check(
+        &self,
+        pending: &Pending<'_>,
+        limit: SizeLimit,
+        needed: Option<(Place, Need)>,
+    ) -> Result<Option<Displacement>> {
+        let partition = pending.partition;
+        let state = &partition.state;
+        let (end, next) = (state.kafka_next.get(), state.next.offset);
+        // A group that has read everything needs the records that Tarn accepts later.
+        let place = needed.as_ref().map(|(place, _)| *place);
+        let (from, first_needed) = match place.unwrap_or(Place::InCopy(partition.end.max(next))) {
+            Place::OnKafka(offset) => (offset.get(), None),
+            Place::InCopy(offset) if offset < next && state.copy.is_some() => {
+                let (copied, _) = partition.translate(&[offset], pending.tarn).await?[0];
+                (copied.get().min(end), None)
+            }
+            Place::InCopy(offset) => (end, Some(offset.max(next))),
+        };
+        let mut addition = pending.addition;
+        if first_needed.is_some() || addition.is_estimate {
+            let offset = first_needed.unwrap_or(next);
+            addition = pending.copy_from(offset, Depth::Whole).await?;
+            addition.marker_bytes = pending.padding_bytes(offset, &addition);
+        }
+        let mut meter = self.meter(pending, limit, from);
+        let shortage = meter.shortage(pending.kafka, end, limit, addition.bytes_max());
+        let shortage = shortage.await?;
+        self.watch(pending, limit, meter, first_needed).await;
+        Ok(needed
+            .zip(shortage)
+            .map(|((_, need), shortage)| Displacement {
+                records: match need {
+                    Need::OnlyOnKafka => state.kafka_only.records,
+                    _ => shortage.records + addition.records,
+                },
+                need,
+                shortage,
+            }))
+    }
+
+    /// An upper bound of the salvaged records that Kafka can delete.
+    async fn salvaged_records(
+        &self,
+        pending: &Pending<'_>,
+        limit: SizeLimit,
+        logs: &Logs<'_>,
+    ) -> Result<i64> {
+        let Some(from) = logs.oldest_salvaged() else {
+            return Ok(0);
+        };
+        let mut meter = self.meter(pending, limit, from.get());
+        let end = logs.state.kafka_next.get();
+        let shortage = meter.shortage(pending.kafka, end, limit, pending.addition.bytes_max());
+        Ok(shortage.await?.map_or(0, |_| logs.state.kafka_only.records))
+    }
+
+    /// One removal for each topic, with the limit that suffices for all of its partitions, and the
+    /// lines that say what prevents these removals.
+    pub(crate) fn explain(&self, mut displaced: Vec<Displacement>) -> (Vec<Removal>, Vec<String>) {
+        let context = self.context;
+        displaced.sort_by_key(|it| (it.shortage.key.0.clone(), it.shortage.needed_bytes));
+        let mut removals = Vec::new();
+        let mut commands = Vec::new();
+        let mut unsalvaged = Vec::new();
+        for all in displaced.chunk_by(|one, other| one.shortage.key.0 == other.shortage.key.0) {
+            let Displacement { need, shortage, .. } = &all[all.len() - 1];
+            let topic = shortage.key.0.as_str();
+            let records: i64 = all.iter().map(|found| found.records).sum();
+            let reason = match need {
+                Need::OnlyOnKafka => "including some that only Kafka has".to_owned(),
+                Need::Unread(group) => format!("including some that group {group} has not read"),
+                Need::Overhead => "to make room for markers".to_owned(),
+                Need::Copied => "including copied ones that Tarn would keep".to_owned(),
+            };
+            let raised_bytes = sufficient(shortage.needed_bytes);
+            let detail = format!(
+                "Kafka can delete up to {}, {reason}. Raise retention.bytes from {} to \
+                 {raised_bytes} {}",
+                count(records, "record"),
+                shortage.limit.bytes,
+                where_to_raise(context)
+            );
+            removals.push(Removal::new(topic, Removed::Records(records), detail));
+            commands.push(shortage.commands(&self.copy.kafka, 0));
+            let on_tarn = self.copy.known.topics[topic].limits.on_tarn.size;
+            if let Some(limit) = on_tarn.filter(|_| context.options.copy_configs) {
+                commands.push(limit.commands(&context.tarn, topic, shortage.needed_bytes));
+            }
+            if all.iter().any(|found| found.need == Need::OnlyOnKafka) {
+                unsalvaged.push(topic);
+            }
+        }
+        let mut choices = first_lines(&commands);
+        if !unsalvaged.is_empty() {
+            let salvage = Command::mirror(Subcommand::Salvage, &context.mirror.mirror);
+            choices.push(format!(
+                "Records that only Kafka has may also expire once they are saved: {}",
+                salvage.on_topics(unsalvaged).full_line()
+            ));
+        }
+        (removals, choices)
+    }
+
     /// The files of the current failover. A file that cannot be listed counts as missing.
-    async fn salvage_files(&self, near: &[&Pending<'_>]) -> BTreeMap<Key, SalvageFiles> {
+    async fn salvage_files(&self, all: &[&Pending<'_>]) -> BTreeMap<Key, SalvageFiles> {
         let mut failed_over_at_ms: BTreeMap<Key, i64> = BTreeMap::new();
-        for pending in near {
+        for pending in all {
             let state = &pending.partition.state;
             if state.kafka_only.records > 0 {
                 failed_over_at_ms.insert(pending.key().clone(), state.failed_over_at_ms);
@@ -262,8 +411,8 @@ impl SizeCheck<'_> {
         if failed_over_at_ms.is_empty() {
             return files;
         }
-        let mirror = Some(self.mirror);
-        let Ok(listed) = self.admin.truncations(mirror, &Topics::All, &[]).await else {
+        let (admin, mirror) = (self.context.admin, Some(&*self.context.mirror.mirror));
+        let Ok(listed) = admin.truncations(mirror, &Topics::All, &[]).await else {
             return files;
         };
         for file in listed.truncations {
@@ -277,43 +426,20 @@ impl SizeCheck<'_> {
         files
     }
 
-    fn size_on_kafka(&self, pending: &Pending<'_>) -> Option<i64> {
-        if !pending.exists_on_kafka {
-            return Some(0);
-        }
-        let local = self.sizes.get(pending.key()).copied();
-        local.filter(|_| !pending.limits.is_tiered)
-    }
-
-    fn size_after_copy(&self, pending: &Pending<'_>) -> i64 {
-        let size = self.size_on_kafka(pending).unwrap_or(i64::MAX);
-        size.saturating_add(pending.addition.bytes_max())
-    }
-
-    fn can_exceed_limit(&self, pending: &Pending<'_>) -> bool {
-        let state = &pending.partition.state;
-        // Kafka has records twice until such a replacement ends, so it must be able to end.
-        if state.replacement.is_some() && state.copy.is_some() {
-            return false;
-        }
-        let total = self.size_after_copy(pending);
-        let limit = pending.limits.retention_bytes;
-        limit.is_some_and(|limit| pending.addition.is_estimate || total > limit)
-    }
-
     async fn readers(
         &self,
         keys: Vec<Key>,
         unchecked: &mut Vec<String>,
     ) -> Result<BTreeMap<Key, Readers>> {
         let mut readers: BTreeMap<Key, Readers> = BTreeMap::new();
-        for (group, offsets) in self.groups.read_latest(self.tarn, &|_| true).await? {
+        let Transfer { kafka, groups, .. } = self.copy;
+        for (group, offsets) in groups.read_latest(&self.context.tarn, &|_| true).await? {
             for (key, (offset, _)) in offsets {
                 let of_partition = readers.entry(key).or_default();
                 of_partition.entry(group.id.clone()).or_default().on_tarn = Some(offset);
             }
         }
-        let lists_all = is_allowed_on_cluster(self.kafka, Operation::Describe).await;
+        let lists_all = is_allowed_on_cluster(kafka, Operation::Describe).await;
         if !lists_all.unwrap_or(false) {
             unchecked.push(
                 "only the groups on Kafka that the principal may describe were compared with \
@@ -323,7 +449,7 @@ impl SizeCheck<'_> {
         }
         let keys = BTreeSet::from_iter(keys);
         // A failback needs no permission on the groups that only Kafka has.
-        let on_kafka = match groups::read(self.kafka, &|_| true, &|key| keys.contains(key)).await {
+        let on_kafka = match groups::read_latest(kafka, &|key| keys.contains(key)).await {
             Ok(groups) => groups,
             Err(error) => {
                 unchecked.push(format!(
@@ -341,129 +467,6 @@ impl SizeCheck<'_> {
             }
         }
         Ok(readers)
-    }
-}
-
-/// A partition whose log can exceed `retention.bytes` after the copy.
-struct Log<'a> {
-    pending: &'a Pending<'a>,
-    tarn_start: i64,
-    kafka_start: KafkaOffset,
-    kafka_bytes: Option<i64>,
-    readers: Readers,
-    salvaged: SalvageFiles,
-}
-
-/// The result for one [`Log`].
-#[derive(Default)]
-struct Outcome {
-    displacement: Option<Displacement>,
-    /// An upper bound of the salvaged records that Kafka can delete.
-    salvaged_records: i64,
-    /// The needed records fit only according to samples of Kafka's log.
-    is_sampled: bool,
-    /// What the needed records leave of the limit, if they fit.
-    room: i64,
-}
-
-impl Log<'_> {
-    async fn check(self) -> Result<Outcome> {
-        let pending = self.pending;
-        let partition = pending.partition;
-        let state = &partition.state;
-        let retention_bytes = pending.limits.retention_bytes.unwrap_or(i64::MAX);
-        let logs = Logs {
-            state,
-            kafka_start: self.kafka_start,
-            on_tarn: self.tarn_start..partition.end,
-            first_new: partition.first_new_offset(pending.tarn).await?,
-            has_overhead: has_overhead(&pending.addition, retention_bytes, pending.limits.compacts),
-            salvaged: &self.salvaged,
-        };
-        let mut outcome = Outcome::default();
-        if let Some(from) = logs.oldest_salvaged() {
-            let on_kafka = self.read_kafka(from, pending.depth).await?;
-            if on_kafka.bytes_max() > retention_bytes - pending.addition.bytes_max() {
-                outcome.salvaged_records = state.kafka_only.records;
-            }
-        }
-        let Some((place, need)) = logs.oldest_needed(&self.readers) else {
-            outcome.room = retention_bytes;
-            return Ok(outcome);
-        };
-        let mut needed = self.size_in_copy(place).await?;
-        let room = retention_bytes - needed.bytes_max();
-        let on_kafka = match place {
-            Place::OnKafka(from) => self.size_on_kafka(from, &need, room).await?,
-            Place::InCopy(_) => Addition::default(),
-        };
-        if on_kafka.bytes_max() <= room {
-            outcome.is_sampled = on_kafka.is_estimate;
-            outcome.room = room - on_kafka.bytes_max();
-            return Ok(outcome);
-        }
-        needed.include(&on_kafka);
-        let records = match need {
-            Need::OnlyOnKafka => state.kafka_only.records,
-            Need::Unread(_) | Need::Overhead => needed.records,
-        };
-        outcome.displacement = Some(Displacement {
-            topic: partition.key.0.clone(),
-            need,
-            records,
-            retention_bytes,
-            // Applications can still be writing to Tarn.
-            sufficient_bytes: needed.bytes_max().saturating_add(needed.bytes() / 10),
-        });
-        Ok(outcome)
-    }
-
-    /// What the copy adds from `place` on. It is never an estimate.
-    async fn size_in_copy(&self, place: Place) -> Result<Addition> {
-        let pending = self.pending;
-        let partition = pending.partition;
-        match place {
-            Place::OnKafka(_) if pending.addition.is_estimate => {
-                pending.remainder(Depth::Whole).await
-            }
-            Place::OnKafka(_) => Ok(pending.addition),
-            Place::InCopy(offset) => {
-                let mut copy = pending.copy_from(offset, Depth::Whole).await?;
-                if partition.rules.keeps_offsets {
-                    let holes = (partition.end - offset - copy.records).max(0);
-                    copy.marker_bytes = MARKER_BYTES.saturating_mul(holes);
-                }
-                Ok(copy)
-            }
-        }
-    }
-
-    /// What Kafka's log has from `from` on. It is an estimate only if that is far below `room`.
-    async fn size_on_kafka(&self, from: KafkaOffset, need: &Need, room: i64) -> Result<Addition> {
-        // The size of the whole log often avoids reading it.
-        if let Some(record_bytes) = self.kafka_bytes {
-            let whole = Addition {
-                records: self.pending.partition.state.kafka_next.since(from),
-                record_bytes,
-                ..Addition::default()
-            };
-            let needs_whole = *need == Need::Overhead && from == self.kafka_start;
-            if needs_whole || whole.bytes_max() <= room {
-                return Ok(whole);
-            }
-        }
-        let size = self.read_kafka(from, self.pending.depth).await?;
-        if size.is_estimate && size.bytes_max() > room {
-            return self.read_kafka(from, Depth::Whole).await;
-        }
-        Ok(size)
-    }
-
-    async fn read_kafka(&self, from: KafkaOffset, depth: Depth) -> Result<Addition> {
-        let pending = self.pending;
-        let weigh = |batches: &mut [Batch], _: i64| Ok(Addition::stored(batches));
-        let offsets = from.get()..pending.partition.state.kafka_next.get();
-        addition::measure(pending.kafka, pending.key(), offsets, depth, &weigh).await
     }
 }
 
@@ -508,6 +511,7 @@ mod tests {
             on_tarn: 40..200,
             first_new: 101,
             has_overhead: false,
+            keeps_less: false,
             salvaged: &[],
         }
     }
@@ -579,6 +583,24 @@ mod tests {
             };
             let found = logs(&state, 50).next_read(reader);
             assert_eq!(found, expected, "{on_tarn:?} {kafka_offset:?}");
+        }
+    }
+
+    #[test]
+    fn a_lower_limit_than_tarns_must_keep_the_whole_copy() {
+        for (copy, expected) in [
+            (None, InCopy(101)),
+            (Some((at(110), at(120))), on_kafka(110)),
+        ] {
+            let mut state = uncopied();
+            state.kafka_only.records = 0;
+            state.copy = copy;
+            let lower = Logs {
+                keeps_less: true,
+                ..logs(&state, 50)
+            };
+            let found = lower.oldest_needed(&Readers::new());
+            assert_eq!(found, Some((expected, Need::Copied)));
         }
     }
 

@@ -153,7 +153,6 @@ mod tests {
         max_batch_bytes: 1,
         merged_bytes_max: None,
         keeps_timestamps: true,
-        keeps_compression: true,
         stored_codec: None,
         is_compacted: false,
         is_table: false,

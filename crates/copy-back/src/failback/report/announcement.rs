@@ -171,7 +171,8 @@ impl Context<'_> {
                     false => addition.records,
                 },
                 markers: addition.marker_bytes / MARKER_BYTES,
-                bytes: (!addition.is_estimate).then(|| addition.bytes_max()),
+                bytes: (!addition.is_estimate && !addition.is_compressed)
+                    .then(|| addition.bytes_max()),
             };
             let keys = sum(|it| it.state.differing_keys.unwrap_or(0));
             if self.options.reconcile_tables && keys > 0 {

@@ -1,7 +1,5 @@
 //! What a failback has done, or has found before it starts.
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 use tarn_admin::brokers::Key;
 use tarn_admin::cluster_plan::ClusterPlan;
@@ -405,9 +403,6 @@ pub struct LimitsPlan {
     /// The most that is appended to one partition.
     #[serde(skip)]
     pub(crate) largest_partition_bytes: i64,
-    /// For each partition with `retention.bytes`, the offset on Tarn up to which it was checked.
-    #[serde(skip)]
-    pub(crate) size_limited_ends: BTreeMap<Key, i64>,
 }
 
 /// What Kafka can remove from a topic because of the copy.

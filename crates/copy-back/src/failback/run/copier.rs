@@ -163,6 +163,13 @@ impl Copier<'_> {
                     .map(|next| (next.index, next.batches[0].intent.first_offset())),
             );
             self.pad(partitions, first_offsets).await?;
+            let mut checks = Vec::new();
+            for next in &work {
+                let (partition, batch) = (&*partitions[next.index], &next.batches[0]);
+                let append = partition.next_append(batch.intent.records, batch.stored_bytes);
+                checks.push(partition.admit(self.kafka, append));
+            }
+            overlap(checks).await?;
             let (mut batches, mut intents) = (BTreeMap::new(), Offsets::new());
             let mut expected = BTreeMap::new();
             let mut stored_bytes = 0;
@@ -243,6 +250,12 @@ impl Copier<'_> {
         // know of every attempt that may have been sent.
         if !attempts.is_empty() {
             self.store(&attempts).await?;
+        }
+        for &(index, end, _) in &expected {
+            let partition = &partitions[index];
+            let markers = end.since(partition.state.kafka_next);
+            let append = partition.next_append(markers as i32, MARKER_BYTES * markers);
+            partition.admit(self.kafka, append).await?;
         }
         let markers: usize = request.values().map(Vec::len).sum();
         let keys = Vec::from_iter(request.keys());

@@ -11,7 +11,7 @@ use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
-use crate::failback::checks::size_guard::{Budgets, SizeGuard};
+use crate::failback::checks::size_guard::{Checked, SizeGuard};
 use crate::failback::context::{Context, Transfer, checkpoints};
 use crate::failback::padding::keeping;
 use crate::failback::phase::{Activity, RunPhase};
@@ -52,7 +52,7 @@ impl Run<'_, '_> {
 
     async fn run_phases(&mut self) -> Result<()> {
         let mut phase = RunPhase::PrepareTopics;
-        let mut budgets = Budgets::default();
+        let mut checked = Checked::default();
         loop {
             self.activity.enter(phase);
             phase = match phase {
@@ -65,7 +65,7 @@ impl Run<'_, '_> {
                     RunPhase::Copy
                 }
                 RunPhase::Copy => {
-                    self.copy_records(&mut budgets).await?;
+                    self.copy_records(&mut checked).await?;
                     RunPhase::CompareTables
                 }
                 RunPhase::CompareTables => {
@@ -114,12 +114,12 @@ impl Run<'_, '_> {
     }
 
     /// Copies until the applications on Tarn have stopped.
-    async fn copy_records(&self, budgets: &mut Budgets) -> Result<()> {
+    async fn copy_records(&self, checked: &mut Checked) -> Result<()> {
         let lanes = &self.copy.lanes;
         let reconciles = self.context.options.reconcile_tables;
         let differs = lanes.map(|partition| partition.state.differing_keys > Some(0));
         let differs = differs.await.into_values().any(|differs| differs);
-        while let Err(error) = self.follow().run(reconciles && differs, budgets).await {
+        while let Err(error) = self.follow().run(reconciles && differs, checked).await {
             returned::yield_to_producers(lanes, error).await?;
         }
         self.check_partition_count().await?;

@@ -23,7 +23,7 @@ use tarn_wire::Str;
 
 use crate::copy::groups::Groups;
 use crate::copy::lanes::Meter;
-use crate::failback::checks::size_guard::{Budgets, SizeGuard};
+use crate::failback::checks::size_guard::{Checked, SizeGuard};
 use crate::failback::context::PlannedEnds;
 use crate::failback::phase::{Activity, Wait};
 use crate::failback::run::fence::Fence;
@@ -68,7 +68,7 @@ pub(crate) struct Follow<'a> {
 
 impl Follow<'_> {
     /// `will_write` makes it check Kafka as for a copy, even if there is nothing to copy.
-    pub(crate) async fn run(&self, will_write: bool, budgets: &mut Budgets) -> Result<()> {
+    pub(crate) async fn run(&self, will_write: bool, checked: &mut Checked) -> Result<()> {
         let progress = self.events.progress("offsets copied and verified");
         let meter = Arc::new(Meter::new(progress.logged()));
         let keys = Vec::from_iter(self.copied_offsets().await.into_keys());
@@ -98,7 +98,7 @@ impl Follow<'_> {
                     groups_checked_at = Instant::now();
                 }
                 has_copied = true;
-                let mut outcome = Box::pin(self.size_guard.admit(budgets)).await;
+                let mut outcome = Box::pin(self.size_guard.admit(checked)).await;
                 if outcome.is_ok() {
                     outcome = self.copy(&meter).await;
                 }
@@ -124,7 +124,7 @@ impl Follow<'_> {
             if remaining == 0 && !matches!(wait, Wait::QuietTarn) {
                 returned::look_for_producers(self.lanes).await?;
             }
-            self.advise_stopping(&mut advice, &wait, budgets).await?;
+            self.advise_stopping(&mut advice, &wait, checked).await?;
             self.wait_for(&meter, wait);
             last = ends;
             if remaining == 0 {
@@ -138,7 +138,7 @@ impl Follow<'_> {
         &self,
         advice: &mut StopAdvice,
         wait: &Wait,
-        budgets: &mut Budgets,
+        checked: &mut Checked,
     ) -> Result<()> {
         let Some(caught_up_at) = advice.caught_up_at else {
             return Ok(());
@@ -150,7 +150,7 @@ impl Follow<'_> {
             advice.has_read_ahead = true;
             // The copy must catch up again afterwards.
             advice.caught_up_at = None;
-            return Box::pin(self.read_ahead(budgets)).await;
+            return Box::pin(self.read_ahead(checked)).await;
         }
         if !advice.is_reported {
             advice.is_reported = self.fence.report_caught_up(self.topics).await;
@@ -166,11 +166,11 @@ impl Follow<'_> {
     }
 
     /// Makes the reads that grow with a log, and that would otherwise follow the stop.
-    async fn read_ahead(&self, budgets: &mut Budgets) -> Result<()> {
+    async fn read_ahead(&self, checked: &mut Checked) -> Result<()> {
         if !self.size_guard.context.options.reconcile_tables {
             tables::finish_early(self.lanes).await?;
         }
-        self.size_guard.fill(budgets).await
+        self.size_guard.watch_all(checked).await
     }
 
     /// Whether Tarn has appended anything that is not copied.

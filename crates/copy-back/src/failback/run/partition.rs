@@ -6,12 +6,14 @@ use std::sync::OnceLock;
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_records::RecordsError;
+use tokio::sync::Mutex;
 
 use crate::copy::batches::{Batch, Digest, TopicRules};
 use crate::copy::intent::{Intent, Position};
 use crate::copy::records::{self, Fetched, batch_at};
 use crate::failback::checkpoint::{self, Checkpoint};
 use crate::failback::checks::newer_values::NewerValues;
+use crate::failback::checks::size_watch::{Append, Watch};
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::padding::allowance::Padding;
 use crate::failback::padding::markers::marker_of;
@@ -65,6 +67,8 @@ pub(crate) struct Partition {
     pub(crate) abandoned: Option<Checkpoint>,
     /// The plan sets it if Kafka has values that the run has no consent to supersede.
     pub(crate) newer_values: OnceLock<NewerValues>,
+    /// A size check sets it, unless the run may exceed `retention.bytes`.
+    pub(crate) watch: Mutex<Option<Watch>>,
 }
 
 /// The records on Tarn that a batch on Kafka has.
@@ -78,6 +82,25 @@ impl Partition {
     pub(crate) fn is_behind(&self) -> bool {
         let next = self.state.next.offset;
         !self.has_returned() && (next < self.end || self.state.needs_padding(next))
+    }
+
+    /// The next append of the copy.
+    pub(crate) fn next_append(&self, offsets: i32, bytes: i64) -> Append {
+        Append {
+            copied_to: self.state.next.offset,
+            kafka_end: self.state.kafka_next,
+            offsets,
+            bytes,
+        }
+    }
+
+    /// Fails if the append can make `retention.bytes` delete a needed record. Kafka has records
+    /// twice until a replacement ends, so that must be able to end.
+    pub(crate) async fn admit(&self, kafka: &Brokers, append: Append) -> Result<()> {
+        match self.watch.lock().await.as_mut() {
+            Some(watch) if self.state.replacement.is_none() => watch.admit(kafka, append).await,
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn has_returned(&self) -> bool {

@@ -30,6 +30,8 @@ use crate::copy::batches::{Batch, Producer, pack_selected};
 use crate::copy::key_slices::KEYS_MAX;
 use crate::copy::records;
 use crate::failback::checkpoint;
+use crate::failback::checks::size_watch::Append;
+use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::run::copier::{Copier, select};
 use crate::failback::run::key_table::{Differences, Extent, KeyTable, Side};
 use crate::failback::run::lanes::{Lane, Lanes};
@@ -283,6 +285,7 @@ async fn reconcile(copier: Copier<'_>, partition: &mut Partition) -> Result<()> 
         partition,
         // Each run has its own producer, because it may write other keys than an earlier run.
         producer: (checkpoint::reconciling_producer_id(), 0),
+        kafka_end: partition.state.kafka_next,
     };
     while table.needs_pass() {
         let differences = pass(copier, partition, &mut table).await?;
@@ -308,6 +311,7 @@ struct Writer<'a> {
     copier: Copier<'a>,
     partition: &'a Partition,
     producer: Producer,
+    kafka_end: KafkaOffset,
 }
 
 impl Writer<'_> {
@@ -331,6 +335,14 @@ impl Writer<'_> {
             let select = |record: Record| offsets.contains(&record.offset).then(|| convert(record));
             let packed = pack_selected(&batches, select, self.producer, &partition.rules);
             for batch in packed.map_err(|error| partition.unreadable(error))? {
+                let append = Append {
+                    copied_to: i64::MAX,
+                    kafka_end: self.kafka_end,
+                    offsets: batch.intent.records,
+                    bytes: batch.stored_bytes,
+                };
+                partition.admit(copier.kafka, append).await?;
+                self.kafka_end = self.kafka_end + i64::from(append.offsets);
                 self.producer.1 = batch.intent.next_sequence(self.producer.1);
                 let request = BTreeMap::from([(partition.key.clone(), batch.bytes)]);
                 let stored_bytes = batch.stored_bytes;

@@ -150,6 +150,7 @@ pub(crate) async fn partitions(
             sections: Sections::default(),
             abandoned: None,
             newer_values: OnceLock::new(),
+            watch: tokio::sync::Mutex::default(),
         });
     }
     Ok(partitions)

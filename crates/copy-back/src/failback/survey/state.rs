@@ -197,7 +197,8 @@ pub(crate) async fn check_partitions(
         let is_due = |limit_ms: i64| limit_ms < age_ms.saturating_add(RETENTION_MARGIN_MS);
         let removal = topic.removals.iter().find(|removal| match removal.effect {
             Effect::DeletesByTime => topic.kafka_retention_ms.is_none_or(is_due),
-            Effect::CompactsEarlier => false,
+            // `displacement.rs` measures the sizes.
+            Effect::CompactsEarlier | Effect::DeletesBySize => false,
             _ => true,
         });
         if let Some(removal) = removal {

@@ -7,14 +7,10 @@ use tarn_admin::brokers::{Key, Result};
 use tarn_mirror_model::undo::Keeping;
 use tarn_types::now_ms;
 
-use crate::copy::addition::{self, Addition, Depth};
-use crate::copy::batches::Batch;
+use crate::copy::size_meter::{Protected, SizeMeter};
 use crate::undo::checkpoint::{CopyState, Task};
 use crate::undo::context::{Context, staging_key};
 use crate::undo::reader::{Deleted, Reader, visit_records};
-
-/// What is read of a log before its size is estimated from samples.
-const READ_BYTES: i64 = 1 << 20;
 
 /// A partition whose log start offset has passed returned records.
 pub(crate) struct Deletion<'a> {
@@ -36,20 +32,12 @@ impl Deletion<'_> {
         };
         // Without timestamps of their own, records are as old as their copy.
         let age_ms = Some(now_ms() - newest_ms.unwrap_or(self.task.planned_ms));
-        if keeping.retention_bytes.is_none() {
-            return Ok(keeping.explains(age_ms, 0));
+        let mut bytes_left = 0;
+        if keeping.retention_bytes.is_some() && !keeping.explains(age_ms, 0) {
+            let mut meter = SizeMeter::new(self.key.clone(), Protected::From(self.log.start));
+            bytes_left = meter.read(&context.target, self.log.end).await?;
         }
-        let mut left = self.measure(context, Depth::Sample(READ_BYTES)).await?;
-        // Samples can miss large records.
-        if left.is_estimate && !keeping.explains(age_ms, left.bytes()) {
-            left = self.measure(context, Depth::Whole).await?;
-        }
-        Ok(keeping.explains(age_ms, left.bytes()))
-    }
-
-    async fn measure(&self, context: &Context<'_>, depth: Depth) -> Result<Addition> {
-        let weigh = |batches: &mut [Batch], _: i64| Ok(Addition::stored(batches));
-        addition::measure(&context.target, self.key, self.log.clone(), depth, &weigh).await
+        Ok(keeping.explains(age_ms, bytes_left))
     }
 
     /// Of the deleted records, which only the staging topic has now.

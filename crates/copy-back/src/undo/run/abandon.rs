@@ -35,6 +35,7 @@ use crate::undo::context::{
 };
 use crate::undo::run::claim::{self, Vote};
 use crate::undo::run::compaction;
+use crate::undo::run::compaction::Consent;
 use crate::undo::run::copy;
 use crate::undo::run::table_copy::Repair;
 use crate::undo::run::{marks, staging, target};
@@ -463,9 +464,15 @@ impl<'a> Abandonment<'a> {
         }
         for side in self.sides() {
             if side.topics.contains_key(name) {
-                let displaced = Displaced::new();
-                let resumption =
-                    compaction::resume(&side.context, slice::from_ref(name), &displaced);
+                let undo = leftover
+                    .recorded
+                    .as_ref()
+                    .map(|it| slice::from_ref(&it.undo));
+                let consent = Consent {
+                    topics: undo.unwrap_or_default(),
+                    displaced: &Displaced::new(),
+                };
+                let resumption = compaction::resume(&side.context, slice::from_ref(name), consent);
                 Box::pin(resumption).await?;
             }
         }

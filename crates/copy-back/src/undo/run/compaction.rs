@@ -17,16 +17,16 @@
 use std::time::Duration;
 
 use tarn_admin::AdminError;
-use tarn_admin::brokers::{Key, Result, Retry, label};
+use tarn_admin::brokers::{Result, Retry};
 use tarn_admin::overlap::overlap;
 use tarn_mirror_model::compaction_pause::{MAX_LAG, MIN_LAG, SIZE_LIMIT, paused, resumed};
 use tarn_wire::Str;
 
-use crate::copy::batches::Batch;
 use crate::copy::configs::{self, TopicConfigs};
-use crate::undo::context::{Context, Displaced};
-use crate::undo::producer::is_undo;
-use crate::undo::reader::scan;
+use crate::copy::limits::Limits;
+use crate::copy::size_meter::{Protected, Shortage, SizeLimit, SizeMeter};
+use crate::undo::context::{Context, Displaced, TopicUndo};
+use crate::undo::producer::own;
 
 const LAGS: [&str; 2] = [MIN_LAG, MAX_LAG];
 /// Kafka's default of `log.cleaner.backoff.ms`.
@@ -117,63 +117,34 @@ pub(crate) async fn pause(context: &Context<'_>, names: &[Str]) -> Result<()> {
     apply(context, names, Change::Pause).await
 }
 
-/// A partition whose size limit is suspended.
-#[derive(Default)]
-struct Held {
-    /// The whole log.
-    bytes: i64,
-    /// Whether it has a record that no undo has appended.
-    has_foreign_record: bool,
-    /// The operator has accepted that the limit deletes the records below this offset.
-    displaced_end: Option<i64>,
-    /// The log from the first foreign record that the operator has not given up.
-    protected_bytes: i64,
+/// What the end of a pause may remove.
+#[derive(Clone, Copy)]
+pub(crate) struct Consent<'a> {
+    /// The undos that have appended to the paused topics, as far as they are known.
+    pub(crate) topics: &'a [TopicUndo],
+    pub(crate) displaced: &'a Displaced,
 }
 
-impl Held {
-    fn add(&mut self, batch: &Batch) {
-        let has_records = batch.is_visible && batch.header.record_count > 0;
-        let is_foreign = has_records && !is_undo(batch.header.producer_id);
-        let last_offset = batch.header.last_offset();
-        let is_displaced = self.displaced_end.is_some_and(|end| last_offset < end);
-        let bytes = batch.bytes.len() as i64;
-        self.bytes += bytes;
-        self.has_foreign_record |= is_foreign;
-        if self.protected_bytes > 0 || (is_foreign && !is_displaced) {
-            self.protected_bytes += bytes;
-        }
-    }
-
-    /// Whether the limit may apply again. A full table that has returned to an empty topic is in
-    /// its normal state. Pure.
-    fn allows(&self, limit: i64) -> bool {
-        match self.displaced_end {
-            Some(_) => self.protected_bytes <= limit,
-            None => self.bytes <= limit || !self.has_foreign_record,
-        }
-    }
-}
-
-/// The size of the largest partition that does not allow the limit yet.
-async fn largest_excess(
+/// That of the largest partition that does not allow the limit yet.
+async fn largest_shortage(
     context: &Context<'_>,
     name: &Str,
-    limit: i64,
-    displaced: &Displaced,
-) -> Result<Option<(i64, Key)>> {
-    let logs = context.target_logs(&[name]).await?;
-    let mut scans = Vec::new();
-    for (key, offsets) in logs {
-        scans.push(async move {
-            let mut held = Held {
-                displaced_end: displaced.get(&key).copied(),
-                ..Held::default()
-            };
-            scan(&context.target, &key, offsets, |batch| held.add(batch)).await?;
-            Ok::<_, AdminError>((!held.allows(limit)).then_some((held.bytes, key)))
-        });
+    limit: SizeLimit,
+    consent: Consent<'_>,
+) -> Result<Option<Shortage>> {
+    let topic = consent.topics.iter().find(|topic| topic.name == *name);
+    let mut jobs = Vec::new();
+    for (key, log) in context.target_logs(&[name]).await? {
+        let own = own(topic.map_or(0, |topic| topic.planned_end(&key)));
+        let protected = match consent.displaced.get(&key) {
+            Some(end) => Protected::Foreign(*end, own),
+            None => Protected::Table(own),
+        };
+        let mut meter = SizeMeter::new(key, protected);
+        jobs.push(async move { meter.shortage(&context.target, log.end, limit, 0).await });
     }
-    Ok(overlap(scans).await?.into_iter().flatten().max())
+    let shortages = overlap(jobs).await?.into_iter().flatten();
+    Ok(shortages.max_by_key(|it| it.needed_bytes))
 }
 
 /// The limit that a resumption gives the topic. The broker's default can have changed during the
@@ -182,35 +153,35 @@ async fn future_limit(
     context: &Context<'_>,
     name: &Str,
     configs: &TopicConfigs,
-) -> Result<Option<i64>> {
+) -> Result<Option<SizeLimit>> {
     let restoration = changes(configs, Change::RestoreLimit);
     let inherits = restoration.iter().any(|(_, value)| value.is_none());
     let mut future = configs.clone();
     if inherits && let Some(value) = configs::inherited(&context.target, name, SIZE_LIMIT).await? {
         future.insert(&SIZE_LIMIT.into(), &value, false);
     }
-    Ok(future.keeping().retention_bytes)
+    let is_set = !inherits;
+    Ok(Limits::of(&future)
+        .size
+        .map(|it| SizeLimit { is_set, ..it }))
 }
 
-/// Takes both steps of a resumption without waiting for the cleaner. Returns a sentence for each
+/// Takes both steps of a resumption without waiting for the cleaner. Returns a shortage for each
 /// topic whose size limit stays suspended.
 pub(crate) async fn try_resume(
     context: &Context<'_>,
     names: &[Str],
-    displaced: &Displaced,
-) -> Result<Vec<String>> {
+    consent: Consent<'_>,
+) -> Result<Vec<Shortage>> {
     apply(context, names, Change::RestoreLags).await?;
     let mut current = configs::read(&context.target, names.to_vec()).await?;
     current.retain(|_, configs| is_suspended(configs));
     let mut excesses = Vec::new();
     for (name, configs) in current {
         if let Some(limit) = future_limit(context, &name, &configs).await?
-            && let Some((bytes, key)) = largest_excess(context, &name, limit, displaced).await?
+            && let Some(shortage) = largest_shortage(context, &name, limit, consent).await?
         {
-            excesses.push(format!(
-                "Partition {} has {bytes} bytes, and its real retention.bytes is {limit}",
-                label(&key)
-            ));
+            excesses.push(shortage);
         } else {
             apply(context, &[name], Change::RestoreLimit).await?;
         }
@@ -222,68 +193,37 @@ pub(crate) async fn try_resume(
 pub(crate) async fn resume(
     context: &Context<'_>,
     names: &[Str],
-    displaced: &Displaced,
+    consent: Consent<'_>,
 ) -> Result<()> {
-    let mut excesses = try_resume(context, names, displaced).await?;
+    let mut excesses = try_resume(context, names, consent).await?;
     for _ in 0..CLEANER_WAITS_MAX {
         if excesses.is_empty() {
             break;
         }
         tokio::time::sleep(CLEANER_WAIT).await;
-        excesses = try_resume(context, names, displaced).await?;
+        excesses = try_resume(context, names, consent).await?;
     }
     if excesses.is_empty() {
         return Ok(());
     }
+    let target = &context.target;
+    let sentences = Vec::from_iter(excesses.iter().map(|it| it.sentence(target)));
+    let commands = Vec::from_iter(excesses.iter().map(|it| it.commands(target, 0)));
     Err(AdminError::NotReached(format!(
         "Compaction has resumed on {}, but retention.bytes stays suspended, because it could \
          delete keys. {}. The undo is unfinished. If compaction can shrink the log that far, \
          run the command again afterwards. Compaction skips the active segment. Otherwise set \
          retention.bytes to a value of your choice, which ends the suspension, and run the \
-         command again",
-        context.target.name,
-        excesses.join(". ")
+         command again\n{}",
+        target.name,
+        sentences.join(". "),
+        commands.join("\n")
     )))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::undo::producer::producer_id;
-
-    #[test]
-    fn a_size_limit_returns_only_if_it_deletes_no_key_that_must_stay() {
-        // Each letter is a batch: `p` from a producer, `u` from an undo, and `a` aborted.
-        for (log, displaced_end, expected) in [
-            ("", None, true),
-            ("up", None, true),
-            ("uup", None, false),
-            ("puu", None, false),
-            ("ppp", None, false),
-            ("uuu", None, true),
-            ("uau", None, true),
-            ("puu", Some(1), true),
-            ("puupu", Some(1), true),
-            ("pupuu", Some(1), false),
-            ("ppuu", Some(1), false),
-            ("ppuu", Some(2), true),
-        ] {
-            let mut held = Held {
-                displaced_end,
-                ..Held::default()
-            };
-            for (offset, letter) in (0..).zip(log.chars()) {
-                let mut batch = Batch::of_key(offset, None);
-                batch.bytes = vec![0_u8; 100].into();
-                batch.is_visible = letter != 'a';
-                if letter == 'u' {
-                    batch.header.producer_id = producer_id(b"undo");
-                }
-                held.add(&batch);
-            }
-            assert_eq!(held.allows(200), expected, "{log} {displaced_end:?}");
-        }
-    }
 
     #[test]
     fn a_pause_suspends_only_a_size_limit_that_applies() {

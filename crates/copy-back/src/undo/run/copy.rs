@@ -3,7 +3,7 @@
 //! The lanes take one partition after the other. A kill leaves some partitions complete, one for
 //! each lane partly copied, and the others unchanged. `log_copy.rs` and `table_copy.rs` have the
 //! steps for one partition. The copy stops before it fills a disk of the target, or displaces
-//! newer records (`size_meter.rs`).
+//! newer records (`size_guard.rs`).
 //!
 //! Guards M-44.
 
@@ -20,15 +20,16 @@ use crate::copy::configs::{self, TopicConfigs};
 use crate::copy::disks::DiskGuard;
 use crate::copy::key_slices::KEYS_MAX;
 use crate::copy::lanes::{LANES, Lanes, Meter};
+use crate::copy::records::Uncommitted;
+use crate::copy::size_meter::{Protected, SizeMeter};
 use crate::copy::target::rules;
 use crate::undo::checkpoint::{CopyState, Mistake, Task};
 use crate::undo::checks::regular_expiry::Deletion;
-use crate::undo::checks::size_meter::{Protected, SizeLimit, SizeMeter};
-use crate::undo::context::{Context, Displaced, Logs, Step, TopicUndo};
+use crate::undo::checks::size_guard::{CurrentLimit, SizeGuard};
+use crate::undo::context::{Context, Displaced, Loads, Logs, Step, TopicUndo};
 use crate::undo::keys::Keys;
 use crate::undo::obstacle::Obstacle;
-use crate::undo::producer::producer_id;
-use crate::undo::reader::Uncommitted;
+use crate::undo::producer::{own, producer_id};
 use crate::undo::run::log_copy::LogCopy;
 use crate::undo::run::table_copy::{Repair, TableCopy};
 
@@ -36,22 +37,26 @@ struct Job<'a> {
     task: &'a Task,
     key: Key,
     rules: TopicRules,
-    limit: SizeLimit,
+    limit: CurrentLimit,
+    planned_bytes: i64,
     /// The log end up to which the plan has counted the records as displaced.
     displaced_end: Option<i64>,
     state: &'a mut CopyState,
 }
 
 impl<'a> Job<'a> {
-    fn size_meter(&self) -> SizeMeter {
-        let key = self.key.clone();
-        let planned_end = self.state.planned_end;
+    fn size_guard(&self) -> SizeGuard {
+        let own = own(self.state.planned_end);
         let protected = match self.displaced_end {
-            Some(end) => Protected::ForeignFrom(end),
-            None if self.task.is_table => Protected::All,
-            None => Protected::Foreign,
+            None if self.task.is_table => Protected::From(0),
+            end => Protected::Foreign(end.unwrap_or(0), own),
         };
-        SizeMeter::new(key, self.limit.clone(), protected, planned_end)
+        SizeGuard {
+            key: self.key.clone(),
+            limit: self.limit.clone(),
+            meter: SizeMeter::new(self.key.clone(), protected),
+            planned_bytes: self.planned_bytes,
+        }
     }
 
     async fn run(
@@ -63,7 +68,7 @@ impl<'a> Job<'a> {
         if self.task.is_table {
             return self.into_table_copy(context, target, disks).run().await;
         }
-        let meter = self.size_meter();
+        let meter = self.size_guard();
         let copy = LogCopy {
             context,
             target,
@@ -83,7 +88,7 @@ impl<'a> Job<'a> {
         target: &'a Brokers,
         disks: &'a DiskGuard,
     ) -> TableCopy<'a> {
-        let meter = self.size_meter();
+        let meter = self.size_guard();
         let Job {
             task,
             key,
@@ -137,7 +142,8 @@ pub(crate) async fn repair(
                 task: &topic.task,
                 key,
                 rules,
-                limit: SizeLimit::default(),
+                limit: CurrentLimit::default(),
+                planned_bytes: 0,
                 displaced_end: None,
                 state: &mut state,
             };
@@ -154,23 +160,26 @@ pub(crate) async fn run(
     context: &Context<'_>,
     topics: &mut [TopicUndo],
     topic_rules: &BTreeMap<Str, TopicRules>,
+    loads: &Loads,
     displaced: &Displaced,
 ) -> Result<()> {
     let mut jobs = VecDeque::new();
     for topic in topics.iter_mut().filter(|topic| topic.step == Step::Staged) {
-        let limit = SizeLimit::default();
+        let limit = CurrentLimit::default();
         let is_rollback = matches!(topic.task.mistake, Mistake::BadValues { .. });
         for (key, state) in topic.keys().into_iter().zip(&mut topic.partitions) {
             let rules = *topic_rules
                 .get(&key.0)
                 .ok_or_else(|| context.target.omitted(&key))?;
             let displaced_end = displaced.get(&key).copied();
+            let planned_bytes = loads.get(&key).map_or(0, |load| load.addition.bytes());
             if is_rollback || !state.lost.is_empty() {
                 jobs.push_back(Job {
                     task: &topic.task,
                     key,
                     rules,
                     limit: limit.clone(),
+                    planned_bytes,
                     displaced_end,
                     state,
                 });

@@ -28,12 +28,12 @@ use tarn_wire::ErrorCode;
 use crate::copy::batches::{Batch, Digest, TopicRules, pack, pack_selected};
 use crate::copy::disks::DiskGuard;
 use crate::copy::intent::{Intent, Position};
-use crate::copy::records;
+use crate::copy::records::{self, Uncommitted};
 use crate::undo::checkpoint::{Checkpoint, CopyState, Task};
-use crate::undo::checks::size_meter::SizeMeter;
+use crate::undo::checks::size_guard::SizeGuard;
 use crate::undo::context::{Context, staging_key};
 use crate::undo::obstacle::Obstacle;
-use crate::undo::reader::{Deleted, Reader, Uncommitted, unreadable, visit_records};
+use crate::undo::reader::{Deleted, Reader, unreadable, visit_records};
 
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 
@@ -51,7 +51,7 @@ pub(crate) struct LogCopy<'a> {
 }
 
 impl LogCopy<'_> {
-    pub(crate) async fn run(mut self, disks: &DiskGuard, mut meter: SizeMeter) -> Result<()> {
+    pub(crate) async fn run(mut self, disks: &DiskGuard, mut meter: SizeGuard) -> Result<()> {
         let mut retry = Retry::new(self.target.retry_limit);
         let mut saved = Instant::now();
         self.settle().await?;
@@ -105,7 +105,7 @@ impl LogCopy<'_> {
         &mut self,
         offsets: Range<i64>,
         disks: &DiskGuard,
-        meter: &mut SizeMeter,
+        meter: &mut SizeGuard,
     ) -> Result<()> {
         let staging = staging_key(&self.key);
         let mut reader = Reader::new(&self.context.tarn, &staging, offsets.clone(), Deleted::Fail);

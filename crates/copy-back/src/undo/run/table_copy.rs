@@ -26,7 +26,7 @@ use crate::copy::batches::{Batch, Producer, TopicRules, pack_selected};
 use crate::copy::disks::DiskGuard;
 use crate::copy::records;
 use crate::undo::checkpoint::{CopyState, Mistake, Task};
-use crate::undo::checks::size_meter::SizeMeter;
+use crate::undo::checks::size_guard::SizeGuard;
 use crate::undo::checks::tables::{RUN_WAIT, stable_ends};
 use crate::undo::context::staging_key;
 use crate::undo::keys::{Keys, Purpose};
@@ -44,7 +44,7 @@ pub(crate) struct TableCopy<'a> {
     pub(crate) keys: Keys,
     pub(crate) producer: Producer,
     pub(crate) disks: &'a DiskGuard,
-    pub(crate) meter: SizeMeter,
+    pub(crate) meter: SizeGuard,
 }
 
 /// What is done about the newer records that an undo has overwritten.

@@ -26,8 +26,8 @@ use crate::copy::configs::{self, TopicConfigs};
 use crate::copy::creation;
 use crate::copy::definitions::{self, Definitions};
 use crate::copy::target::{self, Comparison, Creations, TargetTopics};
-use crate::undo::checks::retention::{self, Effects};
-use crate::undo::context::{Context, Step, TopicUndo, UndoOptions};
+use crate::undo::checks::reconfiguration::{self, Effects};
+use crate::undo::context::{Context, Loads, Step, TopicUndo, UndoOptions};
 use crate::undo::obstacle::Obstacle;
 use crate::undo::report::rows::UndoReport;
 use crate::undo::run::staging;
@@ -165,23 +165,27 @@ pub(crate) async fn identify(context: &Context<'_>, topics: &mut [TopicUndo]) ->
 }
 
 /// Gives the lost topics their partitions and configs. `report` gets what differs from `planned`.
+/// Returns the effects that they have.
 pub(crate) async fn prepare(
     context: &Context<'_>,
     config: &MirrorConfig,
     topics: &mut [TopicUndo],
+    loads: &Loads,
     planned: &Effects,
     creations: &Creations,
     report: &mut UndoReport,
-) -> Result<()> {
+) -> Result<Effects> {
     let mut retry = Retry::new(context.target.retry_limit);
     loop {
         let mut pending = compare(context, config, topics).await?;
         identify(context, topics).await?;
-        let effects = retention::withhold(context, None, topics, &mut pending, planned);
-        Box::pin(effects).await?.check(planned, report)?;
+        let effects = reconfiguration::withhold(context, topics, loads, &mut pending, planned);
+        let effects = Box::pin(effects).await?;
+        effects.check(planned, report)?;
         pending.retain(|_, topic| topic.lacks_partitions() || topic.has_settable_configs());
         let Some(name) = pending.keys().next().cloned() else {
-            return set_local_configs(context, topics).await;
+            set_local_configs(context, topics).await?;
+            return Ok(effects);
         };
         creations.impose(&mut pending);
         target::create_missing(&context.target, &pending).await?;

@@ -1,162 +1,267 @@
-//! Estimates what an undo has yet to append to each partition, for the space and the time of its
-//! plan. If the estimate for a log in the archive does not fit, the run measures that log once it
-//! is restored. Changes nothing.
+//! Measures what an undo has yet to append to each partition. The checks of the record limits, of
+//! the retention and of the disks all use this one result. A log in the archive cannot be read, so
+//! the run measures again once it is restored. Changes nothing.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::slice;
 
 use tarn_admin::RestorePlan;
-use tarn_admin::brokers::{Key, Result};
+use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_admin::overlap::overlap;
-use tarn_mirror_model::config::MirrorConfig;
+use tarn_records::Record;
 use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
 use crate::copy::batch_limit::BatchLimit;
-use crate::copy::batches::{Batch, TopicRules};
+use crate::copy::batches::{Batch, TopicRules, pack_selected};
+use crate::copy::key_slices::KeySlices;
 use crate::copy::lanes::LANES;
 use crate::copy::limits::Limits;
-use crate::copy::space::{self, Load, Room};
+use crate::copy::records::scan;
+use crate::copy::space::{self, Load};
 use crate::copy::target::{TargetTopics, rules};
-use crate::undo::checkpoint::CopyState;
-use crate::undo::context::{Context, Step, TopicUndo, staging_key};
+use crate::undo::checkpoint::{CopyState, Mistake};
+use crate::undo::context::{Context, Loads, Step, TopicUndo, staging_key};
+use crate::undo::keys::tombstone;
+use crate::undo::run::log_copy::LogCopy;
 use crate::undo::run::target;
 use crate::undo::survey::losses::Density;
+
+/// A few megabytes. Several partitions are measured at the same time.
+const KEYS_MAX: usize = 100_000;
 
 pub(crate) struct Sizes<'a> {
     pub(crate) context: &'a Context<'a>,
     pub(crate) topics: &'a [TopicUndo],
+    /// The logs that have yet to be restored.
     pub(crate) restore: Option<&'a RestorePlan>,
     /// Whether the staging topics of the planned topics exist already.
     pub(crate) is_restored: bool,
-    /// The comparison of the lost topics.
-    pub(crate) lacking: &'a TargetTopics,
 }
 
-/// Fails if the undo would fill a disk of the target, now that its staging topics exist.
-pub(crate) async fn check_restored(
-    context: &Context<'_>,
-    config: &MirrorConfig,
-    topics: &[TopicUndo],
-) -> Result<()> {
-    let lacking = target::compare(context, config, topics).await?;
-    let sizes = Sizes {
-        context,
-        topics,
-        restore: None,
-        is_restored: true,
-        lacking: &lacking,
-    };
-    let mut unused_plan = ClusterPlan::new(context.target.name);
-    sizes.add_to(&mut unused_plan).await?;
-    Ok(())
+/// One partition of an undo.
+struct Log<'a> {
+    topic: &'a TopicUndo,
+    state: CopyState,
+    /// The partition on Tarn that has its records.
+    source: Key,
+    /// That partition, if it has yet to be restored.
+    archived: Option<&'a RestoredPartition>,
+    rules: TopicRules,
+    load: Load,
 }
 
 impl Sizes<'_> {
-    /// Fails if the undo would fill a disk of the target.
-    pub(crate) async fn add_to(&self, plan: &mut ClusterPlan) -> Result<Room> {
+    /// Fails if the undo would fill a disk of the target. `lacking` is the comparison of the lost
+    /// topics, without the configs that stay unset.
+    pub(crate) async fn add_to(
+        &self,
+        plan: &mut ClusterPlan,
+        lacking: &TargetTopics,
+        loads: &Loads,
+    ) -> Result<()> {
         let Context { tarn, target, .. } = self.context;
-        let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
-        if partitions == 0 {
-            return Ok(Room::Enough);
+        if self.topics.iter().all(|topic| topic.partitions.is_empty()) {
+            return Ok(());
         }
         let batch_limit = BatchLimit::choose(target, None).await;
         plan.notes.extend(batch_limit.undo_notes());
-        let share = READ_BYTES / partitions as i64;
-        let mut loads = self.loads(Depth::Sample(share.max(1))).await?;
-        let mut outcome = space::add_to(plan, &loads, LANES, tarn, target).await;
+        let appended = |mut loads: Loads| {
+            for ((name, _), load) in &mut loads {
+                let lost = lacking.get(name);
+                load.limits = lost.map_or(load.limits, |it| it.limits.with_copied_configs);
+            }
+            Vec::from_iter(loads.into_values().filter(|it| it.addition.bytes() > 0))
+        };
+        let outcome = space::add_to(plan, &appended(loads.clone()), LANES, tarn, target).await;
         // No option overrides a rejection, so samples must not cause one.
         let is_sampled = |load: &Load| load.can_reject && load.addition.is_estimate;
-        if outcome.is_err() && loads.iter().any(is_sampled) {
-            loads = self.loads(Depth::Whole).await?;
-            outcome = space::add_to(plan, &loads, LANES, tarn, target).await;
+        if outcome.is_err() && loads.values().any(is_sampled) {
+            let loads = appended(self.measure(lacking, true).await?);
+            return space::add_to(plan, &loads, LANES, tarn, target).await;
         }
         outcome
     }
 
-    async fn loads(&self, depth: Depth) -> Result<Vec<Load>> {
+    /// Without `is_exact`, a long log is estimated unless a limit of its topic can reject the undo.
+    pub(crate) async fn measure(&self, lacking: &TargetTopics, is_exact: bool) -> Result<Loads> {
+        let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
+        if partitions == 0 {
+            return Ok(Loads::new());
+        }
+        let sample = Depth::Sample((READ_BYTES / partitions as i64).max(1));
         let configs = target::read_configs(self.context).await?;
         let brokers = self.context.target.cluster.view().brokers.len();
         let mut archived: BTreeMap<Key, &RestoredPartition> = BTreeMap::new();
         for log in self.restore.iter().flat_map(|plan| &plan.logs) {
             archived.insert((log.topic_name.clone(), log.partition_index), log);
         }
-        let mut loads = Vec::new();
         let mut jobs = Vec::new();
         for topic in self.topics.iter().filter(|it| it.step != Step::Verified) {
-            let (limits, packing, replicas) = match self.lacking.get(&topic.name) {
-                Some(lost) => {
-                    let limits = lost.limits.with_copied_configs;
-                    let packing = limits.applied_to(lost.rules);
-                    (limits, packing, lost.new_replicas(brokers))
-                }
-                None => {
-                    let current = configs.get(&topic.name).cloned().unwrap_or_default();
-                    let replicas = topic.task.mirror_topic.replicas.max(1) as usize;
-                    let packing = rules(&current, &current, None);
-                    (Limits::of(&current), packing, replicas)
-                }
+            let (limits, rules, replicas) = if let Some(lost) = lacking.get(&topic.name) {
+                let limits = lost.limits.with_copied_configs;
+                (
+                    limits,
+                    limits.applied_to(lost.rules),
+                    lost.new_replicas(brokers),
+                )
+            } else {
+                let current = configs.get(&topic.name).cloned().unwrap_or_default();
+                let replicas = topic.task.mirror_topic.replicas.max(1) as usize;
+                (
+                    Limits::of(&current),
+                    rules(&current, &current, None),
+                    replicas,
+                )
             };
             for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
                 let source = match self.is_restored {
                     true => staging_key(&key),
                     false => topic.source_of(&key),
                 };
-                let log = archived.get(&source).copied();
-                let can_reject = is_measurable(topic.step, topic.task.is_table, log);
-                let packing = can_reject.then_some(packing);
-                jobs.push(self.remainder(source, state, log, packing, depth));
-                loads.push((key, can_reject, limits, replicas));
-            }
-        }
-        let additions = overlap(jobs).await?;
-        let mut measured = Vec::new();
-        for ((key, can_reject, limits, replicas), addition) in loads.into_iter().zip(additions) {
-            if addition.bytes() > 0 {
-                measured.push(Load {
+                let archived = archived.get(&source).copied();
+                let load = Load {
                     key,
-                    addition,
-                    can_reject,
+                    addition: Addition::default(),
+                    can_reject: is_measurable(topic.step, topic.task.is_table, archived),
                     limits,
                     replicas,
-                });
+                };
+                let log = Log {
+                    topic,
+                    state: state.clone(),
+                    source,
+                    archived,
+                    rules,
+                    load,
+                };
+                let is_whole = is_exact || limits.is_strict() || log.can_exceed_size_limit();
+                let depth = if is_whole { Depth::Whole } else { sample };
+                jobs.push(log.measure(self.context, depth));
             }
         }
-        Ok(measured)
+        let loads = overlap(jobs).await?.into_iter();
+        Ok(loads.map(|load| (load.key.clone(), load)).collect())
+    }
+}
+
+impl Log<'_> {
+    /// Records of any size may return to an empty partition that keeps them as their topic did.
+    fn can_exceed_size_limit(&self) -> bool {
+        let Some(limit) = self.load.limits.size else {
+            return false;
+        };
+        let former = self.topic.task.extent.former;
+        let is_as_before = former.is_some_and(|it| it.retention_bytes == Some(limit.bytes));
+        let is_empty = self.topic.step == Step::Planned && self.state.planned_end == 0;
+        !(is_empty && is_as_before && self.rules.stored_codec.is_none())
     }
 
-    /// The records that no run has returned. `archived` is their log if it has yet to be restored.
-    /// With `packing`, the result has the batches of the copy instead of those that Tarn stores.
-    async fn remainder(
-        &self,
-        source: Key,
-        state: &CopyState,
-        archived: Option<&RestoredPartition>,
-        packing: Option<TopicRules>,
-        depth: Depth,
-    ) -> Result<Addition> {
-        let mut total = Addition::default();
-        if let Some(log) = archived {
-            total.records = state.lost_below(i64::MAX);
-            let all = log.end_offset - log.start_offset;
-            let density = Density {
-                bytes: log.bytes,
-                offsets: all,
+    async fn measure(mut self, context: &Context<'_>, depth: Depth) -> Result<Load> {
+        let task = &self.topic.task;
+        let is_limited = self.load.limits.size.is_some();
+        if is_limited && self.topic.step == Step::Staged && !task.is_table {
+            let mut copy = LogCopy {
+                context,
+                target: &context.target,
+                task,
+                key: self.load.key.clone(),
+                rules: self.rules,
+                state: &mut self.state,
+                has_staging: false,
+                unseen: None,
             };
-            total.record_bytes = density.bytes_of(total.records.min(all));
-            return Ok(total);
+            // A killed run is ahead of its checkpoint. After an error, more records count.
+            let _ = copy.settle().await;
         }
-        let tarn = &self.context.tarn;
-        let weigh = |batches: &mut [Batch], from: i64| match &packing {
-            Some(packing) => Addition::packed(batches, from, packing, false),
-            None => Ok(Addition::stored(batches)),
-        };
-        for lost in &state.lost {
-            let offsets = lost.start.max(state.next)..lost.end;
-            total.include(&addition::measure(tarn, &source, offsets, depth, &weigh).await?);
+        let lost = self.state.lost_within(self.state.next..i64::MAX);
+        let mut total = Addition::default();
+        if let Some(log) = self.archived {
+            total.records = self.state.lost_below(i64::MAX);
+            let (bytes, offsets) = (log.bytes, log.end_offset - log.start_offset);
+            total.record_bytes = Density { bytes, offsets }.bytes_of(total.records.min(offsets));
+        } else if is_limited && task.is_table {
+            total = last_values(&context.tarn, &self.source, &lost, &self.rules, |it| it).await?;
+        } else {
+            let is_packed = self.load.can_reject || depth == Depth::Whole;
+            let weigh = |batches: &mut [Batch], from: i64| match is_packed {
+                true => Addition::packed(batches, from, &self.rules),
+                false => Ok(Addition::stored(batches)),
+            };
+            for offsets in lost {
+                let part = addition::measure(&context.tarn, &self.source, offsets, depth, &weigh);
+                total.include(&part.await?);
+            }
         }
-        Ok(total)
+        if is_limited && matches!(task.mistake, Mistake::BadValues { .. }) {
+            total = self.of_rollback(&context.target, total).await?;
+        }
+        self.load.addition = total;
+        Ok(self.load)
     }
+
+    /// A rollback appends the `old` values only of the keys that have changed. It adds the values
+    /// from between its restore point and its time, and at most a tombstone for each later key.
+    async fn of_rollback(&self, target: &Brokers, mut old: Addition) -> Result<Addition> {
+        let cut = self.state.cut.as_ref();
+        let values = cut.map_or(0..0, |cut| cut.point_stable..cut.around_to.start);
+        let later = values.end..self.state.planned_end;
+        let key = &self.load.key;
+        let values = last_values(target, key, slice::from_ref(&values), &self.rules, |it| it);
+        old.include(&values.await?);
+        let keys = self.topic.task.changed_keys.unwrap_or(i64::MAX);
+        let (bytes, offsets) = (old.record_bytes, old.records);
+        old.records = offsets.min(keys);
+        old.record_bytes = Density { bytes, offsets }.bytes_of(old.records);
+        if keys > 0 {
+            let delete = |record| tombstone(record, tarn_types::now_ms());
+            let tombstones = last_values(target, key, slice::from_ref(&later), &self.rules, delete);
+            old.include(&tombstones.await?);
+        }
+        Ok(old)
+    }
+}
+
+/// The batches that `convert` makes of the last record of each key. If there are too many keys,
+/// every record of some keys counts.
+async fn last_values(
+    brokers: &Brokers,
+    key: &Key,
+    ranges: &[Range<i64>],
+    rules: &TopicRules,
+    convert: fn(Record) -> Record,
+) -> Result<Addition> {
+    let mut last = KeySlices::<i64>::new(KEYS_MAX);
+    for offsets in ranges {
+        let note = |batch: &Batch| {
+            // The second pass reports a batch that cannot be read.
+            let records = batch.records().into_iter().filter(|_| batch.is_visible);
+            let records = records.flatten().map_while(std::result::Result::ok);
+            for record in records.filter(|it| offsets.contains(&it.offset)) {
+                last.update(&record, |offset, latest| *offset = latest.offset);
+            }
+        };
+        scan(brokers, key, offsets.clone(), note).await?;
+    }
+    let mut total = Addition::default();
+    for offsets in ranges {
+        let select = |record: Record| {
+            let is_last = last.get(&record).is_none_or(|it| *it == record.offset);
+            (is_last && offsets.contains(&record.offset)).then(|| convert(record))
+        };
+        let weigh = |batches: &mut [Batch], _: i64| {
+            Addition::of(
+                batches,
+                pack_selected(batches, select, (0, 0), rules)?,
+                rules,
+            )
+        };
+        let part = addition::measure(brokers, key, offsets.clone(), Depth::Whole, &weigh);
+        total.include(&part.await?);
+    }
+    Ok(total)
 }
 
 /// Whether Tarn's log shows what the undo will append. It does not in these cases:

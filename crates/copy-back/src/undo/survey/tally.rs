@@ -8,10 +8,11 @@ use tarn_admin::brokers::{Key, Result};
 use tarn_admin::overlap::overlap;
 
 use crate::copy::batches::TopicRules;
+use crate::copy::records::Uncommitted;
 use crate::undo::checkpoint::{CopyState, Returned};
 use crate::undo::context::{Context, Step, TopicUndo};
 use crate::undo::producer::is_undo;
-use crate::undo::reader::{Deleted, Reader, Uncommitted};
+use crate::undo::reader::{Deleted, Reader};
 use crate::undo::run::copy::{current_rules, is_truncated};
 use crate::undo::run::log_copy::LogCopy;
 

@@ -428,6 +428,7 @@ impl<'a> Survey<'a> {
         }
         let mut topic = TopicUndo::resumed(name, task, checkpoints);
         // A checkpoint below format level 6 does not say what the topic had kept.
+        topic.task.extent.awaits_retention |= topic.task.extent.former.is_none();
         if topic.task.extent.former.is_none()
             && topic.is_snapshot()
             && let Some(copy) = self.tarn_configs.get(name)

@@ -95,12 +95,12 @@ impl Survey<'_> {
         Ok(Facts {
             former: former.keeping,
             is_former_certain: former.is_certain,
-            // `retention.rs` adds it, once the configs of the lost topics are known.
-            target: None,
             selected: self.selection.selected,
             expects_deletions: self.expected.matches(name),
             now_ms: tarn_types::now_ms(),
             partitions,
+            // `retention.rs` adds the target, once the configs of the lost topics are known.
+            ..Facts::default()
         })
     }
 
@@ -167,10 +167,16 @@ impl Survey<'_> {
             // Whatever its policy is now, the old values of a table must not replace newer ones.
             topic.task.is_table |= former.keeping.compacts && !self.may_return_as_log(&topic);
         }
+        topic.task.extent.awaits_retention = !self.knows_retention(&topic);
         if has_work {
             found.topics.push(topic);
         }
         Ok(())
+    }
+
+    /// A definition remembers a limit that was lowered shortly before its topic was deleted.
+    fn knows_retention(&self, topic: &TopicUndo) -> bool {
+        topic.is_lost() && topic.is_snapshot() && self.definitions.contains_key(&topic.name)
     }
 
     /// Without a definition, a table that Tarn has only as a log shows no change of policy. The

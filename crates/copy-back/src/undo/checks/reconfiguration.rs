@@ -6,21 +6,22 @@
 //! Guards A-8.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use tarn_admin::brokers::Result;
+use tarn_admin::AdminError;
+use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_admin::overlap::overlap;
-use tarn_admin::{AdminError, RestorePlan};
 use tarn_mirror_model::undo::{HeldLog, RETENTION_LIMITS, Reconfiguration, Reconfigured};
 use tarn_mirror_model::words::count;
 use tarn_wire::Str;
 
-use super::{Log, RetentionCheck};
-use crate::copy::addition::{Depth, READ_BYTES};
 use crate::copy::configs::TopicConfigs;
-use crate::copy::target::{TargetTopics, Topic, rules};
-use crate::undo::checkpoint::CopyState;
-use crate::undo::context::{Context, TopicUndo};
+use crate::copy::records::Uncommitted;
+use crate::copy::size_meter::{Protected, SizeLimit, SizeMeter, config_command};
+use crate::copy::target::{TargetTopics, Topic};
+use crate::undo::context::{Context, Loads, TopicUndo};
+use crate::undo::producer::own;
 use crate::undo::report::rows::UndoReport;
 
 /// With a lower value, compaction removes records that it keeps now.
@@ -54,40 +55,82 @@ fn change_of(topic: &Topic) -> Reconfiguration {
     }
 }
 
-async fn held_log(check: &RetentionCheck<'_>, log: Log<'_>, depth: Depth) -> Result<HeldLog> {
-    if log.on_target.is_empty() {
-        return Ok(HeldLog::default());
+/// A partition of a recreated topic.
+struct Log {
+    key: Key,
+    offsets: Range<i64>,
+    planned_end: i64,
+    /// What returns to it.
+    more_bytes: i64,
+    /// The size limit that the topic should get.
+    limit: Option<SizeLimit>,
+}
+
+impl Log {
+    async fn held(self, target: &Brokers, change: Reconfiguration) -> Result<HeldLog> {
+        let Range { start, end } = self.offsets;
+        let mut held = HeldLog {
+            records: end - start,
+            ..HeldLog::default()
+        };
+        if start == end || !change.lowers_limit() {
+            return Ok(held);
+        }
+        // Retention deletes in the order of the offsets, so nothing expires before the first batch.
+        let first = Uncommitted::read(target, &self.key, start).await?.batches;
+        let first_ms = first.first().map(|batch| batch.header.max_timestamp);
+        held.oldest_ms = first_ms.filter(|time_ms| *time_ms >= 0);
+        if let Some(limit) = self.limit {
+            let mut meter = SizeMeter::new(self.key, Protected::Foreign(0, own(self.planned_end)));
+            let shortage = meter.shortage(target, end, limit, self.more_bytes).await?;
+            held.bytes = shortage.map_or(0, |it| it.needed_bytes);
+        }
+        Ok(held)
     }
-    let weights = check.weigh(&log, depth).await?;
-    let remaining_bytes = weights.returned.bytes() - weights.appended_bytes;
-    Ok(HeldLog {
-        records: weights.held_records,
-        bytes: weights.held_bytes.saturating_add(remaining_bytes),
-        oldest_ms: weights.held_oldest_ms,
-    })
 }
 
 /// Removes from `lacking` the configs that stay unset. These include all that the plan has
-/// withheld, whose effects are `planned`. `restore` has the logs that have yet to be restored.
+/// withheld, whose effects are `planned`.
 pub(crate) async fn withhold(
     context: &Context<'_>,
-    restore: Option<&RestorePlan>,
     topics: &[TopicUndo],
+    loads: &Loads,
     lacking: &mut TargetTopics,
     planned: &Effects,
 ) -> Result<Effects> {
     planned.remove_from(lacking);
-    let check = RetentionCheck {
-        context,
-        restore,
-        lacking,
-    };
     let mut effects = Effects {
         withheld: planned.withheld.clone(),
-        by_topic: decide(&check, topics).await?,
+        by_topic: BTreeMap::new(),
     };
-    for (name, result) in &effects.by_topic {
-        for difference in &lacking[name].differences {
+    let mut changed = Vec::new();
+    for topic in topics {
+        let lost = lacking
+            .get(&topic.name)
+            .map(|it| (topic, it, change_of(it)));
+        changed.extend(lost.filter(|(_, _, it)| it.lowers_limit() || it.compacts_more()));
+    }
+    if changed.is_empty() {
+        return Ok(effects);
+    }
+    let names = Vec::from_iter(changed.iter().map(|(topic, _, _)| &topic.name));
+    let on_target = context.target_logs(&names).await?;
+    for (topic, lost, change) in changed {
+        let name = &topic.name;
+        let mut jobs = Vec::new();
+        // The recreated topic can have more partitions than the lost one.
+        for (key, offsets) in on_target.range((name.clone(), 0)..(name.clone(), i32::MAX)) {
+            let log = Log {
+                key: key.clone(),
+                offsets: offsets.clone(),
+                planned_end: topic.planned_end(key),
+                more_bytes: loads.get(key).map_or(0, |load| load.addition.bytes_max()),
+                limit: lost.limits.with_copied_configs.size,
+            };
+            jobs.push(log.held(&context.target, change));
+        }
+        let result = change.decide(&overlap(jobs).await?, tarn_types::now_ms());
+        for difference in &lost.differences {
             if let Some(value) = &difference.settable
                 && result.withheld.contains(&difference.name.as_str())
             {
@@ -95,63 +138,10 @@ pub(crate) async fn withhold(
                 effects.withheld.insert(config, value.clone());
             }
         }
+        effects.by_topic.insert(name.clone(), result);
     }
     effects.remove_from(lacking);
     Ok(effects)
-}
-
-async fn decide(
-    check: &RetentionCheck<'_>,
-    topics: &[TopicUndo],
-) -> Result<BTreeMap<Str, Reconfigured>> {
-    let mut changed = Vec::new();
-    for topic in topics {
-        if let Some(lost) = check.lacking.get(&topic.name) {
-            let change = change_of(lost);
-            if change.lowers_limit() || change.compacts_more() {
-                changed.push((topic, lost, change));
-            }
-        }
-    }
-    if changed.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let names = Vec::from_iter(changed.iter().map(|(topic, _, _)| &topic.name));
-    let on_target = check.target_offsets(&names).await?;
-    let depth = Depth::Sample(READ_BYTES / on_target.len().max(1) as i64);
-    // The recreated topic can have more partitions than the lost one.
-    let without_records = CopyState::default();
-    let mut results = BTreeMap::new();
-    for (topic, lost, change) in changed {
-        let limits = lost.limits.with_copied_configs;
-        let all = (topic.name.clone(), 0)..(topic.name.clone(), i32::MAX);
-        let mut logs = Vec::new();
-        let mut jobs = Vec::new();
-        for (key, (offsets, stable_end)) in on_target.range(all) {
-            if !change.lowers_limit() {
-                logs.push(HeldLog {
-                    records: offsets.end - offsets.start,
-                    ..HeldLog::default()
-                });
-                continue;
-            }
-            let state = topic.partitions.get(key.1 as usize);
-            let log = Log {
-                topic,
-                key: key.clone(),
-                state: state.unwrap_or(&without_records),
-                on_target: offsets.clone(),
-                stable_end: *stable_end,
-                retention_bytes: change.wanted.retention_bytes,
-                rules: limits.applied_to(rules(&lost.configs, &lost.configs, None)),
-            };
-            jobs.push(held_log(check, log, depth));
-        }
-        logs.extend(overlap(jobs).await?);
-        let result = change.decide(&logs, tarn_types::now_ms());
-        results.insert(topic.name.clone(), result);
-    }
-    Ok(results)
 }
 
 fn compaction_words(records: i64) -> String {
@@ -202,6 +192,17 @@ impl Effects {
             if !warnings.contains(&warning) {
                 warnings.push(warning);
             }
+        }
+    }
+
+    /// Adds the commands that set those configs.
+    pub(crate) fn advise(&self, target: &Brokers, warnings: &mut Vec<String>) {
+        for ((name, config), value) in &self.withheld {
+            let command = config_command(target, name).set(config, value);
+            warnings.push(format!(
+                "To set {config} of {name} once its new records are read, run: {}",
+                command.full_line()
+            ));
         }
     }
 

@@ -1,0 +1,92 @@
+//! Keeps an export within the `retention.bytes` of its topic. The exported records must stay, and
+//! so must those that a group has not read. Changes nothing.
+//!
+//! Guards M-44.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::time::Duration;
+
+use tarn_admin::brokers::{Brokers, Key, Result};
+use tarn_client::{Bound, Cluster};
+use tarn_wire::Str;
+
+use crate::copy::limits::Limits;
+use crate::copy::size_meter::{Protected, Shortage, SizeMeter};
+use crate::copy::{configs, groups};
+
+const RETRY_LIMIT: Duration = Duration::from_secs(5);
+
+/// The topic of an export.
+pub(super) struct Room {
+    pub(super) target: Brokers,
+    pub(super) limits: Limits,
+    /// The offsets of the groups, once they are read.
+    committed: Option<Vec<(Key, i64)>>,
+    meters: BTreeMap<Key, SizeMeter>,
+}
+
+impl Room {
+    /// An export needs no permission to read the configs. Without them, it knows no limit.
+    pub(super) async fn open(cluster: Cluster, topic: &Str) -> Room {
+        let target = Brokers::new("the target", cluster, vec![topic.clone()], RETRY_LIMIT);
+        // A missing topic is left out, because the request for its configs would be retried.
+        let names = target.metadata().await.map(|it| it.into_keys().collect());
+        let names = names.unwrap_or_else(|_| vec![topic.clone()]);
+        let configs = configs::read(&target, names).await.ok();
+        let configs = configs.and_then(|mut found| found.remove(topic));
+        Room {
+            target,
+            limits: Limits::of(&configs.unwrap_or_default()),
+            committed: None,
+            meters: BTreeMap::new(),
+        }
+    }
+
+    /// `None` if the addition fits. It then counts as appended.
+    pub(super) async fn take(
+        &mut self,
+        key: &Key,
+        records: i32,
+        bytes: i64,
+    ) -> Result<Option<Shortage>> {
+        let Some(limit) = self.limits.size else {
+            return Ok(None);
+        };
+        if self.meters.is_empty() {
+            self.target.topics().await?;
+            let of_topic = |(topic, _): &Key| *topic == key.0;
+            let groups = groups::read_latest(&self.target, &of_topic).await;
+            self.committed = groups.ok().map(|groups| {
+                let all = groups.into_iter().flat_map(|(_, offsets)| offsets);
+                Vec::from_iter(all.map(|(key, (offset, _))| (key, offset)))
+            });
+        }
+        let keys = slice::from_ref(key);
+        let end = self.target.offsets(keys, Bound::HighWatermark).await?[0];
+        let mut meter = match self.meters.remove(key) {
+            Some(meter) => meter,
+            None => SizeMeter::new(key.clone(), self.protected(key, end).await?),
+        };
+        let shortage = meter.shortage(&self.target, end, limit, bytes).await?;
+        meter.count(records, bytes);
+        self.meters.insert(key.clone(), meter);
+        Ok(shortage)
+    }
+
+    /// Forgets what has been counted.
+    pub(super) fn reset(&mut self) {
+        self.meters.clear();
+    }
+
+    /// A group that retention has passed needs nothing. If the groups are unknown, any may lag.
+    async fn protected(&self, key: &Key, end: i64) -> Result<Protected> {
+        let Some(committed) = &self.committed else {
+            return Ok(Protected::From(0));
+        };
+        let keys = slice::from_ref(key);
+        let start = self.target.offsets(keys, Bound::LogStart).await?[0];
+        let offsets = committed.iter().filter(|it| it.0 == *key && it.1 >= start);
+        Ok(Protected::From(offsets.map(|it| it.1).fold(end, i64::min)))
+    }
+}
