@@ -212,6 +212,38 @@ fn a_lower_size_limit_than_tarns_stops_only_a_copy_that_exceeds_it() {
     });
 }
 
+/// The limit has room for the lost record, but not for the one that reconciles its key.
+const RECONCILIATION: &str = "
+run create m --config-file mirror.properties
+A set-policy t compact,delete
+A limit-size t 120
+A write t 0
+run add m t
+settle
+run pause m t
+settle
+A write t 0
+run failover m --all --consistent=false --yes
+settle
+print failback m --all --reconcile-tables --yes
+A limit-size t 1000
+B limit-size t 1000
+settle
+run failback m --all --reconcile-tables --yes
+A expect-values 0=1
+";
+
+#[test]
+fn the_records_that_reconcile_a_table_displace_no_needed_record() {
+    judge_script(RECONCILIATION, |printed| {
+        let text = &printed[0].text;
+        assert!(text.starts_with("exit code 2"), "{text}");
+        for words in ["and retention.bytes is 120 on Kafka", "To raise the limit"] {
+            assert!(text.contains(words), "{text}");
+        }
+    });
+}
+
 /// Only the source has a short retention. The first new record appears after the plan.
 const FIRST_RECORD: &str = "
 run create m --config-file mirror.properties
