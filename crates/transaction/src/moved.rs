@@ -3,6 +3,9 @@
 //! Without KIP-890, a client recovers from INVALID_PRODUCER_ID_MAPPING with InitProducerId. With
 //! it, that error is fatal. The client gets INVALID_PRODUCER_EPOCH instead, aborts, and takes its
 //! new producer id from the response.
+//!
+//! A producer that has lost the source's response to InitProducerId looks like a replaced one, and
+//! gets PRODUCER_FENCED (KAFKA-20357).
 
 use tarn_metadata::Image;
 use tarn_replica::Producer;

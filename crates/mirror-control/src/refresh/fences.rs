@@ -2,6 +2,9 @@
 //!
 //! A fence that has vanished is not set again, because an operator may have deleted it to let the
 //! producers return.
+//!
+//! A check sees only the current ACLs. If someone deletes a denial and creates it again between two
+//! checks, it still counts as this mirror's own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
