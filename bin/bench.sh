@@ -5,7 +5,7 @@
 #   bin/bench.sh report                      only regenerate the page
 #   bin/bench.sh settings [SCENARIO...]      compare default and tuned configs of MirrorMaker 2
 #   bin/bench.sh recovery [FILTER]           check timings of the recovery commands and TLS limits
-# Run it on an otherwise idle machine. Requirements and method: docs/benchmarking.md.
+# Run it on an otherwise idle machine. Requirements and method: docs/development/benchmarking.md.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests and prints the time of each phase. See docs/testing.md.
+# Runs the tests and prints the time of each phase. See docs/development/testing.md.
 #   bin/test.sh                  crate tests and the core black-box cases against a real Kafka
 #   bin/test.sh FILTER           black-box cases whose name contains FILTER; if there are none, crate tests
 #   bin/test.sh crates [FILTER]  crate tests only

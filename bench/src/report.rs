@@ -1,6 +1,6 @@
 //! Generates docs/performance.md and its plots from the template `bench/report.md` and the stored
 //! results. The template holds the text; every measurement is a `{{directive argument}}` that is
-//! expanded here. docs/benchmarking.md lists the directives.
+//! expanded here. docs/development/benchmarking.md lists the directives.
 
 mod figure;
 mod plot;

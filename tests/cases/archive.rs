@@ -1,5 +1,4 @@
-//! Restores to a point in time, the bucket, and tiered topics (docs/restore.md,
-//! docs/tiered-storage.md).
+//! Restores to a point in time, the bucket, and tiered topics (docs/restore.md).
 
 mod erasure;
 mod faults;

@@ -1,5 +1,5 @@
 //! Seeded round trips from Apache Kafka to Tarn and back, with applications on both. Whatever a
-//! command claims is compared with the outcome. See `docs/testing.md`.
+//! command claims is compared with the outcome. See `docs/development/testing.md`.
 
 mod audit;
 mod claims;

@@ -12,7 +12,7 @@ const TOOLCHAIN: &str = "toolchain: ";
 /// What stands above the rows.
 const HEAD: &str = "\
 # Instructions (callgrind) and allocations of the hot paths, per unit; see \"Regression gates\" \
-in docs/benchmarking.md.
+in docs/development/benchmarking.md.
 # A row changes only together with its reason: tarn-gates --update --why \"…\"
 ";
 

@@ -1,4 +1,4 @@
-//! The report of a mirror for an auditor, and the series of the console's charts (docs/report.md).
+//! The report of a mirror for an auditor, and the series of the console's charts (docs/console.md).
 
 mod charts;
 mod entries;

@@ -1,5 +1,5 @@
 //! The readiness check: whether a failover of a mirror would work now. The mirror's coordinator
-//! runs it; docs/readiness.md describes the items.
+//! runs it; docs/verdicts.md describes the items.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The plan of a command that changes another live cluster (docs/changes-on-kafka.md). Pure.
+//! The plan of a command that changes another live cluster (docs/guarantees.md). Pure.
 //!
 //! Each such command fills this one type, so all front ends and the JSON state the same effects.
 //! Every number of records or keys is an upper bound.

@@ -7,6 +7,9 @@
 //! ARCHIVE/topics/TOPIC-ID/PARTITION/manifests/SEQUENCE.RANDOM.manifest
 //! ARCHIVE/topics/TOPIC-ID/PARTITION/data/SEQUENCE.RANDOM.log
 //! ```
+//!
+//! The archive ID is random, so a cluster that is formatted again with its old ID gets a new
+//! prefix. No name is used for two contents, so nothing needs conditional writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,5 +1,5 @@
-//! The archive in a bucket (docs/archive-internals.md): its layout and formats, the upload of a
-//! log, and the cache through which tiered logs are read.
+//! The archive in a bucket (docs/development/stored-state.md): its layout and formats, the upload
+//! of a log, and the cache through which tiered logs are read.
 //!
 //! It knows logs but no metadata. The caller decides when to upload, commits the manifest, and only
 //! then deletes what that has released.

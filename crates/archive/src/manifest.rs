@@ -2,6 +2,8 @@
 //!
 //! An object is a valid Kafka segment file. The current objects hold the log as it was last
 //! uploaded. With the removed ones and their times, they give its earlier states.
+//!
+//! Objects do not follow segment boundaries, which differ between replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,5 +1,5 @@
 //! `tarn mirrors from-mm2 FILE…`: makes a mirror's configuration of each flow in the properties of
-//! MirrorMaker 2, and says what has no counterpart (docs/migration.md). It talks to no cluster.
+//! MirrorMaker 2, and says what has no counterpart (docs/choosing.md). It talks to no cluster.
 //!
 //! [`flows`] finds the keys that hold for each flow, [`convert`] translates them; both are pure.
 

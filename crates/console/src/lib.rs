@@ -2,7 +2,7 @@
 //!
 //! The console is an ordinary Kafka client of its node. It connects with the password of the user
 //! who logged in, so the brokers authenticate, authorize and record each request as they do for
-//! `tarn mirror`. docs/console.md describes the API.
+//! `tarn mirror`. docs/console.md describes its use.
 
 mod action;
 mod assets;

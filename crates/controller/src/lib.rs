@@ -6,7 +6,7 @@
 //! the controller knows nothing of mirroring beyond the records. Does not own listeners,
 //! authorisation, or what brokers do with an image.
 //!
-//! Invariants (docs/invariants.md):
+//! Invariants (docs/development/invariants.md):
 //! * C-1 a decision's records are applied to the image all together or not at all, also across a
 //!   crash (one batch, or a KIP-868 transaction);
 //! * C-2 nobody sees an image, or an answer, whose records are not committed and on disk;

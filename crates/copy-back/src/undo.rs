@@ -1,5 +1,5 @@
 //! Returns what a mistake has removed from topics to the source, or after a failover to Tarn's own
-//! topics, while applications keep writing to them (docs/undo.md).
+//! topics, while applications keep writing to them (docs/restore.md).
 //!
 //! The tool keeps no state. The checkpoints are committed offsets of a staging topic on Tarn. After
 //! a kill, the same command continues the undo. The plan changes no topic. A run has these steps:

@@ -1,6 +1,6 @@
-//! Checks of invariants in running code; docs/invariants.md is their catalogue. A broken invariant
-//! is a defect of this program, never of a caller: debug builds panic, release builds count it and
-//! tell it in the log.
+//! Checks of invariants in running code; docs/development/invariants.md is their catalogue. A
+//! broken invariant is a defect of this program, never of a caller: debug builds panic, release
+//! builds count it and tell it in the log.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -5,6 +5,9 @@
 //! generation in the other file, syncs the segments that the old one refers to, and frees it.
 //!
 //! This module knows files and names. `partition_log/journaled.rs` decides what is journaled.
+//!
+//! A release cancels the earlier entries of a log. It precedes every change of journaled bytes,
+//! such as a truncation (L-8), so some space stays allocated for releases on a full disk.
 
 mod files;
 mod frame;

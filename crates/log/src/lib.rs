@@ -11,7 +11,7 @@
 //! [`Syncer`], the watchdog of the disks (`stall`) and the thread that closes files (`open_files`)
 //! are threads. Every call may block on disk.
 //!
-//! Invariants (docs/invariants.md):
+//! Invariants (docs/development/invariants.md):
 //! * L-1 the log end offset only moves forward, except by truncation; it moves by whole, checked
 //!   batches only.
 //! * L-2 readers never take the writer lock: they take a snapshot of the segment list and of the

@@ -7,6 +7,10 @@
 //!
 //! Appends that nobody waits for are synced by size and age, beside the syncs that somebody waits
 //! for. When many logs are dirty, one sync of their file system serves them all.
+//!
+//! A sync waits for whatever the disk is already writing. So while producers wait for syncs, a
+//! catch-up syncs its large appends as it goes. `syncfs` also reports the failed writes of other
+//! programs, which then take the log directory offline.
 
 mod gather;
 mod policy;

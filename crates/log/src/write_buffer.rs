@@ -3,6 +3,9 @@
 //! Only appends that become durable before anyone learns of them are buffered: every buffered byte
 //! that was acknowledged or visible is in the journal, or on a follower's disk. `file.rs` does the
 //! I/O.
+//!
+//! Buffers are not used on a disk that is nearly full, so that a full disk rejects the append
+//! itself.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};

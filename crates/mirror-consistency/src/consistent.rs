@@ -1,4 +1,4 @@
-//! Consistent failover (docs/mirror-internals.md).
+//! Consistent failover.
 //!
 //! The coordinator of each mirror runs a loop ([`cycle`]). It reads the source's internal topics
 //! ([`follower`]), matches their transactions with the copied logs ([`tracker`]), and stores the

@@ -1,4 +1,4 @@
-//! The sync of group offsets (docs/consumer-groups.md).
+//! The sync of group offsets (docs/mirroring.md).
 //!
 //! A round reads the offsets here, then those of the source, then the bounds of the logs, and
 //! writes what [`plan`] makes of them, each offset only if it still is what was read. So any broker

@@ -1,4 +1,4 @@
-//! Which rights a change of a mirror needs (docs/acls.md). Pure.
+//! Which rights a change of a mirror needs (docs/security.md). Pure.
 //!
 //! A mirror works with the broker's rights. So what makes it act later needs now the rights that
 //! the act would need: a stored pattern those on every topic that it can ever match, the sync of

@@ -1,5 +1,5 @@
 //! What the mirror APIs make of the metadata: pure decisions for the controller's `submit`
-//! (docs/mirroring.md, docs/mirror-internals.md).
+//! (docs/mirroring.md).
 //!
 //! Each takes the image and the request and gives records, or says why not. Nothing here knows a
 //! source, a clock or a revision: whatever the source said is part of the request. A topic that

@@ -1,5 +1,5 @@
-//! What describe and list show (docs/mirroring.md, docs/mirror-protocol.md §4.4, §4.5): here the
-//! partitions that this broker leads, in [`elsewhere`] those that others lead.
+//! What describe and list show (docs/mirroring.md, docs/development/mirror-protocol.md §4.4, §4.5):
+//! here the partitions that this broker leads, in [`elsewhere`] those that others lead.
 //!
 //! Never asks the source: shows the last known values, with their age. Not here: the answer in the
 //! caller's revision (`service`).

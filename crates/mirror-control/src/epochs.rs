@@ -1,6 +1,6 @@
-//! Raising leader epochs above the source's (docs/mirror-internals.md): requests of all partitions
-//! are coalesced into one controller decision per [`COALESCE_MS`], and each caller waits until this
-//! broker's own partition carries the epoch.
+//! Raising leader epochs above the source's: requests of all partitions are coalesced into one
+//! controller decision per [`COALESCE_MS`], and each caller waits until this broker's own partition
+//! carries the epoch.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Why mirror requests are refused, and the number of each reason in each revision of the protocol
-//! (docs/mirror-protocol.md §6).
+//! (docs/development/mirror-protocol.md §6).
 
 use std::borrow::Cow;
 
@@ -197,8 +197,8 @@ mod july {
 }
 
 impl MirrorError {
-    /// The number for a caller of this revision (docs/mirror-protocol.md §6, with those of July
-    /// alone mapped for April callers).
+    /// The number for a caller of this revision (docs/development/mirror-protocol.md §6, with those
+    /// of July alone mapped for April callers).
     pub fn code(&self, revision: ProtocolRevision) -> i16 {
         use MirrorError as E;
         let invalid = ErrorCode::INVALID_REQUEST.0;
@@ -343,7 +343,7 @@ pub fn unknown_action(number: i8) -> MirrorError {
 mod tests {
     use super::*;
 
-    /// The table of docs/mirror-protocol.md §6.
+    /// The table of docs/development/mirror-protocol.md §6.
     #[test]
     fn numbers_are_the_documented_ones() {
         let page = include_str!("../../../docs/development/mirror-protocol.md");

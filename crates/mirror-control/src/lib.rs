@@ -3,7 +3,7 @@
 //! ([`lifecycle`], [`stop`], [`cuts`]), the refresh of each mirror from its source ([`refresh`]),
 //! and [`describe`]. The recovery layer takes part through [`lifecycle::LifeCycleHooks`].
 //!
-//! Invariants (docs/invariants.md):
+//! Invariants (docs/development/invariants.md):
 //!
 //! * M-2 nothing but the mirror appends to a partition whose actual state is not STOPPED;
 //! * M-3 STOPPED is final: nothing that happens at a source makes a stopped topic read-only again;

@@ -1,5 +1,5 @@
-//! Which partition of `__mirror_state` keeps a key (docs/mirror-internals.md), and the rules for
-//! mirror names. Pure.
+//! Which partition of `__mirror_state` keeps a key (docs/development/stored-state.md), and the
+//! rules for mirror names. Pure.
 
 use tarn_coordinator::partition_for_key;
 use tarn_types::TopicIdPartition;

@@ -1,7 +1,7 @@
-//! Which revision of the mirror APIs a peer speaks (docs/mirror-protocol.md §3). The same key and
-//! version carry different bodies, so a revision is proven by strict decoding and remembered: for
-//! the connection here, and for the caller in `callers`. Not here: what a body proves
-//! (`service::requests`).
+//! Which revision of the mirror APIs a peer speaks (docs/development/mirror-protocol.md §3). The
+//! same key and version carry different bodies, so a revision is proven by strict decoding and
+//! remembered: for the connection here, and for the caller in `callers`. Not here: what a body
+//! proves (`service::requests`).
 
 mod callers;
 
@@ -93,7 +93,7 @@ impl ConnectionRevision {
         self.sent_mirror_key = true;
     }
 
-    /// Whether error 134 may be sent instead of 44 (docs/mirror-protocol.md §6).
+    /// Whether error 134 may be sent instead of 44 (docs/development/mirror-protocol.md §6).
     pub fn knows_read_only_error(&self) -> bool {
         self.sent_mirror_key
     }

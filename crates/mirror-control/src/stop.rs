@@ -1,9 +1,11 @@
-//! The stop sequence of one partition (docs/mirror-internals.md, steps 3 to 6): epoch, offset
-//! gap, markers, producer reset, sync. The steps before (end of fetching, sync point) and after
-//! (STOPPED) belong to the life cycle.
+//! The stop sequence of one partition (M-9): epoch, offset gap, markers, producer reset, sync.
 //!
 //! Needs nothing from the source. Every step first checks whether it has been done, so the sequence
 //! can be run again after a crash or a leader change at any point.
+//!
+//! The life cycle first stops fetching, truncates to the point of a consistent failover, and stores
+//! the last mirror epoch and offset once all in-sync replicas have reached them. It stores STOPPED
+//! after this sequence and the final sync of group offsets.
 
 use std::sync::Arc;
 

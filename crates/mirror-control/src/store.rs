@@ -1,5 +1,4 @@
-//! The store of actual states: a fenced, compare-and-set table per partition of `__mirror_state`
-//! (docs/mirror-internals.md).
+//! The store of actual states: a fenced, compare-and-set table per partition of `__mirror_state`.
 //!
 //! [`StateStore`] finds the coordinator partition of a key from the topic's real partition count,
 //! and sends one batch per coordinator partition: to the runtime here, or to the broker that leads

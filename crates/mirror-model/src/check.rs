@@ -8,7 +8,7 @@ use crate::remedy::Remedy;
 
 /// The items, in the order of [`ITEM_IDS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "docs/readiness.md describes each item")]
+#[expect(missing_docs, reason = "docs/verdicts.md describes each item")]
 pub enum Item {
     Source,
     Partitions,

@@ -1,6 +1,6 @@
 //! The states of a mirror partition: the enum, its stable bytes, and how each revision of the
-//! mirror APIs names and numbers them (docs/mirror-protocol.md §5). What may follow what is in
-//! [`crate::transition`].
+//! mirror APIs names and numbers them (docs/development/mirror-protocol.md §5). What may follow
+//! what is in [`crate::transition`].
 
 use std::fmt;
 
@@ -239,7 +239,7 @@ pub fn target(desired: DesiredState) -> MirrorState {
 mod tests {
     use super::*;
 
-    /// The table of docs/mirror-protocol.md §5.
+    /// The table of docs/development/mirror-protocol.md §5.
     #[test]
     fn names_and_bytes_are_the_documented_ones() {
         let page = include_str!("../../../docs/development/mirror-protocol.md");

@@ -1,5 +1,5 @@
 //! The sync point a failover leaves behind: last mirror epoch and last mirror offset, as a pure
-//! decision (docs/mirror-internals.md, step 2).
+//! decision.
 //!
 //! It is decided once per stop, before any local epoch or marker can appear in the log; re-running
 //! the stop sequence finds it stored.

@@ -1,5 +1,5 @@
 //! What may follow what, and what to do next: the life cycle of a mirror partition as data and as
-//! one pure function (docs/mirror-internals.md, docs/mirroring.md). Knows no clock, no store, no
+//! one pure function (docs/development/mirror-protocol.md §5). Knows no clock, no store, no
 //! source: [`step`] takes the record, the desired state and an event, and gives the next record and
 //! the action the shell has to run. The shell repeats [`Event::Reconcile`] for ever, so nothing
 //! depends on an event having been seen.

@@ -1,4 +1,4 @@
-//! The readiness check: whether a failover of a mirror would work now (docs/readiness.md).
+//! The readiness check: whether a failover of a mirror would work now (docs/verdicts.md).
 //!
 //! The mirror's coordinator runs it for CheckMirror, and periodically for the metrics. [`gather`]
 //! collects the facts, and the other modules derive the items from them. A check changes nothing.

@@ -1,5 +1,5 @@
 //! Repairs replicas of compacted partitions that may hold a different key-value table than the
-//! source or the leader (docs/compaction.md).
+//! source or the leader (docs/mirroring.md).
 //!
 //! The only durable state is the integrity that each log stores, so a repair restarts by itself
 //! after a crash or a leader change. This file schedules repairs and reports them, `attempt` runs

@@ -1,5 +1,5 @@
 //! Serves SalvageMirrorTopics, which saves the committed records that a failover has left at the
-//! source (docs/salvage.md).
+//! source (docs/failback.md).
 //!
 //! A run makes one attempt at the partitions that this broker leads, and ends if nobody polls it.
 //! The saved files are its only state: the tool lists them on all brokers, and begins another run

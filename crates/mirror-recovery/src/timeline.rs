@@ -1,4 +1,4 @@
-//! The RPO and throughput of each mirror over 90 days, in `__mirror_timeline` (docs/report.md).
+//! The RPO and throughput of each mirror over 90 days, in `__mirror_timeline` (docs/console.md).
 //!
 //! The leader of that topic samples the brokers, so one clock orders all samples. Time in which it
 //! could not do so has no record, and readers show it as unknown.

@@ -1,5 +1,5 @@
 //! Proof that a copy is exact: compares logs with their source, batch by batch
-//! (docs/verification.md).
+//! (docs/mirroring.md).
 //!
 //! Here: the request, and the passes that callers drive with it. A pass only reads, takes no lock
 //! of a log, and never uses a fetcher's connection, so no failover waits for it. `compare` and

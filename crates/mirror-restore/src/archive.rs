@@ -1,4 +1,4 @@
-//! The archive of a mirror, and restores from it (docs/restore.md, docs/archive-internals.md).
+//! The archive of a mirror, and restores from it (docs/restore.md).
 //!
 //! The logs keep what they remove by themselves. Here a mirror's coordinator takes the restore
 //! points ([`points`]), every broker stores them ([`store`]) and bounds its archive ([`local`]),

@@ -1,4 +1,4 @@
-//! The broker's part of a drill (docs/drills.md): every in-sync replica takes the same
+//! The broker's part of a drill (docs/monitoring.md): every in-sync replica takes the same
 //! snapshot of its log and ends it as a failover would. The topics are created only then, so that
 //! nobody sees one that is not whole, and no metadata waits for a snapshot.
 //!

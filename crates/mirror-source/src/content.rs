@@ -1,11 +1,13 @@
-//! Whether what two logs hold at the same offsets is of one history (docs/mirror-internals.md).
-//! Pure: bytes in, verdict out.
+//! Whether what two logs hold at the same offsets is of one history. Pure: bytes in, verdict out.
 //!
 //! Leader epochs, offsets, topic ids and cluster ids are numbers that a restored or re-made source
 //! repeats; its records are not. A cleaner on either side may drop records, and some sources encode
 //! their batches again for each Fetch. Neither changes the record at an offset.
 //!
 //! Guards F-3 and M-7: content decides between two histories.
+//!
+//! The last common batch is compared before any truncation, and before fetching continues after a
+//! start, a reconnect or a change of the source's leader. An empty response proves nothing.
 
 use std::fmt;
 use std::ops::Range;

@@ -2,7 +2,7 @@
 //! comparison and truncation that make a local log a prefix of the source's (`prepare`, `content`).
 //! The control plane uses it through the traits of [`seam`].
 //!
-//! Invariants (docs/invariants.md):
+//! Invariants (docs/development/invariants.md):
 //!
 //! * M-1 a mirrored log is a byte-exact prefix of the source's log until the topic is stopped;
 //! * M-4 nothing destructive happens on an absence (unknown topic, −1, coordinator loading);

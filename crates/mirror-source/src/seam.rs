@@ -383,8 +383,7 @@ pub struct PartitionAssignment {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// How a log that is about to be prepared came to be: decides whether a full discard is allowed
-/// (docs/mirror-internals.md).
+/// How a log that is about to be prepared came to be: decides whether a full discard is allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogOrigin {
     /// The last mirror offset recorded when this mirror stopped the partition (log end before our

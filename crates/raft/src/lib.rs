@@ -7,7 +7,7 @@
 //! to happen comes out as an ordered list of [`Action`]s. One voter and three voters run the same
 //! code.
 //!
-//! Invariants (docs/invariants.md), checked by the simulator in `tests/simulation`:
+//! Invariants (docs/development/invariants.md), checked by the simulator in `tests/simulation`:
 //! * R-1 at most one leader an epoch;
 //! * R-2 the high watermark of a node never goes back;
 //! * R-3 what is below any node's high watermark is the same on every node, for ever;

@@ -1,5 +1,5 @@
 //! Control records: transaction markers (0, 1), KRaft's (2–6) and the mirror's PID reset (7,
-//! docs/mirror-protocol.md §7.1).
+//! docs/development/mirror-protocol.md §7.1).
 
 use bytes::Bytes;
 

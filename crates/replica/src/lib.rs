@@ -6,7 +6,7 @@
 //! ISR there), requests of its own clients (the server translates), mirrors (it only keeps the
 //! guard they set) nor groups.
 //!
-//! Invariants (docs/invariants.md):
+//! Invariants (docs/development/invariants.md):
 //! * M-2 no local append while a mirror topic is not stopped; a partition of a mirror topic is
 //!   read-only from its creation.
 //! * L-7 the leader epochs of a log's batches never go back: a local append waits for an epoch

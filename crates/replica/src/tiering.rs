@@ -1,4 +1,4 @@
-//! Tells the logs what the metadata says of their remote parts (docs/tiered-storage.md). The
+//! Tells the logs what the metadata says of their remote parts (docs/restore.md). The
 //! uploads are in `tarn-tiering`.
 
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //!
 //! The high watermark is what all in-sync replicas have (`in_sync.rs`), and never beyond the *epoch
 //! gate*: a batch that was mirrored with a leader epoch above the one this partition has published
-//! stays invisible until the image shows a higher epoch (docs/mirror-internals.md). A consumer that
-//! commits such a batch's epoch would otherwise wait for metadata that nobody gives it.
+//! stays invisible until the image shows a higher epoch. A consumer that commits such a batch's
+//! epoch would otherwise wait for metadata that nobody gives it.
 
 use tarn_log::EpochEntry;
 use tarn_types::LeaderEpoch;

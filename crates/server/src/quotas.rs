@@ -1,5 +1,6 @@
-//! Client quotas on this node (docs/quotas.md): which stored quotas are enforced, and their usage.
-//! `ledger` has precedence and token buckets, and `account` what a single request is charged.
+//! Client quotas on this node (docs/kafka-differences.md): which stored quotas are enforced, and
+//! their usage. `ledger` has precedence and token buckets, and `account` what a single request is
+//! charged.
 
 mod account;
 mod ledger;

@@ -1,5 +1,5 @@
-//! Keeps the bucket up to date with the logs, for tiered topics and for archives
-//! (docs/archive-internals.md). The server runs it whenever `archive.url` is set.
+//! Keeps the bucket up to date with the logs, for tiered topics and for archives. The server runs
+//! it whenever `archive.url` is set.
 //!
 //! `schedule` and `garbage` decide, and do no I/O. `uploader` runs their actions for the partitions
 //! that this broker leads, and `collector` for those that need no leader.

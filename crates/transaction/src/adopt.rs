@@ -1,5 +1,9 @@
 //! AdoptTransactions: after a failover, the commits of a mirror's source can be repeated here, and
 //! its prepared transactions can be ended. Repeating the request changes nothing.
+//!
+//! An adopted commit is stored beside the id's own state, so it can be repeated after the id is
+//! used again. An adopted producer cannot write. Its markers get the coordinator epoch that the
+//! partition has last seen for it, because the epochs of two clusters do not compare.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 //! `write_markers` are the side of a partition leader. `adopt` takes over the transactions of a
 //! mirror's source at a failover, and `moved` its running producers.
 //!
-//! Invariants (docs/invariants.md):
+//! Invariants (docs/development/invariants.md):
 //! * T-1 a decision is replicated before a client or a partition learns of it, and never changes.
 //! * T-2 a transaction completes only when every partition has its marker, or no longer takes one.
 //!   The next transaction of the id cannot begin before that.

@@ -1,5 +1,5 @@
 //! The one table of APIs: key, name, versions, listeners. Servers pick from it what they implement;
-//! docs/protocol.md is made of it.
+//! docs/development/protocol.md is made of it.
 //!
 //! "Versions" are the ones to announce: stable ones only. The codec may know more
 //! (`Message::VERSIONS`), for example the mirror's CreateTopics v8; [`Api::codec`] says so.

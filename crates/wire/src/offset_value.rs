@@ -1,7 +1,7 @@
 //! The suffix that carries the tagged fields of an `OffsetCommitValue` in versions without tags.
 //!
 //! Lag monitors read `__consumer_offsets`, and many reject version 4. They ignore bytes after the
-//! last field, as Kafka does (docs/mirror-protocol.md).
+//! last field, as Kafka does (docs/development/mirror-protocol.md).
 
 use crate::messages::OffsetCommitValue;
 use crate::{Message, Reader, Uuid, WireError, Writer};

@@ -1,5 +1,6 @@
 //! The revisions of the mirror APIs: the same keys and versions with different bodies, states and
-//! error numbers (docs/mirror-protocol.md). Not here: how a peer shows which one it speaks.
+//! error numbers (docs/development/mirror-protocol.md). Not here: how a peer shows which one it
+//! speaks.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
 //! Random sequences of commands, writes and faults on two clusters of real processes, compared
-//! with the model of `tarn-model`. See `docs/testing.md`.
+//! with the model of `tarn-model`. See `docs/development/testing.md`.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -335,7 +335,7 @@ fn the_other_rules_fire_on_series_that_are_made_up() {
 }
 
 #[test]
-#[ignore = "takes an hour; see docs/testing.md"]
+#[ignore = "takes an hour; see docs/development/testing.md"]
 fn an_hour_of_quiet_fires_no_alert() {
     let seconds = number_from("TARN_TEST_QUIET_SECONDS").unwrap_or(3_600);
     let usual = [("mirror.metadata.refresh.interval.ms", "30000")];

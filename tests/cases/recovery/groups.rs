@@ -1,4 +1,4 @@
-//! Group offsets follow the source (docs/consumer-groups.md): the rules, the failover, the way
+//! Group offsets follow the source (docs/mirroring.md): the rules, the failover, the way
 //! back. Not here: clusters of several nodes, real consumers and the cost (`groups/consumers.rs`).
 
 mod burrow;

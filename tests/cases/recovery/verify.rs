@@ -1,5 +1,5 @@
 //! `--verify` finds each fault at its place, and nothing where there is none
-//! (docs/verification.md). Here is what its cases share.
+//! (docs/mirroring.md). Here is what its cases share.
 
 mod faults;
 mod moving;

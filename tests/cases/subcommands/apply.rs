@@ -194,7 +194,7 @@ fn no_topic_is_failed_over_resumed_or_added_again() {
     assert_eq!(tarn.cluster().consume(&failed, 0, true).len(), 20);
 }
 
-/// The permissions are those in docs/acls.md. A second Tarn stands in for Kafka.
+/// The permissions are those in docs/security.md. A second Tarn stands in for Kafka.
 #[test]
 fn a_pattern_that_cannot_match_is_rejected_unless_it_is_stored() {
     let (source, tarn) = (Tarn::start(), &Tarn::start());

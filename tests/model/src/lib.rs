@@ -5,7 +5,7 @@
 //! the data directories, and compares the results with a model. An [`incident`] runs the commands
 //! during partial failures, which need a simulator. So does [`archive`], which restores earlier
 //! states over a failing bucket, and [`returns`], which follows the advice after a failover or a
-//! mistake. See `docs/testing.md`.
+//! mistake. See `docs/development/testing.md`.
 
 pub mod archive;
 mod cluster;

@@ -2,7 +2,7 @@
 //!
 //! Whole servers and the mirror tools run unchanged in one process. Time, random bytes, the
 //! network, syncs and the order in which nodes run are simulated, so a seed always gives the same
-//! run. See `docs/testing.md`.
+//! run. See `docs/development/testing.md`.
 #![cfg(target_os = "linux")]
 
 mod abandon;

@@ -1,4 +1,4 @@
-//! Raising leader epochs (BumpLeaderEpochs, docs/mirror-internals.md).
+//! Raising leader epochs (BumpLeaderEpochs).
 
 use tarn_metadata::{Image, Record};
 use tarn_types::LeaderEpoch;

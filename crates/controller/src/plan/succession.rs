@@ -4,6 +4,8 @@
 //! to the ELR, or to the last known ELR after an unclean shutdown. Only the leader clears those
 //! lists, and it commits nothing before it has done so. So when all replicas fail together, each
 //! of them can lead again, in whichever order they were fenced.
+//!
+//! This costs one more metadata commit for each failure than in Kafka.
 
 use tarn_metadata::{ConfigResource, Image, PartitionImage, ResourceType, TopicImage};
 use tarn_types::NodeId;

@@ -1,5 +1,5 @@
 //! The format of a journal file: frames that start on block boundaries, each holding the entries
-//! of one commit. Integers are big-endian. See docs/internals.md for the layout.
+//! of one commit. Integers are big-endian. docs/development/stored-state.md has the layout.
 
 use std::cell::LazyCell;
 

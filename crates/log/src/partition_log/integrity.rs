@@ -1,5 +1,5 @@
 //! Tracks whether a compacted log is known to hold the same key-value table as the log it was
-//! copied from, its upstream (docs/compaction.md). Two events end that knowledge:
+//! copied from, its upstream (docs/mirroring.md). Two events end that knowledge:
 //!
 //! * A copied range has a hole, an offset without a record. It may have held a tombstone or a
 //!   transaction marker for a record that was copied earlier.

@@ -1,7 +1,10 @@
-//! A log whose oldest batches are only in a bucket (docs/tiered-storage.md).
+//! A log whose oldest batches are only in a bucket (docs/restore.md).
 //!
 //! Recovery, replication and compaction see only the local part. Readers see the remote part before
 //! it, provided that the two have no gap between them.
+//!
+//! The metadata has the offsets and leader epochs of the remote part, so an election needs no
+//! bucket.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Finds the consistent point of a mirror (docs/mirror-internals.md). Pure.
+//! Finds the consistent point of a mirror. Pure.
 //!
 //! The inputs are the commits in the source's `__transaction_state`, the offsets and markers in its
 //! `__consumer_offsets`, the markers in the copied logs, and the source's end offsets. [`align`]

@@ -1,4 +1,4 @@
-//! Keeps group offsets from running ahead of their output (docs/consumer-groups.md). Pure.
+//! Keeps group offsets from running ahead of their output (docs/mirroring.md). Pure.
 //!
 //! An application writes its output before it commits, so that output is below the log ends
 //! that the source reports after the commit. An offset waits until the copy has reached those.

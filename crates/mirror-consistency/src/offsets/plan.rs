@@ -1,4 +1,4 @@
-//! Which offset a group should have here for one partition (docs/consumer-groups.md). Pure.
+//! Which offset a group should have here for one partition (docs/mirroring.md). Pure.
 //!
 //! Where there is a choice, a consumer reads a record twice rather than never.
 

@@ -1,4 +1,4 @@
-//! The decisions of a drill (docs/drills.md): topics are created where their snapshots wait,
+//! The decisions of a drill (docs/monitoring.md): topics are created where their snapshots wait,
 //! and deleted again. Pure.
 //!
 //! A hidden key of the mirror remembers each drill topic with its id, so that no other topic of

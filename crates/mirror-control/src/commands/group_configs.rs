@@ -1,4 +1,4 @@
-//! Which group configs of a source are stored here (docs/consumer-groups.md). Pure.
+//! Which group configs of a source are stored here (docs/mirroring.md). Pure.
 //!
 //! A hidden key of the mirror holds each value that it has copied. A stored value that differs from
 //! this mark was set on this cluster, and is kept.

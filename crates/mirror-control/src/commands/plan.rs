@@ -9,8 +9,7 @@ use tarn_wire::{ErrorCode, Str, Uuid};
 
 use crate::error::MirrorError;
 
-/// Highest leader epoch that a bump may give (docs/mirror-internals.md): beyond it a partition
-/// fails instead of overflowing.
+/// Highest leader epoch that a bump may give: beyond it a partition fails instead of overflowing.
 pub use tarn_controller::plan::LEADER_EPOCH_MAX;
 
 /// A topic to be created as a copy of one at the source.

@@ -1,5 +1,5 @@
-//! Which client quotas of a source are stored here, and which are taken back (docs/quotas.md).
-//! Pure. Not here: asking the source (`refresh/quotas.rs`).
+//! Which client quotas of a source are stored here, and which are taken back
+//! (docs/kafka-differences.md). Pure. Not here: asking the source (`refresh/quotas.rs`).
 //!
 //! A hidden key of the mirror marks each quota as its copy, so that a mirror removes only those and
 //! two mirrors do not overwrite each other for ever. No mirror changes a local quota.

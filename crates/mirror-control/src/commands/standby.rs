@@ -1,5 +1,5 @@
 //! Decides when a standby has taken over, and when the standby listeners of its mirror open and
-//! close (docs/standby-listener.md). Pure.
+//! close (docs/moving-clients.md). Pure.
 //!
 //! An opening stores the names of the topics that have failed over, in a resource that outlives the
 //! mirror. The listeners close with the record that returns the last of those topics, and the names

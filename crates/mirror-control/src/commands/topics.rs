@@ -1,4 +1,4 @@
-//! Adding topics to a mirror: the table of docs/mirroring.md#selecting-topics.
+//! Adding topics to a mirror: what happens to each selected topic (docs/mirroring.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Which topics of a mirror have an unfinished undo (docs/undo.md). Pure.
+//! Which topics of a mirror have an unfinished undo (docs/restore.md). Pure.
 //!
 //! The evidence is in the metadata, so it survives restarts, pauses and failovers. A hidden key of
 //! the mirror marks the undo from before its first change to the target. Below the format level of

@@ -304,7 +304,7 @@ impl LifeCycle {
     }
 
     /// Marks topics of which every partition is STOPPED, so that nobody needs the coordinator for
-    /// them any more (docs/mirror-internals.md).
+    /// them any more.
     fn mark_stopped(self: &Arc<Self>, candidates: BTreeMap<Uuid, (Str, i64)>) {
         let Ok(permit) = self.marking.clone().try_acquire_owned() else {
             return;

@@ -1,4 +1,4 @@
-//! The step of a refresh that makes ACLs follow the source (docs/mirror-security.md). What changes
+//! The step of a refresh that makes ACLs follow the source (docs/security.md). What changes
 //! is decided in [`plan`].
 
 mod failback;

@@ -1,5 +1,5 @@
 //! The records of `__mirror_state`: keys of the July form, our value version 1, and the July values
-//! of version 0 (docs/mirror-protocol.md §7.2).
+//! of version 0 (docs/development/mirror-protocol.md §7.2).
 //!
 //! We write type 2 only: our value holds the last mirror epoch too, so one record changes both.
 //! Type 1 is read.

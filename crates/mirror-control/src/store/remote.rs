@@ -1,5 +1,5 @@
-//! States whose coordinator is another broker: ReadMirrorStates and WriteMirrorStates
-//! (docs/mirror-internals.md) from questions of the store to answers of the store.
+//! States whose coordinator is another broker: ReadMirrorStates and WriteMirrorStates from
+//! questions of the store to answers of the store.
 //!
 //! Three answers, never mixed up: an entry, "nothing is stored", and an error. Whatever is not
 //! clearly one of the first two is an error, and the caller asks again.

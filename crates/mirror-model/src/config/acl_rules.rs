@@ -1,4 +1,4 @@
-//! `mirror.acl.include`: which ACLs of the source are copied (docs/mirror-security.md). Not here:
+//! `mirror.acl.include`: which ACLs of the source are copied (docs/security.md). Not here:
 //! how they are copied (`refresh/acls.rs`).
 
 use std::fmt::Display;

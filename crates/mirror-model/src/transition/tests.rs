@@ -18,7 +18,7 @@ fn record(state: MirrorState) -> PartitionRecord {
     }
 }
 
-/// The table of docs/mirror-internals.md, parsed from the document itself.
+/// The table of docs/development/mirror-protocol.md §5, parsed from the document itself.
 fn documented() -> Vec<(MirrorState, Vec<MirrorState>)> {
     let text = include_str!("../../../../docs/development/mirror-protocol.md");
     let begin = text

@@ -1,8 +1,8 @@
 //! The item `acls`: whether applications are allowed here what they are allowed at the source.
 //!
 //! Kafka decides by the principal, its super users, the ACLs of the resource, and what it does with
-//! a resource that has none. The item `configs` compares the rules that name the principal, and
-//! docs/readiness.md lists the inputs that the source does not reveal.
+//! a resource that has none. The item `configs` compares the rules that name the principal. The
+//! source does not reveal every input.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, Ipv4Addr};

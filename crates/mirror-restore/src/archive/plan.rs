@@ -1,5 +1,8 @@
 //! Plans a restore: finds who can build each log, and says what is not exact.
 //! It changes nothing.
+//!
+//! The brokers that have the most of a partition become its replicas, and the bucket supplies the
+//! rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

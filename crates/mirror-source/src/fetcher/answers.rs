@@ -1,5 +1,4 @@
-//! What an answer of the source means for one partition (docs/mirror-internals.md). Pure
-//! tables.
+//! What an answer of the source means for one partition. Pure tables.
 
 use std::ops::Range;
 
@@ -25,7 +24,7 @@ pub(super) enum OnError {
     Fail(FetchFailure),
 }
 
-/// The table of docs/mirror-internals.md#fetching.
+/// What to do about an error code in the response for one partition.
 pub(super) fn on_error(code: ErrorCode) -> OnError {
     match code {
         ErrorCode::NOT_LEADER_OR_FOLLOWER
@@ -91,7 +90,7 @@ pub(super) enum OutOfRange {
     Again(String),
 }
 
-/// The decision of docs/mirror-internals.md#fetching. `last_epoch` is the epoch of our last record,
+/// What an offset that is out of range means. `last_epoch` is the epoch of our last record,
 /// if any.
 pub(super) fn out_of_range(
     local_end: i64,
@@ -130,7 +129,7 @@ pub(super) fn out_of_range(
 }
 
 /// How far the local leader epoch shall stay above the source's, so that a leader change there
-/// costs no pause (docs/mirror-internals.md).
+/// costs no pause.
 const EPOCH_DISTANCE: i32 = 3;
 
 /// The leader epochs of a partition, which are numbers of two clusters.

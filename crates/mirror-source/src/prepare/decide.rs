@@ -1,5 +1,5 @@
-//! How much of a local log must go before it can be mirrored on top of (docs/mirror-internals.md).
-//! Pure: what is known goes in, the decision comes out.
+//! How much of a local log must go before it can be mirrored on top of. Pure: what is known goes
+//! in, the decision comes out.
 //!
 //! Rules, in order of weight: an absence never cuts; what this mirror wrote may be cut to what a
 //! later leader of the source has; what anybody else wrote is given up only with consent;

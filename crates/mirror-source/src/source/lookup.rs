@@ -1,5 +1,5 @@
-//! Data plane: what the source remembers of mirroring from us (docs/mirror-internals.md), over the
-//! mirror RPCs 98 and 99 of the source.
+//! Data plane: what the source remembers of mirroring from us, over the mirror RPCs 98 and 99 of
+//! the source.
 //!
 //! Asks in the July form, which an April server reads too, and decodes the answer strictly as July,
 //! then as April. The result is three-valued: only a source that certainly has no mirror from us,

@@ -1,7 +1,7 @@
-//! Requests of every revision become one type here, by strict decoding (docs/mirror-protocol.md
-//! §3); `April` and `July` are the revisions of April 2026 and July 2026.
-//! One table says which forms there are and what each proves about its sender; not here: what is
-//! done with the proof.
+//! Requests of every revision become one type here, by strict decoding
+//! (docs/development/mirror-protocol.md §3); `April` and `July` are the revisions of April 2026 and
+//! July 2026. One table says which forms there are and what each proves about its sender; not here:
+//! what is done with the proof.
 
 use bytes::Bytes;
 use tarn_mirror_control::commands::{AddTopic, AddTopics, Change, ChangeTopics};

@@ -1,4 +1,4 @@
-//! What was promised to anybody, and whether it is kept. Ids as in docs/invariants.md.
+//! What was promised to anybody, and whether it is kept. Ids as in docs/development/invariants.md.
 
 use std::collections::BTreeMap;
 

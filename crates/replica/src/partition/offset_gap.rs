@@ -1,5 +1,5 @@
-//! The offset gap of a failover, before it is in the log and after it has left it
-//! (docs/mirror-internals.md). A consumer's position in the gap is valid at both times (M-25).
+//! The offset gap of a failover, before it is in the log and after it has left it. A consumer's
+//! position in the gap is valid at both times (M-25).
 
 use tarn_log::{AppendOrigin, gap_batch};
 use tarn_metadata::Failover;

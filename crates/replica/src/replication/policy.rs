@@ -3,6 +3,9 @@
 //!
 //! Guards I-1: with durability `disk`, what a Fetch says of this broker's log ends is on its disk,
 //! from the leader's high watermark on.
+//!
+//! A follower truncates by leader epoch. Epochs come from the batches, and empty epochs are not
+//! recorded, so the same rule works for mirrored logs, which carry their source's epochs.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};

@@ -1,5 +1,5 @@
 //! Bytes of the mirror messages, taken from the public prototypes of both revisions
-//! (docs/mirror-protocol.md §9).
+//! (docs/development/mirror-protocol.md §9).
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! An undo with exactly the permissions that docs/acls.md lists, on both clusters.
+//! An undo with exactly the permissions that docs/security.md lists, on both clusters.
 
 use tarn_mirror_model::archive::ArchiveAction::{Accept, FindEnds, Plan, Probe, TakePoint, Undone};
 use tarn_mirror_model::archive::PAUSED_COMPACTION_LAGS_MS;

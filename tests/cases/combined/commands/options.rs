@@ -92,7 +92,7 @@ fn what_earlier_releases_ignored_harmlessly_draws_only_a_warning() {
     warns(&line, "", "--timeout-ms has no effect with --promote");
 }
 
-/// With the permissions of docs/acls.md and no others, each command does all of its work.
+/// With the permissions of docs/security.md and no others, each command does all of its work.
 #[test]
 fn each_command_works_with_exactly_its_documented_permissions() {
     let (source, node) = (start(&[]), Secured::start(&[]));

@@ -185,7 +185,7 @@ fn a_mirror_keeps_its_connections_to_kafka_beyond_their_sessions() {
 
 /// One Fetch follows the other without a pause for longer than a session lasts.
 #[test]
-#[ignore = "takes a minute, and its time limits need a quiet machine; see docs/testing.md"]
+#[ignore = "takes a minute, and its time limits need a quiet machine"]
 fn ranges_make_room_for_a_new_login() {
     let direct = settings().set(REAUTH, 10_000);
     let (settings, bootstrap, relay) = relayed_with(&direct, Duration::from_millis(500));

@@ -1,4 +1,4 @@
-//! Gives up unfinished undos (docs/undo.md). What they have appended stays on the target.
+//! Gives up unfinished undos (docs/restore.md). What they have appended stays on the target.
 //!
 //! The plan changes nothing. A run has these steps for each topic, and after a kill the same
 //! command repeats them:

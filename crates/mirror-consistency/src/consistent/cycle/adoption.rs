@@ -1,4 +1,7 @@
 //! Has the source's transactions adopted after a failover, also if the coordinator moves.
+//!
+//! A consistent failover stores its list before its decision. The request is retried until it
+//! succeeds, and the partitions do not wait for it.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,4 +1,9 @@
 //! The first half of a step: what is read from the source, in the order that makes it evidence.
+//!
+//! The internal topics are read first. The log ends and high watermarks are listed next, so the
+//! markers of all completed transactions and the output of all offsets read so far are below them.
+//! `__transaction_state` is then read again, so every marker below those watermarks has a known
+//! transaction.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Display;

@@ -4,6 +4,10 @@
 //! Markers cannot be counted across the gap, and a point inside it would lack records. So the point
 //! stays before the gap while the partition joins again, and then passes it in one move: together
 //! with every transaction that wrote below the new floor, or that consumed the deleted records.
+//!
+//! While a hold retains earlier records, the log is not restarted. An empty batch covers the
+//! missing offsets, and each open transaction gets an ABORT marker, so that no later marker commits
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
