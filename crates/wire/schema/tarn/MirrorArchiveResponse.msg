@@ -72,11 +72,8 @@ fields
 # The leader epoch of the last batch.
     LastEpoch int32 0+ tag=13
 # Of probe and plan, with SinceMs: the timestamp of the newest deleted batch, or of an earlier one.
+# An earlier release has used the tags 32 and 33, so do not reuse them.
     DeletedTimestampMs int64 0+ tag=31 default=-1
-# Of probe and plan: the log start offset before and after the first deletion that is reported as
-# unusual. Both are 0 if there is none.
-    FirstDeletionStartOffset int64 0+ tag=32
-    FirstDeletionEndOffset int64 0+ tag=33
 # Of plan.
   Groups []RestoredGroup 0+
     GroupId string 0+
