@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use tarn_model::in_use::{
-    Clusters, DAY_MS, Definition, HOUR_MS, Message, Outcome, Result, Side, Topic, now_ms,
+    Clusters, DAY_MS, Definition, HOUR_MS, Message, Outcome, Result, SIZE_LIMIT, Side, Topic,
+    now_ms,
 };
 use tarn_tests::kafka::Kafka;
 use tarn_tests::link::{Condition, Link};
@@ -282,6 +283,12 @@ impl Clusters for Fixture {
     fn configure(&self, topic: &str, config: &str, value: &str) -> Result {
         note!("! {topic} gets {config}={value} on Kafka");
         self.kafka.set_topic_config(topic, config, value);
+        Ok(())
+    }
+
+    fn raise_limit(&self, command: &str, topic: &str, bytes: &str) -> Result {
+        self.shell.run_ok(command);
+        self.kafka.await_topic_config(topic, SIZE_LIMIT, bytes);
         Ok(())
     }
 

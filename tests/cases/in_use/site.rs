@@ -236,11 +236,15 @@ impl Site {
     }
 
     fn alter_topic_config(&self, topic: &str, change: &Value, value: &str) {
-        let name = &change["Name"];
         let altered = json!({"ResourceType": TOPIC_RESOURCE, "ResourceName": topic,
             "Configs": [change]});
         let fields = json!({"Resources": [altered]});
         self.request("IncrementalAlterConfigs", 1, &fields);
+        let name = change["Name"].as_str().expect("the name of a config");
+        self.await_topic_config(topic, name, value);
+    }
+
+    pub(super) fn await_topic_config(&self, topic: &str, name: &str, value: &str) {
         let described = json!({"ResourceType": TOPIC_RESOURCE, "ResourceName": topic,
             "ConfigurationKeys": [name]});
         let fields = json!({"Resources": [described]});

@@ -15,8 +15,8 @@ mod topics;
 
 pub use bounds::Bounds;
 pub use ledger::{Definition, Ledger, Message, NO_TIMESTAMP, Side, now_ms, table_of};
-pub use oracle::{judge, judge_definition};
-pub use shell::{Clusters, DRY_RUN, Outcome, Status, Stop, Work, with_option};
+pub use oracle::judge;
+pub use shell::{Clusters, DRY_RUN, Outcome, SIZE_LIMIT, Status, Stop, Work, with_option};
 pub use topics::{DAY_MS, HOUR_MS, Retention, Topic};
 
 pub use crate::requests::Result;

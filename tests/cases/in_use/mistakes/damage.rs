@@ -4,8 +4,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::ensure;
-use tarn_model::in_use::mistakes::{Change, Damage, Event, Feature, SIZE_LIMIT, Scene as _};
-use tarn_model::in_use::{Clusters, DAY_MS, NO_TIMESTAMP, Result, Topic, now_ms};
+use tarn_model::in_use::mistakes::{Change, Damage, Event, Feature, Scene as _};
+use tarn_model::in_use::{Clusters, DAY_MS, NO_TIMESTAMP, Result, SIZE_LIMIT, Topic, now_ms};
 
 use super::scene::Scene;
 use crate::in_use::transcript::note;

@@ -8,7 +8,7 @@ use serde_json::json;
 use tarn_model::in_use::mistakes::{self, Change, Damage, Event, Feature, Scene as _};
 use tarn_model::in_use::{
     Bounds, Clusters, DRY_RUN, Definition, HOUR_MS, Ledger, Outcome, Result, Stop, Topic, Work,
-    judge, judge_definition, now_ms,
+    judge, now_ms,
 };
 use tarn_tests::link::Condition;
 use tarn_tests::raw::RawClient;
@@ -79,7 +79,7 @@ impl Scene {
 
     /// The topics that are in use.
     fn topics(&self) -> Vec<Topic> {
-        Vec::from_iter(self.ledger().definitions.keys().copied())
+        Vec::from_iter(self.users.applications.ledger.definitions.keys().copied())
     }
 
     /// One round of the producer and of the group that never stops.
@@ -190,8 +190,8 @@ impl Scene {
     pub(super) fn judge(&mut self, bounds: &Bounds) -> Result {
         // This comes first, because the producer creates a missing topic, and a wrong config can
         // prevent the compaction.
-        for &topic in &self.plan.setting {
-            judge_definition(&self.fixture, self.ledger(), topic)?;
+        for topic in self.plan.setting.clone() {
+            self.judge_definition(topic)?;
         }
         self.run_all();
         self.fixture.await_retention_check();
@@ -200,7 +200,8 @@ impl Scene {
             self.choose_config(Topic::Profiles, COMPACTION_LAG, "0")?;
             self.fixture.await_compaction(Topic::Profiles);
         }
-        judge(&self.fixture, retention, self.ledger(), bounds)
+        let ledger = &self.users.applications.ledger;
+        judge(&self.fixture, retention, ledger, bounds)
     }
 }
 
@@ -222,20 +223,14 @@ impl mistakes::Scene for Scene {
     const UNREVEALING: &'static [Topic] = &[Topic::Traces];
     const LOGIN: &'static str = " --to-command-config FILE";
 
-    fn ledger(&self) -> &Ledger {
-        &self.users.applications.ledger
-    }
-
-    fn choose_config(&mut self, topic: Topic, config: &str, value: &str) -> Result {
-        self.users.applications.ledger.chose(topic, config, value);
-        self.fixture.configure(topic.name(), config, value)
+    fn ledger(&mut self) -> &mut Ledger {
+        &mut self.users.applications.ledger
     }
 
     fn create_topic(&mut self, topic: Topic) -> Result {
         note!("! {} is created", topic.name());
         let definition = create_topic(&self.plan, &self.fixture, topic);
-        let ledger = &mut self.users.applications.ledger;
-        ledger.definitions.insert(topic, definition);
+        self.ledger().definitions.insert(topic, definition);
         Ok(())
     }
 

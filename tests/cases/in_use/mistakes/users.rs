@@ -87,8 +87,8 @@ impl Users {
     /// The faulty producer replaces old values and a recent one, adds a key, and deletes a key.
     pub(super) fn write_wrong_values(&mut self, kafka: &Site, timestamp_ms: i64) {
         let table = Topic::Profiles;
-        let written = self.applications.ledger.messages(table);
-        let latest = written.filter(|message| message.number.is_some()).last();
+        let written = Vec::from_iter(self.applications.ledger.messages(table));
+        let latest = written.iter().rfind(|message| message.number.is_some());
         let recent_key = latest.and_then(|message| message.key.clone());
         let mut messages = Vec::new();
         for key in [recent_key.expect("a key with a value"), "ghost".to_owned()] {

@@ -183,7 +183,7 @@ impl Ledger {
     }
 
     /// Notes the value that the owner of a topic in use has given a config.
-    pub fn chose(&mut self, topic: Topic, config: &str, value: &str) {
+    pub(super) fn chose(&mut self, topic: Topic, config: &str, value: &str) {
         let definition = self.definitions.entry(topic).or_default();
         definition.insert(config.to_owned(), value.to_owned());
     }

@@ -16,16 +16,14 @@ use super::bounds::Bounds;
 use super::ledger::{Fate, Ledger, Message};
 use super::oracle::judge_definition;
 use super::shell::{
-    DRY_RUN, NOT_REACHED, Outcome, REJECTED, Status, Stop, Work, advised_line, has_word, rows_of,
-    text_of, with_option,
+    DRY_RUN, NOT_REACHED, Outcome, REJECTED, SIZE_LIMIT, Status, Stop, Work, advised_line,
+    has_word, raise_as_printed, rows_of, text_of, with_option,
 };
 use super::topics::Topic;
 use crate::archive::time_argument;
 use crate::operator::Progress;
 use crate::requests::Result;
 
-/// The config of a size limit.
-pub const SIZE_LIMIT: &str = "retention.bytes";
 /// More than any topic of an incident needs.
 pub const RAISED_SIZE_LIMIT: &str = "67108864";
 /// A command can need several remedies, one after another.
@@ -71,9 +69,7 @@ pub trait Scene: Work {
     /// What the operator's own undo needs for its login on Kafka.
     const LOGIN: &'static str;
     /// That of the applications.
-    fn ledger(&self) -> &Ledger;
-    /// Sets a config on Kafka that the topic is meant to keep.
-    fn choose_config(&mut self, topic: Topic, config: &str, value: &str) -> Result;
+    fn ledger(&mut self) -> &mut Ledger;
     /// Creates a topic on Kafka as its owner does.
     fn create_topic(&mut self, topic: Topic) -> Result;
     /// The groups of a topic that have a member during a command.
@@ -86,6 +82,18 @@ pub trait Scene: Work {
     fn resume(&mut self, damage: &Damage) -> Result;
     /// Waits until Kafka has applied its retention.
     fn await_retention_check(&self);
+
+    /// Sets a config on Kafka that the topic is meant to keep.
+    fn choose_config(&mut self, topic: Topic, config: &str, value: &str) -> Result {
+        self.ledger().chose(topic, config, value);
+        self.clusters().configure(topic.name(), config, value)
+    }
+
+    /// Fails unless a topic on Kafka is as its owner has chosen.
+    fn judge_definition(&mut self, topic: Topic) -> Result {
+        let found = self.clusters().definition(topic)?;
+        judge_definition(topic, self.ledger().definitions.get(&topic), found.as_ref())
+    }
 }
 
 /// The command with this `subcommand` that the verdict has for a topic. A build that lists no
@@ -110,6 +118,13 @@ fn is_finished(outcome: &Outcome) -> bool {
     outcome.code == 0 || (outcome.code == NOT_REACHED && has_spared && report["verified"] == true)
 }
 
+/// The limits that an undo leaves unset, according to its warnings.
+fn withheld_limits(report: &Value) -> impl Iterator<Item = &'static str> {
+    let warnings = report["warnings"].to_string();
+    let is_named = move |config: &&str| warnings.contains(&format!("recreated without {config}="));
+    [SIZE_LIMIT, "retention.ms"].into_iter().filter(is_named)
+}
+
 /// The operator of one plan. Each method fails if the status or a command misleads.
 pub struct Operator<'a, S> {
     /// The sum of what the plans have announced.
@@ -121,6 +136,8 @@ pub struct Operator<'a, S> {
     wrong_configs: BTreeMap<Topic, &'static str>,
     /// The limits that the present undo has left unset, according to its warnings.
     withheld: BTreeSet<&'static str>,
+    /// Whether the operator has raised the size limit for that undo.
+    has_raised_limit: bool,
 }
 
 impl<'a, S> Operator<'a, S> {
@@ -133,6 +150,7 @@ impl<'a, S> Operator<'a, S> {
             interruption: plan.interruption,
             wrong_configs: BTreeMap::new(),
             withheld: BTreeSet::new(),
+            has_raised_limit: false,
         }
     }
 
@@ -234,7 +252,7 @@ impl<'a, S> Operator<'a, S> {
         // A lost topic may not have been created or configured yet.
         match damage.is_lost() {
             true => Ok(()),
-            false => judge_definition(scene.clusters(), scene.ledger(), topic),
+            false => scene.judge_definition(topic),
         }
     }
 
@@ -252,7 +270,7 @@ impl<'a, S> Operator<'a, S> {
         for _ in 0..ATTEMPTS_MAX {
             let outcome = self.attempt(scene, damage.first.topic, &line, interruption)?;
             if is_finished(&outcome) {
-                return self.set_withheld_limits(scene, damage).map(|()| true);
+                return self.set_limits(scene, damage).map(|()| true);
             }
             if outcome.is_interrupted {
                 return Ok(false);
@@ -295,12 +313,12 @@ impl<'a, S> Operator<'a, S> {
             if has_word(line, "--to") && !self.plan.is_rollback_decidable(topic) {
                 bounds.raise_to_spared_keys(report)?;
             }
-            let warnings = report["warnings"].to_string();
-            for config in [SIZE_LIMIT, "retention.ms"] {
-                if warnings.contains(&format!("recreated without {config}=")) {
-                    self.withheld.insert(config);
-                }
-            }
+            self.withheld.extend(withheld_limits(report));
+        }
+        let warnings = outcome.report["warnings"].to_string();
+        let is_advised = |config| warnings.contains(&format!("--set {config}="));
+        if is_finished(&outcome) && !withheld_limits(&outcome.report).all(is_advised) {
+            return Err(format!("no command sets a limit that is unset: {warnings}"));
         }
         if is_interrupted || outcome.code != REJECTED {
             self.bounds.include(bounds);
@@ -336,7 +354,9 @@ impl<'a, S> Operator<'a, S> {
             REJECTED if wrong_config.is_some_and(|config| error.contains(config)) => {
                 self.correct_config(scene, topic)?;
             }
-            REJECTED if error.contains(SIZE_LIMIT) => return raise_size_limit(scene, topic),
+            REJECTED if error.contains(SIZE_LIMIT) => {
+                return self.raise_size_limit(scene, topic, error);
+            }
             REJECTED if persists && (asks_to_wait || is_unavailable) => scene.pause()?,
             NOT_REACHED if persists && asks_to_wait => {}
             _ => return Ok(false),
@@ -353,12 +373,33 @@ impl<'a, S> Operator<'a, S> {
         config.map_or(Ok(()), |config| restore_config(scene, topic, config))
     }
 
-    /// Sets the limits that an undo has left unset. A size limit gets room for all records.
-    fn set_withheld_limits(&mut self, scene: &mut impl Scene, damage: &Damage) -> Result {
+    /// Returns false unless the topic has records that returned ones can displace. So a topic that
+    /// was full when all of it was deleted must return under its own limit. One raise must suffice.
+    fn raise_size_limit(
+        &mut self,
+        scene: &mut impl Scene,
+        topic: Topic,
+        error: &str,
+    ) -> Result<bool> {
+        let can_displace = topic == Topic::Metrics && !scene.clusters().messages(topic)?.is_empty();
+        if !can_displace || std::mem::replace(&mut self.has_raised_limit, true) {
+            return Ok(false);
+        }
+        let raised = raise_as_printed(scene.clusters(), topic, error)?;
+        scene.ledger().chose(topic, SIZE_LIMIT, raised);
+        Ok(true)
+    }
+
+    /// Sets the limits that an undo has left unset. A size limit that was unset or raised gets room
+    /// for later writes, which would displace the newer records before the returned ones.
+    fn set_limits(&mut self, scene: &mut impl Scene, damage: &Damage) -> Result {
         let topic = damage.first.topic;
         let is_recreated_by_others = damage.last.change == Change::RecreateWithDefaults
             || (damage.last.change == Change::DeleteTopic && self.plan.has(Feature::NewerWrites));
         let is_abandoned = matches!(self.plan.interruption, Some((_, Sequel::Abandon)));
+        if std::mem::take(&mut self.has_raised_limit) {
+            scene.choose_config(topic, SIZE_LIMIT, RAISED_SIZE_LIMIT)?;
+        }
         for config in std::mem::take(&mut self.withheld) {
             if !is_recreated_by_others && !is_abandoned {
                 return Err(format!("the undo has left {config} unset without a reason"));
@@ -375,15 +416,4 @@ impl<'a, S> Operator<'a, S> {
 fn restore_config(scene: &mut impl Scene, topic: Topic, config: &str) -> Result {
     let value = scene.ledger().definitions[&topic][config].clone();
     scene.choose_config(topic, config, &value)
-}
-
-/// Returns false unless the topic has records that returned ones can displace. So a topic that was
-/// full when all of it was deleted must return under its own limit.
-fn raise_size_limit(scene: &mut impl Scene, topic: Topic) -> Result<bool> {
-    let is_raised = scene.ledger().definitions[&topic][SIZE_LIMIT] == RAISED_SIZE_LIMIT;
-    if topic != Topic::Metrics || is_raised || scene.clusters().messages(topic)?.is_empty() {
-        return Ok(false);
-    }
-    scene.choose_config(topic, SIZE_LIMIT, RAISED_SIZE_LIMIT)?;
-    Ok(true)
 }

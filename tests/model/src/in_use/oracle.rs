@@ -93,17 +93,15 @@ pub fn judge(
     })
 }
 
-/// Compares a topic on Kafka with what its owner has chosen.
-///
-/// # Errors
-/// The list of harms.
-pub fn judge_definition(clusters: &dyn Clusters, ledger: &Ledger, topic: Topic) -> Result {
-    let found = clusters.definition(topic)?;
-    let expected = ledger.definitions.get(&topic);
-    verdict_of(&definition_harms(topic, expected, found.as_ref()))
+pub(super) fn judge_definition(
+    topic: Topic,
+    expected: Option<&Definition>,
+    found: Option<&Definition>,
+) -> Result {
+    verdict_of(&definition_harms(topic, expected, found))
 }
 
-/// `None` means that there is no topic.
+/// Compares a topic on Kafka with what its owner has chosen. `None` means that there is no topic.
 fn definition_harms(
     topic: Topic,
     expected: Option<&Definition>,

@@ -18,7 +18,8 @@ pub use verdicts::shows_writes_on_kafka;
 
 use super::bounds::Bounds;
 use super::shell::{
-    DRY_RUN, Outcome, REJECTED, Status, Work, advised_line, has_word, rows_of, text_of, with_option,
+    DRY_RUN, Outcome, REJECTED, SIZE_LIMIT, Status, Work, advised_line, has_word, raise_as_printed,
+    rows_of, text_of, with_option,
 };
 use super::topics::Topic;
 use crate::operator::{CtrlC, Progress};
@@ -118,6 +119,10 @@ pub trait Scene: Work {
     }
     /// Whether a command can still fail because of that failure.
     fn is_recovering(&self) -> bool {
+        false
+    }
+    /// Whether a group has been so far behind in the metrics that a copy can displace its records.
+    fn has_had_backlog(&self) -> bool {
         false
     }
     /// Waits for the next round of the applications.
@@ -383,15 +388,21 @@ fn apply_remedies(scene: &mut impl Scene, outcome: &Outcome) -> Result<bool> {
     if outcome.code == 0 {
         return Ok(false);
     }
+    let error = outcome.error();
     let mut has_remedy = false;
-    for [topic, config, value] in outcome.error().lines().filter_map(raise_of) {
-        scene.clusters().configure(topic, config, value)?;
+    for [topic, config, value] in error.lines().filter_map(raise_of) {
+        if config != SIZE_LIMIT {
+            scene.clusters().configure(topic, config, value)?;
+        } else if scene.has_had_backlog() {
+            raise_as_printed(scene.clusters(), Topic::Metrics, error)?;
+        } else {
+            return Err(format!(
+                "a full topic in its normal state is rejected: {error}"
+            ));
+        }
         has_remedy = true;
     }
-    if outcome
-        .error()
-        .contains("first write that value to the topic on Tarn")
-    {
+    if error.contains("first write that value to the topic on Tarn") {
         scene.rewrite_table()?;
         has_remedy = true;
     }

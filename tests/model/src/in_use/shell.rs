@@ -15,6 +15,9 @@ pub(super) const REJECTED: i32 = 1;
 /// The exit code of a command that has stopped before its goal.
 pub(super) const NOT_REACHED: i32 = 2;
 
+/// The config of a size limit.
+pub const SIZE_LIMIT: &str = "retention.bytes";
+
 /// Kafka and Tarn, as their administrator reaches them.
 pub trait Clusters {
     /// The name of the mirror.
@@ -25,6 +28,8 @@ pub trait Clusters {
     fn query(&self, line: &str) -> Result<Outcome>;
     /// Sets a config of a topic on Kafka, and waits until every broker has it.
     fn configure(&self, topic: &str, config: &str, value: &str) -> Result;
+    /// The same with a printed `tarn topic config`, which gives the topic this size limit.
+    fn raise_limit(&self, command: &str, topic: &str, bytes: &str) -> Result;
     /// It is `None` if Kafka has no such topic.
     fn definition(&self, topic: Topic) -> Result<Option<Definition>>;
     /// The committed records on Kafka. A topic that does not exist has none.
@@ -119,6 +124,32 @@ pub(super) fn advised_line(verdict: &Value) -> String {
     let action = &verdict["action"];
     let topics = Vec::from_iter(rows_of(&action["topics"]).map(text_of));
     text_of(&action["command"]).replace("TOPIC...", &topics.join(" "))
+}
+
+/// Runs the command with which an error raises the size limit of a topic, and returns the new
+/// limit. The error must also have the command that sets the limit back.
+pub(super) fn raise_as_printed<'a>(
+    clusters: &dyn Clusters,
+    topic: Topic,
+    error: &'a str,
+) -> Result<&'a str> {
+    let printed = |purpose: &str| {
+        let mut lines = error.lines().filter(|line| has_word(line, topic.name()));
+        let (_, command) = lines.find(|it| it.contains(purpose))?.split_once("run: ")?;
+        let (_, rest) = command.split_once("--set retention.bytes=")?;
+        Some((command, rest.split(' ').next()?))
+    };
+    let commands = printed("To raise the limit").zip(printed("To set it back"));
+    let ((raise, raised), (_, former)) = commands.ok_or(format!("no commands in: {error}"))?;
+    let definition = clusters.definition(topic)?.unwrap_or_default();
+    if definition
+        .get(SIZE_LIMIT)
+        .is_none_or(|limit| limit != former)
+    {
+        return Err(format!("the topic has another limit than in: {error}"));
+    }
+    clusters.raise_limit(raise, topic.name(), raised)?;
+    Ok(raised)
 }
 
 /// Reads `tarn mirror status`, and writes each new status to the transcript.

@@ -149,6 +149,9 @@ pub(super) struct Applications<'a> {
     /// Where the processor's group has a member.
     member: Option<Side>,
     stored_offsets: BTreeMap<(&'static str, Topic), i64>,
+    /// The metrics that were written since the dashboard last read, and the most there have been.
+    unread_metrics: usize,
+    pub(super) unread_metrics_max: usize,
     /// The producer of the other tenant's open transaction.
     tenant: Option<Producer>,
 }
@@ -175,6 +178,8 @@ impl<'a> Applications<'a> {
             has_members: false,
             member: None,
             stored_offsets: BTreeMap::new(),
+            unread_metrics: 0,
+            unread_metrics_max: 0,
             tenant: None,
         };
         applications.prepare_kafka()?;
@@ -191,6 +196,7 @@ impl<'a> Applications<'a> {
                     .ok_or(format!("it has all {kept} records"))
             })?;
         }
+        applications.unread_metrics_max = applications.unread_metrics;
         Ok(applications)
     }
 
@@ -341,6 +347,10 @@ impl<'a> Applications<'a> {
             _ => now_ms(),
         };
         let offset = self.send(side, topic, records, timestamp_ms)?;
+        if topic == Topic::Metrics {
+            self.unread_metrics += records.len();
+            self.unread_metrics_max = self.unread_metrics_max.max(self.unread_metrics);
+        }
         let messages = messages_of(topic, records, timestamp_ms);
         self.ledger.wrote(side.into(), topic, messages);
         Ok(offset)
@@ -428,6 +438,9 @@ impl<'a> Applications<'a> {
             _ => self.committed(side, reader, topic)?,
         };
         let unread = self.world.read(side, topic, from)?;
+        if position == Position::MovingGroup {
+            self.unread_metrics = 0;
+        }
         self.ledger
             .read(reader, side.into(), topic, &ids_of(&unread));
         let Some(&(last_offset, _)) = unread.last() else {

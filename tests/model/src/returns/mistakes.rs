@@ -17,8 +17,7 @@ use super::PROTECTED_ROUNDS;
 use super::applications::Running;
 use super::shell;
 use super::world::World;
-use crate::in_use::judge_definition;
-use crate::in_use::mistakes::{Damage, Operator};
+use crate::in_use::mistakes::{Damage, Operator, Scene as _};
 use crate::incident::Faults;
 use crate::requests::{MIRROR, Result};
 use scene::Scene;
@@ -69,7 +68,7 @@ fn play(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
 
     scene.applications.judge(&operator.bounds)?;
     for topic in scene.applications.topics() {
-        judge_definition(&world, &scene.applications.ledger, topic)?;
+        scene.judge_definition(topic)?;
         scene.await_mirrored(topic)?;
     }
     operator.await_health(&mut scene)

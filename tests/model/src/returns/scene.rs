@@ -19,6 +19,8 @@ const WEEK: Duration = Duration::from_hours(7 * 24);
 const LINK_OUTAGE: Duration = Duration::from_secs(15);
 /// For this time after a second failure, a rejection can be due to that failure.
 const RECOVERY_TIME: Duration = Duration::from_secs(40);
+/// Two such backlogs, one on each cluster, are within the size limit of the metrics.
+const HARMLESS_BACKLOG_RECORDS: usize = 8;
 
 pub(super) struct Scene<'a> {
     pub(super) applications: Applications<'a>,
@@ -135,6 +137,10 @@ impl outage::Scene for Scene<'_> {
 
     fn is_recovering(&self) -> bool {
         self.world.host.now() < self.recovered_at
+    }
+
+    fn has_had_backlog(&self) -> bool {
+        self.applications.unread_metrics_max > HARMLESS_BACKLOG_RECORDS
     }
 
     fn finish_round(&mut self) -> Result {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::topics::{configs, messages_of};
 use crate::cluster::{Cluster, text};
 use crate::in_use::{
-    self, Clusters, Definition, Message, NO_TIMESTAMP, Outcome, Topic, with_option,
+    self, Clusters, Definition, Message, NO_TIMESTAMP, Outcome, SIZE_LIMIT, Topic, with_option,
 };
 use crate::incident::{Faults, Link, Shape, TOOL};
 use crate::requests::{Admin, Fault, MIRROR, Outage, Record, Result};
@@ -283,6 +283,11 @@ impl Clusters for World<'_> {
         })?;
         self.host.sleep(REPLAY_TIME);
         Ok(())
+    }
+
+    /// The simulated network carries only `tarn mirror` and `tarn cluster`.
+    fn raise_limit(&self, _command: &str, topic: &str, bytes: &str) -> Result {
+        self.configure(topic, SIZE_LIMIT, bytes)
     }
 
     fn definition(&self, topic: Topic) -> Result<Option<Definition>> {

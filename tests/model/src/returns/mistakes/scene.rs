@@ -5,10 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::plan::Plan;
-use crate::in_use::mistakes::{
-    self, Change, Damage, Event, Feature, RAISED_SIZE_LIMIT, SIZE_LIMIT,
-};
-use crate::in_use::{Clusters, DRY_RUN, Ledger, Outcome, Stop, Topic, Work, now_ms};
+use crate::in_use::mistakes::{self, Change, Damage, Event, Feature, RAISED_SIZE_LIMIT};
+use crate::in_use::{Clusters, DRY_RUN, Ledger, Outcome, SIZE_LIMIT, Stop, Topic, Work, now_ms};
 use crate::requests::Result;
 use crate::returns::applications::Position::StayingGroup;
 use crate::returns::applications::{Applications, Running, Workload};
@@ -208,13 +206,8 @@ impl mistakes::Scene for Scene<'_> {
     const UNREVEALING: &'static [Topic] = &[Topic::Readings, Topic::Traces];
     const LOGIN: &'static str = "";
 
-    fn ledger(&self) -> &Ledger {
-        &self.applications.ledger
-    }
-
-    fn choose_config(&mut self, topic: Topic, config: &str, value: &str) -> Result {
-        self.applications.ledger.chose(topic, config, value);
-        self.world.configure(topic.name(), config, value)
+    fn ledger(&mut self) -> &mut Ledger {
+        &mut self.applications.ledger
     }
 
     /// The topic keeps a size limit that the operator has raised.
