@@ -1,5 +1,6 @@
 //! Seeded incidents on a Kafka that has been in use, in which an operator follows the status. An
-//! oracle that knows only the applications' writes and reads judges Kafka. See `docs/testing.md`.
+//! oracle that knows only the applications' writes and reads judges Kafka.
+//! See `docs/development/testing.md`.
 
 mod applications;
 mod fixture;
