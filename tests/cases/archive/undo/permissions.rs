@@ -1,7 +1,7 @@
 //! An undo with exactly the permissions that docs/security.md lists, on both clusters.
 
 use tarn_mirror_model::archive::ArchiveAction::{Accept, FindEnds, Plan, Probe, TakePoint, Undone};
-use tarn_mirror_model::archive::PAUSED_COMPACTION_LAGS_MS;
+use tarn_mirror_model::archive::{PAUSED_COMPACTION_LAGS_MS, undo_since_ms};
 use tarn_tests::raw::RawClient;
 use tarn_tests::sasl::PLAIN_MODULE;
 
@@ -168,8 +168,17 @@ fn the_documented_permissions_allow_each_undo() {
     let settings = guarded(&["ann", "bob"]);
     let mut tarn = mirror_of(&kafka, settings.clone(), ARCHIVE, &TOPICS);
     grant_on_tarn(&tarn, settings.port("USERS"));
-    await_offset(&tarn.cluster(), "readers", prices, 4);
-    let before = time_text(next_point(&tarn.bootstrap()));
+    for topic in TOPICS {
+        await_offset(&tarn.cluster(), "readers", topic, 4);
+    }
+    let point_ms = next_point(&tarn.bootstrap());
+    let before = time_text(point_ms);
+    // An undo begins a little before its deletion, and trusts only the offsets of that point.
+    wait::until(2 * SOON, "an undo would begin after the point", || {
+        let last_ms = points(&tarn.bootstrap()).pop().unwrap_or(0);
+        let is_after = undo_since_ms(last_ms) > point_ms;
+        is_after.then_some(()).ok_or(last_ms.to_string())
+    });
 
     delete_records(source, emptied, 0, -1);
     source.call("delete_topic", json!({"topic": deleted}));
