@@ -180,27 +180,16 @@ impl Context<'_> {
         report.partitions = rows.into_values().collect();
         let keys = copy
             .lanes
-            .map(|it| it.rules.is_table.then_some(it.state.differing_keys));
-        let keys = keys.await.into_iter();
-        let tables = Vec::from_iter(keys.filter_map(|(key, keys)| Some((key.0, keys?))));
+            .filter_map(|it| it.rules.is_table.then_some(it.state.differing_keys));
+        let tables = Vec::from_iter(keys.await.into_iter().map(|(key, keys)| (key.0, keys)));
         report.add_tables(&tables, self.options.reconcile_tables);
         report
     }
 
-    fn standby<'a>(&'a self, copy: &'a Transfer) -> Standby<'a> {
-        Standby {
-            admin: self.admin,
-            mirror: &self.mirror.mirror,
-            tarn: &self.tarn,
-            lanes: &copy.lanes,
-            absent: &copy.absent,
-            known: &copy.known,
-        }
-    }
-
     /// Reports what resuming would cost the standby. The copy does not depend on it.
     async fn forecast_resumption(&mut self, copy: &Transfer) {
-        let measured = self.standby(copy).measure().await;
+        let context = &*self;
+        let measured = Standby { context, copy }.measure().await;
         match measured {
             Ok(found) => self.report.resumption = found.map(|it| it.resumption),
             Err(error) => self.admin.events().warn(format!(
@@ -216,7 +205,8 @@ impl Context<'_> {
             returned: copy.lanes.returned().await,
             ..Resumed::default()
         };
-        let measured = self.standby(copy).measure().await?;
+        let context = &*self;
+        let measured = Standby { context, copy }.measure().await?;
         if let Some(found) = measured {
             self.report.resumption = Some(found.resumption);
             resumed.unsaved = found.unsaved;

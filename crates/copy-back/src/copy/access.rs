@@ -156,21 +156,26 @@ fn denied(
     texts
 }
 
+/// Asks for the authorized operations of topics, and creates none of them.
+pub(crate) fn access_request(names: impl Iterator<Item = Str>) -> MetadataRequest {
+    let requested = |name: Str| MetadataRequestTopic {
+        name: Some(name),
+        ..Default::default()
+    };
+    MetadataRequest {
+        topics: Some(names.map(requested).collect()),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    }
+}
+
 /// Kafka also reports the operations of a topic that does not exist yet.
 pub(crate) async fn topic_access<'a>(
     brokers: &Brokers,
     names: impl IntoIterator<Item = &'a Str>,
 ) -> BTreeMap<Str, Access> {
-    let requested = |name: &Str| MetadataRequestTopic {
-        name: Some(name.clone()),
-        ..Default::default()
-    };
-    let request = MetadataRequest {
-        topics: Some(names.into_iter().map(requested).collect()),
-        allow_auto_topic_creation: false,
-        include_topic_authorized_operations: true,
-        ..Default::default()
-    };
+    let request = access_request(names.into_iter().cloned());
     let mut access = BTreeMap::new();
     if let Ok(response) = brokers.cluster.ask_any(&request, METADATA_VERSIONS).await {
         for topic in response.topics {

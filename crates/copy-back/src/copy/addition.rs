@@ -5,8 +5,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use tarn_admin::AdminError;
-use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_records::{
     BatchView, Compression, DECOMPRESSED_BYTES_MAX_DEFAULT, RecordIter, RecordsError,
 };
@@ -192,11 +191,8 @@ pub(crate) async fn measure(
             false => offset,
         };
         bytes_left -= Addition::stored(&batches).bytes();
-        let mut part = weigh(&mut batches, from).map_err(|error| {
-            let partition = label(key);
-            let cluster = brokers.name;
-            AdminError::Failed(format!("Cannot read {partition} on {cluster}: {error}"))
-        })?;
+        let part = weigh(&mut batches, from);
+        let mut part = part.map_err(|error| records::unreadable_on(brokers, key, error))?;
         if end < stride_end {
             part = part.scaled(from..end, offset..stride_end);
         }

@@ -32,6 +32,16 @@ fn record_bytes_max(record: &Record) -> usize {
     size
 }
 
+/// What a rollback or a reconciliation appends to delete the key of `record`.
+pub(crate) fn tombstone(record: Record, now_ms: i64) -> Record {
+    Record {
+        timestamp: now_ms,
+        value: None,
+        headers: Vec::new(),
+        ..record
+    }
+}
+
 pub(crate) struct Batch {
     pub(crate) header: BatchHeader,
     pub(crate) bytes: Bytes,

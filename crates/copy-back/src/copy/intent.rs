@@ -10,6 +10,12 @@ pub(crate) struct Position {
     pub(crate) epoch: i32,
 }
 
+impl Position {
+    pub(crate) fn without_epoch(offset: i64) -> Position {
+        Position { offset, epoch: -1 }
+    }
+}
+
 /// A batch that may have been produced. It is stored first, so that a later run recognizes the
 /// batch even if Tarn has compacted its records since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -51,13 +51,6 @@ impl<L: Send + 'static> Lanes<L> {
         Lanes(lanes.into_iter().map(Mutex::new).map(Arc::new).collect())
     }
 
-    /// Passes one lane after the other to `visit`.
-    pub(crate) async fn visit(&self, mut visit: impl FnMut(&mut L)) {
-        for lane in &self.0 {
-            visit(&mut *lane.lock().await);
-        }
-    }
-
     /// All lanes at once, for work that spans them.
     pub(crate) async fn lock_all(&self) -> Vec<MutexGuard<'_, L>> {
         let mut locked = Vec::new();

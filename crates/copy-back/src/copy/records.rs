@@ -11,9 +11,9 @@ use bytes::Bytes;
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_admin::overlap::overlap;
-use tarn_client::{IsolationLevel, PerPartition, Read, ReadOutcome};
+use tarn_client::{Bound, IsolationLevel, PerPartition, Read, ReadOutcome};
 use tarn_mirror_model::task::join_all;
-use tarn_records::BatchHeader;
+use tarn_records::{BatchHeader, RecordsError};
 use tarn_types::{NodeId, TimeMs};
 use tarn_wire::ErrorCode;
 
@@ -138,9 +138,8 @@ impl Uncommitted {
             return Err(brokers.no_records(&read));
         };
         let batches = batches::parse(&fetched.records, &[]);
-        let unreadable = |error| AdminError::Failed(format!("Cannot read {}: {error}", label(key)));
         Ok(Uncommitted {
-            batches: batches.map_err(unreadable)?,
+            batches: batches.map_err(|error| unreadable(key, error))?,
             high_watermark: fetched.high_watermark,
         })
     }
@@ -185,14 +184,18 @@ async fn fetched(
     }
 }
 
+pub(crate) fn unreadable(key: &Key, error: RecordsError) -> AdminError {
+    AdminError::Failed(format!("Cannot read {}: {error}", label(key)))
+}
+
+pub(crate) fn unreadable_on(brokers: &Brokers, key: &Key, error: RecordsError) -> AdminError {
+    let (partition, cluster) = (label(key), brokers.name);
+    AdminError::Failed(format!("Cannot read {partition} on {cluster}: {error}"))
+}
+
 fn parse(brokers: &Brokers, read: &Read, data: tarn_client::Fetched) -> Result<Fetched> {
-    let mut batches = batches::parse(&data.records, &data.aborted).map_err(|error| {
-        let partition = label(&read.key);
-        AdminError::Failed(format!(
-            "Cannot read {partition} on {}: {error}",
-            brokers.name
-        ))
-    })?;
+    let batches = batches::parse(&data.records, &data.aborted);
+    let mut batches = batches.map_err(|error| unreadable_on(brokers, &read.key, error))?;
     batches.retain(|it| it.header.next_offset() > read.offset);
     Ok(Fetched {
         batches,
@@ -222,6 +225,10 @@ async fn produce_at(brokers: &Brokers, leader: NodeId, batches: Vec<(Key, Bytes)
             .map_err(explain)?;
     }
     Ok(())
+}
+
+pub(crate) async fn offset(brokers: &Brokers, key: &Key, bound: Bound) -> Result<i64> {
+    Ok(brokers.offsets(std::slice::from_ref(key), bound).await?[0])
 }
 
 /// The header of the batch that spans `offset`, unless it was deleted or compacted, or is not

@@ -148,9 +148,14 @@ pub(crate) fn summary(disks: &[DiskUse]) -> Option<Space> {
 }
 
 pub(crate) fn first_lines(findings: &[String]) -> Vec<String> {
-    let mut lines = Vec::from_iter(findings.iter().take(LINES_MAX).cloned());
-    if findings.len() > LINES_MAX {
-        lines.push(format!("and {} more", findings.len() - LINES_MAX));
+    at_most(LINES_MAX, findings)
+}
+
+/// The first findings, and a line that counts the others.
+pub(crate) fn at_most(lines_max: usize, findings: &[String]) -> Vec<String> {
+    let mut lines = Vec::from_iter(findings.iter().take(lines_max).cloned());
+    if findings.len() > lines_max {
+        lines.push(format!("and {} more", findings.len() - lines_max));
     }
     lines
 }

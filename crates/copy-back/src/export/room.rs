@@ -4,7 +4,6 @@
 //! Guards M-44.
 
 use std::collections::BTreeMap;
-use std::slice;
 use std::time::Duration;
 
 use tarn_admin::brokers::{Brokers, Key, Result};
@@ -13,7 +12,7 @@ use tarn_wire::Str;
 
 use crate::copy::limits::Limits;
 use crate::copy::size_meter::{Protected, Shortage, SizeMeter};
-use crate::copy::{configs, groups};
+use crate::copy::{configs, groups, records};
 
 const RETRY_LIMIT: Duration = Duration::from_secs(5);
 
@@ -62,8 +61,7 @@ impl Room {
                 Vec::from_iter(all.map(|(key, (offset, _))| (key, offset)))
             });
         }
-        let keys = slice::from_ref(key);
-        let end = self.target.offsets(keys, Bound::HighWatermark).await?[0];
+        let end = records::offset(&self.target, key, Bound::HighWatermark).await?;
         let mut meter = match self.meters.remove(key) {
             Some(meter) => meter,
             None => SizeMeter::new(key.clone(), self.protected(key, end).await?),
@@ -84,8 +82,7 @@ impl Room {
         let Some(committed) = &self.committed else {
             return Ok(Protected::From(0));
         };
-        let keys = slice::from_ref(key);
-        let start = self.target.offsets(keys, Bound::LogStart).await?[0];
+        let start = records::offset(&self.target, key, Bound::LogStart).await?;
         let offsets = committed.iter().filter(|it| it.0 == *key && it.1 >= start);
         Ok(Protected::From(offsets.map(|it| it.1).fold(end, i64::min)))
     }

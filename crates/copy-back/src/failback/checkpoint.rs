@@ -184,10 +184,7 @@ impl Checkpoint {
         self.replacement = Some(replacement);
         self.kafka_next = replacement.old_end;
         self.kafka_only = KafkaOnly::default();
-        self.next = Position {
-            offset: self.origin.unwrap_or(0),
-            epoch: -1,
-        };
+        self.next = Position::without_epoch(self.origin.unwrap_or(0));
     }
 
     /// Reverts [`Checkpoint::restart_as`], for a replacement of which Kafka has no record. The
@@ -203,10 +200,7 @@ impl Checkpoint {
             self.kafka_only.to = later.to;
         }
         self.origin = None;
-        self.next = Position {
-            offset: self.start,
-            epoch: -1,
-        };
+        self.next = Position::without_epoch(self.start);
         self.expired = 0;
         self.intent = None;
         self.returned_at = None;
@@ -219,7 +213,7 @@ impl Checkpoint {
         {
             replacement.complete_from = replacement.complete_from.max(offset.min(self.start));
         }
-        self.next = Position { offset, epoch: -1 };
+        self.next = Position::without_epoch(offset);
     }
 
     /// Whether the reconciling batch at `offset` may be one of this failback, which reconciles

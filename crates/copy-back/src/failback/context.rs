@@ -8,6 +8,7 @@ use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_admin::failback_state::checkpoint_group;
 use tarn_admin::{Admin, MirrorRow, PartitionRow};
 use tarn_client::PartitionEnd;
+use tarn_mirror_model::config::MirrorConfig;
 use tarn_wire::Str;
 
 use crate::copy::groups::Groups;
@@ -41,6 +42,13 @@ pub(crate) struct Context<'a> {
     pub(crate) planned_ends: Option<PlannedEnds>,
 }
 
+impl Context<'_> {
+    pub(crate) async fn mirror_config(&self) -> Result<MirrorConfig> {
+        let config = || self.admin.mirror_config(&self.mirror.mirror);
+        Ok(MirrorConfig::new(self.tarn.retrying(config).await?))
+    }
+}
+
 /// What an earlier run has left, which was interrupted while it resumed mirroring.
 pub(crate) enum Leftover {
     /// Its consent to truncate may still be set. It has added none of the selected topics.
@@ -62,6 +70,7 @@ pub(crate) struct Transfer {
     pub(crate) absent: Vec<Partition>,
     /// The changes to make on Kafka.
     pub(crate) acls: AclDifferences,
+    /// When the survey had read Kafka's logs to their ends.
     pub(crate) surveyed_at: Instant,
 }
 

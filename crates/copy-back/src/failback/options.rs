@@ -68,7 +68,13 @@ impl Default for FailbackOptions {
 }
 
 impl FailbackOptions {
-    pub(crate) fn has(&self, option: StoredOption) -> bool {
+    /// The options as the mirror's metadata stores them.
+    pub(crate) fn bits(&self) -> i16 {
+        let given = StoredOption::ALL.into_iter().filter(|it| self.has(*it));
+        given.fold(0, |bits, option| bits | option as i16)
+    }
+
+    fn has(&self, option: StoredOption) -> bool {
         match option {
             StoredOption::ReconcileTables => self.reconcile_tables,
             StoredOption::DeleteLostRecords => self.delete_lost_records,

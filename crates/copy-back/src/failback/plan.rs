@@ -42,7 +42,7 @@ use crate::failback::run::partition::{OtherWriter, Partition};
 use crate::failback::run::tables;
 use crate::failback::survey::partitions::{self, Known};
 use crate::failback::survey::returned::Returns;
-use crate::failback::survey::state::{self, StatePlanner};
+use crate::failback::survey::state;
 use crate::failback::survey::supersession;
 
 /// Compares the topics that have failed over with Kafka. Changes nothing.
@@ -200,15 +200,6 @@ impl Context<'_> {
         Brokers::new(name, cluster, topics, self.options.retry_limit)
     }
 
-    fn planner<'a>(&'a mut self, kafka: &'a Brokers) -> StatePlanner<'a> {
-        StatePlanner {
-            tarn: &self.tarn,
-            kafka,
-            options: &self.options,
-            report: &mut self.report,
-        }
-    }
-
     pub(crate) fn replace<'a>(&'a self, kafka: &'a Brokers, lanes: &'a Lanes) -> Replace<'a> {
         Replace {
             admin: self.admin,
@@ -216,18 +207,6 @@ impl Context<'_> {
             kafka,
             fence: &self.fence,
             lanes,
-        }
-    }
-
-    fn returns<'a>(&'a self, kafka: &'a Brokers, lanes: &'a Lanes) -> Returns<'a> {
-        Returns {
-            admin: self.admin,
-            mirror: &self.mirror.mirror,
-            tarn: &self.tarn,
-            kafka,
-            fence: &self.fence,
-            lanes,
-            quiet_period: self.options.quiet_period,
         }
     }
 
@@ -250,8 +229,8 @@ impl Context<'_> {
         .await?;
         let id = cluster.options().cluster_id.as_ref();
         self.report.target_cluster_id = id.map(Str::to_string);
-        let (kafka, fence) = (self.brokers("Kafka", cluster), self.fence.clone());
-        self.planner(&kafka).new_topics(&fence, selection).await?;
+        let kafka = self.brokers("Kafka", cluster);
+        self.plan_new_topics(&kafka, selection).await?;
         let report = &mut self.report;
         report.topics.extend(report.new_topics.iter().cloned());
         report.topics.sort();
@@ -260,8 +239,7 @@ impl Context<'_> {
     }
 
     async fn plan_copy(&mut self, kafka: Brokers) -> Result<Transfer> {
-        let config = || self.admin.mirror_config(&self.mirror.mirror);
-        let config = MirrorConfig::new(self.tarn.retrying(config).await?);
+        let config = self.mirror_config().await?;
         let comparison = self.comparison(&kafka, &config).await?;
         let known = self.compare(&kafka, &comparison).await?;
         for (name, topic) in &known.topics {
@@ -276,8 +254,8 @@ impl Context<'_> {
             }
         }
         self.check_preconditions(&config, &known).await?;
-        self.planner(&kafka).configs(&known).await?;
-        let acls = self.planner(&kafka).acls(&config).await?;
+        self.plan_configs(&kafka, &known).await?;
+        let acls = self.plan_acls(&kafka, &config).await?;
         let (lanes, mut absent) = self.survey(&kafka, &known).await?;
         let surveyed_at = Instant::now();
         self.check_offsets_can_be_kept(&kafka, &known, &lanes)
@@ -328,16 +306,8 @@ impl Context<'_> {
                 some_of(&unknown)
             ));
         }
-        let permissions = PermissionCheck {
-            tarn: &self.tarn,
-            kafka: &copy.kafka,
-            topics,
-            groups: &copy.groups,
-            lanes: &copy.lanes,
-            absent: &copy.absent,
-            reconciles: self.options.reconcile_tables,
-        };
-        permissions.run(self.admin.events()).await
+        let context = self;
+        PermissionCheck { context, copy }.run().await
     }
 
     /// Also reports the size up to which batches are merged.
@@ -502,7 +472,12 @@ impl Context<'_> {
         });
         let is_incomplete = restore.await?.contains(&false) || !absent.is_empty();
         if self.options.resume_mirroring {
-            self.returns(kafka, &lanes).survey(known).await?;
+            let returns = Returns {
+                context: self,
+                kafka,
+                lanes: &lanes,
+            };
+            returns.survey(known).await?;
         }
         // After a complete copy, applications may be running on Kafka. Their records do not matter.
         if is_incomplete {

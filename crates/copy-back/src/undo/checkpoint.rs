@@ -76,6 +76,12 @@ pub(crate) struct Task {
     pub(crate) staging_id: Option<[u8; 16]>,
 }
 
+impl Task {
+    pub(crate) fn is_rollback(&self) -> bool {
+        matches!(self.mistake, Mistake::BadValues { .. })
+    }
+}
+
 /// The topic on Tarn, as it must be created again if the source has lost it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -146,6 +152,11 @@ pub(crate) struct CopyState {
 }
 
 impl CopyState {
+    /// The offset on the target that follows the returned records, or the plan's end without any.
+    pub(crate) fn copy_end(&self) -> i64 {
+        self.copy.as_ref().map_or(self.planned_end, |copy| copy.end)
+    }
+
     pub(crate) fn is_lost(&self, offset: i64) -> bool {
         self.lost.iter().any(|range| range.contains(&offset))
     }

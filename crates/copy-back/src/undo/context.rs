@@ -97,6 +97,7 @@ pub(crate) enum Step {
 }
 
 /// The undo of one topic.
+#[derive(Clone)]
 pub(crate) struct TopicUndo {
     pub(crate) name: Str,
     pub(crate) task: Task,

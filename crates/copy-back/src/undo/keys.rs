@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use tarn_records::Record;
 
+use crate::copy::batches::tombstone;
 use crate::copy::key_slices::{KeySlices, Latest};
 use crate::undo::checkpoint::Mistake;
 use crate::undo::producer::is_undo;
@@ -54,16 +55,6 @@ pub(crate) enum Purpose {
     Tombstone,
     /// It is on the target, and the undo has overwritten it.
     NewerValue,
-}
-
-/// What a rollback appends to delete the key of `record`.
-pub(crate) fn tombstone(record: Record, now_ms: i64) -> Record {
-    Record {
-        timestamp: now_ms,
-        value: None,
-        headers: Vec::new(),
-        ..record
-    }
 }
 
 pub(crate) struct Keys {

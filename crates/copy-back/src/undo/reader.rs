@@ -4,14 +4,10 @@ use std::ops::Range;
 
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result, Retry, label};
-use tarn_records::{Record, RecordsError};
+use tarn_records::Record;
 
 use crate::copy::batches::Batch;
-use crate::copy::records::{self, FETCH_BYTES};
-
-pub(crate) fn unreadable(key: &Key, error: RecordsError) -> AdminError {
-    AdminError::Failed(format!("Cannot read {}: {error}", label(key)))
-}
+use crate::copy::records::{self, FETCH_BYTES, unreadable};
 
 /// What to do about offsets below the log start offset, or in a gap at the end of the log.
 #[derive(Clone, Copy, PartialEq, Eq)]

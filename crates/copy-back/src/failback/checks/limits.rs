@@ -21,7 +21,7 @@ use crate::failback::context::{Context, Transfer};
 use crate::failback::report::rows::{LimitsPlan, Removal, Removed, TopicAddition};
 use crate::failback::run::partition::Partition;
 use crate::failback::survey::pending::{self, Pending};
-use crate::failback::survey::supersession::{self, Superseded, Table};
+use crate::failback::survey::supersession::{self, Superseded};
 
 pub(crate) async fn plan(context: &Context<'_>, copy: &Transfer) -> Result<LimitsPlan> {
     let lanes = copy.lanes.lock_all().await;
@@ -53,7 +53,7 @@ struct Check<'a> {
     pending: Vec<Pending<'a>>,
     /// Complete copies under a lower size limit than Tarn's, whose originals the run truncates.
     copied: Vec<Pending<'a>>,
-    tables: Vec<Table<'a>>,
+    tables: Vec<Pending<'a>>,
     superseded: BTreeMap<Str, Superseded>,
     plan: LimitsPlan,
 }
@@ -66,11 +66,7 @@ impl<'a> Check<'a> {
             // A partition that has nothing to copy now can get records during the run.
             let has_own_records = partition.state.kafka_only.records > 0;
             if !partition.has_returned() && has_own_records && pending.limits.compacts {
-                self.tables.push(Table {
-                    partition,
-                    tarn,
-                    kafka,
-                });
+                self.tables.push(pending);
             }
             if partition.is_behind() {
                 self.pending.push(pending);

@@ -12,14 +12,13 @@ use std::sync::Arc;
 
 use tarn_admin::brokers::{Brokers, Key, Offsets, Result};
 use tarn_admin::overlap::overlap;
-use tarn_admin::{AdminError, Events, some_of};
+use tarn_admin::{AdminError, some_of};
 use tarn_security::acl::Operation;
 use tarn_wire::{ErrorCode, Str};
 
 use crate::copy::access::{Access, Need, group_access, topic_access};
-use crate::copy::groups::Groups;
-use crate::copy::target::{TargetTopics, Topic};
-use crate::failback::run::lanes::Lanes;
+use crate::copy::target::Topic;
+use crate::failback::context::{Context, Transfer};
 use crate::failback::run::partition::Partition;
 
 /// What the run may need on a topic. The creation of a topic is validated separately.
@@ -61,18 +60,13 @@ struct Missing {
 }
 
 pub(crate) struct PermissionCheck<'a> {
-    pub(crate) tarn: &'a Brokers,
-    pub(crate) kafka: &'a Brokers,
-    pub(crate) topics: &'a TargetTopics,
-    pub(crate) groups: &'a Groups,
-    pub(crate) lanes: &'a Lanes,
-    /// The partitions that Kafka does not have yet.
-    pub(crate) absent: &'a [Partition],
-    pub(crate) reconciles: bool,
+    pub(crate) context: &'a Context<'a>,
+    pub(crate) copy: &'a Transfer,
 }
 
 impl PermissionCheck<'_> {
-    pub(crate) async fn run(&self, events: &Events) -> Result<()> {
+    pub(crate) async fn run(&self) -> Result<()> {
+        let events = self.context.admin.events();
         let mut missing = self.missing_on_topics().await?;
         match self.missing_on_groups().await {
             Ok(on_groups) => missing.extend(on_groups),
@@ -109,7 +103,8 @@ impl PermissionCheck<'_> {
     }
 
     async fn missing_on_topics(&self) -> Result<Vec<Missing>> {
-        let access = topic_access(self.kafka, self.topics.keys()).await;
+        let topics = &self.copy.known.topics;
+        let access = topic_access(&self.copy.kafka, topics.keys()).await;
         let mut unwritable = BTreeSet::new();
         for (name, access) in &access {
             if access.denies(Operation::Read) || access.denies(Operation::Write) {
@@ -118,7 +113,7 @@ impl PermissionCheck<'_> {
         }
         let written = self.written_topics(unwritable).await?;
         let mut missing = Vec::new();
-        for (name, topic) in self.topics {
+        for (name, topic) in topics {
             let access = access.get(name).copied().unwrap_or(Access::Unknown);
             let usage = topic_use(topic, written.contains(name));
             for operation in TOPIC_OPERATIONS {
@@ -140,9 +135,9 @@ impl PermissionCheck<'_> {
         for (topic, _) in self.first_new_offsets(topics).await?.into_keys() {
             written.insert(topic);
         }
-        let differing = self.lanes.map(|partition| partition.state.differing_keys);
+        let differing = self.copy.lanes.map(|it| it.state.differing_keys);
         for ((topic, _), keys) in differing.await {
-            if self.reconciles && keys > Some(0) {
+            if self.context.options.reconcile_tables && keys > Some(0) {
                 written.insert(topic);
             }
         }
@@ -151,10 +146,10 @@ impl PermissionCheck<'_> {
 
     /// [`first_new_offsets_of`] for all partitions.
     async fn first_new_offsets(&self, topics: BTreeSet<Str>) -> Result<BTreeMap<Key, i64>> {
-        let mut offsets = BTreeMap::new();
-        offsets.extend(first_new_offsets_of(self.tarn, self.absent, &topics).await?);
+        let absent = first_new_offsets_of(&self.context.tarn, &self.copy.absent, &topics);
+        let mut offsets = BTreeMap::from_iter(absent.await?);
         let topics = Arc::new(topics);
-        let of_lanes = self.lanes.each(|lane| {
+        let of_lanes = self.copy.lanes.each(|lane| {
             let topics = topics.clone();
             async move { first_new_offsets_of(&lane.tarn, &lane.partitions, &topics).await }
         });
@@ -164,11 +159,12 @@ impl PermissionCheck<'_> {
 
     async fn missing_on_groups(&self) -> Result<Vec<Missing>> {
         let mut groups = self
+            .copy
             .groups
-            .read_latest(self.tarn, &|group| !group.is_share_group)
+            .read_latest(&self.context.tarn, &|group| !group.is_share_group)
             .await?;
         let ids = Vec::from_iter(groups.iter().map(|(group, _)| group.id.clone()));
-        let access = group_access(self.kafka, &ids).await?;
+        let access = group_access(&self.copy.kafka, &ids).await?;
         groups.retain(|(group, _)| {
             let access = access.get(&group.id);
             access.is_some_and(|access| access.denies(Operation::Read))
@@ -194,7 +190,7 @@ impl PermissionCheck<'_> {
             // The run reads the offsets of every group, also of one that does not move.
             Access::Hidden => Need::Certain,
             Access::Unknown | Access::Operations(_) => {
-                let on_kafka = self.kafka.committed(id).await?;
+                let on_kafka = self.copy.kafka.committed(id).await?;
                 need_to_commit(on_tarn, &on_kafka, first_new)
             }
         };

@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use tarn_admin::brokers::{Brokers, Key, Offsets, Result, label};
-use tarn_admin::failback_state::checkpoint_group;
 use tarn_admin::overlap::overlap;
 use tarn_admin::salvage::{ProblemKind, SalvageOptions};
 use tarn_admin::{Admin, AdminError, Topics};
@@ -31,11 +30,14 @@ use tarn_wire::Str;
 use tarn_wire::messages as m;
 use tarn_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
+use crate::copy::access::access_request;
 use crate::copy::batches::Batch;
 use crate::copy::configs;
 use crate::copy::groups::commit_unless_active;
 use crate::copy::records;
+use crate::copy::space::at_most;
 use crate::failback::checkpoint::{Checkpoint, Replacement, ReplacementStage};
+use crate::failback::context::checkpoints;
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::replacement::deletion::{
     Objection, Saved, can_give_up, inside_old_log, is_expired, is_same_replacement,
@@ -46,6 +48,7 @@ use crate::failback::run::fence::Fence;
 use crate::failback::run::follow::Follow;
 use crate::failback::run::groups;
 use crate::failback::run::lanes::{Lane, Lanes};
+use crate::failback::run::members;
 use crate::failback::run::partition::Partition;
 use crate::failback::sections::SCAN_BYTES;
 use crate::failback::spanning::Origin;
@@ -158,8 +161,7 @@ impl Replace<'_> {
         if abandoned.is_empty() {
             return Ok(());
         }
-        let offsets = tarn.committed(&checkpoint_group(self.mirror)).await?;
-        let stored = Checkpoint::parse_all(offsets);
+        let stored = checkpoints(tarn, self.mirror).await?;
         for key in abandoned.keys() {
             if stored.get(key) != planned.get(key) {
                 return Err(changed_since_plan(key));
@@ -221,10 +223,10 @@ impl Replace<'_> {
             .any(|objection| !matches!(objection, Objection::OlderRecords(_)));
         stop_if_any(&objections, if can_repeat { REPEAT } else { KEEP_BOTH })?;
         // A deletion that fails halfway must leave its author in the history too.
-        let begun = keys.iter().map(|key| (key.clone(), Some(0))).collect();
+        let begun = keys.iter().map(|key| (key.clone(), 0)).collect();
         self.fence.record(Act::BeginSourceDeletion, begun).await;
         self.kafka.retrying(|| self.delete(&deletions)).await?;
-        let lost = self.lanes.map(|partition| {
+        let lost = self.lanes.filter_map(|partition| {
             let replacement = partition.state.replacement;
             let deleted = replacement.filter(|it| it.stage != ReplacementStage::Planned);
             deleted.map(|it| it.lost.records)
@@ -236,11 +238,8 @@ impl Replace<'_> {
 
     /// Salvages the replacements that are in `stage`. Earlier files count only if they still exist.
     async fn evidence(&self, stage: ReplacementStage, dry_run: bool) -> Result<Vec<Evidence>> {
-        let all = self
-            .lanes
-            .map(|partition| partition.state.replacement_in(stage));
-        let all = all.await.into_iter();
-        let replacements = BTreeMap::from_iter(all.filter_map(|(key, found)| Some((key, found?))));
+        let replacements = self.lanes.filter_map(|it| it.state.replacement_in(stage));
+        let replacements = replacements.await;
         if replacements.is_empty() {
             return Ok(Vec::new());
         }
@@ -305,9 +304,7 @@ impl Replace<'_> {
             }
             self.confirm(offsets.keys()).await?;
             if !commit_unless_active(self.kafka, &group.id, &offsets).await? {
-                let listed =
-                    crate::failback::run::members::sentence(self.kafka, &[group.id.to_string()])
-                        .await;
+                let listed = members::sentence(self.kafka, &[group.id.to_string()]).await;
                 return Err(AdminError::NotReached(format!(
                     "Group {} has members on Kafka{listed}. Stop them and run the command again",
                     group.id
@@ -469,18 +466,7 @@ async fn plan_partition(partition: &mut Partition, tarn: &Brokers) -> Result<()>
 }
 
 async fn check_permissions(kafka: &Brokers, topics: &[String]) -> Result<()> {
-    let names = topics
-        .iter()
-        .map(|name| m::metadata_request::MetadataRequestTopic {
-            name: Some(name.into()),
-            ..Default::default()
-        });
-    let request = m::MetadataRequest {
-        topics: Some(names.collect()),
-        allow_auto_topic_creation: false,
-        include_topic_authorized_operations: true,
-        ..Default::default()
-    };
+    let request = access_request(topics.iter().map(Str::from));
     let mut missing = Vec::new();
     for topic in kafka.cluster.call_any(&request).await?.topics {
         let name = topic.name.unwrap_or_default();
@@ -532,12 +518,8 @@ fn stop_if_any(objections: &Objections, remedy: &str) -> Result<()> {
 }
 
 fn explain(objections: &Objections) -> String {
-    let explained = objections.iter().take(EXPLAINED_MAX);
-    let mut lines = Vec::from_iter(explained.map(|(key, why)| format!("{}: {why}", label(key))));
-    if objections.len() > EXPLAINED_MAX {
-        lines.push(format!("and {} more", objections.len() - EXPLAINED_MAX));
-    }
-    lines.join("\n")
+    let line = |(key, why): (&Key, &Objection)| format!("{}: {why}", label(key));
+    at_most(EXPLAINED_MAX, &Vec::from_iter(objections.iter().map(line))).join("\n")
 }
 
 fn topics_of<'a>(keys: impl Iterator<Item = &'a Key>) -> Vec<String> {

@@ -10,6 +10,7 @@ use tarn_mirror_model::words::count;
 use tarn_types::now_ms;
 use tarn_wire::Str;
 
+use crate::copy::space::at_most;
 use crate::failback::context::{Context, Transfer};
 use crate::failback::replacement::deletion::{can_give_up, is_same_replacement};
 use crate::failback::replacement::usage::{self, Usage};
@@ -94,16 +95,12 @@ fn reject_erasure(mirror: &str, usages: &BTreeMap<Str, Usage>) -> Result<()> {
     if topics.is_empty() {
         return Ok(());
     }
-    if topics.len() > EXPLAINED_MAX {
-        lines.truncate(EXPLAINED_MAX);
-        lines.push(format!("and {} more", topics.len() - EXPLAINED_MAX));
-    }
     let add = Command::mirror(Subcommand::Add, mirror).on_topics(topics);
     Err(AdminError::Precondition(format!(
         "Deleting the lost records would erase topics that the applications have used only on \
          Kafka, so this run has changed nothing:\n{}\nThese topics need no failback. To mirror \
          them again, run: {}",
-        lines.join("\n"),
+        at_most(EXPLAINED_MAX, &lines).join("\n"),
         add.full_line()
     )))
 }

@@ -305,7 +305,7 @@ impl Copier<'_> {
                 }
                 (_, Some(last)) => last.end(),
                 _ => match fetched.gap_end {
-                    Some(offset) => Position { offset, epoch: -1 },
+                    Some(offset) => Position::without_epoch(offset),
                     None => continue,
                 },
             };

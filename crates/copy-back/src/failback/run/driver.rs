@@ -51,43 +51,27 @@ impl Run<'_, '_> {
     }
 
     async fn run_phases(&mut self) -> Result<()> {
-        let mut phase = RunPhase::PrepareTopics;
+        self.activity.enter(RunPhase::PrepareTopics);
+        self.prepare_topics().await?;
+        self.activity.enter(RunPhase::Salvage);
+        self.replace().begin(&self.follow()).await?;
         let mut checked = Checked::default();
         loop {
-            self.activity.enter(phase);
-            phase = match phase {
-                RunPhase::PrepareTopics => {
-                    self.prepare_topics().await?;
-                    RunPhase::Salvage
-                }
-                RunPhase::Salvage => {
-                    self.replace().begin(&self.follow()).await?;
-                    RunPhase::Copy
-                }
-                RunPhase::Copy => {
-                    self.copy_records(&mut checked).await?;
-                    RunPhase::CompareTables
-                }
-                RunPhase::CompareTables => {
-                    self.compare_tables().await?;
-                    RunPhase::TranslateGroups
-                }
-                RunPhase::TranslateGroups => {
-                    self.translate_groups().await?;
-                    if self.follow().has_new_records().await? {
-                        RunPhase::Copy
-                    } else {
-                        self.conclude_copy().await?;
-                        RunPhase::DeleteOldLogs
-                    }
-                }
-                RunPhase::DeleteOldLogs => {
-                    self.replace().finish().await?;
-                    RunPhase::Finish
-                }
-                RunPhase::Finish => return self.finish().await,
-            };
+            self.activity.enter(RunPhase::Copy);
+            self.copy_records(&mut checked).await?;
+            self.activity.enter(RunPhase::CompareTables);
+            self.compare_tables().await?;
+            self.activity.enter(RunPhase::TranslateGroups);
+            self.translate_groups().await?;
+            if !self.follow().has_new_records().await? {
+                break;
+            }
         }
+        self.conclude_copy().await?;
+        self.activity.enter(RunPhase::DeleteOldLogs);
+        self.replace().finish().await?;
+        self.activity.enter(RunPhase::Finish);
+        self.finish().await
     }
 
     async fn prepare_topics(&mut self) -> Result<()> {
@@ -154,7 +138,7 @@ impl Run<'_, '_> {
         let reconciles = self.context.options.reconcile_tables;
         tables::finish(lanes, reconciles).await?;
         lanes.save().await?;
-        let keys = lanes.map(|it| Some(it.state.reconciled_keys).filter(|keys| *keys > 0));
+        let keys = lanes.filter_map(|it| Some(it.state.reconciled_keys).filter(|keys| *keys > 0));
         let fence = &self.context.fence;
         fence.record(Act::ReplaceKeys, keys.await).await;
         keeping::verify(lanes).await?;
@@ -258,12 +242,10 @@ impl Run<'_, '_> {
 
     async fn marks(&self) -> FailbackMarks {
         let report = self.context.report_with(self.copy).await;
-        let mut marks = FailbackMarks::default();
-        for option in StoredOption::ALL {
-            if self.context.options.has(option) {
-                marks.options |= option as i16;
-            }
-        }
+        let mut marks = FailbackMarks {
+            options: self.context.options.bits(),
+            ..FailbackMarks::default()
+        };
         // Every run finishes a deletion that an earlier run has begun, whatever its own options.
         let mut replacements = report.partitions.iter().filter_map(|row| row.replacement);
         if replacements.any(|replacement| !replacement.deleted) {
@@ -299,16 +281,8 @@ impl Run<'_, '_> {
         let context = &*self.context;
         let copy = &*self.copy;
         Follow {
-            tarn: &context.tarn,
-            kafka: &copy.kafka,
-            fence: &context.fence,
-            topics: &copy.topics,
-            lanes: &copy.lanes,
-            groups: &copy.groups,
-            events: context.admin.events(),
-            quiet_period: context.options.quiet_period,
-            planned_ends: context.planned_ends.as_ref(),
-            surveyed_at: copy.surveyed_at,
+            context,
+            copy,
             activity: self.activity,
             size_guard: SizeGuard { context, copy },
         }

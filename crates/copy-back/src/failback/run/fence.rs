@@ -203,12 +203,10 @@ impl Fence {
 
     /// Records a change of Kafka in the history, unless `counts` has no partition. A failure is
     /// only a warning, because the failback must not stop halfway for its record.
-    pub(crate) async fn record(&self, act: Act, counts: BTreeMap<Key, Option<i64>>) {
+    pub(crate) async fn record(&self, act: Act, counts: BTreeMap<Key, i64>) {
         let mut totals = BTreeMap::<Str, i64>::new();
         for ((topic, _), count) in counts {
-            if let Some(count) = count {
-                *totals.entry(topic).or_default() += count;
-            }
+            *totals.entry(topic).or_default() += count;
         }
         if totals.is_empty() || !self.is_supported() {
             return;

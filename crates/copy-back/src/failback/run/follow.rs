@@ -15,19 +15,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tarn_admin::brokers::{Brokers, Key, Result, label};
-use tarn_admin::{AdminError, Events, POLL};
+use tarn_admin::brokers::{Key, Result, label};
+use tarn_admin::{AdminError, POLL};
 use tarn_client::{PartitionEnd, Undrained, text_cut};
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
-use crate::copy::groups::Groups;
 use crate::copy::lanes::Meter;
 use crate::failback::checks::size_guard::{Checked, SizeGuard};
-use crate::failback::context::PlannedEnds;
+use crate::failback::context::{Context, Transfer};
 use crate::failback::phase::{Activity, Wait};
-use crate::failback::run::fence::Fence;
-use crate::failback::run::lanes::Lanes;
 use crate::failback::run::{members, tables};
 use crate::failback::survey::returned;
 
@@ -51,17 +48,8 @@ struct StopAdvice {
 }
 
 pub(crate) struct Follow<'a> {
-    pub(crate) tarn: &'a Brokers,
-    pub(crate) kafka: &'a Brokers,
-    pub(crate) fence: &'a Fence,
-    pub(crate) topics: &'a [Str],
-    pub(crate) lanes: &'a Lanes,
-    pub(crate) groups: &'a Groups,
-    pub(crate) events: &'a Events,
-    pub(crate) quiet_period: Duration,
-    pub(crate) planned_ends: Option<&'a PlannedEnds>,
-    /// When the survey had read Kafka's logs to their ends.
-    pub(crate) surveyed_at: Instant,
+    pub(crate) context: &'a Context<'a>,
+    pub(crate) copy: &'a Transfer,
     pub(crate) activity: &'a Activity,
     pub(crate) size_guard: SizeGuard<'a>,
 }
@@ -69,21 +57,24 @@ pub(crate) struct Follow<'a> {
 impl Follow<'_> {
     /// `will_write` makes it check Kafka as for a copy, even if there is nothing to copy.
     pub(crate) async fn run(&self, will_write: bool, checked: &mut Checked) -> Result<()> {
-        let progress = self.events.progress("offsets copied and verified");
+        let Follow { context, copy, .. } = *self;
+        let quiet_period = context.options.quiet_period;
+        let events = context.admin.events();
+        let progress = events.progress("offsets copied and verified");
         let meter = Arc::new(Meter::new(progress.logged()));
         let keys = Vec::from_iter(self.copied_offsets().await.into_keys());
-        let (mut last, mut moved_at) = match self.planned_ends {
+        let (mut last, mut moved_at) = match &context.planned_ends {
             Some(planned) if planned.keys == keys => (planned.ends.clone(), planned.listed_at),
-            _ => (self.tarn.ends(&keys).await?, Instant::now()),
+            _ => (context.tarn.ends(&keys).await?, Instant::now()),
         };
         let mut moved = None;
         let mut has_copied = false;
         let mut advice = StopAdvice::default();
         let mut groups_checked_at = Instant::now();
         loop {
-            self.fence.confirm(self.topics).await?;
+            context.fence.confirm(&copy.topics).await?;
             let listed_at = Instant::now();
-            let ends = self.tarn.ends(&keys).await?;
+            let ends = context.tarn.ends(&keys).await?;
             if let Some(at) = (0..keys.len()).find(|at| ends[*at].has_moved(&last[*at])) {
                 (moved_at, moved) = (Instant::now(), Some(label(&keys[at])));
             }
@@ -103,32 +94,32 @@ impl Follow<'_> {
                     outcome = self.copy(&meter).await;
                 }
                 if matches!(outcome, Err(AdminError::NotReached(_))) {
-                    Box::pin(self.fence.report_stop(self.topics)).await;
+                    Box::pin(context.fence.report_stop(&copy.topics)).await;
                 }
                 outcome?;
             }
             if listed_at.elapsed() <= CAUGHT_UP_WITHIN {
                 advice.caught_up_at.get_or_insert_with(Instant::now);
             }
-            let is_quiet = keys.is_empty() || listed_at >= moved_at + self.quiet_period;
+            let is_quiet = keys.is_empty() || listed_at >= moved_at + quiet_period;
             let wait = match (first_undrained(&keys, &ends), &moved) {
                 (_, Some(name)) if !is_quiet => Wait::Producers(name.clone()),
                 (Some((key, end)), _) => self.explain(key, end).await,
                 _ if !is_quiet => Wait::QuietTarn,
                 _ => match self.active_group(&keys).await? {
                     Some(group) => Wait::Consumers(group),
-                    None if has_copied => return self.lanes.check_only_writer().await,
+                    None if has_copied => return copy.lanes.check_only_writer().await,
                     None => return Ok(()),
                 },
             };
             if remaining == 0 && !matches!(wait, Wait::QuietTarn) {
-                returned::look_for_producers(self.lanes).await?;
+                returned::look_for_producers(&copy.lanes).await?;
             }
             self.advise_stopping(&mut advice, &wait, checked).await?;
             self.wait_for(&meter, wait);
             last = ends;
             if remaining == 0 {
-                tokio::time::sleep(POLL.min(self.quiet_period.max(POLL / 4))).await;
+                tokio::time::sleep(POLL.min(quiet_period.max(POLL / 4))).await;
             }
         }
     }
@@ -140,6 +131,7 @@ impl Follow<'_> {
         wait: &Wait,
         checked: &mut Checked,
     ) -> Result<()> {
+        let Follow { context, copy, .. } = *self;
         let Some(caught_up_at) = advice.caught_up_at else {
             return Ok(());
         };
@@ -153,11 +145,12 @@ impl Follow<'_> {
             return Box::pin(self.read_ahead(checked)).await;
         }
         if !advice.is_reported {
-            advice.is_reported = self.fence.report_caught_up(self.topics).await;
+            advice.is_reported = context.fence.report_caught_up(&copy.topics).await;
         }
-        if !advice.has_warned && caught_up_at.elapsed() >= self.quiet_period + EXPLAIN_AFTER {
+        let patience = context.options.quiet_period + EXPLAIN_AFTER;
+        if !advice.has_warned && caught_up_at.elapsed() >= patience {
             advice.has_warned = true;
-            self.events.warn(format!(
+            context.admin.events().warn(format!(
                 "waiting for {wait}. Stop the applications on Tarn now; the copy has caught up, \
                  and ends once they have stopped"
             ));
@@ -167,8 +160,8 @@ impl Follow<'_> {
 
     /// Makes the reads that grow with a log, and that would otherwise follow the stop.
     async fn read_ahead(&self, checked: &mut Checked) -> Result<()> {
-        if !self.size_guard.context.options.reconcile_tables {
-            tables::finish_early(self.lanes).await?;
+        if !self.context.options.reconcile_tables {
+            tables::finish_early(&self.copy.lanes).await?;
         }
         self.size_guard.watch_all(checked).await
     }
@@ -177,7 +170,7 @@ impl Follow<'_> {
     pub(crate) async fn has_new_records(&self) -> Result<bool> {
         let copied = self.copied_offsets().await;
         let keys = Vec::from_iter(copied.keys().cloned());
-        let ends = self.tarn.ends(&keys).await?;
+        let ends = self.context.tarn.ends(&keys).await?;
         Ok(copied
             .into_values()
             .zip(ends)
@@ -186,8 +179,8 @@ impl Follow<'_> {
 
     /// How far the copy is in each partition that is still followed.
     async fn copied_offsets(&self) -> BTreeMap<Key, i64> {
-        let returned = self.lanes.returned().await;
-        let mut offsets = self.lanes.map(|it| it.state.next.offset).await;
+        let returned = self.copy.lanes.returned().await;
+        let mut offsets = self.copy.lanes.map(|it| it.state.next.offset).await;
         offsets.retain(|key, _| !returned.contains(key));
         offsets
     }
@@ -200,7 +193,7 @@ impl Follow<'_> {
     /// Returns the number of offsets to copy. A partition that lacks only a gap or its padding
     /// counts as one.
     async fn set_ends(&self, keys: &[Key], ends: &[PartitionEnd]) -> u64 {
-        let remaining = self.lanes.map(|it| {
+        let remaining = self.copy.lanes.map(|it| {
             it.end = keys
                 .binary_search(&it.key)
                 .map_or(it.end, |at| ends[at].last_stable);
@@ -215,32 +208,35 @@ impl Follow<'_> {
         self.await_idle_kafka().await?;
         let mut topics = Vec::from_iter(keys.iter().map(|(topic, _)| topic.clone()));
         topics.dedup();
-        self.fence.step(FailbackAction::Copy, &topics).await?;
-        let clusters = (self.tarn, self.kafka);
-        self.groups.lower_to_log_end(clusters, self.lanes).await
+        let Follow { context, copy, .. } = *self;
+        context.fence.step(FailbackAction::Copy, &topics).await?;
+        let clusters = (&context.tarn, &copy.kafka);
+        copy.groups.lower_to_log_end(clusters, &copy.lanes).await
     }
 
     /// Fails if applications still use the topics on Kafka.
     pub(crate) async fn await_idle_kafka(&self) -> Result<()> {
-        tokio::time::sleep(self.quiet_period.saturating_sub(self.surveyed_at.elapsed())).await;
-        self.lanes.check_only_writer().await?;
+        let quiet_period = self.context.options.quiet_period;
+        tokio::time::sleep(quiet_period.saturating_sub(self.copy.surveyed_at.elapsed())).await;
+        self.copy.lanes.check_only_writer().await?;
         self.await_groups_on_kafka().await
     }
 
     /// Waits until the groups that must move have no members on Kafka, which would receive the
     /// copy. A Kafka that has just started lists their former members for a session timeout.
     pub(crate) async fn await_groups_on_kafka(&self) -> Result<()> {
+        let Follow { context, copy, .. } = *self;
         let (began, mut has_warned) = (Instant::now(), false);
         loop {
-            let clusters = (self.tarn, self.kafka);
-            let active = self.groups.active_on_kafka(clusters, self.lanes).await?;
+            let clusters = (&context.tarn, &copy.kafka);
+            let active = copy.groups.active_on_kafka(clusters, &copy.lanes).await?;
             if active.is_empty() {
                 return Ok(());
             }
-            returned::look_for_producers(self.lanes).await?;
-            if began.elapsed() >= self.kafka.retry_limit {
+            returned::look_for_producers(&copy.lanes).await?;
+            if began.elapsed() >= copy.kafka.retry_limit {
                 let names = active.join(", ");
-                let listed = members::sentence(self.kafka, &active).await;
+                let listed = members::sentence(&copy.kafka, &active).await;
                 return Err(AdminError::NotReached(format!(
                     "These groups have members on Kafka, which would process the copied records \
                      again: {names}{listed}. Stop them and run the command again. If they have \
@@ -249,8 +245,9 @@ impl Follow<'_> {
             }
             let wait = Wait::MembersOnKafka(active.clone());
             if !has_warned {
-                let listed = members::sentence(self.kafka, &active).await;
-                self.events.warn(format!("waiting for {wait}{listed}"));
+                let listed = members::sentence(&copy.kafka, &active).await;
+                let events = context.admin.events();
+                events.warn(format!("waiting for {wait}{listed}"));
                 has_warned = true;
             }
             self.activity.wait_for(wait);
@@ -259,10 +256,10 @@ impl Follow<'_> {
     }
 
     async fn copy(&self, meter: &Arc<Meter>) -> Result<()> {
-        self.lanes.check_only_writer().await?;
+        self.copy.lanes.check_only_writer().await?;
         self.activity.end_wait();
         meter.progress.detail("");
-        let copy = self.lanes.each(|mut lane| {
+        let copy = self.copy.lanes.each(|mut lane| {
             let meter = meter.clone();
             async move { lane.copy(&meter).await }
         });
@@ -285,14 +282,16 @@ impl Follow<'_> {
     }
 
     async fn transactional_id(&self, key: &Key) -> Option<Str> {
-        let producers = self.tarn.open_producers(key).await.ok()?;
-        let listed = self.tarn.transaction_of(producers.first()?.producer_id);
+        let tarn = &self.context.tarn;
+        let producers = tarn.open_producers(key).await.ok()?;
+        let listed = tarn.transaction_of(producers.first()?.producer_id);
         Some(listed.await.ok()??.transactional_id)
     }
 
     /// A group with members on Tarn that has an offset in one of the sorted `keys`.
     async fn active_group(&self, keys: &[Key]) -> Result<Option<String>> {
-        let mut active = self.groups.read(self.tarn, &|it| it.has_members).await?;
+        let tarn = &self.context.tarn;
+        let mut active = self.copy.groups.read(tarn, &|it| it.has_members).await?;
         active.retain(|(_, offsets)| offsets.keys().any(|key| keys.binary_search(key).is_ok()));
         Ok(active.first().map(|it| it.0.id.to_string()))
     }

@@ -91,14 +91,8 @@ impl Lanes {
 
     /// The checkpoints of the partitions whose old log is still to be deleted.
     pub(crate) async fn replacing(&self) -> BTreeMap<Key, Checkpoint> {
-        let states = self.map(|partition| {
-            let state = &partition.state;
-            state.is_replacing().then(|| state.clone())
-        });
-        let states = states.await.into_iter();
-        states
-            .filter_map(|(key, state)| Some((key, state?)))
-            .collect()
+        self.filter_map(|it| it.state.is_replacing().then(|| it.state.clone()))
+            .await
     }
 
     /// Stores the checkpoints of all partitions.
@@ -118,13 +112,20 @@ impl Lanes {
         mut see: impl FnMut(&mut Partition) -> T,
     ) -> BTreeMap<Key, T> {
         let mut results = BTreeMap::new();
-        let visit = self.visit(|lane| {
+        for mut lane in self.lock_all().await {
             for partition in &mut lane.partitions {
                 results.insert(partition.key.clone(), see(partition));
             }
-        });
-        visit.await;
+        }
         results
+    }
+
+    pub(crate) async fn filter_map<T>(
+        &self,
+        see: impl Fn(&Partition) -> Option<T>,
+    ) -> BTreeMap<Key, T> {
+        let all = self.map(|partition| see(partition)).await.into_iter();
+        all.filter_map(|(key, found)| Some((key, found?))).collect()
     }
 }
 

@@ -134,7 +134,7 @@ impl Partition {
     }
 
     pub(crate) fn unreadable(&self, error: RecordsError) -> AdminError {
-        AdminError::Failed(format!("Cannot read {}: {error}", label(&self.key)))
+        records::unreadable(&self.key, error)
     }
 
     /// Fails if another producer has been seen on Kafka.

@@ -2,7 +2,6 @@
 //! would otherwise advise the same command again.
 
 use tarn_admin::brokers::Result;
-use tarn_admin::failback_marks::StoredOption;
 use tarn_admin::{Admin, AdminError, Topics};
 
 use crate::failback::context::Failback;
@@ -16,12 +15,7 @@ pub async fn plan_run<'a>(
     topics: &Topics,
     options: FailbackOptions,
 ) -> Result<Failback<'a>> {
-    let mut option_bits = 0;
-    for option in StoredOption::ALL {
-        if options.has(option) {
-            option_bits |= option as i16;
-        }
-    }
+    let option_bits = options.bits();
     match plan(admin, mirror, topics, options).await {
         Err(error) if is_rejection(&error) => {
             admin.record_rejection(mirror, topics, option_bits).await;

@@ -26,7 +26,7 @@ use tarn_records::Record;
 use tarn_types::now_ms;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::copy::batches::{Batch, Producer, pack_selected};
+use crate::copy::batches::{Batch, Producer, pack_selected, tombstone};
 use crate::copy::key_slices::KEYS_MAX;
 use crate::copy::records;
 use crate::failback::checkpoint;
@@ -292,19 +292,11 @@ async fn reconcile(copier: Copier<'_>, partition: &mut Partition) -> Result<()> 
         let values = &differences.values;
         writer.write(copier.tarn, values, |record| record).await?;
         let deletions = &differences.deletions;
-        writer.write(copier.kafka, deletions, tombstone).await?;
+        let delete = |record| tombstone(record, now_ms());
+        writer.write(copier.kafka, deletions, delete).await?;
     }
     copier.read_back(vec![&mut *partition]).await?;
     partition.check_only_writer()
-}
-
-fn tombstone(record: Record) -> Record {
-    Record {
-        timestamp: now_ms(),
-        value: None,
-        headers: Vec::new(),
-        ..record
-    }
 }
 
 struct Writer<'a> {

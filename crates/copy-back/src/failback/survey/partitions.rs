@@ -167,10 +167,7 @@ fn initial(clusters: &[&str; 2], key: &Key, topic: &Topic, failover: &Failover) 
         sequence: 0,
         start,
         origin: None,
-        next: Position {
-            offset: start,
-            epoch: -1,
-        },
+        next: Position::without_epoch(start),
         records: 0,
         expired: 0,
         copy: None,

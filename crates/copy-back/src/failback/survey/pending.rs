@@ -10,6 +10,7 @@ use crate::failback::context::{Context, Transfer};
 use crate::failback::padding::slots::MARKER_BYTES;
 use crate::failback::run::partition::Partition;
 
+#[derive(Clone, Copy)]
 pub(crate) struct Pending<'a> {
     pub(crate) partition: &'a Partition,
     /// The connections of its lane.

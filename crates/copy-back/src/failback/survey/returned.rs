@@ -11,20 +11,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
+use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Group, Key, Result};
 use tarn_admin::overlap::overlap;
-use tarn_admin::{Admin, AdminError};
 use tarn_client::PartitionEnd;
 use tarn_metadata::failback::FailbackPhase;
-use tarn_mirror_model::config::MirrorConfig;
 use tarn_wire::Str;
 
 use crate::copy::groups::Groups;
 use crate::failback::checkpoint::ReplacementStage;
+use crate::failback::context::Context;
 use crate::failback::run::copier::select;
-use crate::failback::run::fence::Fence;
 use crate::failback::run::lanes::{Lane, Lanes};
 use crate::failback::run::partition::{Partition, Return};
 use crate::failback::run::tables::has_later_writes;
@@ -70,13 +68,9 @@ impl Usage {
 type Usages = BTreeMap<Str, Usage>;
 
 pub(crate) struct Returns<'a> {
-    pub(crate) admin: &'a Admin,
-    pub(crate) mirror: &'a str,
-    pub(crate) tarn: &'a Brokers,
+    pub(crate) context: &'a Context<'a>,
     pub(crate) kafka: &'a Brokers,
-    pub(crate) fence: &'a Fence,
     pub(crate) lanes: &'a Lanes,
-    pub(crate) quiet_period: Duration,
 }
 
 impl Returns<'_> {
@@ -92,18 +86,18 @@ impl Returns<'_> {
         let mut copied = copied.await;
         copied.retain(|(topic, _), _| usages.contains_key(topic));
         let keys = Vec::from_iter(copied.keys().cloned());
-        let on_tarn = self.tarn.ends(&keys).await?;
+        let on_tarn = self.context.tarn.ends(&keys).await?;
         for (((topic, _), next), end) in copied.into_iter().zip(&on_tarn) {
             usages.entry(topic).or_default().has_late_records |= end.end() > next;
         }
         self.add_groups(&mut usages).await?;
         if usages.values().any(|usage| usage.depends_on_quiet_period()) {
             let on_kafka = self.kafka.ends(&keys).await?;
-            tokio::time::sleep(self.quiet_period).await;
+            tokio::time::sleep(self.context.options.quiet_period).await;
             for topic in busy_topics(self.kafka, &keys, &on_kafka).await? {
                 usages.entry(topic).or_default().is_busy_on_kafka = true;
             }
-            for topic in busy_topics(self.tarn, &keys, &on_tarn).await? {
+            for topic in busy_topics(&self.context.tarn, &keys, &on_tarn).await? {
                 usages.entry(topic).or_default().is_busy_on_tarn = true;
             }
         }
@@ -118,8 +112,8 @@ impl Returns<'_> {
 
     /// The topics whose copy was complete once, and that have nothing left to delete on Kafka.
     async fn candidates(&self, known: &Known) -> Result<Usages> {
-        let is_finished =
-            |topic: &Str| self.fence.candidate(topic).phase == FailbackPhase::Finished;
+        let fence = &self.context.fence;
+        let is_finished = |topic: &Str| fence.candidate(topic).phase == FailbackPhase::Finished;
         let was_complete = self.lanes.map(|partition| {
             let topic = &partition.key.0;
             let state = &partition.state;
@@ -168,19 +162,18 @@ impl Returns<'_> {
         if !has_late_records && usages.values().all(|usage| usage.is_written_on_kafka) {
             return Ok(());
         }
-        let config = || self.admin.mirror_config(self.mirror);
-        let config = MirrorConfig::new(self.tarn.retrying(config).await?);
+        let config = self.context.mirror_config().await?;
         let groups = Groups::new(&config, usages.keys().cloned().collect())?;
         let mut on_kafka = self.kafka.groups().await?;
         on_kafka.retain(|group| group.has_members);
         let on_kafka = BTreeSet::from_iter(on_kafka.into_iter().map(|group| group.id));
         let mut must_move = Vec::new();
         if has_late_records {
-            let clusters = (self.tarn, self.kafka);
+            let clusters = (&self.context.tarn, self.kafka);
             must_move = groups.active_on_kafka(clusters, self.lanes).await?;
         }
         let is_active = |group: &Group| group.has_members || on_kafka.contains(&group.id);
-        for (group, offsets) in groups.read_latest(self.tarn, &is_active).await? {
+        for (group, offsets) in groups.read_latest(&self.context.tarn, &is_active).await? {
             let is_awaited = group.has_members || must_move.contains(&group.id.to_string());
             for (topic, _) in offsets.into_keys() {
                 let usage = usages.entry(topic).or_default();

@@ -2,20 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_admin::AdminError;
+use tarn_admin::brokers::{Key, Result, label};
 use tarn_admin::overlap::overlap;
-use tarn_admin::{Admin, AdminError};
 use tarn_metadata::WAY_BACK_FORMAT;
-use tarn_mirror_model::config::MirrorConfig;
 use tarn_types::NodeId;
 use tarn_wire::messages::PreviewMirrorCutsRequest;
 use tarn_wire::messages::preview_mirror_cuts_request::CutQuestion;
 
+use crate::failback::context::{Context, Transfer};
 use crate::failback::report::resumption::Resumption;
-use crate::failback::run::lanes::Lanes;
 use crate::failback::run::partition::Partition;
 use crate::failback::run::saving::{self, TailSize};
-use crate::failback::survey::partitions::Known;
 
 /// The most partitions that a broker accepts in one request.
 const PARTITIONS_PER_REQUEST: usize = 512;
@@ -23,13 +21,8 @@ const PARTITIONS_PER_REQUEST: usize = 512;
 const ASSUMED_BYTES_PER_SECOND: i64 = 50_000_000;
 
 pub(crate) struct Standby<'a> {
-    pub(crate) admin: &'a Admin,
-    pub(crate) mirror: &'a str,
-    pub(crate) tarn: &'a Brokers,
-    pub(crate) lanes: &'a Lanes,
-    /// The partitions that Kafka does not have yet.
-    pub(crate) absent: &'a [Partition],
-    pub(crate) known: &'a Known,
+    pub(crate) context: &'a Context<'a>,
+    pub(crate) copy: &'a Transfer,
 }
 
 pub(crate) struct Measurement {
@@ -74,8 +67,7 @@ impl Standby<'_> {
         if removals.is_empty() {
             return Ok(None);
         }
-        let config = || self.admin.mirror_config(self.mirror);
-        let config = MirrorConfig::new(self.tarn.retrying(config).await?);
+        let config = self.context.mirror_config().await?;
         let throttle = config.number("mirror.throttled.rate");
         let mut resumption = Resumption {
             bytes_per_second: throttle.clamp(1, ASSUMED_BYTES_PER_SECOND),
@@ -107,12 +99,13 @@ impl Standby<'_> {
         resumption.late_topics.dedup();
         resumption.replaced_partitions = replaced.len();
         let mut unsaved = BTreeSet::new();
-        if self.known.format_level >= WAY_BACK_FORMAT {
-            let mut sizes = self.tarn.retrying(|| self.sizes(&truncated)).await?;
+        if self.copy.known.format_level >= WAY_BACK_FORMAT {
+            let tarn = &self.context.tarn;
+            let mut sizes = tarn.retrying(|| self.sizes(&truncated)).await?;
             unsaved = saving::unsaved(&sizes);
             resumption.unsaved_partitions = unsaved.len();
-            sizes.extend(self.tarn.retrying(|| self.sizes(&only_late)).await?);
-            sizes.extend(self.tarn.retrying(|| self.sizes(&replaced)).await?);
+            sizes.extend(tarn.retrying(|| self.sizes(&only_late)).await?);
+            sizes.extend(tarn.retrying(|| self.sizes(&replaced)).await?);
             add_sizes(&mut resumption, &sizes);
         }
         Ok(Some(Measurement {
@@ -123,10 +116,11 @@ impl Standby<'_> {
     }
 
     async fn removals(&self) -> Result<BTreeMap<Key, Removal>> {
-        let mut keys = Vec::from_iter(self.lanes.map(|_| ()).await.into_keys());
-        keys.extend(self.absent.iter().map(|partition| partition.key.clone()));
-        keys.retain(|(topic, _)| !self.known.topics[topic].is_new);
-        let ends = self.tarn.ends(&keys).await?;
+        let copy = self.copy;
+        let mut keys = Vec::from_iter(copy.lanes.map(|_| ()).await.into_keys());
+        keys.extend(copy.absent.iter().map(|partition| partition.key.clone()));
+        keys.retain(|(topic, _)| !copy.known.topics[topic].is_new);
+        let ends = self.context.tarn.ends(&keys).await?;
         let ends = BTreeMap::from_iter(keys.into_iter().zip(ends));
         let mut removals = BTreeMap::new();
         let mut add = |partition: &Partition| {
@@ -134,22 +128,23 @@ impl Standby<'_> {
                 removals.insert(partition.key.clone(), Removal::of(partition, end.end()));
             }
         };
-        self.lanes.map(|partition| add(partition)).await;
-        self.absent.iter().for_each(add);
+        copy.lanes.map(|partition| add(partition)).await;
+        copy.absent.iter().for_each(add);
         Ok(removals)
     }
 
     /// The size of each log from its offset on.
     async fn sizes(&self, offsets: &BTreeMap<Key, i64>) -> Result<BTreeMap<Key, TailSize>> {
+        let tarn = &self.context.tarn;
         let mut jobs = Vec::new();
-        for (leader, led) in self.tarn.by_leader(offsets.clone(), |(key, _)| key)? {
+        for (leader, led) in tarn.by_leader(offsets.clone(), |(key, _)| key)? {
             for chunk in led.chunks(PARTITIONS_PER_REQUEST) {
                 jobs.push(self.sizes_at(leader, chunk.to_vec()));
             }
         }
         let sizes = BTreeMap::from_iter(overlap(jobs).await?.into_iter().flatten());
         match offsets.keys().find(|key| !sizes.contains_key(*key)) {
-            Some(key) => Err(self.tarn.omitted(key)),
+            Some(key) => Err(tarn.omitted(key)),
             None => Ok(sizes),
         }
     }
@@ -160,7 +155,7 @@ impl Standby<'_> {
         offsets: Vec<(Key, i64)>,
     ) -> Result<Vec<(Key, TailSize)>> {
         let mut request = PreviewMirrorCutsRequest {
-            mirror_name: self.mirror.into(),
+            mirror_name: self.context.mirror.mirror.as_str().into(),
             ..Default::default()
         };
         for ((topic_name, partition_index), measure_from) in offsets {
@@ -171,8 +166,9 @@ impl Standby<'_> {
                 ..Default::default()
             });
         }
+        let response = self.context.admin.call_own_at(leader, &request).await?;
         let mut sizes = Vec::new();
-        for row in self.admin.call_own_at(leader, &request).await?.partitions {
+        for row in response.partitions {
             let key = (row.topic_name.detach(), row.partition_index);
             if row.size_bytes < 0 || row.room_bytes < 0 {
                 return Err(AdminError::Retriable(format!(

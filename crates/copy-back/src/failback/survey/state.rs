@@ -16,10 +16,9 @@ use tarn_types::now_ms;
 use tarn_wire::Str;
 
 use crate::copy::target;
-use crate::failback::options::FailbackOptions;
-use crate::failback::report::rows::{FailbackReport, StateItem, StateKind};
+use crate::failback::context::Context;
+use crate::failback::report::rows::{StateItem, StateKind};
 use crate::failback::run::acls::{self, AclComparison, AclDifferences};
-use crate::failback::run::fence::Fence;
 use crate::failback::run::lanes::Lanes;
 use crate::failback::run::partition::Partition;
 use crate::failback::survey::partitions::Known;
@@ -30,14 +29,7 @@ const RETENTION_MARGIN_MS: i64 = 86_400_000;
 const KEEP_RETENTION: &str =
     "keep Kafka's value, because a lower one can delete records that groups have not read";
 
-pub(crate) struct StatePlanner<'a> {
-    pub(crate) tarn: &'a Brokers,
-    pub(crate) kafka: &'a Brokers,
-    pub(crate) options: &'a FailbackOptions,
-    pub(crate) report: &'a mut FailbackReport,
-}
-
-impl StatePlanner<'_> {
+impl Context<'_> {
     fn leave(&mut self, kind: StateKind, name: &str, detail: String) {
         let item = StateItem::new(kind, name, detail);
         self.report.left_behind.push(item);
@@ -54,23 +46,26 @@ impl StatePlanner<'_> {
     }
 
     /// Adds the selected topics that are in no mirror to the failback, or names them.
-    pub(crate) async fn new_topics(&mut self, fence: &Fence, selection: &Topics) -> Result<()> {
-        if !fence.is_supported() {
+    pub(crate) async fn plan_new_topics(
+        &mut self,
+        kafka: &Brokers,
+        selection: &Topics,
+    ) -> Result<()> {
+        if !self.fence.is_supported() {
             let detail = "topics that were created on Tarn are not listed, because its brokers \
                           run an earlier release";
             self.leave(StateKind::Topic, "*", detail.into());
         }
-        let local = selection.select(fence.unmirrored_topics()).topics;
+        let local = selection.select(self.fence.unmirrored_topics()).topics;
         if local.is_empty() {
             return Ok(());
         }
-        let kafka = self.kafka;
         let list = || async { Ok(kafka.cluster.metadata(&MetadataTopics::All).await?.topics) };
         let on_kafka = kafka.retrying(list).await?.into_iter();
         let on_kafka = BTreeSet::from_iter(on_kafka.filter_map(|topic| topic.name));
         let is_named = matches!(selection, Topics::Names(_));
         for name in local {
-            let phase = fence.candidate(&name).phase;
+            let phase = self.fence.candidate(&name).phase;
             let exists = on_kafka.contains(name.as_str());
             let detail = if exists && phase == FailbackPhase::NotBegun && !is_named {
                 "it is in no mirror, and Kafka has another topic of that name; if that one is \
@@ -89,7 +84,7 @@ impl StatePlanner<'_> {
         Ok(())
     }
 
-    pub(crate) async fn configs(&mut self, known: &Known) -> Result<()> {
+    pub(crate) async fn plan_configs(&mut self, kafka: &Brokers, known: &Known) -> Result<()> {
         let is_given = self.options.copy_configs;
         for (name, topic) in &known.topics {
             for difference in &topic.differences {
@@ -106,15 +101,19 @@ impl StatePlanner<'_> {
             }
         }
         if is_given {
-            target::set_configs(self.kafka, &known.topics, true).await?;
+            target::set_configs(kafka, &known.topics, true).await?;
         }
         Ok(())
     }
 
     /// Returns the changes to make.
-    pub(crate) async fn acls(&mut self, config: &MirrorConfig) -> Result<AclDifferences> {
+    pub(crate) async fn plan_acls(
+        &mut self,
+        kafka: &Brokers,
+        config: &MirrorConfig,
+    ) -> Result<AclDifferences> {
         let topics = BTreeSet::from_iter(self.report.topics.iter().map(Str::from));
-        let found = match acls::compare(self.tarn, self.kafka, config, &topics).await? {
+        let found = match acls::compare(&self.tarn, kafka, config, &topics).await? {
             AclComparison::Compared(found) => found,
             AclComparison::NotCompared(reason) if self.options.copy_acls => {
                 let message = format!("--copy-acls cannot compare the ACLs: {reason}");
@@ -143,7 +142,7 @@ impl StatePlanner<'_> {
         if !is_given || found.is_empty() {
             return Ok(AclDifferences::default());
         }
-        found.check_permission(self.kafka).await?;
+        found.check_permission(kafka).await?;
         Ok(found)
     }
 }

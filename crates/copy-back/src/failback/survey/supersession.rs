@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tarn_admin::Admin;
-use tarn_admin::brokers::{Brokers, Key, Result};
+use tarn_admin::brokers::{Key, Result};
 use tarn_admin::overlap::overlap;
 use tarn_records::Record;
 use tarn_wire::Str;
@@ -24,7 +24,8 @@ use crate::failback::checks::newer_values::NewerValues;
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::options::FailbackOptions;
 use crate::failback::run::lanes::Lanes;
-use crate::failback::run::partition::{OtherWriter, Partition};
+use crate::failback::run::partition::OtherWriter;
+use crate::failback::survey::pending::Pending;
 
 /// How long Tarn may take to report the end offsets that it has recorded.
 const LOSS_WAIT: Duration = Duration::from_secs(10);
@@ -112,13 +113,6 @@ pub(crate) struct Superseded {
     pub(crate) may_grow: bool,
 }
 
-/// A compacted partition with records that only Kafka has, and the connections of its lane.
-pub(crate) struct Table<'a> {
-    pub(crate) partition: &'a Partition,
-    pub(crate) tarn: &'a Brokers,
-    pub(crate) kafka: &'a Brokers,
-}
-
 /// Compares Kafka's own records with those that remain to be copied. Pure.
 struct Keys {
     entries: KeySlices<Entry>,
@@ -162,13 +156,14 @@ impl Keys {
     }
 }
 
-/// The result for each topic. Also sets [`Partition::newer_values`], unless the options allow the
+/// The result for each topic. Also sets `Partition::newer_values`, unless the options allow the
 /// copy to supersede those values.
+/// `diverged` has the compacted partitions with records that only Kafka has.
 pub(crate) async fn find(
     admin: &Admin,
     mirror: &str,
     options: &FailbackOptions,
-    diverged: &[Table<'_>],
+    diverged: &[Pending<'_>],
 ) -> Result<BTreeMap<Str, Superseded>> {
     let mut by_topic: BTreeMap<Str, Superseded> = BTreeMap::new();
     if diverged.is_empty() {
@@ -244,7 +239,7 @@ pub(crate) async fn recorded_ends(
 }
 
 async fn compare(
-    table: &Table<'_>,
+    table: &Pending<'_>,
     end: Option<RecordedEnd>,
     newer: NewerValues,
     room: &Semaphore,

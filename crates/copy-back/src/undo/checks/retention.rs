@@ -20,7 +20,6 @@ use crate::copy::configs::TopicConfigs;
 use crate::copy::limits::Limits;
 use crate::copy::size_meter::{Protected, Shortage, SizeLimit, SizeMeter};
 use crate::copy::target::{TargetTopics, Topic};
-use crate::undo::checkpoint::Mistake;
 use crate::undo::context::{Context, Displaced, Loads, Step, TopicUndo};
 use crate::undo::producer::own;
 use crate::undo::report::rows::UndoReport;
@@ -49,13 +48,11 @@ pub(crate) fn future(
     current: Option<&TopicConfigs>,
     lacking: Option<&Topic>,
 ) -> Option<TopicConfigs> {
-    let Some(current) = current else {
-        return lacking.map(|topic| topic.configs.clone());
-    };
-    Some(match lacking {
-        Some(topic) => current.with_settable(&topic.differences),
-        None => current.clone(),
-    })
+    match (current, lacking) {
+        (Some(current), Some(topic)) => Some(current.with_settable(&topic.differences)),
+        (None, Some(topic)) => Some(topic.configs.clone()),
+        (current, None) => current.cloned(),
+    }
 }
 
 /// What a partition gets, and whether that displaces its newer records. `end` is its log end.
@@ -69,7 +66,7 @@ async fn partition(
 ) -> Result<(Partition, Option<Shortage>)> {
     let state = &topic.partitions[key.1 as usize];
     let mut offsets = state.lost.clone();
-    if matches!(topic.task.mistake, Mistake::BadValues { .. }) && offsets.is_empty() {
+    if topic.task.is_rollback() && offsets.is_empty() {
         // The restore point has no records, and the keys of the target still get tombstones.
         offsets.push(0..state.planned_end);
     } else if state.lost_from(state.next).is_none() {

@@ -11,7 +11,6 @@ use tarn_admin::brokers::{Brokers, Key, Result, Retry, label};
 use tarn_client::Bound;
 use tarn_mirror_model::words::count;
 
-use crate::undo::checkpoint::Mistake;
 use crate::undo::context::{Context, Step, TopicUndo};
 
 /// How long a plan waits for the open transactions.
@@ -75,7 +74,7 @@ pub(crate) async fn check_transactions(context: &Context<'_>, topics: &[TopicUnd
     let is_merged = |it: &&TopicUndo| it.task.is_table && it.step != Step::Verified;
     let mut keys = Vec::new();
     for topic in topics.iter().filter(is_merged) {
-        let is_rollback = matches!(topic.task.mistake, Mistake::BadValues { .. });
+        let is_rollback = topic.task.is_rollback();
         for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
             keys.extend((is_rollback || !state.lost.is_empty()).then_some(key));
         }

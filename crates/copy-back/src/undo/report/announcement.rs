@@ -7,7 +7,6 @@ use tarn_admin::cluster_plan::{Append, ClusterPlan, GroupBounds, ResourceKind, S
 use tarn_admin::some_of;
 use tarn_mirror_model::words::count;
 
-use crate::undo::checkpoint::Mistake;
 use crate::undo::context::{TopicUndo, UndoOptions};
 use crate::undo::report::rows::{GroupEffect, UndoReport};
 
@@ -44,7 +43,7 @@ fn add_records(plan: &mut ClusterPlan, topic: &TopicUndo) {
     for state in &topic.partitions {
         records += state.lost_below(i64::MAX) - state.lost_below(state.next);
     }
-    if matches!(topic.task.mistake, Mistake::BadValues { .. }) {
+    if topic.task.is_rollback() {
         records = topic.task.changed_keys.unwrap_or(records);
         let keys = count(records, "key");
         let detail = format!("give up to {keys} their earlier value or a tombstone");

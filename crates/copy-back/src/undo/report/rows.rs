@@ -129,7 +129,7 @@ fn copy_step(topic: &TopicUndo) -> String {
 
 /// The words that complete [`copy_step`] for a compacted topic.
 fn copied_keys(topic: &TopicUndo) -> String {
-    if matches!(topic.task.mistake, Mistake::BadValues { .. }) {
+    if topic.task.is_rollback() {
         let keys = topic.task.changed_keys.map(|keys| count(keys, "key"));
         return keys.map_or(String::new(), |keys| format!(" of up to {keys}"));
     }

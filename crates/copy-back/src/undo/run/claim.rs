@@ -8,7 +8,6 @@
 //! run continues with. A kill after a vote to discard leaves one that the next run deletes.
 
 use std::collections::BTreeMap;
-use std::slice;
 
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result};
@@ -55,9 +54,7 @@ pub(crate) fn marker(key: Option<&[u8]>) -> Result<bytes::Bytes> {
 }
 
 async fn first_vote(tarn: &Brokers, key: &Key, staging_id: Uuid) -> Result<Option<Vote>> {
-    let end = tarn
-        .offsets(slice::from_ref(key), Bound::HighWatermark)
-        .await?[0];
+    let end = records::offset(tarn, key, Bound::HighWatermark).await?;
     let mut first = None;
     let visit = |_, record: &Record| {
         let is_cast = |vote: &Vote| record.key.as_deref() == Some(vote.key(staging_id).as_bytes());

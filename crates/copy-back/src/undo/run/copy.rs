@@ -23,7 +23,7 @@ use crate::copy::lanes::{LANES, Lanes, Meter};
 use crate::copy::records::Uncommitted;
 use crate::copy::size_meter::{Protected, SizeMeter};
 use crate::copy::target::rules;
-use crate::undo::checkpoint::{CopyState, Mistake, Task};
+use crate::undo::checkpoint::{CopyState, Task};
 use crate::undo::checks::regular_expiry::Deletion;
 use crate::undo::checks::size_guard::{CurrentLimit, SizeGuard};
 use crate::undo::context::{Context, Displaced, Loads, Logs, Step, TopicUndo};
@@ -89,23 +89,16 @@ impl<'a> Job<'a> {
         disks: &'a DiskGuard,
     ) -> TableCopy<'a> {
         let meter = self.size_guard();
-        let Job {
-            task,
-            key,
-            rules,
-            state,
-            ..
-        } = self;
         TableCopy {
             tarn: &context.tarn,
-            keys: Keys::new(task.mistake, state.planned_end, KEYS_MAX),
+            keys: Keys::new(self.task.mistake, self.state.planned_end, KEYS_MAX),
             // Each run has its own producer, because it may write other keys than an earlier run.
             producer: (producer_id(&Uuid::random().0), 0),
             target,
-            task,
-            key,
-            rules,
-            state,
+            task: self.task,
+            key: self.key,
+            rules: self.rules,
+            state: self.state,
             disks,
             meter,
         }
@@ -166,7 +159,7 @@ pub(crate) async fn run(
     let mut jobs = VecDeque::new();
     for topic in topics.iter_mut().filter(|topic| topic.step == Step::Staged) {
         let limit = CurrentLimit::default();
-        let is_rollback = matches!(topic.task.mistake, Mistake::BadValues { .. });
+        let is_rollback = topic.task.is_rollback();
         for (key, state) in topic.keys().into_iter().zip(&mut topic.partitions) {
             let rules = *topic_rules
                 .get(&key.0)

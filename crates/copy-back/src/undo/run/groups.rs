@@ -24,7 +24,7 @@ use tarn_wire::Str;
 use crate::copy::batches::Batch;
 use crate::copy::groups::{self, Groups, commit_unless_active};
 use crate::copy::records;
-use crate::undo::checkpoint::{CopyState, Mistake};
+use crate::undo::checkpoint::CopyState;
 use crate::undo::context::{Context, Logs, Step, TopicUndo, staging_key};
 use crate::undo::reader::{Deleted, Reader};
 use crate::undo::report::rows::GroupEffect;
@@ -125,7 +125,7 @@ async fn read_passable(
 
 /// In a rollback, and after a verified copy, all groups keep their offsets.
 fn is_reviewed(topic: &TopicUndo) -> bool {
-    topic.step != Step::Verified && !matches!(topic.task.mistake, Mistake::BadValues { .. })
+    topic.step != Step::Verified && !topic.task.is_rollback()
 }
 
 /// What a review of the groups does.

@@ -28,12 +28,12 @@ use tarn_wire::ErrorCode;
 use crate::copy::batches::{Batch, Digest, TopicRules, pack, pack_selected};
 use crate::copy::disks::DiskGuard;
 use crate::copy::intent::{Intent, Position};
-use crate::copy::records::{self, Uncommitted};
+use crate::copy::records::{self, Uncommitted, unreadable};
 use crate::undo::checkpoint::{Checkpoint, CopyState, Task};
 use crate::undo::checks::size_guard::SizeGuard;
 use crate::undo::context::{Context, staging_key};
 use crate::undo::obstacle::Obstacle;
-use crate::undo::reader::{Deleted, Reader, unreadable, visit_records};
+use crate::undo::reader::{Deleted, Reader, visit_records};
 
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 
@@ -169,8 +169,7 @@ impl LogCopy<'_> {
     /// Continues at the log start offset, if a deletion explains the `error` of a read.
     async fn skip_deleted(&mut self, error: AdminError) -> Result<()> {
         let offset = self.state.target_next;
-        let keys = slice::from_ref(&self.key);
-        let log_start = self.target.offsets(keys, Bound::LogStart).await?[0];
+        let log_start = records::offset(self.target, &self.key, Bound::LogStart).await?;
         if log_start > offset {
             let first = self.unseen.as_ref().map_or(offset, |unseen| unseen.start);
             self.unseen = Some(first..log_start);
@@ -276,7 +275,7 @@ impl LogCopy<'_> {
             })?;
         }
         Ok(Intent {
-            end: Position { offset, epoch: -1 },
+            end: Position::without_epoch(offset),
             records,
             digest: digest.finish(),
         })

@@ -356,11 +356,7 @@ pub(crate) async fn await_mirrored(context: &Context<'_>, topic: &TopicUndo) -> 
         let mut missing = 0;
         for (state, end) in topic.partitions.iter().zip(ends) {
             // An abandoned undo can have returned all records of the partition.
-            let needed = state
-                .copy
-                .as_ref()
-                .map_or(state.planned_end, |copy| copy.end);
-            missing += (needed - end).max(0);
+            missing += (state.copy_end() - end).max(0);
         }
         if missing == 0 {
             break;

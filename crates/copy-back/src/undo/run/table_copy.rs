@@ -24,14 +24,14 @@ use tarn_types::now_ms;
 
 use crate::copy::batches::{Batch, Producer, TopicRules, pack_selected};
 use crate::copy::disks::DiskGuard;
-use crate::copy::records;
-use crate::undo::checkpoint::{CopyState, Mistake, Task};
+use crate::copy::records::{self, unreadable};
+use crate::undo::checkpoint::{CopyState, Task};
 use crate::undo::checks::size_guard::SizeGuard;
 use crate::undo::checks::tables::{RUN_WAIT, stable_ends};
 use crate::undo::context::staging_key;
 use crate::undo::keys::{Keys, Purpose};
 use crate::undo::producer::is_undo;
-use crate::undo::reader::{Deleted, Reader, unreadable};
+use crate::undo::reader::{Deleted, Reader};
 use crate::undo::survey::rollback_scan;
 
 pub(crate) struct TableCopy<'a> {
@@ -52,12 +52,6 @@ pub(crate) struct TableCopy<'a> {
 pub(crate) enum Repair {
     Count,
     Append,
-}
-
-async fn high_watermark(brokers: &Brokers, key: &Key) -> Result<i64> {
-    Ok(brokers
-        .offsets(slice::from_ref(key), Bound::HighWatermark)
-        .await?[0])
 }
 
 impl TableCopy<'_> {
@@ -83,7 +77,7 @@ impl TableCopy<'_> {
                 let later = Reader::new(self.target, &key, offsets, Deleted::Skip);
                 self.append_all(later, Purpose::ValueAfterPoint).await?;
             }
-            if matches!(self.task.mistake, Mistake::BadValues { .. }) {
+            if self.task.is_rollback() {
                 let current =
                     Reader::new(self.target, &key, 0..self.state.planned_end, Deleted::Skip);
                 self.append_all(current, Purpose::Tombstone).await?;
@@ -123,7 +117,7 @@ impl TableCopy<'_> {
 
     /// Reads both tables from their start.
     async fn load(&mut self, staging: &Key) -> Result<()> {
-        let end = high_watermark(self.tarn, staging).await?;
+        let end = records::offset(self.tarn, staging, Bound::HighWatermark).await?;
         let old = Reader::new(self.tarn, staging, 0..end, Deleted::Skip);
         old.for_each(|_, record| self.keys.add_old(record, self.state.is_lost(record.offset)))
             .await?;
@@ -140,7 +134,7 @@ impl TableCopy<'_> {
 
     /// Reads the target up to the end that it has now.
     async fn catch_up(&mut self) -> Result<()> {
-        let end = high_watermark(self.target, &self.key).await?;
+        let end = records::offset(self.target, &self.key, Bound::HighWatermark).await?;
         self.read_to(end).await
     }
 
@@ -154,11 +148,7 @@ impl TableCopy<'_> {
         let state = &mut *self.state;
         let add = |producer_id, record: &tarn_records::Record| {
             self.keys.add_current(record, producer_id);
-            let counted_to = state
-                .copy
-                .as_ref()
-                .map_or(state.planned_end, |copy| copy.end);
-            if is_undo(producer_id) && record.offset >= counted_to {
+            if is_undo(producer_id) && record.offset >= state.copy_end() {
                 state.add_returned(record.offset..record.offset + 1);
             }
         };

@@ -15,16 +15,15 @@ use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
 use crate::copy::batch_limit::BatchLimit;
-use crate::copy::batches::{Batch, TopicRules, pack_selected};
+use crate::copy::batches::{Batch, TopicRules, pack_selected, tombstone};
 use crate::copy::key_slices::KeySlices;
 use crate::copy::lanes::LANES;
 use crate::copy::limits::Limits;
 use crate::copy::records::scan;
 use crate::copy::space::{self, Load};
 use crate::copy::target::{TargetTopics, rules};
-use crate::undo::checkpoint::{CopyState, Mistake};
+use crate::undo::checkpoint::CopyState;
 use crate::undo::context::{Context, Loads, Step, TopicUndo, staging_key};
-use crate::undo::keys::tombstone;
 use crate::undo::run::log_copy::LogCopy;
 use crate::undo::run::target;
 use crate::undo::survey::losses::Density;
@@ -195,7 +194,7 @@ impl Log<'_> {
                 total.include(&part.await?);
             }
         }
-        if is_limited && matches!(task.mistake, Mistake::BadValues { .. }) {
+        if is_limited && task.is_rollback() {
             total = self.of_rollback(&context.target, total).await?;
         }
         self.load.addition = total;

@@ -8,6 +8,7 @@ use tarn_client::Bound;
 use tarn_records::Record;
 use tarn_types::TimeMs;
 
+use crate::copy::records;
 use crate::undo::producer::is_undo;
 use crate::undo::reader::{Deleted, Reader, visit_records};
 use crate::undo::rollback_rule::{Cut, Produced, RollbackRule};
@@ -49,10 +50,8 @@ pub(crate) async fn read_rule(
     end: i64,
 ) -> Result<RollbackRule> {
     let offsets = cut.point_stable..end;
-    let starts = target
-        .offsets(slice::from_ref(key), Bound::LogStart)
-        .await?;
-    let mut rule = RollbackRule::new(cut, starts[0]);
+    let log_start = records::offset(target, key, Bound::LogStart).await?;
+    let mut rule = RollbackRule::new(cut, log_start);
     let mut reader = Reader::new(target, key, offsets.clone(), Deleted::Skip);
     while let Some(batches) = reader.next().await? {
         for batch in &batches {

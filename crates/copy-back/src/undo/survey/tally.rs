@@ -79,9 +79,8 @@ pub(crate) async fn tally(
 /// continues from it reads those partitions again, and appends what they lack.
 pub(crate) async fn rewound(context: &Context<'_>, topic: &TopicUndo) -> Result<TopicUndo> {
     let logs = context.target_logs(&[&topic.name]).await?;
-    let mut step = topic.step;
-    let mut partitions = topic.partitions.clone();
-    for (key, state) in topic.keys().iter().zip(&mut partitions) {
+    let mut checked = topic.clone();
+    for (key, state) in topic.keys().iter().zip(&mut checked.partitions) {
         let Some(log) = logs.get(key) else {
             break;
         };
@@ -89,15 +88,10 @@ pub(crate) async fn rewound(context: &Context<'_>, topic: &TopicUndo) -> Result<
         if is_truncated || state.target_next > log.end {
             let target_next = state.planned_end.min(log.end);
             state.rewind(target_next);
-            step = Step::Staged;
+            checked.step = Step::Staged;
         }
     }
-    Ok(TopicUndo {
-        name: topic.name.clone(),
-        task: topic.task.clone(),
-        step,
-        partitions,
-    })
+    Ok(checked)
 }
 
 impl Partition<'_> {

@@ -418,9 +418,7 @@ impl<'a> Survey<'a> {
             return Err(Obstacle::ChangedTarget.error(&self.context.mirror, name));
         }
         let is_rollback = matches!(self.context.options.scope, UndoScope::Rollback { .. });
-        if is_rollback != matches!(task.mistake, Mistake::BadValues { .. })
-            && self.context.options.scope != UndoScope::Reported
-        {
+        if is_rollback != task.is_rollback() && self.context.options.scope != UndoScope::Reported {
             return Err(AdminError::Precondition(format!(
                 "Another undo of {name} is unfinished. To see what remains of it, run the command \
                  with --dry-run and without a time"
@@ -474,16 +472,12 @@ impl<'a> Survey<'a> {
                 );
             }
         };
-        let is_table = self
-            .target_configs
-            .get(name)
-            .is_some_and(|configs| configs.has_policy("compact"));
         let noticed_ms = self
             .notice(name, Cause::Deletion)
             .and_then(|notice| notice.since_ms);
         Ok(match self.context.options.scope {
             UndoScope::Rollback { to_ms, .. } => {
-                rollback::check_topic(name, is_lost, is_table)?;
+                rollback::check_topic(name, is_lost, self.compacts_on_target(name))?;
                 Origin::Archive(to_ms)
             }
             _ if is_lost => Origin::MirrorTopic(Mistake::LostTopic),

@@ -8,19 +8,15 @@ use tarn_mirror_model::undo::Selected;
 use tarn_wire::Uuid;
 
 use super::{Found, Survey};
-use crate::undo::checkpoint::{Checkpoint, Mistake};
+use crate::undo::checkpoint::Checkpoint;
 use crate::undo::context::{TopicUndo, parse, staging_name};
 
 const CONSENT: &str = "name the topic with --since and --force";
 
-/// A rollback compares whole tables, so its offsets do not show what returns.
-fn is_rollback(topic: &TopicUndo) -> bool {
-    matches!(topic.task.mistake, Mistake::BadValues { .. })
-}
-
 impl Found {
     pub(super) fn add_accepted(&mut self, topic: &TopicUndo) {
-        if !is_rollback(topic) {
+        // A rollback compares whole tables, so its offsets do not show what returns.
+        if !topic.task.is_rollback() {
             self.accepted.push(topic.name.to_string());
         }
     }
@@ -53,7 +49,7 @@ impl Survey<'_> {
             let accepted_below = self.accepted.start_offset(topic_id, partition);
             state.lost.iter().any(|range| range.start < accepted_below)
         });
-        if !has_accepted || is_rollback(topic) {
+        if !has_accepted || topic.task.is_rollback() {
             return Ok(());
         }
         if self.selection.selected == Selected::ByForce {

@@ -160,7 +160,7 @@ impl Survey<'_> {
         if topic.is_snapshot() && last_times.iter().all(Option::is_some) {
             topic.task.extent.newest_ms = last_times.into_iter().flatten().max();
         }
-        if !matches!(topic.task.mistake, Mistake::BadValues { .. }) {
+        if !topic.task.is_rollback() {
             topic.task.extent.former = Some(self.former_keeping(&topic, former));
             // No later undo can return what this one leaves out of a lost topic.
             topic.task.extent.is_former_certain = former.is_certain && is_deletion;
