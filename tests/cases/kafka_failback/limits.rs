@@ -169,6 +169,19 @@ fn a_lower_limit_than_tarns_rejects_only_a_copy_that_exceeds_it(kafka: &Kafka, t
     write_kilobytes(&standby, &topic, 95);
     rejected(tarn, &topic, 1, "copied ones that Tarn would keep");
     assert_eq!(production.end_offset(&topic, 0), 11);
+
+    // The run waits for the consumer, and the limit is set back meanwhile.
+    set(&production, &topic, RETENTION, 1_000_000);
+    commit(&standby, &topic, (&topic, 0), 1);
+    let consumer = member(&tarn.bootstrap(), &topic, &topic);
+    let mut running = start_failback(tarn, &format!("{topic} --resume-mirroring"));
+    await_end(&production, &topic, 106);
+    set(&production, &topic, RETENTION, 100_000);
+    drop(consumer);
+    let status = running.wait(SOON * 2).unwrap();
+    let output = running.output();
+    assert_eq!(status.code(), Some(2), "{output}");
+    assert!(output.contains("was lowered to 100000"), "{output}");
 }
 
 #[test]

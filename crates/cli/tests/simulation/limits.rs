@@ -212,6 +212,37 @@ fn a_lower_size_limit_than_tarns_stops_only_a_copy_that_exceeds_it() {
     });
 }
 
+/// The source has lost the topic, which is full on the destination. The group `g` lags.
+const MISSING_TOPIC: &str = "
+run create m --config-file mirror.properties
+A limit-size t 1500
+A write t 0
+run add m t
+settle
+run failover m --all --consistent=false --yes
+settle
+A delete t
+B write-padded t 1000
+B write-padded t 1000
+B commit 0
+print failback m --all --dry-run
+B limit-size t 9000
+settle
+run failback m --all --copy-configs --yes
+";
+
+#[test]
+fn the_limit_of_a_topic_that_kafka_lacks_is_raised_on_tarn() {
+    judge_script(MISSING_TOPIC, |printed| {
+        let text = &printed[0].text;
+        assert!(text.starts_with("exit code 1"), "{text}");
+        let raise = "run: tarn topic config t --bootstrap-server 127.0.0.1:9016";
+        for words in [raise, "With --copy-configs"] {
+            assert!(text.contains(words), "{text}");
+        }
+    });
+}
+
 /// The limit has room for the lost record, but not for the one that reconciles its key.
 const RECONCILIATION: &str = "
 run create m --config-file mirror.properties

@@ -69,3 +69,33 @@ fn a_table_needs_room_for_one_value_of_each_key() {
     );
     judge_script(&script, |printed| assert_exits(&printed[0], 0, ""));
 }
+
+#[test]
+fn no_advice_sets_a_limit_that_would_delete_the_returned_records_again() {
+    for (policy, limit, advice) in [
+        ("delete", 9_000, "--set retention.bytes=9000"),
+        ("delete", -1, "--set retention.bytes=-1"),
+        ("compact,delete", 1_500, "To set it back once compaction"),
+    ] {
+        let script = format!(
+            "{CREATE}
+            A set-policy t {policy}
+            A limit-size t {limit}
+            A write-padded t 1000
+            run add m t
+            settle
+            A delete t
+            A create t
+            A set-policy t {policy}
+            A limit-size t 1500
+            settle
+            A write-padded t 1000
+            print undo m t --dry-run"
+        );
+        judge_script(&script, |printed| {
+            assert_exits(&printed[0], 1, advice);
+            let text = &printed[0].text;
+            assert!(!text.contains("once the records are read"), "{text}");
+        });
+    }
+}

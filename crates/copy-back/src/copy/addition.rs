@@ -37,7 +37,8 @@ pub(crate) struct Addition {
     pub(crate) is_estimate: bool,
     /// Some batches are compressed, so their size depends on how the copy divides the records.
     pub(crate) is_compressed: bool,
-    /// The target's codec makes compressed records larger than they were.
+    /// The copy is more than 5% larger than its originals, because of the target's codec, or
+    /// because small records get longer deltas in a merged batch.
     pub(crate) grows: bool,
 }
 
@@ -48,14 +49,13 @@ impl Addition {
         from: i64,
         rules: &TopicRules,
     ) -> std::result::Result<Addition, RecordsError> {
-        Addition::of(batches, pack(batches, from, (0, 0), rules)?, rules)
+        Addition::of(batches, pack(batches, from, (0, 0), rules)?)
     }
 
     /// The `packed` batches, which were made of the `originals`.
     pub(crate) fn of(
         originals: &[Batch],
         packed: VecDeque<Outgoing>,
-        rules: &TopicRules,
     ) -> std::result::Result<Addition, RecordsError> {
         let mut addition = Addition::default();
         for outgoing in packed {
@@ -70,13 +70,10 @@ impl Addition {
                 addition.add_timestamp(record?.timestamp);
             }
         }
-        let is_larger = addition.record_bytes > Addition::stored(originals).record_bytes;
-        for batch in originals {
-            let codec = batch.header.compression()?;
-            addition.grows |= is_larger && codec != Compression::None && rules.converts(codec);
-            if !batch.is_visible {
-                addition.skipped_bytes += batch.bytes.len() as i64;
-            }
+        let original_bytes = Addition::stored(originals).record_bytes;
+        addition.grows = addition.record_bytes > original_bytes + original_bytes / 20;
+        for batch in originals.iter().filter(|batch| !batch.is_visible) {
+            addition.skipped_bytes += batch.bytes.len() as i64;
         }
         Ok(addition)
     }
@@ -295,6 +292,23 @@ mod tests {
             assert_eq!(header.compression().unwrap(), large);
             let original = Addition::stored(&log).bytes();
             assert!(packed[0].stored_bytes <= original, "{small:?} {large:?}");
+        }
+    }
+
+    #[test]
+    fn only_small_records_grow_by_their_deltas_in_a_merged_batch() {
+        for (value_bytes, grows) in [(4, true), (100, false)] {
+            let value = vec![0_u8; value_bytes];
+            let mut log = Vec::new();
+            for index in 0..100 {
+                let mut builder = BatchBuilder::new().base_offset(60 * index);
+                for _ in 0..60 {
+                    builder.add(30_000 * index, None, Some(value.as_slice()), &[]);
+                }
+                log.extend(builder.build().unwrap());
+            }
+            let found = packed(&parse(&log.into(), &[]).unwrap(), 0, None);
+            assert_eq!(found.grows, grows, "{found:?}");
         }
     }
 

@@ -141,7 +141,7 @@ impl TopicRules {
         (self.merged_bytes() / 16 * 15).max(FORWARD_BYTES) as i32
     }
 
-    pub(crate) fn converts(&self, codec: Compression) -> bool {
+    fn converts(&self, codec: Compression) -> bool {
         self.stored_codec.is_some_and(|stored| stored != codec)
     }
 

@@ -136,6 +136,7 @@ impl Limits {
             bytes: real_size_limit(limit.value),
             is_set: configs.is_set(SIZE_LIMIT),
             may_be_tiered: is_tiered || is_on_tarn,
+            compacts: configs.has_policy("compact"),
         });
         let compression = configs.get("compression.type");
         Limits {

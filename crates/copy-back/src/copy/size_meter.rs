@@ -25,6 +25,8 @@ pub(crate) struct SizeLimit {
     pub(crate) is_set: bool,
     /// The limit can also count segments in remote storage, which no log directory shows.
     pub(crate) may_be_tiered: bool,
+    /// The topic is compacted, so its records are also needed after they have been read.
+    pub(crate) compacts: bool,
 }
 
 impl SizeLimit {
@@ -39,8 +41,12 @@ impl SizeLimit {
             true => configure.set(SIZE_LIMIT, &self.bytes.to_string()),
             false => configure.option("--unset", SIZE_LIMIT),
         };
+        let when = match self.compacts {
+            true => "compaction has made each partition smaller than that",
+            false => "the records are read",
+        };
         format!(
-            "To raise the limit, run: {}\nTo set it back once the records are read, run: {}",
+            "To raise the limit, run: {}\nTo set it back once {when}, run: {}",
             raise.full_line(),
             set_back.full_line()
         )
@@ -354,6 +360,7 @@ mod tests {
             bytes: 1_000,
             is_set: true,
             may_be_tiered: false,
+            compacts: false,
         };
         let mut meter = SizeMeter::new(("t".into(), 0), Protected::From(0));
         assert!(!meter.has_room(10, limit, 0));

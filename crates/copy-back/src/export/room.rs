@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_client::{Bound, Cluster};
-use tarn_wire::Str;
+use tarn_wire::{ErrorCode, Str};
 
 use crate::copy::limits::Limits;
 use crate::copy::size_meter::{Protected, Shortage, SizeMeter};
@@ -66,7 +67,17 @@ impl Room {
             Some(meter) => meter,
             None => SizeMeter::new(key.clone(), self.protected(key, end).await?),
         };
-        let shortage = meter.shortage(&self.target, end, limit, bytes).await?;
+        let shortage = match meter.shortage(&self.target, end, limit, bytes).await {
+            // An export needs no permission to read its topic.
+            Err(AdminError::Rejected {
+                code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                ..
+            }) => {
+                self.limits.size = None;
+                None
+            }
+            outcome => outcome?,
+        };
         meter.count(records, bytes);
         self.meters.insert(key.clone(), meter);
         Ok(shortage)

@@ -378,11 +378,7 @@ impl SizeCheck<'_> {
                 where_to_raise(context)
             );
             removals.push(Removal::new(topic, Removed::Records(records), detail));
-            commands.push(shortage.commands(&self.copy.kafka, 0));
-            let on_tarn = self.copy.known.topics[topic].limits.on_tarn.size;
-            if let Some(limit) = on_tarn.filter(|_| context.options.copy_configs) {
-                commands.push(limit.commands(&context.tarn, topic, shortage.needed_bytes));
-            }
+            commands.push(self.commands(shortage));
             if all.iter().any(|found| found.need == Need::OnlyOnKafka) {
                 unsalvaged.push(topic);
             }
@@ -396,6 +392,23 @@ impl SizeCheck<'_> {
             ));
         }
         (removals, choices)
+    }
+
+    /// Kafka gets Tarn's limit with `--copy-configs`, and a missing topic can get no other.
+    fn commands(&self, shortage: &Shortage) -> String {
+        let name = &shortage.key.0;
+        let topic = &self.copy.known.topics[name];
+        let is_missing = topic.kafka_partitions == 0;
+        let from_tarn = is_missing || self.context.options.copy_configs;
+        let on_tarn = topic.limits.on_tarn.size;
+        match on_tarn.filter(|limit| from_tarn && limit.bytes < shortage.needed_bytes) {
+            Some(limit) => format!(
+                "{}\nWith --copy-configs, Kafka gets that limit of Tarn. Set it back there too",
+                limit.commands(&self.context.tarn, name, shortage.needed_bytes)
+            ),
+            None if is_missing => format!("With --copy-configs, {name} gets Tarn's limit on Kafka"),
+            None => shortage.commands(&self.copy.kafka, 0),
+        }
     }
 
     /// The files of the current failover. A file that cannot be listed counts as missing.

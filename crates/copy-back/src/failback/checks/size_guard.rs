@@ -12,11 +12,14 @@
 //! Guards M-44.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Key, Result};
 
+use crate::copy::configs;
 use crate::copy::disks::Disks;
+use crate::copy::limits::Limits;
 use crate::copy::space::first_lines;
 use crate::failback::checks::displacement::SizeCheck;
 use crate::failback::checks::limits::ACCEPT_REMOVAL;
@@ -24,6 +27,9 @@ use crate::failback::checks::size_watch::Watch;
 use crate::failback::context::{Context, Transfer};
 use crate::failback::survey::pending::{self, Pending};
 use crate::failback::survey::state;
+
+/// A pass of the copy reads older limits again.
+const LIMITS_AGE_MAX: Duration = Duration::from_secs(5);
 
 const STOPPED: &str = "\
 The copy has stopped before it makes Kafka lose data. Applications have written more to Tarn since \
@@ -40,6 +46,8 @@ pub(crate) struct Checked {
     compared: BTreeSet<Key>,
     /// The limits of the checks that the operator was told of.
     warnings: BTreeSet<String>,
+    /// `None` before the first pass, which has the limits of the plan.
+    limits_read_at: Option<Instant>,
 }
 
 pub(crate) struct SizeGuard<'a> {
@@ -53,6 +61,11 @@ impl SizeGuard<'_> {
         if self.context.options.accept_removal {
             return Ok(());
         }
+        let read_at = checked.limits_read_at.get_or_insert(self.copy.surveyed_at);
+        if read_at.elapsed() > LIMITS_AGE_MAX {
+            *read_at = Instant::now();
+            self.check_limits().await?;
+        }
         match self.check_removal(&mut checked.compared).await {
             Err(AdminError::Precondition(reason)) => {
                 return Err(AdminError::NotReached(format!("{STOPPED}\n{reason}")));
@@ -62,6 +75,31 @@ impl SizeGuard<'_> {
         // Any table can get the records that reconcile its keys.
         self.check_sizes(self.context.options.reconcile_tables, checked)
             .await
+    }
+
+    /// Fails if a size limit on Kafka is lower than the one that the checks have used. Call it also
+    /// before the copy counts as complete, because Tarn may then truncate the originals.
+    pub(crate) async fn check_limits(&self) -> Result<()> {
+        if self.context.options.accept_removal {
+            return Ok(());
+        }
+        let bytes = |limits: Limits| limits.size.map_or(i64::MAX, |limit| limit.bytes);
+        let planned = &self.copy.known.topics;
+        let names = planned.keys().cloned().collect();
+        for (name, configs) in configs::read(&self.copy.kafka, names).await? {
+            let limit = bytes(Limits::of(&configs));
+            if planned
+                .get(&name)
+                .is_some_and(|it| limit < bytes(it.limits.on_kafka))
+            {
+                return Err(AdminError::NotReached(format!(
+                    "The failback has stopped, because retention.bytes of {name} was lowered to \
+                     {limit} on Kafka since the plan. Kafka may have deleted copied records, which \
+                     Tarn still has. Raise that config, and run the command again"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Gives a meter to each partition that has none. Call it when they are copied up to their

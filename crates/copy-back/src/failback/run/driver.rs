@@ -67,6 +67,7 @@ impl Run<'_, '_> {
                 break;
             }
         }
+        Box::pin(self.follow().size_guard.check_limits()).await?;
         self.conclude_copy().await?;
         self.activity.enter(RunPhase::DeleteOldLogs);
         self.replace().finish().await?;

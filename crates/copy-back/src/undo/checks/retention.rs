@@ -10,6 +10,7 @@ use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_admin::overlap::overlap;
 use tarn_admin::{AdminError, span, utc};
+use tarn_mirror_model::compaction_pause::SIZE_LIMIT;
 use tarn_mirror_model::undo::{
     self, Cause, Decision, Facts, Keeping, Loss, Partition, Removal, Selected,
 };
@@ -18,7 +19,9 @@ use tarn_wire::Str;
 
 use crate::copy::configs::TopicConfigs;
 use crate::copy::limits::Limits;
-use crate::copy::size_meter::{Protected, Shortage, SizeLimit, SizeMeter};
+use crate::copy::size_meter::{
+    Protected, Shortage, SizeLimit, SizeMeter, config_command, sufficient,
+};
 use crate::copy::target::{TargetTopics, Topic};
 use crate::undo::context::{Context, Displaced, Loads, Step, TopicUndo};
 use crate::undo::producer::own;
@@ -239,9 +242,20 @@ impl Outlook {
             .size
             .zip(needed_bytes)
             .filter(|_| exists);
-        lines.extend(needed.map(|(limit, bytes)| limit.commands(target, name, bytes)));
+        lines.extend(needed.map(|(limit, bytes)| commands(target, name, limit, former, bytes)));
         Err(AdminError::Precondition(lines.join("\n")))
     }
+}
+
+/// A limit below the `former` one may be the mistake, so nothing advises setting it again.
+fn commands(target: &Brokers, name: &str, limit: SizeLimit, former: Keeping, bytes: i64) -> String {
+    let raised_bytes = match former.retention_bytes {
+        Some(earlier) if earlier <= limit.bytes => return limit.commands(target, name, bytes),
+        Some(earlier) => earlier.max(sufficient(bytes)),
+        None => -1,
+    };
+    let raise = config_command(target, name).set(SIZE_LIMIT, &raised_bytes.to_string());
+    format!("To raise the limit, run: {}", raise.full_line())
 }
 
 /// Repeats the check of the plan before the first append. The lost topics have their configs, and
@@ -397,6 +411,7 @@ mod tests {
             bytes: 100,
             is_set: true,
             may_be_tiered: false,
+            compacts: false,
         };
         let shortage = Shortage {
             key: ("full".into(), 0),

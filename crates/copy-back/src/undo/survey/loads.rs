@@ -251,11 +251,7 @@ async fn last_values(
             (is_last && offsets.contains(&record.offset)).then(|| convert(record))
         };
         let weigh = |batches: &mut [Batch], _: i64| {
-            Addition::of(
-                batches,
-                pack_selected(batches, select, (0, 0), rules)?,
-                rules,
-            )
+            Addition::of(batches, pack_selected(batches, select, (0, 0), rules)?)
         };
         let part = addition::measure(brokers, key, offsets.clone(), Depth::Whole, &weigh);
         total.include(&part.await?);
