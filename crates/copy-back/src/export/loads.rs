@@ -68,7 +68,7 @@ impl Sizes {
             shortages.extend(room.take(&load.key, 0, load.addition.bytes()).await?);
         }
         if let Some(largest) = shortages.iter().max_by_key(|it| it.needed_bytes) {
-            let summary = "The export can make retention.bytes delete records that are not read";
+            let summary = "retention.bytes can delete exported records, or a group's unread ones";
             let finding = largest.sentence(&room.target);
             reject_if_any(summary, &[finding], &[largest.commands(&room.target, 0)])?;
         }
