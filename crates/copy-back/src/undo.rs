@@ -224,13 +224,8 @@ impl Undo<'_> {
         Box::pin(check).await?;
         report.announce(&self.topics, &context.options);
         replay::add_to(&mut report.plan, context, &self.topics, &self.readers).await?;
-        limits::check(
-            context,
-            &self.topics,
-            &lacking,
-            loads,
-            &mut report.plan.unchecked,
-        )?;
+        let unchecked = limits::check(context, &self.topics, &lacking, loads)?;
+        report.plan.unchecked.extend(unchecked);
         let mut plan = std::mem::take(&mut report.plan);
         self.sizes(false).add_to(&mut plan, &lacking, loads).await?;
         self.report.plan = plan;
@@ -318,13 +313,7 @@ impl Undo<'_> {
         staging::acquire(context, &mut self.topics).await?;
         if needs_check {
             let lacking = target::compare(context, &self.config, &self.topics).await?;
-            limits::check(
-                context,
-                &self.topics,
-                &lacking,
-                &self.loads,
-                &mut Vec::new(),
-            )?;
+            limits::check(context, &self.topics, &lacking, &self.loads)?;
         }
         Ok(())
     }

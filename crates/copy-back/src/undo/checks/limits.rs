@@ -19,15 +19,15 @@ const TABLE_CHOICE: &str = "\
 A compacted topic gets only some of these records. --force skips this check for compacted topics, \
 and the undo then stops at the first record that is rejected";
 
-/// Adds what it could not check to `unchecked`. `lacking` has the comparison of the lost topics.
+/// Returns what it could not check. `lacking` has the comparison of the lost topics.
 pub(crate) fn check(
     context: &Context<'_>,
     topics: &[TopicUndo],
     lacking: &TargetTopics,
     loads: &Loads,
-    unchecked: &mut Vec<String>,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let cluster = context.target.name;
+    let mut unchecked = Vec::new();
     let mut findings = Vec::new();
     let mut choices = Vec::new();
     for topic in topics {
@@ -77,5 +77,6 @@ pub(crate) fn check(
         }
     }
     let summary = "The target would reject records of the undo";
-    reject_if_any(summary, &findings, &choices)
+    reject_if_any(summary, &findings, &choices)?;
+    Ok(unchecked)
 }

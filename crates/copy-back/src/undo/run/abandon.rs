@@ -103,6 +103,7 @@ impl<'a> Side<'a> {
 }
 
 /// The work for one topic.
+#[derive(Default)]
 struct Leftover {
     name: Str,
     recorded: Option<Recorded>,
@@ -264,12 +265,8 @@ impl<'a> Abandonment<'a> {
         };
         let mut leftover = Leftover {
             name: name.clone(),
-            recorded: None,
-            appended: 0,
-            returned: Vec::new(),
-            is_complete: false,
-            rejoins_mirror: false,
             staging: on_tarn.get(&staging_name(name)).map(|info| (info.id, fate)),
+            ..Leftover::default()
         };
         let mut overtaken = 0;
         if let Some(recorded) = recorded.filter(|_| !was_abandoned) {

@@ -3,12 +3,10 @@
 //! A plan cannot read the archive, so it has a time, and the staging topic shows the offset.
 //! No receipt covers the records that are left out, so they can return under a longer retention.
 
-use std::slice;
-
 use tarn_admin::brokers::{Key, Result};
 use tarn_admin::overlap::overlap;
 
-use crate::undo::checkpoint::{CopyState, without};
+use crate::undo::checkpoint::CopyState;
 use crate::undo::context::{Context, Step, TopicUndo, staging_key};
 use crate::undo::reader::{Deleted, Reader, visit_records};
 
@@ -51,10 +49,7 @@ async fn trim(
 }
 
 fn begin_at(state: &mut CopyState, offset: i64) {
-    let earlier = 0..offset;
-    for range in std::mem::take(&mut state.lost) {
-        state.lost.extend(without(range, slice::from_ref(&earlier)));
-    }
+    state.lost = state.lost_within(offset..i64::MAX);
     state.next = state.span().start;
 }
 

@@ -5,7 +5,6 @@
 //! point complete them up to the time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use tarn_admin::archive::request;
 use tarn_admin::brokers::{Brokers, Key, Result};
@@ -381,10 +380,8 @@ impl<'a> Rollback<'a> {
         }
         let mistake = topic.task.mistake;
         let mut jobs = Vec::new();
-        for (index, cut) in cuts.into_iter().enumerate() {
-            let end = topic.partitions[index].planned_end;
-            let point = topic.partitions[index].span();
-            jobs.push(count_keys(target, &keys[index], mistake, cut, point, end));
+        for ((key, state), cut) in keys.iter().zip(&topic.partitions).zip(cuts) {
+            jobs.push(count_keys(target, key, mistake, cut, state));
         }
         let counts = overlap(jobs).await?;
         let mut changed_keys = 0;
@@ -397,16 +394,16 @@ impl<'a> Rollback<'a> {
     }
 }
 
-/// The most keys below `end` that the rollback replaces, and the uncertain ones. The restore point
-/// has the offsets of `point`.
+/// The most keys below the planned end that the rollback replaces, and the uncertain ones. The
+/// restore point has the lost offsets of `state`.
 async fn count_keys(
     target: &Brokers,
     key: &Key,
     mistake: Mistake,
     cut: Cut,
-    point: Range<i64>,
-    end: i64,
+    state: &CopyState,
 ) -> Result<(i64, Uncertain)> {
+    let end = state.planned_end;
     let offsets = cut.point_stable..end;
     let mut keys = Keys::new(mistake, end, KEYS_MAX);
     keys.limit_to(rollback_scan::read_rule(target, key, cut, end).await?);
@@ -414,5 +411,5 @@ async fn count_keys(
     Reader::new(target, key, offsets, Deleted::Skip)
         .for_each(add)
         .await?;
-    Ok(keys.into_bounds(point))
+    Ok(keys.into_bounds(state.span()))
 }
