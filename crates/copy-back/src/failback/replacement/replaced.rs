@@ -168,11 +168,7 @@ impl FailbackReport {
     }
 
     fn given_up_note(&self) -> Option<String> {
-        let rows = self
-            .partitions
-            .iter()
-            .filter(|row| row.gives_up_replacement);
-        let names = Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)));
+        let names = self.partitions_where(|row| row.gives_up_replacement);
         (!names.is_empty()).then(|| {
             format!(
                 "This run gives up the replacement that an earlier run has chosen, and only \

@@ -52,6 +52,11 @@ compacted topic.";
 
 const KEPT_IN_TABLES: &str = "Lost records are not deleted from compacted topics.";
 
+/// `None` if there are no names.
+fn listed(text: &str, names: &[String]) -> Option<String> {
+    (!names.is_empty()).then(|| format!("{text}: {}", some_of(names)))
+}
+
 impl PaddingPlan {
     pub(crate) fn cost(&self) -> String {
         format!(
@@ -177,11 +182,7 @@ impl FailbackReport {
             return Vec::new();
         };
         let mut notes = vec![plan.cost()];
-        let mut list = |text: &str, names: &[String]| {
-            if !names.is_empty() {
-                notes.push(format!("{text}: {}", some_of(names)));
-            }
-        };
+        let mut list = |text: &str, names: &[String]| notes.extend(listed(text, names));
         list(
             "These topics show no transactions, so these may be their first markers",
             &plan.first_markers,
@@ -189,7 +190,7 @@ impl FailbackReport {
         list(
             "Offsets cannot be equal where Kafka has used them already, so stored positions can \
              repeat records in",
-            &self.partitions_where(|offsets| !offsets.equal || offsets.ends_higher),
+            &self.offsets_where(|offsets| !offsets.equal || offsets.ends_higher),
         );
         let too_slow = format!(
             "The copy handles about {} a second in each partition, so it cannot catch up until \
@@ -212,11 +213,15 @@ impl FailbackReport {
         notes
     }
 
-    fn partitions_where(&self, applies: fn(PartitionOffsets) -> bool) -> Vec<String> {
-        let rows = self
-            .partitions
-            .iter()
-            .filter(|row| row.offsets.is_some_and(applies));
+    fn offsets_where(&self, applies: fn(PartitionOffsets) -> bool) -> Vec<String> {
+        self.partitions_where(|row| row.offsets.is_some_and(applies))
+    }
+
+    pub(crate) fn partitions_where(
+        &self,
+        applies: impl Fn(&PartitionFailback) -> bool,
+    ) -> Vec<String> {
+        let rows = self.partitions.iter().filter(|row| applies(row));
         Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)))
     }
 
@@ -235,7 +240,7 @@ impl FailbackReport {
             let topics = some_of(&changed);
             return format!("For the topics without --keep-offsets ({topics}):\n{CHANGED_OFFSETS}");
         }
-        let result = match self.partitions_where(|offsets| !offsets.equal).is_empty() {
+        let result = match self.offsets_where(|offsets| !offsets.equal).is_empty() {
             true => {
                 "Each copied record has the same offset on Kafka, so stored positions stay valid."
             }
@@ -245,13 +250,9 @@ impl FailbackReport {
     }
 
     fn higher_offsets_warning(&self) -> Option<String> {
-        let names = self.partitions_where(|offsets| offsets.higher_records > 0);
-        (!names.is_empty()).then(|| {
-            format!(
-                "some offsets are higher on Kafka, so stored positions can repeat records in: {}",
-                some_of(&names)
-            )
-        })
+        let names = self.offsets_where(|offsets| offsets.higher_records > 0);
+        let text = "some offsets are higher on Kafka, so stored positions can repeat records in";
+        listed(text, &names)
     }
 
     fn skipped_records_warning(&self) -> Option<String> {
@@ -320,16 +321,10 @@ impl FailbackReport {
     }
 
     pub(crate) fn unresolved_warning(&self) -> Option<String> {
-        let rows = self.partitions.iter();
-        let rows = rows.filter(|row| row.unresolved_transactions > 0);
-        let names = Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)));
-        (!names.is_empty()).then(|| {
-            format!(
-                "transactions that were open at the failover may have ended differently on the \
-                 two clusters, so groups can miss or repeat their records in: {}",
-                some_of(&names)
-            )
-        })
+        let names = self.partitions_where(|row| row.unresolved_transactions > 0);
+        let text = "transactions that were open at the failover may have ended differently on the \
+                    two clusters, so groups can miss or repeat their records in";
+        listed(text, &names)
     }
 
     /// The choice that a verified failback leaves to the operator if tables differ. It comes before
