@@ -84,7 +84,7 @@ pub use self::run::members::MemberOnKafka;
 pub use self::run::rejection::plan_run;
 use self::run::resume::{Resume, Resumed, late_outcome};
 pub use self::spanning::{SpanningTransaction, TransactionOutcome};
-use self::survey::standby::Standby;
+use self::survey::standby;
 pub use self::survey::unmirrored::UnmirroredPartition;
 pub use crate::copy::batch_limit::{BatchLimit, BatchLimitReason, ConsumerQuota};
 pub use crate::copy::disks::DiskUse;
@@ -188,9 +188,7 @@ impl Context<'_> {
 
     /// Reports what resuming would cost the standby. The copy does not depend on it.
     async fn forecast_resumption(&mut self, copy: &Transfer) {
-        let context = &*self;
-        let measured = Standby { context, copy }.measure().await;
-        match measured {
+        match standby::measure(self, copy).await {
             Ok(found) => self.report.resumption = found.map(|it| it.resumption),
             Err(error) => self.admin.events().warn(format!(
                 "cannot measure what Tarn truncates when mirroring resumes: {error}"
@@ -205,9 +203,7 @@ impl Context<'_> {
             returned: copy.lanes.returned().await,
             ..Resumed::default()
         };
-        let context = &*self;
-        let measured = Standby { context, copy }.measure().await?;
-        if let Some(found) = measured {
+        if let Some(found) = standby::measure(self, copy).await? {
             self.report.resumption = Some(found.resumption);
             resumed.unsaved = found.unsaved;
             resumed.late = found.late;

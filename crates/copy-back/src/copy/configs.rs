@@ -272,20 +272,6 @@ pub(crate) async fn inherited(brokers: &Brokers, topic: &Str, name: &str) -> Res
     brokers.retrying(describe).await
 }
 
-/// Sets Tarn's values on Kafka's topic, or only has Kafka validate that.
-pub(crate) async fn set(
-    kafka: &Brokers,
-    topic: &Str,
-    differences: &[ConfigDifference],
-    validate_only: bool,
-) -> Result<()> {
-    let settable = differences
-        .iter()
-        .filter(|difference| difference.settable.is_some());
-    let changes = settable.map(|difference| (difference.name.clone(), difference.settable.clone()));
-    alter(kafka, topic, changes.collect(), validate_only).await
-}
-
 /// Sets the configs that have a value, and deletes the others.
 pub(crate) async fn alter(
     kafka: &Brokers,

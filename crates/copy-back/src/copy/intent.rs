@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 /// An offset on Tarn, with the leader epoch of the batch before it or -1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(crate) offset: i64,
     pub(crate) epoch: i32,

@@ -48,8 +48,9 @@ pub(crate) struct Limits {
     pub(crate) compacts: bool,
     /// The topic stores all records uncompressed.
     pub(crate) decompresses: bool,
-    /// The topic converts each batch to this codec, which can make the batch smaller.
-    codec: Option<Compression>,
+    /// The codec in which the topic stores all batches, which can make a batch smaller. `None` if
+    /// it keeps that of the producer.
+    pub(crate) stored_codec: Option<Compression>,
 }
 
 /// The limits of a topic on both clusters.
@@ -139,6 +140,8 @@ impl Limits {
             compacts: configs.has_policy("compact"),
         });
         let compression = configs.get("compression.type");
+        let decompresses = compression == Some("uncompressed");
+        let codec = CODECS.into_iter().find(|it| compression == Some(it.name()));
         Limits {
             message_bytes: limit("max.message.bytes"),
             segment_bytes: limit("segment.bytes"),
@@ -147,17 +150,9 @@ impl Limits {
             size,
             local_bytes,
             compacts: configs.has_policy("compact"),
-            decompresses: compression == Some("uncompressed"),
-            codec: CODECS
-                .into_iter()
-                .find(|codec| compression == Some(codec.name())),
+            decompresses,
+            stored_codec: codec.or(decompresses.then_some(Compression::None)),
         }
-    }
-
-    /// The codec in which the topic stores all batches. `None` if it keeps that of the producer.
-    pub(crate) fn stored_codec(&self) -> Option<Compression> {
-        let uncompressed = self.decompresses.then_some(Compression::None);
-        self.codec.or(uncompressed)
     }
 
     /// A batch must also fit into one segment.
@@ -169,7 +164,7 @@ impl Limits {
     pub(crate) fn applied_to(&self, rules: TopicRules) -> TopicRules {
         TopicRules {
             max_batch_bytes: usize::try_from(self.batch_bytes_max()).unwrap_or(usize::MAX),
-            stored_codec: self.stored_codec(),
+            stored_codec: self.stored_codec,
             ..rules
         }
     }

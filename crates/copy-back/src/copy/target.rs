@@ -248,18 +248,8 @@ pub(crate) struct Comparison {
     pub(crate) merged_bytes_max: Option<usize>,
 }
 
+/// Compares Tarn's topics and their configs with those on the target.
 pub(crate) async fn compare(
-    tarn: &Brokers,
-    kafka: &Brokers,
-    comparison: &Comparison,
-) -> Result<TargetTopics> {
-    let here = tarn.topics().await?;
-    let local = configs::read(tarn, here.keys().cloned().collect()).await?;
-    compare_with(here, local, kafka, comparison).await
-}
-
-/// As [`compare`], given Tarn's topics and their configs.
-pub(crate) async fn compare_with(
     here: BTreeMap<Str, TopicInfo>,
     mut local: BTreeMap<Str, TopicConfigs>,
     kafka: &Brokers,
@@ -433,7 +423,7 @@ pub(crate) fn rules(
         max_batch_bytes: limit.unwrap_or(1_000_000),
         merged_bytes_max,
         keeps_timestamps: kafka.get("message.timestamp.type") != Some("LogAppendTime"),
-        stored_codec: Limits::of(kafka).stored_codec(),
+        stored_codec: Limits::of(kafka).stored_codec,
         is_compacted: compacts(tarn) || compacts(kafka),
         is_table: tarn.has_policy("compact"),
         keeps_offsets: false,
@@ -488,9 +478,11 @@ pub(crate) async fn set_configs(
         // Kafka cannot validate a change to a topic that it does not have yet.
         topic.has_settable_configs() && (topic.kafka_partitions > 0 || !validate_only)
     });
-    let set = overlap(
-        differing.map(|(name, topic)| configs::set(kafka, name, &topic.differences, validate_only)),
-    );
+    let set = overlap(differing.map(|(name, topic)| {
+        let settable = topic.differences.iter().filter(|it| it.settable.is_some());
+        let changes = settable.map(|it| (it.name.clone(), it.settable.clone()));
+        configs::alter(kafka, name, changes.collect(), validate_only)
+    }));
     set.await.map(drop)
 }
 

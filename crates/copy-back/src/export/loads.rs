@@ -56,7 +56,7 @@ impl Sizes {
 
     /// Whether the codec of a topic with a size limit can make the estimate too low.
     pub(super) fn may_grow(&self) -> bool {
-        self.room.limits.size.is_some() && self.room.limits.stored_codec().is_some()
+        self.room.limits.size.is_some() && self.room.limits.stored_codec.is_some()
     }
 
     /// Fails without changing the plan if these sizes would exceed the size limit or fill a disk.

@@ -96,7 +96,7 @@ impl Producer {
         if self.batch.is_empty() {
             // A large record may fit its topic only when it is compressed.
             let compression = header.compression().map_err(AdminError::failed)?;
-            let codec = self.room.limits.stored_codec().unwrap_or(compression);
+            let codec = self.room.limits.stored_codec.unwrap_or(compression);
             self.batch = BatchBuilder::new().compression(codec);
         }
         let (key, value) = (record.key.as_deref(), record.value.as_deref());

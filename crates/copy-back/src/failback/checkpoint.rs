@@ -83,7 +83,7 @@ pub(crate) struct Kept {
     pub(crate) alignment: Alignment,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Checkpoint {
     /// A checksum of both clusters, the topic on Kafka and the failover offset. It is inverted for

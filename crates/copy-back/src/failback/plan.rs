@@ -24,9 +24,9 @@ use tarn_mirror_model::state::MirrorState;
 use tarn_wire::Str;
 
 use crate::copy::batch_limit::BatchLimit;
-use crate::copy::definitions;
 use crate::copy::groups::Groups;
 use crate::copy::target::{self, Comparison, Topic};
+use crate::copy::{configs, definitions};
 use crate::failback::checkpoint::Checkpoint;
 use crate::failback::checks::limits;
 use crate::failback::checks::permissions::PermissionCheck;
@@ -64,14 +64,7 @@ pub async fn plan<'a>(
     );
     tarn.retrying(|| admin.check_listeners_for_failback(mirror))
         .await?;
-    let fence = Fence::plan(
-        admin,
-        &tarn,
-        mirror,
-        options.keep_offsets,
-        options.resume_mirroring,
-    )
-    .await?;
+    let fence = Fence::plan(admin, &tarn, mirror, &options).await?;
     let (mut rows, has_new_topics) = select(admin, mirror, topics, &fence, &options).await?;
     admin.leave_out_omitted(mirror, topics, &mut rows).await?;
     let mut report = FailbackReport {
@@ -202,10 +195,8 @@ impl Context<'_> {
 
     pub(crate) fn replace<'a>(&'a self, kafka: &'a Brokers, lanes: &'a Lanes) -> Replace<'a> {
         Replace {
-            admin: self.admin,
-            mirror: &self.mirror.mirror,
+            context: self,
             kafka,
-            fence: &self.fence,
             lanes,
         }
     }
@@ -330,7 +321,9 @@ impl Context<'_> {
     async fn compare(&self, kafka: &Brokers, comparison: &Comparison) -> Result<Arc<Known>> {
         let mirror = &self.mirror.mirror;
         let topics = async {
-            let topics = target::compare(&self.tarn, kafka, comparison).await?;
+            let here = self.tarn.topics().await?;
+            let local = configs::read(&self.tarn, here.keys().cloned().collect()).await?;
+            let topics = target::compare(here, local, kafka, comparison).await?;
             let mut selected = self.report.topics.iter();
             match selected.find(|name| !topics.contains_key(name.as_str())) {
                 Some(name) => Err(AdminError::UnknownTopics(vec![name.clone()])),

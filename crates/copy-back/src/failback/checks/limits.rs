@@ -77,10 +77,7 @@ impl<'a> Check<'a> {
     }
 
     async fn compare_tables(&mut self) -> Result<()> {
-        let context = self.context;
-        let mirror = &context.mirror.mirror;
-        let find = supersession::find(context.admin, mirror, &context.options, &self.tables);
-        self.superseded = find.await?;
+        self.superseded = supersession::find(self.context, &self.tables).await?;
         let open = self.superseded.iter().filter(|(_, found)| found.may_grow);
         let topics = Vec::from_iter(open.map(|(topic, _)| topic.to_string()));
         if !topics.is_empty() {

@@ -20,7 +20,7 @@ use std::ops::Range;
 use tarn_admin::brokers::{Brokers, Key, Offsets, Result, label};
 use tarn_admin::overlap::overlap;
 use tarn_admin::salvage::{ProblemKind, SalvageOptions};
-use tarn_admin::{Admin, AdminError, Topics};
+use tarn_admin::{AdminError, Topics};
 use tarn_client::Bound;
 use tarn_metadata::acl::Operation;
 use tarn_mirror_model::effect::Act;
@@ -37,14 +37,13 @@ use crate::copy::groups::commit_unless_active;
 use crate::copy::records;
 use crate::copy::space::at_most;
 use crate::failback::checkpoint::{Checkpoint, Replacement, ReplacementStage};
-use crate::failback::context::checkpoints;
+use crate::failback::context::{Context, checkpoints};
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::replacement::deletion::{
     Objection, Saved, can_give_up, inside_old_log, is_expired, is_same_replacement,
     needs_replacement,
 };
 use crate::failback::run::acls;
-use crate::failback::run::fence::Fence;
 use crate::failback::run::follow::Follow;
 use crate::failback::run::groups;
 use crate::failback::run::lanes::{Lane, Lanes};
@@ -71,10 +70,8 @@ Kafka's older records have expired";
 type Objections = BTreeMap<Key, Objection>;
 
 pub(crate) struct Replace<'a> {
-    pub(crate) admin: &'a Admin,
-    pub(crate) mirror: &'a str,
+    pub(crate) context: &'a Context<'a>,
     pub(crate) kafka: &'a Brokers,
-    pub(crate) fence: &'a Fence,
     pub(crate) lanes: &'a Lanes,
 }
 
@@ -98,7 +95,8 @@ impl Replace<'_> {
         objections.extend(uncovered(&planned));
         if !objections.is_empty() {
             let topics = topics_of(objections.keys());
-            let failback = Command::mirror(Subcommand::Failback, self.mirror).on_topics(topics);
+            let mirror = &self.context.mirror.mirror;
+            let failback = Command::mirror(Subcommand::Failback, mirror).on_topics(topics);
             return Err(AdminError::Precondition(format!(
                 "--delete-lost-records is not possible, and no record was changed:\n{}\nTo leave \
                  the lost records of these topics on Kafka, run this with your other options: {}",
@@ -152,7 +150,6 @@ impl Replace<'_> {
     /// write until this one registered. `planned` has the checkpoints that the plan has read.
     pub(crate) async fn check_still_abandoned(
         &self,
-        tarn: &Brokers,
         planned: &BTreeMap<Key, Checkpoint>,
     ) -> Result<()> {
         let abandoned = self.lanes.map(|partition| partition.abandoned.is_some());
@@ -161,7 +158,7 @@ impl Replace<'_> {
         if abandoned.is_empty() {
             return Ok(());
         }
-        let stored = checkpoints(tarn, self.mirror).await?;
+        let stored = checkpoints(&self.context.tarn, &self.context.mirror.mirror).await?;
         for key in abandoned.keys() {
             if stored.get(key) != planned.get(key) {
                 return Err(changed_since_plan(key));
@@ -224,14 +221,15 @@ impl Replace<'_> {
         stop_if_any(&objections, if can_repeat { REPEAT } else { KEEP_BOTH })?;
         // A deletion that fails halfway must leave its author in the history too.
         let begun = keys.iter().map(|key| (key.clone(), 0)).collect();
-        self.fence.record(Act::BeginSourceDeletion, begun).await;
+        let fence = &self.context.fence;
+        fence.record(Act::BeginSourceDeletion, begun).await;
         self.kafka.retrying(|| self.delete(&deletions)).await?;
         let lost = self.lanes.filter_map(|partition| {
             let replacement = partition.state.replacement;
             let deleted = replacement.filter(|it| it.stage != ReplacementStage::Planned);
             deleted.map(|it| it.lost.records)
         });
-        self.fence.record(Act::DeleteOnSource, lost.await).await;
+        fence.record(Act::DeleteOnSource, lost.await).await;
         self.advance(ReplacementStage::Copying, ReplacementStage::Deleted)
             .await
     }
@@ -248,7 +246,8 @@ impl Replace<'_> {
             dry_run,
             retry_limit: self.kafka.retry_limit,
         };
-        let mut report = self.admin.salvage(self.mirror, &topics, options).await?;
+        let Context { admin, mirror, .. } = self.context;
+        let mut report = admin.salvage(&mirror.mirror, &topics, options).await?;
         // What Kafka has removed already is not deleted by the failback.
         report
             .problems
@@ -316,7 +315,7 @@ impl Replace<'_> {
 
     async fn confirm(&self, keys: impl Iterator<Item = &Key>) -> Result<()> {
         let topics = Vec::from_iter(topics_of(keys).into_iter().map(Str::from));
-        self.fence.confirm(&topics).await
+        self.context.fence.confirm(&topics).await
     }
 
     /// Stores the replacements that are in stage `from`, as being in stage `to`.

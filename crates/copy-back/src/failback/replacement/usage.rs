@@ -96,7 +96,7 @@ pub(crate) async fn of_replaced_topics(
         return Ok(usages);
     }
     let topics = Vec::from_iter(usages.keys().map(Str::to_string));
-    let ends = recorded_ends(context.admin, &context.mirror.mirror, &topics).await;
+    let ends = recorded_ends(context, &topics).await;
     let mut scans = Vec::new();
     for partition in &partitions {
         let end = ends.get(&partition.key).copied();

@@ -172,7 +172,6 @@ impl Copier<'_> {
             overlap(checks).await?;
             let (mut batches, mut intents) = (BTreeMap::new(), Offsets::new());
             let mut expected = BTreeMap::new();
-            let mut stored_bytes = 0;
             for it in &mut work {
                 let partition = &mut partitions[it.index];
                 if let Some(batch) = it.batches.pop_front() {
@@ -180,13 +179,12 @@ impl Copier<'_> {
                     intents.insert(partition.key.clone(), partition.state.to_commit());
                     batches.insert(partition.key.clone(), batch.bytes);
                     expected.insert(it.index, batch.intent.end);
-                    stored_bytes += batch.stored_bytes;
                 }
             }
             // The intent comes first, because Tarn may compact the records before a later run
             // compares them with the batch on Kafka.
             self.store(&intents).await?;
-            self.produce(&batches, stored_bytes).await?;
+            self.produce(&batches).await?;
             // The batches and the responses that contain them are not held at the same time.
             drop(batches);
             self.read_back(select(partitions, |index, _| expected.contains_key(&index)))
@@ -329,14 +327,11 @@ impl Copier<'_> {
     }
 
     /// Sends one batch to each partition on Kafka, unless a disk is nearly full or the run is
-    /// fenced. `stored_bytes` is what the batches can need on a disk. Does not retry.
-    pub(crate) async fn produce(
-        &self,
-        batches: &BTreeMap<Key, Bytes>,
-        stored_bytes: i64,
-    ) -> Result<()> {
+    /// fenced. Does not retry.
+    pub(crate) async fn produce(&self, batches: &BTreeMap<Key, Bytes>) -> Result<()> {
         let keys = Vec::from_iter(batches.keys());
-        self.disks.admit(&keys, stored_bytes).await?;
+        let bytes: usize = batches.values().map(Bytes::len).sum();
+        self.disks.admit(&keys, bytes as i64).await?;
         self.fence.confirm(&topics_of(batches)).await?;
         records::produce(self.kafka, batches).await
     }

@@ -33,7 +33,7 @@ impl Run<'_, '_> {
     pub(crate) async fn complete(mut self, cancellation: &Cancellation) -> Result<()> {
         let marks = self.marks().await;
         let fence = self.context.fence.clone();
-        let begin = fence.step_with(FailbackAction::Begin, &self.copy.topics, marks);
+        let begin = fence.step(FailbackAction::Begin, &self.copy.topics, marks);
         cancellation.unless_aborted(begin).await?;
         let limit = self.context.options.deadline.unwrap_or(Duration::MAX);
         let phases = cancellation.unless_aborted(self.run_phases());
@@ -77,7 +77,7 @@ impl Run<'_, '_> {
 
     async fn prepare_topics(&mut self) -> Result<()> {
         self.replace()
-            .check_still_abandoned(&self.context.tarn, &self.copy.known.checkpoints)
+            .check_still_abandoned(&self.copy.known.checkpoints)
             .await?;
         if !self.context.report.active_on_kafka.is_empty() {
             while let Err(error) = self.follow().await_groups_on_kafka().await {
@@ -161,11 +161,7 @@ impl Run<'_, '_> {
             .await?;
         // The report has the former offsets even if the translation fails halfway.
         self.context.report.record_rewinds(&rewinds);
-        let fence = &self.context.fence;
-        let rows = copy
-            .groups
-            .translate(clusters, &copy.lanes, fence, &rewinds);
-        self.context.report.groups = rows.await?;
+        self.context.report.groups = copy.translate_groups(self.context, &rewinds).await?;
         copy.lanes.save().await
     }
 
@@ -227,16 +223,12 @@ impl Run<'_, '_> {
         let mut marks = self.marks().await;
         let rebuilt = Vec::from_iter(self.context.report.rebuilt.iter().map(Str::from));
         if rebuilt.len() < topics.len() {
-            fence
-                .step_with(FailbackAction::Finish, topics, marks)
-                .await?;
+            fence.step(FailbackAction::Finish, topics, marks).await?;
         }
         // A request stores the same differences for all of its topics.
         if !rebuilt.is_empty() {
             marks.differences |= Difference::TopicIds as i16;
-            fence
-                .step_with(FailbackAction::Finish, &rebuilt, marks)
-                .await?;
+            fence.step(FailbackAction::Finish, &rebuilt, marks).await?;
         }
         Ok(())
     }

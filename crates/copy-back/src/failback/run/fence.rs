@@ -18,6 +18,7 @@ use tarn_wire::messages::failback_mirror_topics_request::VerifiedOffsets;
 use tarn_wire::{Str, Uuid};
 
 use crate::copy::access::{Need, Needs};
+use crate::failback::options::FailbackOptions;
 
 /// A confirmation that took longer is repeated, because the process may have been suspended.
 const CONFIRMATION_AGE_MAX_MS: i64 = 2_000;
@@ -54,14 +55,13 @@ impl Fence {
         admin: &Admin,
         tarn: &Brokers,
         mirror: &str,
-        keep_offsets: Option<bool>,
-        resumes: bool,
+        options: &FailbackOptions,
     ) -> Result<Fence> {
         let mut fence = Fence {
             admin: admin.through(tarn.with_own_connections().cluster),
             mirror: mirror.into(),
             run: Uuid::random(),
-            keep_offsets,
+            keep_offsets: options.keep_offsets,
             retry_limit: tarn.retry_limit,
             planned_at_offset: None,
             lacks_alter: false,
@@ -72,8 +72,8 @@ impl Fence {
             Err(AdminError::Unsupported(_)) => return Ok(fence),
             response => response?,
         };
-        // With `resumes`, the plan is rejected instead.
-        if response.lacks_alter && !resumes {
+        // With `resume_mirroring`, the plan is rejected instead.
+        if response.lacks_alter && !options.resume_mirroring {
             admin.events().warn(format!(
                 "Without ALTER on mirror {mirror}, this run copies but is not recorded as \
                  finished: Kafka's new records count as a split brain, and standby listeners stay \
@@ -145,17 +145,13 @@ impl Fence {
     /// Fails if the run is fenced. Whatever was read from Tarn before the call belongs to the
     /// failover that the run was planned for.
     pub(crate) async fn confirm(&self, topics: &[Str]) -> Result<()> {
-        self.step(FailbackAction::Confirm, topics).await
+        let marks = FailbackMarks::default();
+        self.step(FailbackAction::Confirm, topics, marks).await
     }
 
     /// Performs an action, and fails if the run is fenced.
-    pub(crate) async fn step(&self, action: FailbackAction, topics: &[Str]) -> Result<()> {
-        self.step_with(action, topics, FailbackMarks::default())
-            .await
-    }
-
     /// A begin stores the options of `marks`, and a finish its differences.
-    pub(crate) async fn step_with(
+    pub(crate) async fn step(
         &self,
         action: FailbackAction,
         topics: &[Str],

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tarn_admin::brokers::{Key, Result, label};
+use tarn_admin::failback_marks::FailbackMarks;
 use tarn_admin::{AdminError, POLL};
 use tarn_client::{PartitionEnd, Undrained, text_cut};
 use tarn_mirror_model::failback::FailbackAction;
@@ -209,9 +210,9 @@ impl Follow<'_> {
         let mut topics = Vec::from_iter(keys.iter().map(|(topic, _)| topic.clone()));
         topics.dedup();
         let Follow { context, copy, .. } = *self;
-        context.fence.step(FailbackAction::Copy, &topics).await?;
-        let clusters = (&context.tarn, &copy.kafka);
-        copy.groups.lower_to_log_end(clusters, &copy.lanes).await
+        let (fence, marks) = (&context.fence, FailbackMarks::default());
+        fence.step(FailbackAction::Copy, &topics, marks).await?;
+        copy.lower_groups_to_log_end(&context.tarn).await
     }
 
     /// Fails if applications still use the topics on Kafka.

@@ -20,10 +20,10 @@ use tarn_wire::Str;
 
 use crate::copy::groups::{Groups, commit_unless_active, read};
 use crate::failback::checkpoint::{Checkpoint, TRANSLATIONS_MAX, translation_id};
+use crate::failback::context::{Context, Transfer};
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::report::rows::{GroupOutcome, GroupRewind, GroupTranslation};
 use crate::failback::run::expiry::{ListedGroups, OffsetChanges};
-use crate::failback::run::fence::Fence;
 use crate::failback::run::lanes::{Lane, Lanes};
 use crate::failback::spanning::Spanning;
 
@@ -106,21 +106,21 @@ impl Groups {
         names.dedup();
         Ok(names)
     }
+}
 
+impl Transfer {
     /// Lowers offsets that are beyond the end of Kafka's log, where a crash can leave them. They
     /// would point into the copy, past its first records.
-    pub(crate) async fn lower_to_log_end(
-        &self,
-        (tarn, kafka): (&Brokers, &Brokers),
-        lanes: &Lanes,
-    ) -> Result<()> {
-        let keys = Vec::from_iter(lanes.map(|_| ()).await.into_keys());
-        let groups = self.read_latest(tarn, &|it| !it.is_share_group).await?;
+    pub(crate) async fn lower_groups_to_log_end(&self, tarn: &Brokers) -> Result<()> {
+        let kafka = &self.kafka;
+        let keys = Vec::from_iter(self.lanes.map(|_| ()).await.into_keys());
+        let is_wanted = |group: &Group| !group.is_share_group;
+        let groups = self.groups.read_latest(tarn, &is_wanted).await?;
         if groups.is_empty() {
             return Ok(());
         }
         let committed = overlap(groups.into_iter().map(|(group, _)| async move {
-            let offsets = self.stable_offsets(kafka, &group.id).await?;
+            let offsets = self.groups.stable_offsets(kafka, &group.id).await?;
             Ok((group, offsets))
         }));
         let committed = committed.await?;
@@ -144,14 +144,13 @@ impl Groups {
     /// Commits the translated offsets on Kafka. Unless it is among the `rewinds`, an offset there
     /// never moves backward: a consumer that is further has read the records in between from Kafka.
     /// Each offset on Tarn is translated once, so a later run does not undo a reset on Kafka.
-    pub(crate) async fn translate(
+    pub(crate) async fn translate_groups(
         &self,
-        (tarn, kafka): (&Brokers, &Brokers),
-        lanes: &Lanes,
-        fence: &Fence,
+        context: &Context<'_>,
         rewinds: &[GroupRewind],
     ) -> Result<Vec<GroupTranslation>> {
-        let mut groups = self.read(tarn, &|_| true).await?;
+        let Transfer { kafka, lanes, .. } = self;
+        let mut groups = self.groups.read(&context.tarn, &|_| true).await?;
         let listed = ListedGroups::new(&groups, kafka).await?;
         let replaced = lanes.replacing().await;
         add_readers(&mut groups, kafka, &replaced).await?;
@@ -170,7 +169,7 @@ impl Groups {
         let states = states.await;
         let mut rows = Vec::new();
         for groups in groups.chunks(OVERLAP_MAX) {
-            fence.confirm(&self.topics).await?;
+            context.fence.confirm(&self.topics).await?;
             let applied = overlap(groups.iter().map(|(group, offsets)| {
                 apply(
                     kafka,

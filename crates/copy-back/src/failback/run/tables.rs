@@ -337,11 +337,7 @@ impl Writer<'_> {
                 self.kafka_end = self.kafka_end + i64::from(append.offsets);
                 self.producer.1 = batch.intent.next_sequence(self.producer.1);
                 let request = BTreeMap::from([(partition.key.clone(), batch.bytes)]);
-                let stored_bytes = batch.stored_bytes;
-                copier
-                    .kafka
-                    .retrying(|| copier.produce(&request, stored_bytes))
-                    .await?;
+                copier.kafka.retrying(|| copier.produce(&request)).await?;
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Finds out where the copy of each partition starts, and how far earlier runs have got. Changes
 //! nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock};
 
@@ -17,7 +17,7 @@ use tarn_wire::Str;
 use crate::copy::batches::TopicRules;
 use crate::copy::intent::Position;
 use crate::copy::target::{TargetTopics, Topic};
-use crate::failback::checkpoint::{self, Checkpoint, KafkaOnly, Kept};
+use crate::failback::checkpoint::{self, Checkpoint, Kept};
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::padding::allowance::Padding;
 use crate::failback::recorded::Recorded;
@@ -164,24 +164,10 @@ fn initial(clusters: &[&str; 2], key: &Key, topic: &Topic, failover: &Failover) 
         target,
         failed_over_at_ms: failover.at_ms,
         producer_id: checkpoint::producer_id(target, failover.at_ms),
-        sequence: 0,
         start,
-        origin: None,
         next: Position::without_epoch(start),
-        records: 0,
-        expired: 0,
-        copy: None,
         kafka_next: KafkaOffset::shared(start),
-        kafka_only: KafkaOnly::default(),
-        intent: None,
-        is_resuming: false,
-        returned_at: None,
-        differing_keys: None,
-        reconciled_keys: 0,
-        duplicates: 0,
-        translated: BTreeSet::new(),
-        kept: None,
-        replacement: None,
+        ..Checkpoint::default()
     }
 }
 

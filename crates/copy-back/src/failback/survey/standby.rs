@@ -20,11 +20,6 @@ const PARTITIONS_PER_REQUEST: usize = 512;
 /// Nothing measures how fast a mirror can copy until it has a backlog.
 const ASSUMED_BYTES_PER_SECOND: i64 = 50_000_000;
 
-pub(crate) struct Standby<'a> {
-    pub(crate) context: &'a Context<'a>,
-    pub(crate) copy: &'a Transfer,
-}
-
 pub(crate) struct Measurement {
     pub(crate) resumption: Resumption,
     /// The partitions whose copied records the leaders have no room for.
@@ -60,132 +55,132 @@ impl Removal {
     }
 }
 
-impl Standby<'_> {
-    /// `None` if Kafka has new topics for all selected ones, so that mirroring cannot resume.
-    pub(crate) async fn measure(&self) -> Result<Option<Measurement>> {
-        let removals = self.removals().await?;
-        if removals.is_empty() {
-            return Ok(None);
-        }
-        let config = self.context.mirror_config().await?;
-        let throttle = config.number("mirror.throttled.rate");
-        let mut resumption = Resumption {
-            bytes_per_second: throttle.clamp(1, ASSUMED_BYTES_PER_SECOND),
-            is_throttled: throttle <= ASSUMED_BYTES_PER_SECOND,
-            ..Resumption::default()
-        };
-        let mut late = BTreeSet::new();
-        let mut truncated = BTreeMap::new();
-        let mut replaced = BTreeMap::new();
-        let mut only_late = BTreeMap::new();
-        for (key, removal) in removals {
-            resumption.records += removal.records;
-            let of_topic = resumption.records_by_topic.entry(key.0.to_string());
-            *of_topic.or_default() += removal.records;
-            resumption.late_records += removal.late_records;
-            if removal.late_records > 0 {
-                resumption.late_topics.push(key.0.to_string());
-                late.insert(key.clone());
-            }
-            if let Some(offset) = removal.replaced_from {
-                replaced.insert(key.clone(), offset);
-            }
-            if removal.records > removal.late_records {
-                truncated.insert(key, removal.start);
-            } else if removal.records > 0 {
-                only_late.insert(key, removal.start);
-            }
-        }
-        resumption.late_topics.dedup();
-        resumption.replaced_partitions = replaced.len();
-        let mut unsaved = BTreeSet::new();
-        if self.copy.known.format_level >= WAY_BACK_FORMAT {
-            let tarn = &self.context.tarn;
-            let mut sizes = tarn.retrying(|| self.sizes(&truncated)).await?;
-            unsaved = saving::unsaved(&sizes);
-            resumption.unsaved_partitions = unsaved.len();
-            sizes.extend(tarn.retrying(|| self.sizes(&only_late)).await?);
-            sizes.extend(tarn.retrying(|| self.sizes(&replaced)).await?);
-            add_sizes(&mut resumption, &sizes);
-        }
-        Ok(Some(Measurement {
-            resumption,
-            unsaved,
-            late,
-        }))
+/// `None` if Kafka has new topics for all selected ones, so that mirroring cannot resume.
+pub(crate) async fn measure(context: &Context<'_>, copy: &Transfer) -> Result<Option<Measurement>> {
+    let removals = removals(context, copy).await?;
+    if removals.is_empty() {
+        return Ok(None);
     }
-
-    async fn removals(&self) -> Result<BTreeMap<Key, Removal>> {
-        let copy = self.copy;
-        let mut keys = Vec::from_iter(copy.lanes.map(|_| ()).await.into_keys());
-        keys.extend(copy.absent.iter().map(|partition| partition.key.clone()));
-        keys.retain(|(topic, _)| !copy.known.topics[topic].is_new);
-        let ends = self.context.tarn.ends(&keys).await?;
-        let ends = BTreeMap::from_iter(keys.into_iter().zip(ends));
-        let mut removals = BTreeMap::new();
-        let mut add = |partition: &Partition| {
-            if let Some(end) = ends.get(&partition.key) {
-                removals.insert(partition.key.clone(), Removal::of(partition, end.end()));
-            }
-        };
-        copy.lanes.map(|partition| add(partition)).await;
-        copy.absent.iter().for_each(add);
-        Ok(removals)
-    }
-
-    /// The size of each log from its offset on.
-    async fn sizes(&self, offsets: &BTreeMap<Key, i64>) -> Result<BTreeMap<Key, TailSize>> {
-        let tarn = &self.context.tarn;
-        let mut jobs = Vec::new();
-        for (leader, led) in tarn.by_leader(offsets.clone(), |(key, _)| key)? {
-            for chunk in led.chunks(PARTITIONS_PER_REQUEST) {
-                jobs.push(self.sizes_at(leader, chunk.to_vec()));
-            }
+    let config = context.mirror_config().await?;
+    let throttle = config.number("mirror.throttled.rate");
+    let mut resumption = Resumption {
+        bytes_per_second: throttle.clamp(1, ASSUMED_BYTES_PER_SECOND),
+        is_throttled: throttle <= ASSUMED_BYTES_PER_SECOND,
+        ..Resumption::default()
+    };
+    let mut late = BTreeSet::new();
+    let mut truncated = BTreeMap::new();
+    let mut replaced = BTreeMap::new();
+    let mut only_late = BTreeMap::new();
+    for (key, removal) in removals {
+        resumption.records += removal.records;
+        let of_topic = resumption.records_by_topic.entry(key.0.to_string());
+        *of_topic.or_default() += removal.records;
+        resumption.late_records += removal.late_records;
+        if removal.late_records > 0 {
+            resumption.late_topics.push(key.0.to_string());
+            late.insert(key.clone());
         }
-        let sizes = BTreeMap::from_iter(overlap(jobs).await?.into_iter().flatten());
-        match offsets.keys().find(|key| !sizes.contains_key(*key)) {
-            Some(key) => Err(tarn.omitted(key)),
-            None => Ok(sizes),
+        if let Some(offset) = removal.replaced_from {
+            replaced.insert(key.clone(), offset);
+        }
+        if removal.records > removal.late_records {
+            truncated.insert(key, removal.start);
+        } else if removal.records > 0 {
+            only_late.insert(key, removal.start);
         }
     }
+    resumption.late_topics.dedup();
+    resumption.replaced_partitions = replaced.len();
+    let mut unsaved = BTreeSet::new();
+    if copy.known.format_level >= WAY_BACK_FORMAT {
+        let tarn = &context.tarn;
+        let mut sizes = tarn.retrying(|| tail_sizes(context, &truncated)).await?;
+        unsaved = saving::unsaved(&sizes);
+        resumption.unsaved_partitions = unsaved.len();
+        sizes.extend(tarn.retrying(|| tail_sizes(context, &only_late)).await?);
+        sizes.extend(tarn.retrying(|| tail_sizes(context, &replaced)).await?);
+        add_sizes(&mut resumption, &sizes);
+    }
+    Ok(Some(Measurement {
+        resumption,
+        unsaved,
+        late,
+    }))
+}
 
-    async fn sizes_at(
-        &self,
-        leader: NodeId,
-        offsets: Vec<(Key, i64)>,
-    ) -> Result<Vec<(Key, TailSize)>> {
-        let mut request = PreviewMirrorCutsRequest {
-            mirror_name: self.context.mirror.mirror.as_str().into(),
+async fn removals(context: &Context<'_>, copy: &Transfer) -> Result<BTreeMap<Key, Removal>> {
+    let mut keys = Vec::from_iter(copy.lanes.map(|_| ()).await.into_keys());
+    keys.extend(copy.absent.iter().map(|partition| partition.key.clone()));
+    keys.retain(|(topic, _)| !copy.known.topics[topic].is_new);
+    let ends = context.tarn.ends(&keys).await?;
+    let ends = BTreeMap::from_iter(keys.into_iter().zip(ends));
+    let mut removals = BTreeMap::new();
+    let mut add = |partition: &Partition| {
+        if let Some(end) = ends.get(&partition.key) {
+            removals.insert(partition.key.clone(), Removal::of(partition, end.end()));
+        }
+    };
+    copy.lanes.map(|partition| add(partition)).await;
+    copy.absent.iter().for_each(add);
+    Ok(removals)
+}
+
+/// The size of each log from its offset on.
+async fn tail_sizes(
+    context: &Context<'_>,
+    offsets: &BTreeMap<Key, i64>,
+) -> Result<BTreeMap<Key, TailSize>> {
+    let tarn = &context.tarn;
+    let mut jobs = Vec::new();
+    for (leader, led) in tarn.by_leader(offsets.clone(), |(key, _)| key)? {
+        for chunk in led.chunks(PARTITIONS_PER_REQUEST) {
+            jobs.push(sizes_at(context, leader, chunk.to_vec()));
+        }
+    }
+    let sizes = BTreeMap::from_iter(overlap(jobs).await?.into_iter().flatten());
+    match offsets.keys().find(|key| !sizes.contains_key(*key)) {
+        Some(key) => Err(tarn.omitted(key)),
+        None => Ok(sizes),
+    }
+}
+
+async fn sizes_at(
+    context: &Context<'_>,
+    leader: NodeId,
+    offsets: Vec<(Key, i64)>,
+) -> Result<Vec<(Key, TailSize)>> {
+    let mut request = PreviewMirrorCutsRequest {
+        mirror_name: context.mirror.mirror.as_str().into(),
+        ..Default::default()
+    };
+    for ((topic_name, partition_index), measure_from) in offsets {
+        request.partitions.push(CutQuestion {
+            topic_name,
+            partition_index,
+            measure_from,
             ..Default::default()
-        };
-        for ((topic_name, partition_index), measure_from) in offsets {
-            request.partitions.push(CutQuestion {
-                topic_name,
-                partition_index,
-                measure_from,
-                ..Default::default()
-            });
-        }
-        let response = self.context.admin.call_own_at(leader, &request).await?;
-        let mut sizes = Vec::new();
-        for row in response.partitions {
-            let key = (row.topic_name.detach(), row.partition_index);
-            if row.size_bytes < 0 || row.room_bytes < 0 {
-                return Err(AdminError::Retriable(format!(
-                    "Tarn has not reported the size of {}: {}",
-                    label(&key),
-                    row.error_message.unwrap_or_default()
-                )));
-            }
-            let size = TailSize {
-                leader,
-                bytes: row.size_bytes,
-                room_bytes: row.room_bytes,
-            };
-            sizes.push((key, size));
-        }
-        Ok(sizes)
+        });
     }
+    let response = context.admin.call_own_at(leader, &request).await?;
+    let mut sizes = Vec::new();
+    for row in response.partitions {
+        let key = (row.topic_name.detach(), row.partition_index);
+        if row.size_bytes < 0 || row.room_bytes < 0 {
+            return Err(AdminError::Retriable(format!(
+                "Tarn has not reported the size of {}: {}",
+                label(&key),
+                row.error_message.unwrap_or_default()
+            )));
+        }
+        let size = TailSize {
+            leader,
+            bytes: row.size_bytes,
+            room_bytes: row.room_bytes,
+        };
+        sizes.push((key, size));
+    }
+    Ok(sizes)
 }
 
 fn add_sizes(resumption: &mut Resumption, sizes: &BTreeMap<Key, TailSize>) {

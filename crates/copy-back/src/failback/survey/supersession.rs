@@ -10,7 +10,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tarn_admin::Admin;
 use tarn_admin::brokers::{Key, Result};
 use tarn_admin::overlap::overlap;
 use tarn_records::Record;
@@ -21,8 +20,8 @@ use crate::copy::batches::Batch;
 use crate::copy::key_slices::{KEYS_MAX, KeySlices, Latest};
 use crate::failback::checkpoint::{self, Checkpoint};
 use crate::failback::checks::newer_values::NewerValues;
+use crate::failback::context::Context;
 use crate::failback::kafka_offset::KafkaOffset;
-use crate::failback::options::FailbackOptions;
 use crate::failback::run::lanes::Lanes;
 use crate::failback::run::partition::OtherWriter;
 use crate::failback::survey::pending::Pending;
@@ -160,9 +159,7 @@ impl Keys {
 /// copy to supersede those values.
 /// `diverged` has the compacted partitions with records that only Kafka has.
 pub(crate) async fn find(
-    admin: &Admin,
-    mirror: &str,
-    options: &FailbackOptions,
+    context: &Context<'_>,
     diverged: &[Pending<'_>],
 ) -> Result<BTreeMap<Str, Superseded>> {
     let mut by_topic: BTreeMap<Str, Superseded> = BTreeMap::new();
@@ -172,7 +169,7 @@ pub(crate) async fn find(
     let mut topics = Vec::from_iter(diverged.iter().map(|it| it.partition.key.0.to_string()));
     topics.sort();
     topics.dedup();
-    let ends = recorded_ends(admin, mirror, &topics).await;
+    let ends = recorded_ends(context, &topics).await;
     let room = Semaphore::new(KEYS_MAX);
     let mut jobs = Vec::new();
     for table in diverged {
@@ -188,6 +185,7 @@ pub(crate) async fn find(
         total.has_returned |= found.has_returned;
         total.may_grow |= found.may_grow;
     }
+    let options = &context.options;
     for (table, (_, newer)) in diverged.iter().zip(results) {
         if newer.is_empty() {
             continue;
@@ -222,11 +220,11 @@ pub(crate) async fn carry_over(planned: &Lanes, surveyed: &Lanes) {
 
 /// The first end that Kafka has reported after the failover, or else the last one before it.
 pub(crate) async fn recorded_ends(
-    admin: &Admin,
-    mirror: &str,
+    context: &Context<'_>,
     topics: &[String],
 ) -> BTreeMap<Key, RecordedEnd> {
-    let loss = admin.recorded_loss(mirror, topics, LOSS_WAIT).await;
+    let Context { admin, mirror, .. } = context;
+    let loss = admin.recorded_loss(&mirror.mirror, topics, LOSS_WAIT).await;
     let mut ends = BTreeMap::new();
     for row in loss.partitions() {
         if let Some((offset, at_ms)) = row.source_end.zip(row.source_end_at_ms) {

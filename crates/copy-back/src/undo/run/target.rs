@@ -132,7 +132,7 @@ pub(crate) async fn compare(
         definitions,
         merged_bytes_max: None,
     };
-    let mut compared = target::compare_with(lost, originals, &context.target, &comparison).await?;
+    let mut compared = target::compare(lost, originals, &context.target, &comparison).await?;
     let current = read_configs(context).await?;
     for (name, topic) in &mut compared {
         let is_unset = |key: &str| {
