@@ -50,9 +50,7 @@ pub use policy::{
     RequestLimits, Requested,
 };
 pub use pool::{ConnectionPool, PoolLimit};
-pub use ranges::{
-    Chunk, LIVE_LAG_MAX, Predecessor, RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader,
-};
+pub use ranges::{Chunk, LIVE_LAG_MAX, RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader};
 pub use session::{FetchSession, PartitionRequest, PartitionRequests, Plan};
 pub use sizing::Answer;
 pub use stalls::{Patience, StallCounter};

@@ -303,7 +303,7 @@ impl ConnectionPool {
         share.min(state.request_bytes).max(REQUEST_BYTES_MIN)
     }
 
-    /// The limit for a request that would otherwise lose much to cut or repeated batches.
+    /// The limit for a request that would otherwise lose much to cut batches.
     pub(crate) fn enlarged_request_bytes(&self) -> usize {
         (self.shared.state.lock().request_bytes * ENLARGED_FACTOR).min(ENLARGED_BYTES_MAX)
     }

@@ -29,7 +29,6 @@ use crate::pool::ConnectionPool;
 use memory::{Account, BUDGET, Reservation};
 pub use order::LIVE_LAG_MAX;
 use order::{Candidate, Turn, Writes};
-pub use plan::Predecessor;
 use plan::{Density, Discontinuous, Plan, Wanted};
 use request::{Exchange, Part};
 use waste::RangeSize;
@@ -83,8 +82,8 @@ pub struct RangeRead {
     pub leader_epoch: LeaderEpoch,
     /// The offsets to read.
     pub offsets: Range<i64>,
-    /// The batch before them.
-    pub predecessor: Predecessor,
+    /// The leader epoch of the batch before them, or none.
+    pub last_epoch: LeaderEpoch,
     /// The end moves with the broker's, and the read is complete when little is left.
     pub follows: bool,
     /// It lacks only recent records, as far as is known before the first response.
@@ -108,7 +107,7 @@ impl RangeRead {
             partition,
             leader_epoch,
             offsets,
-            predecessor: Predecessor::Epoch(LeaderEpoch::NONE),
+            last_epoch: LeaderEpoch::NONE,
             follows: false,
             is_live: false,
             confirmed_at: Instant::now(),
@@ -214,7 +213,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
     pub fn add(&mut self, key: K, read: RangeRead) {
         let active = ActiveRead {
             key,
-            plan: Plan::new(read.offsets.clone(), read.predecessor),
+            plan: Plan::new(read.offsets.clone(), read.last_epoch),
             served_at: Instant::now(),
             high_watermark: -1,
             is_live: read.is_live && self.options.order == CatchUpOrder::SmallLagFirst,

@@ -16,6 +16,8 @@ pub(crate) const RESPONSE_BYTES_MAX: i32 = 55 * 1024 * 1024;
 /// Responses grow while waiting takes more than one part in this many of the time that receiving
 /// takes.
 const WAIT_SHARE: u32 = 32;
+/// Limits grow until so many bytes are stored for each one of a cut or repeated batch.
+const STORED_PER_LOST: u64 = 12;
 /// After this many empty responses in a row a Fetch may wait longer.
 const QUIET_ROUNDS: u32 = 3;
 /// How much longer it may wait then.
@@ -54,6 +56,8 @@ pub struct Answer {
 pub(crate) struct Sizing {
     configured: Option<i32>,
     bytes_max: i32,
+    /// The bytes that must still be stored to make up for cut and repeated batches.
+    room: u64,
     quiet_rounds: u32,
     last: Option<Answer>,
 }
@@ -64,6 +68,7 @@ impl Sizing {
         Sizing {
             configured,
             bytes_max: configured.unwrap_or(FETCH_RESPONSE_MAX_BYTES),
+            room: 0,
             quiet_rounds: 0,
             last: None,
         }
@@ -78,7 +83,20 @@ impl Sizing {
 
     /// Most bytes of the next answer.
     pub(crate) fn bytes_max(&self) -> i32 {
-        self.bytes_max
+        self.configured.unwrap_or(self.bytes_max.max(self.room()))
+    }
+
+    /// Of the bytes `received` for a partition, so many were `stored`.
+    pub(crate) fn served(&mut self, received: u64, stored: u64) {
+        let owed = self.room + received.saturating_sub(stored) * STORED_PER_LOST;
+        let most = RESPONSE_BYTES_MAX.unsigned_abs().into();
+        self.room = owed.saturating_sub(stored).min(most);
+    }
+
+    /// A limit below this size would lose too much, because a broker also sends the part of a batch
+    /// that fits below a limit.
+    pub(crate) fn room(&self) -> i32 {
+        i32::try_from(self.room).unwrap_or(i32::MAX)
     }
 
     /// Longest wait of the next Fetch for so many partitions. Data ends a wait, so nothing comes
@@ -198,6 +216,25 @@ mod tests {
             assert_eq!(sizing.bytes_max(), 2 * FETCH_RESPONSE_MAX_BYTES);
             sizing.configure(Some(configured));
             assert_eq!(sizing.bytes_max(), configured);
+        }
+    }
+
+    #[test]
+    fn limits_grow_until_cut_and_repeated_batches_cost_little() {
+        for batch in (16_000..1_050_000).step_by(7_919) {
+            for (limit, repeated) in [(256 << 10, 0), (1 << 20, 0), (1 << 20, batch)] {
+                let mut sizing = Sizing::new(None);
+                let (mut sent, mut stored) = (0, 0);
+                while stored < 100_000_000 {
+                    let received = u64::try_from(sizing.room().max(limit).max(batch)).unwrap();
+                    let whole = received - received % u64::try_from(batch).unwrap();
+                    let received = received + u64::try_from(repeated).unwrap();
+                    sizing.served(received, whole);
+                    sent += received;
+                    stored += whole;
+                }
+                assert!(sent * 100 / stored <= 110, "{batch} {limit} {repeated}");
+            }
         }
     }
 

@@ -14,8 +14,8 @@ use crate::{Behind, CatchUpOrder, FetchPolicy};
 pub(super) const RETURN_WAIT: Duration = Duration::from_millis(50);
 /// The size of responses while a backlog can be handed over. Others do not wait long behind it.
 const RESPONSE_BYTES: i32 = 256 << 10;
-/// The same if responses may begin with a batch that is here already.
-const OVERLAPPING_RESPONSE_BYTES: i32 = 4 << 20;
+/// Large batches can raise that size to this.
+const RESPONSE_BYTES_MAX: i32 = 4 << 20;
 /// Keeps a connection open whose partitions are all handed over, and detects a restart.
 const PING_EVERY: Duration = Duration::from_secs(5);
 
@@ -52,12 +52,10 @@ impl<P: FetchPolicy> Fetcher<P> {
     }
 
     pub(super) fn handover_bytes_max(&self) -> i32 {
-        if !self.policy.takes_backlogs(self.key) {
-            self.policy.backlog_bytes_max(self.key)
-        } else if self.assignment.all_have_ids {
-            RESPONSE_BYTES
+        if self.assignment.all_have_ids && self.policy.takes_backlogs(self.key) {
+            self.sizing.room().clamp(RESPONSE_BYTES, RESPONSE_BYTES_MAX)
         } else {
-            OVERLAPPING_RESPONSE_BYTES
+            self.policy.backlog_bytes_max(self.key)
         }
     }
 

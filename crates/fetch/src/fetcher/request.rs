@@ -45,6 +45,7 @@ impl<P: FetchPolicy> Fetcher<P> {
     pub(super) fn renew_requests(&mut self, version: i16) {
         let now = Instant::now();
         let mut configured = self.policy.options().partition_bytes_max;
+        configured = configured.max(self.sizing.room().min(self.sizing.bytes_max()));
         if self.own.throttling.is_on() {
             // Each limit that is reached cuts a batch, whose bytes would use up the rate in vain.
             configured = configured.max(self.sizing.bytes_max());

@@ -369,6 +369,9 @@ impl<P: FetchPolicy> Fetcher<P> {
                 self.lagging.set(index, lagging);
                 let served = self.policy.served(partition, &progress);
                 self.own.throttling.measure(current.bytes, served.batches);
+                if served.batches > 0 {
+                    self.sizing.served(current.bytes.into(), served.bytes);
+                }
                 let is_backlog = self.own.catch_up.is_backlog(index, served);
                 self.own.catch_up.served(index, served);
                 let is_live = served.offsets > 0 && self.own.catch_up.is_live(index);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tarn_records::{BatchBuilder, BatchHeader, LENGTH_PREFIX_BYTES};
 use tarn_types::LeaderEpoch;
 
-use super::plan::{Density, Plan, Predecessor, Wanted};
+use super::plan::{Density, Plan, Wanted};
 use super::waste::RangeSize;
 
 /// What a connection to an untuned broker carries in a round trip. The model's unit of time is
@@ -130,7 +130,7 @@ impl Log {
 
     /// As Kafka reads: at least one batch, and a partial one at the end.
     fn read(&self, wanted: &Wanted) -> Bytes {
-        let is_before = |it: &(usize, BatchHeader)| it.1.next_offset() <= wanted.fetch_offset;
+        let is_before = |it: &(usize, BatchHeader)| it.1.next_offset() <= wanted.offsets.start;
         let (position, first) = self.batches[self.batches.partition_point(is_before)];
         let end = position + wanted.bytes.max(first.size());
         self.bytes.slice(position..end.min(self.bytes.len()))
@@ -146,14 +146,10 @@ struct Outcome {
 }
 
 /// Copies all but the first batch.
-fn copy(log: &Log, has_topic_id: bool) -> Outcome {
+fn copy(log: &Log) -> Outcome {
     let (_, first) = log.batches[0];
     let (_, last) = log.batches[log.batches.len() - 1];
-    let predecessor = match has_topic_id {
-        true => Predecessor::Epoch(LeaderEpoch(0)),
-        false => Predecessor::Repeated(first),
-    };
-    let mut plan = Plan::new(first.next_offset()..last.next_offset(), predecessor);
+    let mut plan = Plan::new(first.next_offset()..last.next_offset(), LeaderEpoch(0));
     let mut in_flight: Vec<(usize, Wanted, Bytes)> = Vec::new();
     let mut now = 0;
     let mut sent = 0;
@@ -191,44 +187,36 @@ fn copy(log: &Log, has_topic_id: bool) -> Outcome {
 
 #[test]
 fn a_backlog_of_any_shape_is_sent_little_more_than_once() {
-    // The lowest rates with and without a topic ID.
     let cases = [
-        ("even", vec![(16, 16_000); 12_000], [1_900, 1_900]),
-        ("large batches", vec![(100, 1_000_000); 200], [1_900, 400]),
-        ("partly filled", partly_filled_batches(), [2_200, 1_400]),
-        ("documents", documents(), [800, 800]),
-        ("alternating", alternating(), [900, 900]),
-        ("random runs", random_runs(2), [600, 80]),
-        ("other random runs", random_runs(5), [600, 80]),
-        ("mixed batches", mixed_batches(), [400, 200]),
+        ("even", vec![(16, 16_000); 12_000], 1_900),
+        ("large batches", vec![(100, 1_000_000); 200], 1_900),
+        ("partly filled", partly_filled_batches(), 2_200),
+        ("documents", documents(), 800),
+        ("alternating", alternating(), 900),
+        ("random runs", random_runs(2), 600),
+        ("other random runs", random_runs(5), 600),
+        ("mixed batches", mixed_batches(), 400),
     ];
-    for (name, shape, rates_min) in cases {
-        let log = Log::new(&shape);
-        for (has_topic_id, rate_min) in [true, false].into_iter().zip(rates_min) {
-            let Outcome { sent, rate, .. } = copy(&log, has_topic_id);
-            let case = format!("{name}, topic ID {has_topic_id}: sent {sent}%, rate {rate}%");
-            println!("{case}");
-            assert!(sent < 120 && rate >= rate_min, "{case}");
-        }
+    for (name, shape, rate_min) in cases {
+        let Outcome { sent, rate, .. } = copy(&Log::new(&shape));
+        let case = format!("{name}: sent {sent}%, rate {rate}%");
+        println!("{case}");
+        assert!(sent < 120 && rate >= rate_min, "{case}");
     }
 }
 
 #[test]
 fn only_a_backlog_that_is_much_larger_than_its_pending_ranges_is_abandoned() {
     let large = Log::new(&documents().repeat(8));
-    assert!(copy(&large, true).abandoned.is_some_and(|it| it <= 15));
+    assert!(copy(&large).abandoned.is_some_and(|it| it <= 15));
     for shape in [documents(), alternating(), random_runs(2), random_runs(5)] {
-        let log = Log::new(&shape);
-        for has_topic_id in [true, false] {
-            let abandoned = copy(&log, has_topic_id).abandoned;
-            println!("topic ID {has_topic_id}: {abandoned:?}");
-            assert!(abandoned <= Some(15), "{abandoned:?}");
-        }
+        let abandoned = copy(&Log::new(&shape)).abandoned;
+        assert!(abandoned <= Some(15), "{abandoned:?}");
     }
 }
 
 #[test]
 fn nine_tenths_of_a_full_link_are_stored_with_batches_of_mixed_sizes() {
-    let sent = copy(&Log::new(&mixed_batches()), true).sent;
+    let sent = copy(&Log::new(&mixed_batches())).sent;
     assert!(sent < 111, "sent {sent}%");
 }

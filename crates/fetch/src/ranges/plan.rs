@@ -42,19 +42,8 @@ const DIVIDED_AT_BYTES_MAX: f64 = 25_165_824.0;
 const DIVIDING_BYTES: usize = 32 << 10;
 /// The end of a lane shortens a range by at most this factor, since the estimate may be too low.
 const SHORTENED_MAX: usize = 8;
-const SHORTENED_REPEATING_MAX: usize = 2;
 /// A read may be given up if so many bytes remain for each byte that would be sent again.
 const REMAINING_PER_ABANDONED: f64 = 10.0;
-
-/// What is known of the batch before the first offset of a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Predecessor {
-    /// Its leader epoch, or none.
-    Epoch(LeaderEpoch),
-    /// Its header. Every range must then repeat the batch before it, which detects a recreated
-    /// topic that has no ID.
-    Repeated(BatchHeader),
-}
 
 /// The average batch of a response.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +72,6 @@ impl Density {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) offsets: Range<i64>,
-    pub(super) fetch_offset: i64,
     pub(super) last_fetched_epoch: LeaderEpoch,
     pub(super) bytes: usize,
     /// The number of ranges before it.
@@ -136,7 +124,6 @@ pub(super) struct Plan<T> {
     pub(super) density: Option<Density>,
     last_batch: Option<BatchHeader>,
     last_epoch: LeaderEpoch,
-    repeats_batch: bool,
     /// Ordered by first offset.
     slots: Vec<Slot<T>>,
     depth_max: usize,
@@ -146,17 +133,12 @@ pub(super) struct Plan<T> {
 }
 
 impl<T> Plan<T> {
-    pub(super) fn new(offsets: Range<i64>, predecessor: Predecessor) -> Plan<T> {
-        let (last_batch, last_epoch) = match predecessor {
-            Predecessor::Epoch(epoch) => (None, epoch),
-            Predecessor::Repeated(header) => (Some(header), LeaderEpoch(header.leader_epoch)),
-        };
+    pub(super) fn new(offsets: Range<i64>, last_epoch: LeaderEpoch) -> Plan<T> {
         Plan {
             remaining: offsets,
             density: None,
-            last_batch,
+            last_batch: None,
             last_epoch,
-            repeats_batch: last_batch.is_some(),
             slots: Vec::new(),
             depth_max: DEPTH_START,
             bytes_min: 0,
@@ -209,12 +191,12 @@ impl<T> Plan<T> {
         if hole.offsets.is_empty() || !(is_next || may_read_ahead) {
             return self.probe(size, guess);
         }
-        Some(self.range_in(hole, self.waste.range_bytes(size, self.repeats_batch)))
+        Some(self.range_in(hole, self.waste.range_bytes(size)))
     }
 
     /// Continues the first lane without a request, or else divides the first long one.
     fn in_lanes(&self, size: RangeSize, density: Density) -> Option<Wanted> {
-        let lane_bytes = self.waste.lane_bytes(size, self.repeats_batch);
+        let lane_bytes = self.waste.lane_bytes(size);
         let lanes_max = self.depth_max.min(LANES_BYTES / lane_bytes);
         let mut start = self.remaining.start;
         // Of the lane's last response. A new lane has had none.
@@ -265,13 +247,9 @@ impl<T> Plan<T> {
     }
 
     fn continue_lane(&self, hole: Hole, size: RangeSize, estimated_bytes: usize) -> Wanted {
-        let mut bytes = self.waste.lane_bytes(size, self.repeats_batch);
+        let mut bytes = self.waste.lane_bytes(size);
         if hole.offsets.end < self.remaining.end {
-            let factor = match self.repeats_batch {
-                true => SHORTENED_REPEATING_MAX,
-                false => SHORTENED_MAX,
-            };
-            bytes = estimated_bytes.clamp(bytes / factor, bytes);
+            bytes = estimated_bytes.clamp(bytes / SHORTENED_MAX, bytes);
         }
         self.range_in(hole, bytes)
     }
@@ -311,24 +289,18 @@ impl<T> Plan<T> {
         let missing = (hole.end.abs_diff(hole.start) as f64 / density.batch_offsets).ceil();
         let count = fitting.min(missing).max(1.0);
         let span = (count * density.batch_offsets).round() as i64;
-        let all = count + f64::from(self.repeats_batch && !is_next);
-        let estimate = all * density.batch_bytes;
-        let margin = self.margin(all, density, bytes);
-        let mut wanted = Wanted {
+        let estimate = count * density.batch_bytes;
+        let margin = self.margin(count, density, bytes);
+        Wanted {
             offsets: hole.start..hole.start.saturating_add(span).min(hole.end),
-            fetch_offset: hole.start - i64::from(self.repeats_batch),
-            last_fetched_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: match is_next {
+                true => self.last_epoch,
+                false => LeaderEpoch::NONE,
+            },
             bytes: ((estimate + margin) as usize).max(self.bytes_min),
             depth,
             is_next,
-        };
-        if is_next && self.repeats_batch {
-            let repeated = self.last_batch.map_or(0, |it| it.size());
-            wanted.bytes += repeated + (2 * repeated).min(MARGIN_BATCH_BYTES_MAX as usize);
-        } else if is_next {
-            wanted.last_fetched_epoch = self.last_epoch;
         }
-        wanted
     }
 
     /// What a range of so many batches requests beyond its estimate. A margin that is smaller than
@@ -341,7 +313,7 @@ impl<T> Plan<T> {
         }
         let difference = self.waste.batch_difference;
         let margin = difference.map_or(margin, |it| margin.min(it * count));
-        if count > 1.0 || self.repeats_batch {
+        if count > 1.0 {
             return margin;
         }
         // A range of the full size shares no request, and a broker sends its first batch whole.
@@ -364,7 +336,6 @@ impl<T> Plan<T> {
     fn sample(&self, start: i64, bytes: usize) -> Wanted {
         Wanted {
             offsets: start..start + 1,
-            fetch_offset: start - i64::from(self.repeats_batch),
             last_fetched_epoch: LeaderEpoch::NONE,
             bytes,
             depth: self.slots.len(),
@@ -420,22 +391,13 @@ impl<T> Plan<T> {
             cut_bytes: records.len() - bytes,
             large_batch_bytes: large_batch_bytes(records.split_at(bytes)),
         });
-        let only_repeats = self.repeats_batch && wanted.is_next && end <= wanted.offsets.start;
-        if only_repeats && records.len() > bytes && records.len() >= wanted.bytes {
-            // The limit has cut the first new batch.
-            self.waste.discard(records.len());
-            self.bytes_min = wanted.bytes.saturating_mul(RETRY_FACTOR);
-            return true;
-        }
         self.waste.discard(records.len() - bytes);
         let mut offsets = wanted.offsets.clone();
         // Otherwise a repetition would bring nothing either, so it waits until the range is next.
         if end > offsets.start {
             offsets.end = end;
         }
-        if !self.repeats_batch {
-            offsets.start = offsets.start.min(first.header.base_offset);
-        }
+        offsets.start = offsets.start.min(first.header.base_offset);
         let response = Response {
             records: records.slice(..bytes),
             last: last.header,
@@ -514,7 +476,7 @@ impl<T> Plan<T> {
             if header.next_offset() > next {
                 // For the next range, the broker has compared the epoch of the last batch.
                 let epochs_agree = was_next || header.leader_epoch == self.last_epoch.0;
-                let is_proven = repeats_last || (epochs_agree && !self.repeats_batch);
+                let is_proven = repeats_last || epochs_agree;
                 if is_proven && response.last.next_offset() > next {
                     return Ok(Some(batch.position));
                 }

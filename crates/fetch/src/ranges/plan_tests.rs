@@ -22,7 +22,7 @@ fn header(batch: &[u8]) -> BatchHeader {
 
 /// As Kafka reads: at least one batch, a partial one at the end, and from one segment only.
 fn read(log: &[Bytes], segment_batches: usize, wanted: &Wanted) -> Bytes {
-    let first = log.partition_point(|it| header(it).next_offset() <= wanted.fetch_offset);
+    let first = log.partition_point(|it| header(it).next_offset() <= wanted.offsets.start);
     let segment_end = (first + 1).next_multiple_of(segment_batches).min(log.len());
     let mut records = Vec::new();
     for batch in &log[first..segment_end] {
@@ -44,20 +44,10 @@ struct Run {
 
 /// Copies all but the first batch over 16 connections. In each round, `delays` selects the
 /// responses that do not arrive yet.
-fn copy(
-    log: &[Bytes],
-    segment_batches: usize,
-    repeats: bool,
-    bytes: usize,
-    delays: &[bool],
-) -> Run {
+fn copy(log: &[Bytes], segment_batches: usize, bytes: usize, delays: &[bool]) -> Run {
     let first = header(&log[0]);
-    let predecessor = match repeats {
-        true => Predecessor::Repeated(first),
-        false => Predecessor::Epoch(LeaderEpoch(first.leader_epoch)),
-    };
     let end = header(log.last().unwrap()).next_offset();
-    let mut plan = Plan::new(first.next_offset()..end, predecessor);
+    let mut plan = Plan::new(first.next_offset()..end, LeaderEpoch(first.leader_epoch));
     let mut run = Run::default();
     let mut in_flight = Vec::new();
     let mut delays = delays.iter();
@@ -112,43 +102,33 @@ proptest! {
     fn every_batch_is_delivered_once_and_in_order(
         log in logs(),
         segment_batches in 1..200usize,
-        repeats in any::<bool>(),
         // Only the larger responses can show that a log is uneven.
         bytes in prop_oneof![1..30_000usize, 30_000..100_000usize],
         delays in vec(any::<bool>(), 0..500),
     ) {
-        let run = copy(&log, segment_batches, repeats, bytes, &delays);
-        let expected = log[1..].concat();
-        if run.is_discontinuous {
-            prop_assert!(repeats && expected.starts_with(&run.copy));
-        } else {
-            prop_assert!(run.copy == expected);
-        }
+        let run = copy(&log, segment_batches, bytes, &delays);
+        prop_assert!(!run.is_discontinuous && run.copy == log[1..].concat());
     }
 }
 
 #[test]
 fn ranges_are_parallel_and_overlap_little() {
     type Shape = fn(i64) -> (i64, usize);
-    let shapes: [(&str, i64, Shape, bool); 4] = [
-        ("small", 8_000, |_| (10, 2_000), false),
-        ("small without a topic ID", 8_000, |_| (10, 2_000), true),
-        ("larger than a range", 64, |_| (100, 500_000), false),
-        (
-            "compacted",
-            8_000,
-            |n| (1 + n * n % 37, (n * 7_919 % 4_001) as usize),
-            false,
-        ),
+    let shapes: [(&str, i64, Shape); 3] = [
+        ("small", 8_000, |_| (10, 2_000)),
+        ("larger than a range", 64, |_| (100, 500_000)),
+        ("compacted", 8_000, |n| {
+            (1 + n * n % 37, (n * 7_919 % 4_001) as usize)
+        }),
     ];
-    for (name, count, shape, repeats) in shapes {
+    for (name, count, shape) in shapes {
         let mut log = Vec::new();
         let mut offset = 0;
         for (offsets, bytes) in (0..count).map(shape) {
             log.push(batch(offset..offset + offsets, 0, bytes));
             offset += offsets;
         }
-        let run = copy(&log, log.len(), repeats, 256 << 10, &[]);
+        let run = copy(&log, log.len(), 256 << 10, &[]);
         assert!(run.copy == log[1..].concat(), "{name}");
         let percent = run.transferred * 100 / run.copy.len();
         assert!(percent <= 120, "{name}: {percent}% were transferred");
@@ -171,7 +151,7 @@ fn a_margin_cuts_little_from_large_batches_that_are_equal_or_fill_a_range() {
     ];
     for (name, size, bytes) in cases {
         let log = Vec::from_iter((0..65).map(|n| batch(n * 256..(n + 1) * 256, 0, size(n))));
-        let run = copy(&log, log.len(), false, bytes, &[]);
+        let run = copy(&log, log.len(), bytes, &[]);
         assert!(run.copy == log[1..].concat(), "{name}");
         let percent = run.transferred * 100 / run.copy.len();
         assert!(percent <= 104, "{name}: {percent}% were transferred");
@@ -182,68 +162,45 @@ fn a_margin_cuts_little_from_large_batches_that_are_equal_or_fill_a_range() {
 fn a_range_needs_evidence_that_it_continues_the_log() {
     let range = |from: i64| Wanted {
         offsets: from..from + 10,
-        fetch_offset: from,
         last_fetched_epoch: LeaderEpoch::NONE,
         bytes: 1,
         depth: 0,
         is_next: from == 10,
     };
-    let first = batch(0..10, 5, 1);
     let last = || batch(10..20, 5, 1);
     let at = |offset, epoch| batch(offset..offset + 10, epoch, 2);
-    // After offsets 0 to 19: the request, its response, and the new end with and without an ID.
+    // After offsets 0 to 19: the request, its response, and the new end.
     let cases = [
-        ("adjacent", 20, vec![at(20, 5)], [Some(30), Some(20)]),
-        (
-            "inside the next batch",
-            25,
-            vec![at(20, 5)],
-            [Some(30), Some(20)],
-        ),
-        ("overlapping", 15, vec![last(), at(20, 6)], [Some(30); 2]),
-        (
-            "a gap in the log",
-            20,
-            vec![at(50, 5)],
-            [Some(60), Some(20)],
-        ),
-        (
-            "a gap after the overlap",
-            15,
-            vec![last(), at(50, 5)],
-            [Some(60); 2],
-        ),
-        ("offset 20 may exist", 21, vec![at(21, 5)], [Some(20); 2]),
-        ("nothing new", 15, vec![last()], [Some(20); 2]),
-        ("truncated afterwards", 20, vec![at(20, 4)], [Some(20); 2]),
-        ("truncated before", 20, vec![at(20, 6)], [Some(20); 2]),
-        ("replaced", 15, vec![at(10, 5), at(20, 5)], [None; 2]),
+        ("adjacent", 20, vec![at(20, 5)], Some(30)),
+        ("inside the next batch", 25, vec![at(20, 5)], Some(30)),
+        ("overlapping", 15, vec![last(), at(20, 6)], Some(30)),
+        ("a gap in the log", 20, vec![at(50, 5)], Some(60)),
+        ("a later gap", 15, vec![last(), at(50, 5)], Some(60)),
+        ("offset 20 may exist", 21, vec![at(21, 5)], Some(20)),
+        ("nothing new", 15, vec![last()], Some(20)),
+        ("truncated afterwards", 20, vec![at(20, 4)], Some(20)),
+        ("truncated before", 20, vec![at(20, 6)], Some(20)),
+        ("replaced", 15, vec![at(10, 5), at(20, 5)], None),
         (
             "descending",
             15,
             vec![last(), at(20, 5), at(0, 5)],
-            [Some(20); 2],
+            Some(20),
         ),
     ];
-    let predecessors = [
-        Predecessor::Epoch(LeaderEpoch(5)),
-        Predecessor::Repeated(header(&first)),
-    ];
-    for (name, from, response, ends) in cases {
-        for (predecessor, expected) in predecessors.into_iter().zip(ends) {
-            let mut plan = Plan::new(10..100, predecessor);
-            plan.received(&range(10), &[first.clone(), last()].concat().into(), ());
-            assert_eq!(plan.pop().unwrap().unwrap().records, last());
-            plan.received(&range(from), &response.concat().into(), ());
-            let end = plan.pop().ok().map(|_| plan.remaining.start);
-            assert_eq!(end, expected, "{name}, {predecessor:?}");
-        }
+    for (name, from, response, expected) in cases {
+        let mut plan = Plan::new(10..100, LeaderEpoch(5));
+        plan.received(&range(10), &last(), ());
+        assert_eq!(plan.pop().unwrap().unwrap().records, last());
+        plan.received(&range(from), &response.concat().into(), ());
+        let end = plan.pop().ok().map(|_| plan.remaining.start);
+        assert_eq!(end, expected, "{name}");
     }
 }
 
 #[test]
 fn only_the_next_range_carries_the_last_epoch_and_an_empty_response_proves_nothing() {
-    let mut plan = Plan::new(0..100, Predecessor::Epoch(LeaderEpoch(4)));
+    let mut plan = Plan::new(0..100, LeaderEpoch(4));
     let first = plan.wanted(RangeSize::fixed(1), Density::GUESS).unwrap();
     plan.requested(&first);
     assert_eq!(
@@ -259,7 +216,7 @@ fn only_the_next_range_carries_the_last_epoch_and_an_empty_response_proves_nothi
     assert_eq!(plan.pop().unwrap().unwrap().offsets, 0..10);
     for expected in [(10, LeaderEpoch(5)), (20, LeaderEpoch::NONE)] {
         let wanted = plan.wanted(RangeSize::fixed(1), Density::GUESS).unwrap();
-        assert_eq!((wanted.fetch_offset, wanted.last_fetched_epoch), expected);
+        assert_eq!((wanted.offsets.start, wanted.last_fetched_epoch), expected);
         plan.requested(&wanted);
     }
 }

@@ -105,7 +105,7 @@ async fn send(connection: &mut Connection, parts: &[Part], options: RangeOptions
         let partition = FetchPartition {
             partition: read.partition,
             current_leader_epoch: read.leader_epoch.0,
-            fetch_offset: wanted.fetch_offset,
+            fetch_offset: wanted.offsets.start,
             last_fetched_epoch: last_epoch.0,
             partition_max_bytes: bytes,
             ..Default::default()

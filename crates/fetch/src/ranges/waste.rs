@@ -12,8 +12,6 @@ const ENLARGE_BELOW: f64 = 16.0;
 /// An enlarged range has room for so many large batches, since a part of one is discarded. Larger
 /// ranges would fill the memory for reading ahead before all connections are busy.
 const LARGE_BATCHES_PER_RANGE: f64 = 10.0;
-/// A range that repeats a batch discards up to two.
-const LARGE_BATCHES_PER_REPEATING_RANGE: f64 = 32.0;
 /// What each response leaves of the size of earlier large batches, and of their differences.
 const LARGE_BATCH_DECAY: f64 = 0.875;
 /// The density of a smaller response, such as one transaction marker, says little about the log.
@@ -22,7 +20,7 @@ pub(super) const SAMPLE_BYTES_MIN: usize = 32 << 10;
 const EVEN_SPREAD_MAX: f64 = 2.0;
 /// Each response moves the extremes together by this factor, so a log can become even again.
 const SPREAD_DECAY: f64 = 1.001;
-/// A range of a lane is so many times as large as what it loses to cut and repeated batches.
+/// A range of a lane is so many times as large as what it loses to cut batches.
 const LANE_BYTES_PER_LOST: f64 = 16.0;
 /// The cut bytes are averaged over about so many responses.
 const CUT_RESPONSES: f64 = 8.0;
@@ -120,23 +118,18 @@ impl Waste {
         std::mem::take(&mut self.unreported)
     }
 
-    /// The size of a range in an even log, which may have to repeat a batch.
-    pub(super) fn range_bytes(&self, size: RangeSize, repeats_batch: bool) -> usize {
-        if !repeats_batch && self.discarded * ENLARGE_BELOW <= self.delivered {
+    /// The size of a range in an even log.
+    pub(super) fn range_bytes(&self, size: RangeSize) -> usize {
+        if self.discarded * ENLARGE_BELOW <= self.delivered {
             return size.bytes;
         }
-        let batches = match repeats_batch {
-            true => LARGE_BATCHES_PER_REPEATING_RANGE,
-            false => LARGE_BATCHES_PER_RANGE,
-        };
-        let enlarged = (self.large_batch_bytes * batches) as usize;
+        let enlarged = (self.large_batch_bytes * LARGE_BATCHES_PER_RANGE) as usize;
         enlarged.min(size.bytes_max).max(size.bytes)
     }
 
     /// The size of a range in a lane. It is small, because the last one overlaps the next lane.
-    pub(super) fn lane_bytes(&self, size: RangeSize, repeats_batch: bool) -> usize {
-        let repeated_bytes = self.large_batch_bytes * f64::from(repeats_batch);
-        let enlarged = ((self.cut_bytes + repeated_bytes) * LANE_BYTES_PER_LOST) as usize;
+    pub(super) fn lane_bytes(&self, size: RangeSize) -> usize {
+        let enlarged = (self.cut_bytes * LANE_BYTES_PER_LOST) as usize;
         enlarged.min(size.bytes_max).max(size.bytes / 2).max(1)
     }
 

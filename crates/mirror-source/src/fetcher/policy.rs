@@ -33,7 +33,7 @@ use super::lag::Exchange;
 use super::mirror::MirrorPlane;
 use super::partition_response::{PartitionProgress, PartitionResponse, RequestedFrom};
 use super::partition_state::{LogEnds, PartitionFetchState, SourceLeader, is_empty, last_epoch};
-use super::proof::tail;
+use super::proof::{Wanted, tail};
 use super::ranges::{Copiers, Declined, Job};
 use crate::source::{FetcherError, NoValue, SourceClient, believed_bound, throttled};
 
@@ -75,11 +75,11 @@ impl MirrorPolicy {
     }
 
     /// The offset up to which the source would serve records.
-    fn readable_end(&self, progress: &PartitionProgress) -> i64 {
-        if progress.last_stable_offset < progress.high_watermark && self.options().read_committed {
-            return progress.last_stable_offset;
+    fn readable_end(&self, high_watermark: i64, last_stable_offset: i64) -> i64 {
+        if last_stable_offset < high_watermark && self.options().read_committed {
+            return last_stable_offset;
         }
-        progress.high_watermark
+        high_watermark
     }
 
     fn find_leader(
@@ -211,7 +211,7 @@ impl FetchPolicy for MirrorPolicy {
         if pool.is_disabled() || pool.alone_bytes_max().is_some() {
             return Vec::new();
         }
-        let behind = Vec::from_iter(behind.filter(|it| Job::is_useful(&self.mirror, it.partition)));
+        let behind = Vec::from_iter(behind.filter(|it| Job::is_useful(&self.mirror, it)));
         // A response to a later Fetch proves that the pool has reached the fetcher's process.
         if behind.is_empty() || pool.try_open(behind.len()).is_none_or(|since| since > sent) {
             return Vec::new();
@@ -293,22 +293,25 @@ impl FetchPolicy for MirrorPolicy {
             }
             // Read after the check above, because ranges move the log end.
             let end = partition.local.log().log_end_offset();
-            Ok((end, s.leader, s.bytes_min, s.gap_after(end)))
+            let wanted = s.overlap.wanted(now, end);
+            Ok((end, s.leader, s.bytes_min, s.gap_after(end), wanted))
         });
-        let (end, leader, bytes_min, after_gap) = match wanted {
+        let (end, leader, bytes_min, after_gap, wanted) = match wanted {
             Ok(wanted) => wanted,
             Err(not_now) => return not_now,
         };
         if partition.local.awaits_upload() {
             return NextRequest::NotBefore(now + UPLOAD_WAIT);
         }
-        let overlap = if partition.assignment.source_topic_id.is_some() {
-            None
-        } else {
-            let overlaps = partition.with(|s| s.overlap.is_due());
-            overlaps.then(|| tail(partition.local.log())).flatten()
+        let bytes_max = limits.bytes_max.max(bytes_min);
+        let records = (after_gap.unwrap_or(end), bytes_max);
+        let (fetch_offset, bytes_max) = match wanted {
+            Wanted::Proof => tail(partition.local.log()).map_or(records, |(offset, bytes)| {
+                (offset, bytes_max.saturating_add(bytes))
+            }),
+            Wanted::Growth if after_gap.is_none() && !is_empty(&partition.local) => (end, 1),
+            Wanted::Growth | Wanted::Records => records,
         };
-        let (fetch_offset, overlap_bytes) = overlap.unwrap_or((after_gap.unwrap_or(end), 0));
         let last_fetched_epoch = if limits.version >= DIVERGING_FROM && fetch_offset == end {
             last_epoch(&partition.local)
         } else {
@@ -320,10 +323,7 @@ impl FetchPolicy for MirrorPolicy {
             fetch_offset,
             last_fetched_epoch,
             log_start_offset: -1,
-            bytes_max: limits
-                .bytes_max
-                .max(bytes_min)
-                .saturating_add(overlap_bytes),
+            bytes_max,
         })
     }
 
@@ -389,7 +389,9 @@ impl FetchPolicy for MirrorPolicy {
         if let Some(node) = NodeId(start.preferred_read_replica).known() {
             self.mirror.use_read_replica(partition, node, ends.source);
         }
-        if has_records && !may_take(partition, from, requested.begun) {
+        let has_news = has_records
+            || self.readable_end(start.high_watermark, start.last_stable_offset) > ends.local;
+        if has_news && !may_take(partition, from, requested.begun) {
             return None;
         }
         Some(PartitionResponse::new(
@@ -428,7 +430,7 @@ impl FetchPolicy for MirrorPolicy {
             self.mirror.wake();
             return Finished::Unused;
         }
-        let source_end = self.readable_end(&progress);
+        let source_end = self.readable_end(progress.high_watermark, progress.last_stable_offset);
         partition.with(|s| {
             s.ranges.source_end = source_end;
             s.bytes_min = progress.cut_batch_bytes;
@@ -436,13 +438,21 @@ impl FetchPolicy for MirrorPolicy {
                 progress.high_watermark = replica.responded(progress.high_watermark);
             }
         });
-        if progress.proven {
-            let behind = self.served(partition, &progress).offsets_left > 0;
-            partition.with(|s| s.overlap.proven(begun, behind));
-            if behind && progress.appended.is_none() {
-                let end = partition.local.log().log_end_offset();
-                partition.with(|s| s.overlap.continue_at(end));
-            }
+        if partition.assignment.source_topic_id.is_none() {
+            let served = self.served(partition, &progress);
+            let behind = served.offsets_left > 0;
+            let end = partition.local.log().log_end_offset();
+            partition.with(|s| {
+                if progress.proven {
+                    s.overlap.proven(begun);
+                }
+                if progress.proven || behind || served.batches > 0 {
+                    s.overlap.took(served.batches, behind);
+                }
+                if progress.proven && behind && served.batches == 0 {
+                    s.overlap.continue_at(end);
+                }
+            });
         }
         if progress.moved_nothing {
             self.mirror.took_nothing(partition, &progress, bytes);
@@ -545,7 +555,7 @@ impl FetchPolicy for MirrorPolicy {
     }
 
     fn served(&self, partition: &PartitionFetchState, progress: &PartitionProgress) -> Served {
-        let end = self.readable_end(progress);
+        let end = self.readable_end(progress.high_watermark, progress.last_stable_offset);
         let left = end.saturating_sub(partition.local.log().log_end_offset());
         let appended = progress.appended.as_ref();
         let offsets = appended.and_then(|it| Some(it.end_offset.abs_diff(it.first_offset?)));

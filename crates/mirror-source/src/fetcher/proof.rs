@@ -4,8 +4,8 @@
 //! Such a topic can be deleted, made anew and filled while a Fetch waits, and the answer looks like
 //! any other. So after each lapse in which that could have happened, the partition is asked for
 //! from its last record on: what comes then begins with our last batch, and what follows it in the
-//! same answer is its continuation. While records keep coming, and once ours ends where the
-//! source's does, nothing is asked for twice.
+//! same answer is its continuation. Nothing is asked for twice while records keep coming without a
+//! lapse, and no records are asked for that a lapse would make useless.
 
 use std::time::Duration;
 
@@ -16,6 +16,20 @@ use tokio::time::Instant;
 /// A topic is not deleted, made anew and filled as far as before in so short a time.
 pub(super) const LAPSE_MAX: Duration = Duration::from_millis(100);
 
+/// After a response with so many new batches, the next one is likely to have some too.
+const BUSY_BATCHES_MIN: u64 = 2;
+
+/// What the next Fetch requests of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wanted {
+    /// The records from our log end on.
+    Records,
+    /// Our last batch, and the records after it. The source responds at once.
+    Proof,
+    /// Only whether the source's log grows. Kafka still sends one batch in each response.
+    Growth,
+}
+
 /// Whether the records that come next for one partition are proven to follow ours.
 #[derive(Debug)]
 pub(super) struct OverlapProof {
@@ -25,6 +39,10 @@ pub(super) struct OverlapProof {
     is_due: bool,
     /// The answer by which records were last proven to follow ours.
     proven_at: Option<Instant>,
+    /// That answer followed the one before it without a lapse.
+    is_frequent: bool,
+    /// It had [`BUSY_BATCHES_MIN`].
+    is_busy: bool,
     /// An answer did not begin with our last batch: the content is compared.
     was_not_proven: bool,
     /// It was, and what the source has left is the same: what follows this end is taken once.
@@ -37,33 +55,56 @@ impl OverlapProof {
             needed,
             is_due: true,
             proven_at: None,
+            is_frequent: false,
+            is_busy: false,
             was_not_proven: false,
             trusted_end: None,
         }
     }
 
-    /// Whether the next Fetch shall begin with our last batch.
-    pub(super) fn is_due(&self) -> bool {
-        self.needed && self.is_due
+    fn is_fresh(&self, now: Instant) -> bool {
+        let lapse = |at| now.saturating_duration_since(at);
+        self.proven_at.is_some_and(|at| lapse(at) <= LAPSE_MAX)
+    }
+
+    /// What to request after our `end`. This only saves bytes: [`Self::may_take`] judges the
+    /// response.
+    pub(super) fn wanted(&self, now: Instant, end: i64) -> Wanted {
+        if !self.needed || self.trusted_end == Some(end) {
+            Wanted::Records
+        } else if self.is_due {
+            Wanted::Proof
+        } else if self.is_frequent && self.is_fresh(now) {
+            Wanted::Records
+        } else if self.is_busy {
+            Wanted::Proof
+        } else {
+            Wanted::Growth
+        }
     }
 
     /// Whether records that follow our `end` in an answer begun at `begun` may be taken as they
     /// are; else they are asked for with our last batch in front.
     pub(super) fn may_take(&mut self, begun: Instant, end: i64) -> bool {
-        let lapse = |at| begun.saturating_duration_since(at);
-        let is_fresh = self.proven_at.is_some_and(|at| lapse(at) <= LAPSE_MAX);
-        let takes = !self.needed || is_fresh || self.trusted_end == Some(end);
+        let takes = !self.needed || self.is_fresh(begun) || self.trusted_end == Some(end);
         if takes {
-            self.proven_at = Some(begun);
+            self.proven(begun);
         } else {
             self.is_due = true;
         }
         takes
     }
 
-    /// An answer began with our last batch; `behind` = the source has more than it brought.
-    pub(super) fn proven(&mut self, begun: Instant, behind: bool) {
+    /// An answer began with our last batch.
+    pub(super) fn proven(&mut self, begun: Instant) {
+        self.is_frequent = self.is_fresh(begun);
         self.proven_at = Some(begun);
+    }
+
+    /// A proven answer had so many new batches; `behind` = the source has more.
+    pub(super) fn took(&mut self, batches: u64, behind: bool) {
+        self.is_frequent &= batches > 0;
+        self.is_busy = batches >= BUSY_BATCHES_MIN;
         self.is_due = behind;
     }
 
@@ -117,14 +158,36 @@ mod tests {
     fn after_a_lapse_records_are_taken_only_with_our_last_batch_in_front() {
         let mut overlap = OverlapProof::new(true);
         let begun = Instant::now();
-        assert!(overlap.is_due(), "nothing is proven yet");
-        overlap.proven(begun, false);
-        assert!(!overlap.is_due());
+        assert_eq!(overlap.wanted(begun, 10), Wanted::Proof);
+        overlap.proven(begun);
+        overlap.took(1, false);
         assert!(overlap.may_take(begun + LAPSE_MAX, 10));
         let later = begun + LAPSE_MAX * 2;
         assert!(overlap.may_take(later, 20), "each answer proves anew");
         assert!(!overlap.may_take(later + LAPSE_MAX * 2, 30));
-        assert!(overlap.is_due());
+        assert_eq!(overlap.wanted(later, 30), Wanted::Proof);
+    }
+
+    #[test]
+    fn no_records_are_requested_that_a_lapse_would_make_useless() {
+        for (interval_ms, pause_ms, batches, behind, expected) in [
+            (70, 0, 1, false, Wanted::Records),
+            (70, 0, 0, false, Wanted::Growth),
+            (70, 0, 9, true, Wanted::Proof),
+            (70, 250, 1, false, Wanted::Growth),
+            (70, 250, 9, false, Wanted::Proof),
+            (150, 0, 1, false, Wanted::Growth),
+            (150, 0, 9, false, Wanted::Proof),
+        ] {
+            let mut overlap = OverlapProof::new(true);
+            let first = Instant::now();
+            let second = first + Duration::from_millis(interval_ms);
+            overlap.proven(first);
+            overlap.proven(second);
+            overlap.took(batches, behind);
+            let wanted = overlap.wanted(second + Duration::from_millis(pause_ms), 10);
+            assert_eq!(wanted, expected, "{interval_ms} {pause_ms} {batches}");
+        }
     }
 
     #[test]
@@ -133,7 +196,7 @@ mod tests {
         let begun = Instant::now();
         overlap.not_proven();
         overlap.compared(10);
-        assert!(!overlap.is_due());
+        assert_eq!(overlap.wanted(begun, 10), Wanted::Records);
         assert!(overlap.may_take(begun, 10));
         assert!(!overlap.may_take(begun + LAPSE_MAX * 2, 20));
     }
@@ -141,8 +204,7 @@ mod tests {
     #[test]
     fn topic_ids_need_no_proof() {
         let mut overlap = OverlapProof::new(false);
-        assert!(!overlap.is_due());
         assert!(overlap.may_take(Instant::now(), 10));
-        assert!(!overlap.is_due());
+        assert_eq!(overlap.wanted(Instant::now(), 10), Wanted::Records);
     }
 }

@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use tarn_client::REMOTE_READ_WAIT_MS;
 use tarn_fetch::{
-    Behind, Chunk, ConnectionPool, FetchedPartition, LIVE_LAG_MAX, PoolLimit, Predecessor,
-    RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader, Requested,
+    Behind, Chunk, ConnectionPool, FetchedPartition, LIVE_LAG_MAX, PoolLimit, RangeEnd, RangeKey,
+    RangeOptions, RangeRead, RangeReader, Requested,
 };
 use tarn_mirror_model::config::Isolation;
 use tarn_mirror_model::limit::CopyLimit;
-use tarn_records::BatchHeader;
 use tarn_types::{LeaderEpoch, NodeId, TimeMs, now_ms};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -28,7 +27,6 @@ use super::lag::Exchange;
 use super::mirror::MirrorPlane;
 use super::partition_response::{PartitionResponse, RequestedFrom};
 use super::partition_state::{PartitionFetchState, last_epoch};
-use super::proof::local_header;
 
 /// One connection can carry a lower rate, and a fetcher keeps to it more evenly.
 const THROTTLED_RATE_MIN: i64 = 1 << 20;
@@ -198,11 +196,18 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Whether more connections could speed up a partition that is behind.
-    pub(super) fn is_useful(mirror: &MirrorPlane, partition: &PartitionFetchState) -> bool {
+    /// Whether more connections could speed up a partition that is behind. Without a topic ID, a
+    /// range could be of a recreated topic.
+    pub(super) fn is_useful(
+        mirror: &MirrorPlane,
+        behind: &Behind<'_, PartitionFetchState>,
+    ) -> bool {
+        let partition = behind.partition;
         let throttles = mirror.throttles.load();
         let mut throttles = throttles.of(partition.name());
-        !throttles.any(|(_, it)| it.is_reached(Instant::now())) && allows_ranges(mirror, partition)
+        partition.topic_id().is_some()
+            && (behind.is_live || !throttles.any(|(_, it)| it.is_reached(Instant::now())))
+            && allows_ranges(mirror, partition)
     }
 
     /// Takes a partition from its fetcher, which got a response from `node` to a Fetch `sent` then.
@@ -217,18 +222,12 @@ impl Job {
         let leader = partition.with(|s| s.leader).ok_or(Declined::Briefly)?;
         let end = partition.local.log().log_end_offset();
         let leader_epoch = mirror.source().fencing_epoch(leader.epoch);
-        let predecessor = match partition.topic_id() {
-            Some(_) if leader_epoch.is_known() => Predecessor::Epoch(last_epoch(&partition.local)),
-            _ => local_header(partition.local.log(), end - 1)
-                .and_then(|bytes| BatchHeader::parse(&bytes).ok())
-                .map(Predecessor::Repeated)
-                .ok_or(Declined::Briefly)?,
-        };
+        let last_epoch = last_epoch(&partition.local);
         // A fetcher forgets which partitions are live when its assignment changes.
         let lag = partition.tracker.lock().lag.since_complete(now_ms());
         let is_live = behind.is_live || lag.is_some_and(|it| it <= LIVE_LAG_MAX);
         partition.with(|s| {
-            if s.ranges.rests_until > Some(now) {
+            if s.ranges.rests_until > Some(now) || !leader_epoch.is_known() {
                 return Err(Declined::Unsuitable);
             }
             let has_moved = s.leader != Some(leader) || s.fetch_from() != Some(node);
@@ -243,7 +242,7 @@ impl Job {
                 partition: partition.partition(),
                 leader_epoch,
                 offsets: backlog.clone(),
-                predecessor,
+                last_epoch,
                 follows: true,
                 is_live,
                 confirmed_at: sent,

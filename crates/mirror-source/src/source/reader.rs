@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tarn_client::{
     Connection, FetchSize, IsolationLevel, LogReader, REMOTE_READ_WAIT_MS, ReadError, ReadOutcome,
 };
-use tarn_fetch::{ConnectionPool, Predecessor, RangeRead, RangeReader};
+use tarn_fetch::{ConnectionPool, RangeRead, RangeReader};
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_types::{BoxFuture, LeaderEpoch};
@@ -126,7 +126,7 @@ impl SourceReader {
         } = self.partition.clone();
         let epoch = LeaderEpoch(self.log.leader_epoch);
         let mut read = RangeRead::new(topic, partition, epoch, next_offset..end);
-        read.predecessor = Predecessor::Epoch(LeaderEpoch(last.leader_epoch));
+        read.last_epoch = LeaderEpoch(last.leader_epoch);
         let mut reader = RangeReader::new(self.pool.clone());
         reader.options.wait_ms = REMOTE_READ_WAIT_MS;
         reader.add(0, read);

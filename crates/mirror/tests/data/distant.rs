@@ -1,5 +1,7 @@
 //! A distant source, whose backlog is read in ranges over extra connections.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,10 +48,48 @@ async fn assert_exact_copy(world: World) {
 }
 
 #[tokio::test]
-async fn the_copy_is_exact_with_and_without_topic_ids() {
-    for version in [10, 16] {
-        assert_exact_copy(reading_ranges(&distant(version).await).await).await;
+async fn the_copy_is_exact() {
+    assert_exact_copy(reading_ranges(&distant(16).await).await).await;
+}
+
+#[tokio::test]
+async fn a_source_without_topic_ids_gets_no_ranges() {
+    let source = distant(10).await;
+    let world = World::start_with(&source, &CONFIGS).await;
+    world.mirrored("t").await;
+    world.until_polling("t").await;
+    let before = source.state.lock().sessionless_fetches;
+    let history = &history("old")[..400];
+    source.put("t", 4, history.to_vec());
+    world.until_caught_up("t").await;
+    assert!(world.bytes("t") == history.concat());
+    assert_eq!(source.state.lock().sessionless_fetches, before);
+    world.stop().await;
+}
+
+/// The linger is longer than the lapse after which records need our last batch in front.
+#[tokio::test]
+async fn a_busy_partition_without_a_topic_id_is_sent_little_more_than_once() {
+    const BURST: i64 = 40;
+    const BURSTS: i64 = 8;
+    let source = distant(10).await;
+    let world = World::start_with(&source, &[("mirror.fetch.linger.ms", "150")]).await;
+    world.mirrored("t").await;
+    world.until_polling("t").await;
+    let sent = Arc::new(AtomicU64::new(0));
+    let counter = sent.clone();
+    source.lie(move |_, _, data| {
+        let bytes = data.records.as_ref().map_or(0, Records::len);
+        counter.fetch_add(bytes, Ordering::Relaxed);
+    });
+    for burst in 0..BURSTS {
+        let batches = (0..BURST).map(|n| batch(1 + (burst * BURST + n) * 10, 4, 10, "old"));
+        source.with("t", |it| it.batches.extend(batches));
+        world.until_caught_up("t").await;
     }
+    let percent = sent.load(Ordering::Relaxed) * 100 / world.bytes("t").len() as u64;
+    assert!(percent <= 110, "{percent}% were sent");
+    world.stop().await;
 }
 
 #[tokio::test]
@@ -78,15 +118,13 @@ async fn a_fetcher_copies_what_ranges_cannot() {
 
 #[tokio::test]
 async fn a_source_that_is_replaced_between_ranges_is_not_mixed_into_the_copy() {
-    for version in [10, 16] {
-        let source = distant(version).await;
-        let replacement = history("new");
-        let world = reading_ranges(&source).await;
-        // The source runs on this thread, so it serves nothing in between.
-        source.hang_up();
-        source.put("t", 4, replacement);
-        world.until_state("t", "FAILED").await;
-        assert!(history("old").concat().starts_with(&world.bytes("t")));
-        world.stop().await;
-    }
+    let source = distant(16).await;
+    let replacement = history("new");
+    let world = reading_ranges(&source).await;
+    // The source runs on this thread, so it serves nothing in between.
+    source.hang_up();
+    source.put("t", 4, replacement);
+    world.until_state("t", "FAILED").await;
+    assert!(history("old").concat().starts_with(&world.bytes("t")));
+    world.stop().await;
 }
