@@ -34,6 +34,8 @@ use request::{Exchange, Part};
 use waste::RangeSize;
 
 const REQUEST_PARTITIONS_MAX: usize = 500;
+/// Large batches can make a range of a live partition so many times as large as a full request.
+const LIVE_ENLARGED_FACTOR: usize = 3;
 /// How often a reader that waits for memory, a rate or a quota tries again.
 const RETRY_EVERY: Duration = Duration::from_millis(25);
 /// A read ends if it could not request anything for this long.
@@ -211,9 +213,11 @@ impl<K: RangeKey + Clone> RangeReader<K> {
 
     /// Adds a read.
     pub fn add(&mut self, key: K, read: RangeRead) {
+        let mut plan = Plan::new(read.offsets.clone(), read.last_epoch);
+        plan.follows = read.follows;
         let active = ActiveRead {
             key,
-            plan: Plan::new(read.offsets.clone(), read.last_epoch),
+            plan,
             served_at: Instant::now(),
             high_watermark: -1,
             is_live: read.is_live && self.options.order == CatchUpOrder::SmallLagFirst,
@@ -357,11 +361,19 @@ impl<K: RangeKey + Clone> RangeReader<K> {
         // Leaves room for the margin of a range.
         let configured = self.options.response_bytes_max.unsigned_abs() as usize / 8 * 7;
         let bytes = self.pool.request_bytes(backlog).min(configured);
+        let full_bytes = self.pool.full_request_bytes().min(configured);
         let size = RangeSize {
             bytes,
+            full_bytes,
             bytes_max: self.pool.enlarged_request_bytes().min(configured),
+            is_live: false,
         };
-        let live_size = RangeSize::fixed(self.pool.request_bytes(live_backlog).min(configured));
+        let live_size = RangeSize {
+            bytes: self.pool.request_bytes(live_backlog).min(configured),
+            full_bytes,
+            bytes_max: (full_bytes * LIVE_ENLARGED_FACTOR).min(configured),
+            is_live: true,
+        };
         let is_crowded = self.pool.is_crowded();
         let now = Instant::now();
         self.reads.retain(|id, active| {
@@ -382,7 +394,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             for part in &parts {
                 if let Some(active) = self.reads.get_mut(&part.id) {
                     active.plan.requested(&part.wanted);
-                    active.key.count(part.wanted.bytes);
+                    active.key.count(part.wanted.counted_bytes());
                 }
             }
             self.requests_sent += 1;
@@ -461,7 +473,7 @@ impl<K: RangeKey> ActiveRead<K> {
 
     fn end(&self, open_since: Option<Instant>, may_return: bool, now: Instant) -> Option<RangeEnd> {
         let has_begun = self.plan.density.is_some();
-        if self.plan.remaining.is_empty() {
+        if self.plan.is_complete() {
             Some(RangeEnd::Complete)
         } else if open_since.is_none_or(|since| since > self.read.confirmed_at) {
             Some(RangeEnd::Unavailable)
@@ -475,8 +487,11 @@ impl<K: RangeKey> ActiveRead<K> {
     }
 
     fn receive(&mut self, part: Part, sent: Instant, read_committed: bool) -> Result<(), RangeEnd> {
-        self.key
-            .count(part.records.len().saturating_sub(part.wanted.bytes));
+        self.key.count(
+            part.records
+                .len()
+                .saturating_sub(part.wanted.counted_bytes()),
+        );
         let Some(start) = part.start else {
             self.plan.cancel(&part.wanted);
             return Err(RangeEnd::NoRecords);
@@ -497,10 +512,8 @@ impl<K: RangeKey> ActiveRead<K> {
             self.plan.remaining.end = self.plan.remaining.end.max(end);
         }
         let records = Bytes::from(part.records);
-        if !self
-            .plan
-            .received(&part.wanted, &records, (start, part.memory))
-        {
+        let tag = (start, part.memory);
+        if !self.plan.received(&part.wanted, &records, tag) && !part.wanted.offsets.is_empty() {
             return Err(RangeEnd::NoRecords);
         }
         self.served_at = Instant::now();

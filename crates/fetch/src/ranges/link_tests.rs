@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tarn_records::{BatchBuilder, BatchHeader, LENGTH_PREFIX_BYTES};
 use tarn_types::LeaderEpoch;
 
+use super::LIVE_ENLARGED_FACTOR;
 use super::plan::{Density, Plan, Wanted};
 use super::waste::RangeSize;
 
@@ -16,7 +17,9 @@ const CONNECTIONS: usize = 32;
 /// As a pool chooses for such connections.
 const SIZE: RangeSize = RangeSize {
     bytes: 7 * WINDOW_BYTES,
+    full_bytes: 7 * WINDOW_BYTES,
     bytes_max: 16 << 20,
+    is_live: false,
 };
 const OVERHEAD_BYTES: usize = 100;
 /// A pool has three samples after so many round trips at the earliest.
@@ -49,8 +52,11 @@ fn shape(bytes: usize, mut run: impl FnMut() -> Shape) -> Shape {
 
 /// Records of 2^x bytes, where x is about normal with a mean of 11 and a deviation of 2.2.
 fn documents() -> Shape {
-    let mut random = Random(1);
-    shape(108_000_000, || {
+    documents_of(108_000_000, &mut Random(1))
+}
+
+fn documents_of(bytes: usize, random: &mut Random) -> Shape {
+    shape(bytes, || {
         let mut records = 0;
         let mut bytes = 0;
         while records < 8 && bytes < 16_000 {
@@ -96,6 +102,33 @@ fn partly_filled_batches() -> Shape {
     })
 }
 
+/// One large record follows each run of small batches.
+fn rare_large_records(bytes: usize, run: usize, large_bytes: usize) -> Shape {
+    shape(bytes, || {
+        Vec::from_iter(repeat_n((16, 16_000), run).chain([(1, large_bytes)]))
+    })
+}
+
+/// A log of one of the kinds that producers write, with batches of 16 kB to 1 MB.
+fn random_log(bytes: usize, random: &mut Random) -> (String, Log) {
+    let kilobytes = (16 << random.below(6)) * (100 + random.below(96)) / 100;
+    let batch = |kilobytes: usize| vec![(kilobytes, kilobytes * 1_000)];
+    let (kind, shape) = match random.below(5) {
+        0 => ("equal", shape(bytes, || batch(kilobytes))),
+        1 => (
+            "varied",
+            shape(bytes, || batch(16 + random.below(kilobytes))),
+        ),
+        2 => ("mixed", shape(bytes, || batch(16 << random.below(7)))),
+        3 => ("documents", documents_of(bytes, random)),
+        _ => {
+            let run = 10 + random.below(150);
+            ("rare", rare_large_records(bytes, run, kilobytes * 1_000))
+        }
+    };
+    (format!("{kind} {kilobytes} kB"), Log::new(&shape))
+}
+
 /// A plan reads only the headers of batches, so all other bytes are zero.
 struct Log {
     bytes: Bytes,
@@ -128,12 +161,22 @@ impl Log {
         Log { bytes, batches }
     }
 
+    /// The end offset and the size of the log when so many of its bytes have been produced.
+    fn end(&self, produced: usize) -> (i64, usize) {
+        let is_whole = |it: &(usize, BatchHeader)| it.0 + it.1.size() <= produced;
+        let (position, last) = self.batches[self.batches.partition_point(is_whole).max(1) - 1];
+        (last.next_offset(), position + last.size())
+    }
+
     /// As Kafka reads: at least one batch, and a partial one at the end.
-    fn read(&self, wanted: &Wanted) -> Bytes {
+    fn read(&self, wanted: &Wanted, size: usize) -> Bytes {
         let is_before = |it: &(usize, BatchHeader)| it.1.next_offset() <= wanted.offsets.start;
-        let (position, first) = self.batches[self.batches.partition_point(is_before)];
-        let end = position + wanted.bytes.max(first.size());
-        self.bytes.slice(position..end.min(self.bytes.len()))
+        let Some(&(position, first)) = self.batches.get(self.batches.partition_point(is_before))
+        else {
+            return Bytes::new();
+        };
+        let end = position + (wanted.bytes + wanted.slack_bytes).max(first.size());
+        self.bytes.slice(position..end.min(size))
     }
 }
 
@@ -160,7 +203,7 @@ fn copy(log: &Log) -> Outcome {
             && let Some(wanted) = plan.wanted(SIZE, Density::GUESS)
         {
             plan.requested(&wanted);
-            let records = log.read(&wanted);
+            let records = log.read(&wanted, log.bytes.len());
             sent += records.len();
             in_flight.push((now + WINDOW_BYTES + records.len(), wanted, records));
         }
@@ -183,6 +226,167 @@ fn copy(log: &Log) -> Outcome {
         rate: copied * 100 / now,
         abandoned,
     }
+}
+
+/// A producer, and the link that a mirror follows it over.
+#[derive(Debug)]
+struct Load {
+    /// The bytes that exist at first.
+    backlog: usize,
+    /// The producer's rate, in percent of that of a connection that never waits.
+    rate: usize,
+    /// What a connection carries in a round trip, which stands for the distance.
+    window: usize,
+}
+
+impl Load {
+    /// As a pool and its reader choose.
+    fn size(&self, remaining_bytes: usize) -> RangeSize {
+        let full_bytes = (7 * self.window).min(2 << 20);
+        let is_live = self.backlog == 0;
+        RangeSize {
+            bytes: (remaining_bytes / 16).clamp(256 << 10, full_bytes),
+            full_bytes,
+            is_live,
+            bytes_max: if is_live {
+                LIVE_ENLARGED_FACTOR * full_bytes
+            } else {
+                16 << 20
+            },
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Followed {
+    /// In percent of the log's size.
+    sent: usize,
+    /// The most requests at a time.
+    connections: usize,
+    /// The longest lag of a live partition, in round trips.
+    lag: usize,
+}
+
+/// Copies all but the first batch, with a new plan whenever one has caught up.
+fn follow(log: &Log, load: &Load) -> Followed {
+    let (_, first) = log.batches[0];
+    let mut plan = Plan::new(first.next_offset()..first.next_offset(), LeaderEpoch(0));
+    let mut in_flight: Vec<(usize, Wanted, Bytes, i64)> = Vec::new();
+    let (mut now, mut sent, mut connections, mut lag) = (0, 0, 0, 0);
+    let mut copied = first.size();
+    while copied < log.bytes.len() {
+        let (end, size) = log.end(load.backlog + now * load.rate / 100);
+        if plan.is_complete() {
+            in_flight.clear();
+            plan = Plan::new(plan.remaining.start..end, LeaderEpoch(0));
+            plan.follows = true;
+        }
+        let range_size = load.size(plan.remaining_bytes(Density::GUESS));
+        while in_flight.len() < CONNECTIONS
+            && let Some(wanted) = plan.wanted(range_size, Density::GUESS)
+        {
+            plan.requested(&wanted);
+            let records = log.read(&wanted, size);
+            sent += records.len();
+            in_flight.push((now + load.window + records.len(), wanted, records, end));
+        }
+        // As a reader does, this requests ranges both before and after it delivers a response.
+        if let Some(next) = plan.pop().unwrap() {
+            assert_eq!(next.records.as_ptr(), log.bytes[copied..].as_ptr());
+            lag = lag.max(now.saturating_sub(copied * 100 / load.rate.max(1)));
+            copied += next.records.len();
+            continue;
+        }
+        if in_flight.is_empty() && plan.wanted(range_size, Density::GUESS).is_some() {
+            continue;
+        }
+        connections = connections.max(in_flight.len());
+        let Some(earliest) = (0..in_flight.len()).min_by_key(|&index| in_flight[index].0) else {
+            assert!(plan.is_complete(), "no progress");
+            now += load.window;
+            continue;
+        };
+        let (arrival, wanted, records, end) = in_flight.remove(earliest);
+        now = arrival;
+        plan.remaining.end = plan.remaining.end.max(end);
+        plan.received(&wanted, &records, ());
+    }
+    Followed {
+        sent: sent * 100 / copied,
+        connections,
+        lag: lag / load.window,
+    }
+}
+
+/// Takes the sent percentages of a hundred logs.
+fn assert_few_cost_more_than_a_fifth(mut sent: Vec<usize>) {
+    sent.sort_unstable();
+    println!("{sent:?}");
+    assert!(
+        sent[50] <= 107 && sent[89] <= 120 && sent[99] <= 145,
+        "{sent:?}"
+    );
+}
+
+fn random_window(random: &mut Random) -> usize {
+    WINDOW_BYTES + random.below(2 * WINDOW_BYTES)
+}
+
+#[test]
+fn a_partition_that_one_request_keeps_up_with_gets_no_second_one() {
+    let mut random = Random(5);
+    for _ in 0..40 {
+        let load = Load {
+            backlog: 0,
+            rate: 5 + random.below(40),
+            window: random_window(&mut random),
+        };
+        let log = Log::new(&documents_of(20_000_000, &mut random));
+        let followed = follow(&log, &load);
+        let is_cheap = followed.connections == 1 && followed.sent <= 105;
+        assert!(is_cheap, "{load:?}: {followed:?}");
+    }
+}
+
+#[test]
+fn live_records_of_any_shape_and_rate_are_sent_little_more_than_once() {
+    let mut sent = Vec::new();
+    let mut random = Random(6);
+    for _ in 0..100 {
+        let load = Load {
+            backlog: 0,
+            rate: 10 + random.below(400),
+            window: random_window(&mut random),
+        };
+        let (name, log) = random_log(60_000_000, &mut random);
+        let followed = follow(&log, &load);
+        assert!(followed.lag <= 100, "{name}, {load:?}: {followed:?}");
+        sent.push(followed.sent);
+    }
+    assert_few_cost_more_than_a_fifth(sent);
+}
+
+#[test]
+fn a_short_backlog_of_any_shape_is_sent_little_more_than_once() {
+    let mut random = Random(7);
+    let sent = |log: &Log, window| {
+        let load = Load {
+            backlog: log.bytes.len(),
+            rate: 0,
+            window,
+        };
+        follow(log, &load).sent
+    };
+    let rare = Log::new(&rare_large_records(24_000_000, 80, 700_000));
+    for window in [WINDOW_BYTES, 2 * WINDOW_BYTES, 3 * WINDOW_BYTES] {
+        let sent = sent(&rare, window);
+        assert!(sent <= 117, "{window}: {sent}%");
+    }
+    let all = (0..100).map(|_| {
+        let (_, log) = random_log(10_000_000 + random.below(50_000_000), &mut random);
+        sent(&log, random_window(&mut random))
+    });
+    assert_few_cost_more_than_a_fifth(all.collect());
 }
 
 #[test]

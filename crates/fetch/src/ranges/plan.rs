@@ -16,7 +16,7 @@ use tarn_records::{BatchHeader, batches};
 use tarn_types::LeaderEpoch;
 
 use super::memory::AHEAD_BYTES_MAX;
-use super::waste::{Observed, RangeSize, SAMPLE_BYTES_MIN, Waste};
+use super::waste::{OVERLAP_SHARE, Observed, RangeSize, SAMPLE_BYTES_MIN, Waste};
 
 /// A range requests one part in this many more than its estimate, and a batch if that is small.
 const MARGIN_SHARE: f64 = 32.0;
@@ -74,10 +74,19 @@ pub(super) struct Wanted {
     pub(super) offsets: Range<i64>,
     pub(super) last_fetched_epoch: LeaderEpoch,
     pub(super) bytes: usize,
+    /// The response may have so many more bytes, which were written meanwhile.
+    pub(super) slack_bytes: usize,
     /// The number of ranges before it.
     pub(super) depth: usize,
     /// It begins at the next offset.
     pub(super) is_next: bool,
+}
+
+impl Wanted {
+    /// The bytes that count against a rate before they arrive. They are known to exist.
+    pub(super) fn counted_bytes(&self) -> usize {
+        self.bytes * usize::from(!self.offsets.is_empty())
+    }
 }
 
 /// Whole batches that continue the log, with the tag of their response.
@@ -120,6 +129,10 @@ struct Hole {
 pub(super) struct Plan<T> {
     /// The offsets that are not delivered yet.
     pub(super) remaining: Range<i64>,
+    /// Their end moves with the broker's.
+    pub(super) follows: bool,
+    /// Of the last response, if it was to have all that the broker had. The next may be as large.
+    pub(super) expected_bytes: usize,
     /// Of the last delivered response.
     pub(super) density: Option<Density>,
     last_batch: Option<BatchHeader>,
@@ -136,6 +149,8 @@ impl<T> Plan<T> {
     pub(super) fn new(offsets: Range<i64>, last_epoch: LeaderEpoch) -> Plan<T> {
         Plan {
             remaining: offsets,
+            follows: false,
+            expected_bytes: 0,
             density: None,
             last_batch: None,
             last_epoch,
@@ -153,7 +168,20 @@ impl<T> Plan<T> {
 
     pub(super) fn remaining_bytes(&self, guess: Density) -> usize {
         let offsets = self.remaining.end.saturating_sub(self.remaining.start);
-        self.density.unwrap_or(guess).bytes(offsets)
+        let known = self.density.unwrap_or(guess).bytes(offsets);
+        known.max(self.expected_bytes)
+    }
+
+    /// A low estimate, which an uneven log does not inflate.
+    fn least_remaining_bytes(&self, guess: Density) -> f64 {
+        let offsets = self.remaining.end.saturating_sub(self.remaining.start);
+        let last = self.density.unwrap_or(guess).offset_bytes();
+        offsets as f64 * self.waste.densest.unwrap_or(last)
+    }
+
+    /// Whether all offsets were delivered, and no more are expected.
+    pub(super) fn is_complete(&self) -> bool {
+        self.remaining.is_empty() && self.expected_bytes == 0
     }
 
     /// The bytes that are requested or received, and not delivered yet.
@@ -176,26 +204,54 @@ impl<T> Plan<T> {
         self.pending_bytes() as f64 * REMAINING_PER_ABANDONED <= remaining_bytes
     }
 
-    /// The range to request next, of about this size at most.
+    /// The range to request next, of about this size at most. A read that follows the broker has
+    /// one request at a time while that keeps up.
     pub(super) fn wanted(&self, size: RangeSize, guess: Density) -> Option<Wanted> {
+        let remaining_bytes = self.least_remaining_bytes(guess);
+        let allowance = self.waste.allowance(size, remaining_bytes);
+        if !self.follows || remaining_bytes > size.full_bytes as f64 {
+            self.in_parallel(size, guess, allowance)
+        } else if self.slots.is_empty() {
+            (!self.is_complete()).then(|| self.rest(size, guess))
+        } else {
+            self.in_parallel(size, guess, 0.0).filter(|it| it.is_next)
+        }
+    }
+
+    /// A range ahead must be expected to overlap by fewer bytes than the `allowance`.
+    fn in_parallel(&self, size: RangeSize, guess: Density, allowance: f64) -> Option<Wanted> {
         if let Some(density) = self.density
             && self.waste.is_uneven()
         {
-            return self.in_lanes(size, density);
+            return self.in_lanes(size, density, allowance);
         }
         let hole = self.hole(guess);
+        let bytes = self.waste.range_bytes(size);
         let may_read_ahead = hole.depth < self.depth_max
             && self.distance(hole.offsets.start) < AHEAD_BYTES_MAX
-            && !self.waste.is_excessive();
+            && hole.depth as f64 * self.waste.risk(bytes) < allowance;
         let is_next = hole.offsets.start == self.remaining.start;
         if hole.offsets.is_empty() || !(is_next || may_read_ahead) {
             return self.probe(size, guess);
         }
-        Some(self.range_in(hole, self.waste.range_bytes(size)))
+        Some(self.range_in(hole, bytes))
+    }
+
+    /// All that the broker has, with so much slack that no batch is cut.
+    fn rest(&self, size: RangeSize, guess: Density) -> Wanted {
+        let bytes = self.remaining_bytes(guess).min(size.full_bytes);
+        Wanted {
+            offsets: self.remaining.clone(),
+            last_fetched_epoch: self.last_epoch,
+            bytes: bytes.max(self.bytes_min).max(1),
+            slack_bytes: self.waste.range_bytes(size).max(size.full_bytes),
+            depth: 0,
+            is_next: true,
+        }
     }
 
     /// Continues the first lane without a request, or else divides the first long one.
-    fn in_lanes(&self, size: RangeSize, density: Density) -> Option<Wanted> {
+    fn in_lanes(&self, size: RangeSize, density: Density, allowance: f64) -> Option<Wanted> {
         let lane_bytes = self.waste.lane_bytes(size);
         let lanes_max = self.depth_max.min(LANES_BYTES / lane_bytes);
         let mut start = self.remaining.start;
@@ -243,11 +299,12 @@ impl<T> Plan<T> {
                 break;
             }
         }
-        division.filter(|_| lanes < lanes_max)
+        let overlaps = ((lanes + 1) * lane_bytes) as f64 * OVERLAP_SHARE;
+        division.filter(|_| lanes < lanes_max && overlaps < allowance)
     }
 
     fn continue_lane(&self, hole: Hole, size: RangeSize, estimated_bytes: usize) -> Wanted {
-        let mut bytes = self.waste.lane_bytes(size);
+        let mut bytes = self.waste.continuing_bytes(size);
         if hole.offsets.end < self.remaining.end {
             bytes = estimated_bytes.clamp(bytes / SHORTENED_MAX, bytes);
         }
@@ -298,6 +355,7 @@ impl<T> Plan<T> {
                 false => LeaderEpoch::NONE,
             },
             bytes: ((estimate + margin) as usize).max(self.bytes_min),
+            slack_bytes: 0,
             depth,
             is_next,
         }
@@ -338,6 +396,7 @@ impl<T> Plan<T> {
             offsets: start..start + 1,
             last_fetched_epoch: LeaderEpoch::NONE,
             bytes,
+            slack_bytes: 0,
             depth: self.slots.len(),
             is_next: false,
         }
@@ -369,6 +428,7 @@ impl<T> Plan<T> {
     /// Returns false if the response has no whole batch. The range is then wanted again.
     pub(super) fn received(&mut self, wanted: &Wanted, records: &Bytes, tag: T) -> bool {
         self.cancel(wanted);
+        self.expected_bytes = records.len() * usize::from(wanted.slack_bytes > 0);
         let mut whole = batches(records).map_while(Result::ok);
         let Some(first) = whole.next() else {
             self.bytes_min = wanted.bytes.saturating_mul(RETRY_FACTOR);

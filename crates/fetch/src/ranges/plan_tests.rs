@@ -164,6 +164,7 @@ fn a_range_needs_evidence_that_it_continues_the_log() {
         offsets: from..from + 10,
         last_fetched_epoch: LeaderEpoch::NONE,
         bytes: 1,
+        slack_bytes: 0,
         depth: 0,
         is_next: from == 10,
     };

@@ -95,9 +95,13 @@ async fn send(connection: &mut Connection, parts: &[Part], options: RangeOptions
     }
     let mut topics = Vec::new();
     let mut total_bytes = 0i32;
+    let mut slack_bytes = 0;
     for Part { read, wanted, .. } in parts {
         let bytes = i32::try_from(wanted.bytes).ok()?;
         total_bytes = total_bytes.saturating_add(bytes);
+        let slack = i32::try_from(wanted.slack_bytes).ok()?;
+        slack_bytes = slack_bytes.max(slack);
+        let slack = slack.min(options.response_bytes_max - bytes).max(0);
         let last_epoch = match version >= LAST_EPOCH_FROM {
             true => wanted.last_fetched_epoch,
             false => LeaderEpoch::NONE,
@@ -107,16 +111,20 @@ async fn send(connection: &mut Connection, parts: &[Part], options: RangeOptions
             current_leader_epoch: read.leader_epoch.0,
             fetch_offset: wanted.offsets.start,
             last_fetched_epoch: last_epoch.0,
-            partition_max_bytes: bytes,
+            partition_max_bytes: bytes + slack,
             ..Default::default()
         };
         let name = fetch_name(&read.topic, read.topic_id, version > FETCH_BY_NAME_MAX);
         push_partition(&mut topics, name, partition);
     }
+    // A fetcher waits for records that are not written yet.
+    let has_known_records = parts.iter().any(|part| !part.wanted.offsets.is_empty());
     let request = FetchRequest {
-        max_wait_ms: options.wait_ms,
+        max_wait_ms: options.wait_ms * i32::from(has_known_records),
         min_bytes: 1,
-        max_bytes: total_bytes.min(options.response_bytes_max),
+        max_bytes: total_bytes
+            .saturating_add(slack_bytes)
+            .min(options.response_bytes_max),
         isolation_level: i8::from(options.read_committed),
         topics,
         ..Default::default()

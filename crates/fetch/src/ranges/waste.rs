@@ -3,12 +3,19 @@
 
 use std::ops::RangeInclusive;
 
-/// One byte may be discarded for so many that are delivered.
-const DELIVERED_PER_WASTED: f64 = 8.0;
-/// So much more may be discarded, which lets a read begin in parallel.
-const ALLOWANCE_BYTES: f64 = 4_194_304.0;
+/// Ranges may overlap by one byte for so many that are delivered.
+const DELIVERED_PER_OVERLAP: f64 = 8.0;
+/// They may overlap by one more for so many that remain, which lets a read begin in parallel.
+const REMAINING_PER_OVERLAP: f64 = 16.0;
+/// The same for a live partition, whose lag matters more than its bytes.
+const LIVE_REMAINING_PER_OVERLAP: f64 = 3.2;
+/// The share of a lane's range, or of the difference between batches, that is likely to overlap.
+pub(super) const OVERLAP_SHARE: f64 = 0.25;
+/// The first responses may miss the large records of an uneven log. Half of a range is then at risk,
+/// and less once so many bytes have been delivered.
+const UNKNOWN_BYTES: f64 = 1e6;
 /// Ranges are enlarged if fewer bytes are delivered for each discarded one.
-const ENLARGE_BELOW: f64 = 16.0;
+const ENLARGE_BELOW: f64 = 20.0;
 /// An enlarged range has room for so many large batches, since a part of one is discarded. Larger
 /// ranges would fill the memory for reading ahead before all connections are busy.
 const LARGE_BATCHES_PER_RANGE: f64 = 10.0;
@@ -21,9 +28,13 @@ const EVEN_SPREAD_MAX: f64 = 2.0;
 /// Each response moves the extremes together by this factor, so a log can become even again.
 const SPREAD_DECAY: f64 = 1.001;
 /// A range of a lane is so many times as large as what it loses to cut batches.
-const LANE_BYTES_PER_LOST: f64 = 16.0;
+const LANE_BYTES_PER_LOST: f64 = 8.0;
+/// If fewer bytes are delivered for each cut one, a lane continues with so many large batches. The
+/// average forgets a rare large batch before the next one is cut.
+const DELIVERED_PER_CUT_MIN: f64 = 16.0;
+const LARGE_BATCHES_PER_LANE_RANGE: f64 = 6.0;
 /// The cut bytes are averaged over about so many responses.
-const CUT_RESPONSES: f64 = 8.0;
+const CUT_RESPONSES: f64 = 3.0;
 /// The counts are halved at this many delivered bytes, so that they follow the log.
 const HISTORY_BYTES: f64 = 2e9;
 
@@ -31,15 +42,21 @@ const HISTORY_BYTES: f64 = 2e9;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RangeSize {
     pub(super) bytes: usize,
+    /// What one request at a time keeps up with.
+    pub(super) full_bytes: usize,
     /// The limit for a range that is enlarged because of large batches.
     pub(super) bytes_max: usize,
+    pub(super) is_live: bool,
 }
 
+#[cfg(test)]
 impl RangeSize {
     pub(super) fn fixed(bytes: usize) -> RangeSize {
         RangeSize {
             bytes,
+            full_bytes: bytes,
             bytes_max: bytes,
+            is_live: false,
         }
     }
 }
@@ -61,6 +78,8 @@ pub(super) struct Observed {
 pub(super) struct Waste {
     delivered: f64,
     discarded: f64,
+    /// The part of them that was in cut batches. Fewer ranges at a time would cut as much.
+    cut: f64,
     unreported: usize,
     /// The fewest and the most bytes for each offset in recent responses.
     pub(super) densest: Option<f64>,
@@ -95,6 +114,7 @@ impl Waste {
             self.sparsest = (self.sparsest / SPREAD_DECAY).max(observed.offset_bytes);
         }
         self.sparsest = self.sparsest.max(observed.batch_offset_bytes);
+        self.cut += observed.cut_bytes as f64;
         self.cut_bytes += (observed.cut_bytes as f64 - self.cut_bytes) / CUT_RESPONSES;
         let earlier = self.large_batch_bytes * LARGE_BATCH_DECAY;
         self.large_batch_bytes = earlier.max(observed.large_batch_bytes);
@@ -105,6 +125,7 @@ impl Waste {
         if self.delivered > HISTORY_BYTES {
             self.delivered /= 2.0;
             self.discarded /= 2.0;
+            self.cut /= 2.0;
         }
     }
 
@@ -133,12 +154,35 @@ impl Waste {
         enlarged.min(size.bytes_max).max(size.bytes / 2).max(1)
     }
 
+    /// The size of a range that continues a lane.
+    pub(super) fn continuing_bytes(&self, size: RangeSize) -> usize {
+        if self.cut * DELIVERED_PER_CUT_MIN <= self.delivered {
+            return self.lane_bytes(size);
+        }
+        let enlarged = (self.large_batch_bytes * LARGE_BATCHES_PER_LANE_RANGE) as usize;
+        enlarged.min(size.bytes_max).max(self.lane_bytes(size))
+    }
+
     pub(super) fn is_uneven(&self) -> bool {
         self.densest
             .is_some_and(|it| self.sparsest > it * EVEN_SPREAD_MAX)
     }
 
-    pub(super) fn is_excessive(&self) -> bool {
-        self.discarded > self.delivered / DELIVERED_PER_WASTED + ALLOWANCE_BYTES
+    /// By how many more bytes ranges may overlap, if at least so many remain to be read.
+    pub(super) fn allowance(&self, size: RangeSize, remaining_bytes: f64) -> f64 {
+        let ahead = match size.is_live {
+            true => remaining_bytes / LIVE_REMAINING_PER_OVERLAP,
+            false => remaining_bytes / REMAINING_PER_OVERLAP,
+        };
+        let overlap = self.discarded - self.cut;
+        self.delivered / DELIVERED_PER_OVERLAP + ahead - overlap
+    }
+
+    /// By how many bytes a range of this size in an even log is likely to overlap.
+    pub(super) fn risk(&self, bytes: usize) -> f64 {
+        let half = bytes as f64 / 2.0;
+        let known = self.batch_difference.unwrap_or(bytes as f64) * OVERLAP_SHARE;
+        let unknown = half.min(UNKNOWN_BYTES) * (UNKNOWN_BYTES / self.delivered).min(1.0);
+        (known + unknown).min(half)
     }
 }
