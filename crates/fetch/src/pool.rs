@@ -15,13 +15,14 @@ use parking_lot::{Mutex, MutexGuard};
 use tarn_client::{ClientError, Connection};
 use tarn_types::BoxFuture;
 use tarn_wire::messages::ApiVersionsRequest;
-use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::sizing::Answer;
 use headroom::Headroom;
+use opening::{Opener, SPARE_CONNECTIONS, Stop};
 use route::{Route, Traffic};
 pub use width::PoolLimit;
 use width::{Sample, Width, reserved_for_live};
@@ -303,6 +304,15 @@ impl ConnectionPool {
         share.min(state.request_bytes).max(REQUEST_BYTES_MIN)
     }
 
+    /// What one connection carries in the intended duration of a request.
+    pub(crate) fn full_request_bytes(&self) -> usize {
+        self.shared
+            .state
+            .lock()
+            .request_bytes
+            .max(REQUEST_BYTES_MIN)
+    }
+
     /// The limit for a request that would otherwise lose much to cut batches.
     pub(crate) fn enlarged_request_bytes(&self) -> usize {
         (self.shared.state.lock().request_bytes * ENLARGED_FACTOR).min(ENLARGED_BYTES_MAX)
@@ -424,14 +434,17 @@ impl Generation {
     async fn run(self, mut width: Width) -> Option<()> {
         self.prove_distance().await?;
         self.state()?.request_bytes = REQUEST_BYTES_MAX / 2;
+        let mut opener = Opener::new(self.state()?.opening_time);
         loop {
             let round_trip = self.state()?.round_trip;
             if width.connections == 0 || round_trip < DISTANT_FROM {
                 return self.close(width.limit);
             }
-            let missing = self.resize(&width)?;
-            if missing > 0 {
-                self.grow(missing, &mut width).await?;
+            let open = self.resize(width.connections, width.limit)?;
+            if open < width.connections {
+                self.grow(open, &mut width, &mut opener).await?;
+            }
+            if open != width.connections {
                 tokio::time::sleep(round_trip * SETTLE_ROUND_TRIPS).await;
                 let mut state = self.state()?;
                 state.sample.is_throttled = state.take_sample().is_throttled;
@@ -491,37 +504,71 @@ impl Generation {
         Some(())
     }
 
-    /// Applies a decision, and returns the number of missing connections.
-    fn resize(&self, width: &Width) -> Option<usize> {
+    /// Applies a decision, and returns the number of connections before it.
+    fn resize(&self, width: usize, limit: Option<PoolLimit>) -> Option<usize> {
         let mut state = self.state()?;
-        state.width = width.connections;
-        state.limit = width.limit;
+        let open = state.open();
+        state.width = width;
+        state.limit = limit;
         state.close_surplus();
-        Some(state.width.saturating_sub(state.open()))
+        Some(open)
     }
 
-    async fn grow(&self, count: usize, width: &mut Width) -> Option<()> {
-        let room = self.state()?.max.saturating_sub(width.connections);
+    /// Each wave of new connections is put to use while the next one is opened.
+    async fn grow(&self, mut open: usize, width: &mut Width, opener: &mut Opener) -> Option<()> {
         // The spare ones are closed again. They prove that the broker has room for other clients.
-        let attempts = count + room.min(opening::SPARE_CONNECTIONS);
-        let opening_time = self.state()?.opening_time;
-        let connect = || (self.shared.connect)();
-        let (mut opened, end) = opening::open(attempts, opening_time, connect).await;
-        let existing = self.state()?.open();
-        if end == opening::End::Limited {
-            width.rejected(existing + opened.len());
+        let tried = self.state()?.max.min(width.connections + SPARE_CONNECTIONS);
+        let (sender, mut waves) = mpsc::unbounded_channel();
+        let opening = async move {
+            let mut kept = width.connections;
+            let mut unused = Vec::new();
+            while open < tried {
+                let connect = || (self.shared.connect)();
+                let (opened, stop) = opener.wave(tried - open, open, connect).await;
+                open += opened.len();
+                unused.extend(opened);
+                if let Some(stop) = stop {
+                    kept = kept.min(stop.kept(open));
+                    if stop == Stop::Limited {
+                        width.rejected(kept);
+                    }
+                    self.resize(kept, width.limit)?;
+                }
+                let surplus = open.saturating_sub(kept).min(unused.len());
+                sender.send(unused.split_off(surplus)).ok()?;
+                if stop.is_some() {
+                    break;
+                }
+            }
+            match width.connections {
+                0 => self.close(width.limit),
+                _ => Some(()),
+            }
+        };
+        let admitting = async {
+            while let Some(mut opened) = waves.recv().await {
+                while let Ok(more) = waves.try_recv() {
+                    opened.extend(more);
+                }
+                self.admit(opened).await?;
+            }
+            Some(())
+        };
+        let (opened, admitted) = tokio::join!(opening, admitting);
+        opened.and(admitted)
+    }
+
+    async fn admit(&self, opened: Vec<Connection>) -> Option<()> {
+        if opened.is_empty() {
+            return Some(());
         }
-        if width.connections == 0 {
-            return self.close(width.limit);
-        }
-        // The broker's other clients may be waiting for these.
-        opened.truncate(width.connections.saturating_sub(existing));
-        if !opened.is_empty() && self.state()?.open_since.is_some() {
+        if self.state()?.open_since.is_some() {
             self.confirm().await?;
         }
-        self.state()?.idle.splice(..0, opened);
-        self.resize(width)?;
-        self.state()?.open_since.get_or_insert_with(Instant::now);
+        let mut state = self.state()?;
+        state.idle.splice(..0, opened);
+        state.close_surplus();
+        state.open_since.get_or_insert_with(Instant::now);
         self.shared.changed.notify_waiters();
         Some(())
     }
@@ -565,9 +612,13 @@ impl Lease {
 
     /// The response has begun so long after its request.
     pub(crate) fn waited(&self, wait: Duration) {
-        if let Some(mut state) = self.generation.state()
-            && let Some(headroom) = &mut state.headroom
-        {
+        let Some(mut state) = self.generation.state() else {
+            return;
+        };
+        let queued = wait.saturating_sub(state.round_trip);
+        state.sample.queued += queued;
+        state.sample.responses += 1;
+        if let Some(headroom) = &mut state.headroom {
             headroom.observe_wait(wait);
         }
     }

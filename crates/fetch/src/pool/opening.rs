@@ -1,8 +1,8 @@
-//! Opens connections without holding the last ones that a broker accepts.
+//! Opens connections a few at a time, without holding the last ones that a broker accepts.
 //!
-//! At `max.connections`, Kafka does not reject a connection, but stops accepting. Its other clients
-//! then wait too. So an attempt that takes much longer than the others is given up, and some of the
-//! new connections are closed at once.
+//! At `max.connections` or `max.connection.creation.rate`, Kafka does not reject a connection, but
+//! stops accepting. Its other clients then wait too, also behind attempts that were given up. So
+//! the first attempt that takes much longer than the others ends the opening.
 
 use std::time::Duration;
 
@@ -12,98 +12,102 @@ use tokio::time::{Instant, timeout};
 
 /// So many connections are left to the broker's other clients.
 pub(super) const SPARE_CONNECTIONS: usize = 4;
-/// The most attempts at a time. Kafka queues 50 connections, and drops the next client's handshake.
-const WAVE_MAX: usize = 24;
+/// The most attempts at a time. At a limit of its rate, Kafka takes a second for each.
+const WAVE_MAX: usize = 6;
+/// So many attempts follow a stall. A lost packet delays one attempt, and a limit delays them all.
+const PROBES: usize = 2;
 /// The longest wait for the next of several attempts that began together.
 const GAP_MAX: Duration = Duration::from_millis(200);
-/// The longest wait for the single attempt that measures a handshake.
+/// The longest wait for attempts that measure a handshake.
 const PROBE_WAIT: Duration = Duration::from_secs(5);
-/// Stalled attempts are repeated, since a lost packet also delays one.
-const STALLS_MAX: usize = 4;
-/// The broker is at its limit after so many stalls in a row without more connections than before.
-const FUTILE_STALLS_MAX: usize = 2;
 
-/// Why no more connections were opened.
+/// Why no more connections are opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
-    Complete,
+pub(super) enum Stop {
+    /// An attempt was slow, as on a link that loses packets. The pool may try again later.
+    Stalled,
     /// The broker has rejected a connection, or accepts none any more.
     Limited,
-    /// Attempts kept stalling while others succeeded, as on a link that loses packets.
-    Slow,
 }
 
-/// The result of attempts that began together.
-struct Wave<C> {
-    opened: Vec<C>,
-    is_rejected: bool,
-    /// The duration of the fastest attempt, if any has ended.
+impl Stop {
+    /// How many of its `open` connections a pool keeps. Other clients may be waiting for the rest.
+    pub(super) fn kept(self, open: usize) -> usize {
+        match self {
+            Stop::Stalled => open.saturating_sub(SPARE_CONNECTIONS),
+            Stop::Limited => open / 2,
+        }
+    }
+}
+
+/// What earlier attempts have shown.
+pub(super) struct Opener {
+    /// How long the fastest attempt of the last wave took.
     handshake: Option<Duration>,
+    trust: Trust,
 }
 
-async fn wave<C: Send + 'static>(
-    mut attempts: JoinSet<Option<C>>,
-    first_wait: Duration,
-) -> Wave<C> {
-    let began = Instant::now();
-    let mut wait = first_wait;
-    let mut wave = Wave {
-        opened: Vec::new(),
-        is_rejected: false,
-        handshake: None,
-    };
-    while let Ok(Some(outcome)) = timeout(wait, attempts.join_next()).await {
-        wave.handshake.get_or_insert_with(|| began.elapsed());
-        wait = GAP_MAX;
-        match outcome.ok().flatten() {
-            Some(connection) => wave.opened.push(connection),
-            None => wave.is_rejected = true,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trust {
+    Full,
+    /// The last wave has stalled.
+    Stalled,
+    /// The probes after a stall have succeeded, perhaps only in the place of spare connections.
+    Probed,
+}
+
+impl Opener {
+    pub(super) fn new(handshake: Option<Duration>) -> Opener {
+        Opener {
+            handshake,
+            trust: Trust::Full,
         }
     }
-    wave
-}
 
-/// Opens at most `count` connections. `handshake` is how long one took before, if that is known.
-pub(super) async fn open<C: Send + 'static>(
-    count: usize,
-    mut handshake: Option<Duration>,
-    connect: impl Fn() -> BoxFuture<'static, Option<C>>,
-) -> (Vec<C>, End) {
-    let mut opened = Vec::new();
-    let mut most = 0;
-    let mut stalls = 0;
-    let mut futile_stalls = 0;
-    while opened.len() < count {
-        let (size, first_wait) = match handshake {
-            Some(time) => (WAVE_MAX.min(count - opened.len()), time * 3 / 2 + GAP_MAX),
-            None => (1, PROBE_WAIT),
+    /// Opens a few of the `missing` connections of a pool that has so many `existing` ones.
+    pub(super) async fn wave<C: Send + 'static>(
+        &mut self,
+        missing: usize,
+        existing: usize,
+        connect: impl Fn() -> BoxFuture<'static, Option<C>>,
+    ) -> (Vec<C>, Option<Stop>) {
+        let is_probe = self.handshake.is_none() || self.trust == Trust::Stalled;
+        let size = missing.min(if is_probe { PROBES } else { WAVE_MAX });
+        let usual_wait = self.handshake.map(|it| it * 3 / 2 + GAP_MAX);
+        // A full link slows all attempts alike. The long wait must hold no connection.
+        let mut wait = usual_wait
+            .filter(|_| !is_probe || existing > 0)
+            .unwrap_or(PROBE_WAIT);
+        let began = Instant::now();
+        let mut attempts: JoinSet<_> = (0..size).map(|_| connect()).collect();
+        let mut opened = Vec::new();
+        let mut is_rejected = false;
+        while let Ok(Some(outcome)) = timeout(wait, attempts.join_next()).await {
+            if opened.is_empty() {
+                self.handshake = Some(began.elapsed());
+            }
+            match outcome.ok().flatten() {
+                Some(connection) => opened.push(connection),
+                None => is_rejected = true,
+            }
+            wait = GAP_MAX;
+        }
+        let stalled = size - opened.len();
+        // Probes that were late may have waited for room, so they have measured nothing yet.
+        let is_late = usual_wait.is_some() && self.handshake > usual_wait;
+        let (trust, stop) = match self.trust {
+            _ if is_rejected => (Trust::Stalled, Some(Stop::Limited)),
+            _ if stalled == 0 && is_late => (Trust::Stalled, Some(Stop::Stalled)),
+            Trust::Stalled if stalled == 0 => (Trust::Probed, None),
+            _ if stalled == 0 => (Trust::Full, None),
+            Trust::Stalled | Trust::Probed if stalled >= PROBES.min(size) => {
+                (Trust::Stalled, Some(Stop::Limited))
+            }
+            _ => (Trust::Stalled, Some(Stop::Stalled)),
         };
-        let wave = wave((0..size).map(|_| connect()).collect(), first_wait).await;
-        let has_stalled = wave.opened.len() < size;
-        opened.extend(wave.opened);
-        if wave.is_rejected || has_stalled && handshake.is_none() {
-            return (opened, End::Limited);
-        }
-        // A full link slows all attempts alike. The long wait for a probe must hold no connection.
-        handshake = wave.handshake.or(handshake.filter(|_| !opened.is_empty()));
-        if opened.len() > most {
-            most = opened.len();
-            futile_stalls = 0;
-        } else if has_stalled {
-            futile_stalls += 1;
-        }
-        if futile_stalls == FUTILE_STALLS_MAX {
-            return (opened, End::Limited);
-        }
-        if has_stalled {
-            stalls += 1;
-            opened.truncate(opened.len().saturating_sub(SPARE_CONNECTIONS));
-        }
-        if stalls == STALLS_MAX {
-            return (opened, End::Slow);
-        }
+        self.trust = trust;
+        (opened, stop)
     }
-    (opened, End::Complete)
 }
 
 #[cfg(test)]
@@ -111,7 +115,7 @@ mod tests {
     use std::cell::Cell;
     use std::sync::Arc;
 
-    use tokio::sync::Semaphore;
+    use tokio::sync::{Mutex, Semaphore};
     use tokio::time::sleep;
 
     use super::*;
@@ -119,18 +123,43 @@ mod tests {
     /// Three round trips of 70 ms.
     const HANDSHAKE: Duration = Duration::from_millis(210);
 
+    /// The time of a pool's sample.
+    const PERIOD: Duration = Duration::from_millis(800);
+
+    /// Opens connections as a pool does. Returns them, and whether the broker has a limit.
+    async fn open<C: Send + 'static>(
+        count: usize,
+        handshake: Option<Duration>,
+        connect: impl Fn() -> BoxFuture<'static, Option<C>>,
+    ) -> (Vec<C>, bool) {
+        let mut opener = Opener::new(handshake);
+        let mut all = Vec::new();
+        while all.len() < count {
+            let (opened, stop) = opener.wave(count - all.len(), all.len(), &connect).await;
+            all.extend(opened);
+            if let Some(stop) = stop {
+                all.truncate(stop.kept(all.len()));
+                if stop == Stop::Limited {
+                    return (all, true);
+                }
+                sleep(PERIOD).await;
+            }
+        }
+        (all, false)
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_lost_packet_or_a_slow_link_is_no_limit() {
         type Stalls = fn(usize) -> bool;
         let known = Some(HANDSHAKE);
-        let cases: [(Stalls, Option<Duration>, u32, usize, End); 7] = [
-            (|_| false, known, 1, 32, End::Complete),
-            (|_| false, None, 1, 32, End::Complete),
-            (|_| false, known, 10, 32, End::Complete),
-            (|n| n == 7, known, 1, 32, End::Complete),
-            (|n| n % 2 == 1, known, 1, 22, End::Slow),
-            (|n| n >= 30, known, 1, 22, End::Limited),
-            (|_| true, known, 1, 0, End::Limited),
+        let cases: [(Stalls, Option<Duration>, u32, usize, bool); 7] = [
+            (|_| false, known, 1, 32, false),
+            (|_| false, None, 1, 32, false),
+            (|_| false, known, 10, 32, false),
+            (|n| n == 7, known, 1, 32, false),
+            (|n| n % 13 == 1, known, 1, 32, false),
+            (|n| n >= 30, known, 1, 13, true),
+            (|_| true, known, 1, 0, true),
         ];
         for (index, (stalls, handshake, slowdown, count, end)) in cases.into_iter().enumerate() {
             let attempts = Cell::new(0);
@@ -144,6 +173,31 @@ mod tests {
             };
             let (opened, found) = open(32, handshake, connect).await;
             assert_eq!((opened.len(), found), (count, end), "case {index}");
+        }
+    }
+
+    /// Kafka accepts a burst, and then one connection a second, even if its client has left.
+    #[tokio::test(start_paused = true)]
+    async fn few_attempts_wait_at_a_limit_of_the_rate() {
+        for burst in 7..60 {
+            let attempts = Cell::new(0);
+            let acceptor = Arc::new(Mutex::new(()));
+            let connect = || -> BoxFuture<'static, _> {
+                let is_throttled = attempts.replace(attempts.get() + 1) >= burst;
+                let acceptor = acceptor.clone();
+                let accepted = tokio::spawn(async move {
+                    let _turn = acceptor.lock().await;
+                    sleep(Duration::from_secs(is_throttled.into())).await;
+                });
+                Box::pin(async move {
+                    accepted.await.unwrap();
+                    sleep(HANDSHAKE).await;
+                    Some(())
+                })
+            };
+            open(64, Some(HANDSHAKE), connect).await;
+            let waiting = attempts.get() - burst;
+            assert!(waiting <= 8, "{waiting} after a burst of {burst}");
         }
     }
 
@@ -166,11 +220,7 @@ mod tests {
                                 slot
                             })
                         };
-                        let (mut opened, end) = open(64, Some(HANDSHAKE), connect).await;
-                        if end == End::Limited {
-                            opened.truncate(opened.len() / 2);
-                        }
-                        opened
+                        open(64, Some(HANDSHAKE), connect).await
                     });
                 }
                 let mut longest = Duration::ZERO;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 /// The width of a new pool.
-const START: usize = 16;
-/// A read of known size starts with one connection for so many bytes, up to `START_MAX`.
+const START_MIN: usize = 16;
+const START_MAX: usize = 32;
+/// A read of known size starts with one connection for so many bytes.
 const READ_BYTES_PER_CONNECTION: u64 = 1 << 20;
-const START_MAX: usize = 64;
 /// A fetcher starts with so many for each partition that is behind.
 const CONNECTIONS_PER_PARTITION: u64 = 2;
 const GROWTH_FACTOR: usize = 2;
@@ -15,8 +15,16 @@ const GROWTH_MAX: usize = 32;
 const SATURATED_FROM: f64 = 0.75;
 /// The share by which twice the connections, or more, must raise the rate.
 const GAIN_MIN: f64 = 0.15;
-/// Growth is reverted after this many consecutive samples without that gain.
+/// A change is reverted after this many consecutive samples without the expected rate.
 const MISSES_MAX: u32 = 2;
+/// Connections wait for a link, a disk or the broker's threads if responses begin so much later
+/// than a round trip on average. The broker's other clients may then wait as long.
+const QUEUED_FROM: Duration = Duration::from_millis(15);
+/// A pool whose responses wait this long tries fewer connections before it tries more.
+const OVERLOADED_FROM: Duration = Duration::from_millis(50);
+/// Such a pool closes one in so many connections at a time, while it keeps this share of its rate.
+const TRIMMED_EVERY: usize = 4;
+const TRIMMED_RATE_SHARE_MIN: f64 = 0.9;
 /// The pause before the next attempt to grow. It doubles each time.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(300);
@@ -59,11 +67,29 @@ pub(super) struct Sample {
     pub(super) busy: Duration,
     /// The most connections that were busy at once.
     pub(super) peak: usize,
+    pub(super) responses: u32,
+    /// The sum of the times by which they began later than a round trip.
+    pub(super) queued: Duration,
     pub(super) is_throttled: bool,
     /// There were full requests for all connections, so producers did not limit the rate.
     pub(super) has_backlog: bool,
     /// Much was discarded, so a higher maximum is no remedy for a low rate.
     pub(super) is_wasteful: bool,
+}
+
+impl Sample {
+    fn is_queued_for(&self, time: Duration) -> bool {
+        self.has_backlog && self.queued / self.responses.max(1) >= time
+    }
+}
+
+/// The pool before it was last trimmed.
+#[derive(Clone, Copy, Debug)]
+struct Wider {
+    connections: usize,
+    /// The average before the consecutive steps, since one sample may be high by chance.
+    bytes_per_second: f64,
+    misses: u32,
 }
 
 /// The pool before it last grew.
@@ -79,6 +105,9 @@ pub(super) struct Width {
     pub(super) connections: usize,
     pub(super) limit: Option<PoolLimit>,
     narrower: Option<Narrower>,
+    wider: Option<Wider>,
+    /// Fewer connections have lowered the rate since the pool last grew.
+    needs_all: bool,
     /// How much longer the pool must not grow, and why.
     hold: Option<(Duration, PoolLimit)>,
     retry: Duration,
@@ -90,11 +119,14 @@ pub(super) struct Width {
 }
 
 impl Width {
-    fn new(max: usize) -> Width {
+    fn new(needed: u64, max: usize) -> Width {
+        let needed = usize::try_from(needed).unwrap_or(usize::MAX);
         Width {
-            connections: START.min(max),
+            connections: needed.clamp(START_MIN, START_MAX).min(max),
             limit: None,
             narrower: None,
+            wider: None,
+            needs_all: false,
             hold: None,
             retry: RETRY_MIN,
             wider_bytes_per_second: 0.0,
@@ -105,25 +137,17 @@ impl Width {
 
     /// Skips the first step of growth if many partitions have fallen behind at once.
     pub(super) fn for_partitions(partitions: u64, max: usize) -> Width {
-        let needed = usize::try_from(partitions * CONNECTIONS_PER_PARTITION).unwrap_or(usize::MAX);
-        Width {
-            connections: needed.clamp(START, START * GROWTH_FACTOR).min(max),
-            ..Width::new(max)
-        }
+        Width::new(partitions * CONNECTIONS_PER_PARTITION, max)
     }
 
-    /// Skips the steps of growth that a read of this size is sure to need.
+    /// Skips that step if a read of this size is sure to need it.
     pub(super) fn for_read(bytes: u64, max: usize) -> Width {
-        let needed = usize::try_from(bytes / READ_BYTES_PER_CONNECTION).unwrap_or(usize::MAX);
-        Width {
-            connections: needed.clamp(START, START_MAX).min(max),
-            ..Width::new(max)
-        }
+        Width::new(bytes / READ_BYTES_PER_CONNECTION, max)
     }
 
-    /// Only `open` connections were accepted. Half of them are left to the broker's other clients.
-    pub(super) fn rejected(&mut self, open: usize) {
-        self.shrink(open / 2, RETRY_MAX, PoolLimit::Rejected);
+    /// The broker is at a limit, so the pool keeps only so many connections.
+    pub(super) fn rejected(&mut self, kept: usize) {
+        self.shrink(kept, RETRY_MAX, PoolLimit::Rejected);
     }
 
     pub(super) fn sampled(&mut self, sample: Sample, max: usize) {
@@ -152,6 +176,9 @@ impl Width {
         let bytes_per_second = sample.bytes as f64 / sample.elapsed.as_secs_f64();
         self.peak = 0;
         self.peak_elapsed = Duration::ZERO;
+        if let Some(wider) = self.wider.take() {
+            return self.trimmed(wider, sample, bytes_per_second);
+        }
         if let Some(narrower) = &mut self.narrower {
             let growth = (self.connections as f64 / narrower.connections as f64 - 1.0).min(1.0);
             if bytes_per_second <= narrower.bytes_per_second * (1.0 + GAIN_MIN * growth) {
@@ -161,6 +188,7 @@ impl Width {
                     self.shrink(connections, self.retry, PoolLimit::NoGain);
                     self.wider_bytes_per_second = bytes_per_second;
                     self.retry = (self.retry * 2).min(RETRY_MAX);
+                    self.trim(sample, bytes_per_second);
                 }
                 return;
             }
@@ -173,6 +201,8 @@ impl Width {
         }
         if let Some((_, why)) = self.hold {
             self.limit = Some(why);
+        } else if !self.needs_all && sample.is_queued_for(OVERLOADED_FROM) {
+            self.trim(sample, bytes_per_second);
         } else if self.connections == max {
             let needs_more = sample.has_backlog && !sample.is_wasteful;
             self.limit = needs_more.then_some(PoolLimit::Configured);
@@ -184,6 +214,33 @@ impl Width {
             });
             let wider = (self.connections * GROWTH_FACTOR).min(self.connections + GROWTH_MAX);
             self.connections = wider.min(max);
+            self.needs_all = false;
+        }
+    }
+
+    /// Tries whether fewer connections reach this rate too, if they wait for each other.
+    fn trim(&mut self, sample: Sample, bytes_per_second: f64) {
+        self.needs_all = self.connections < TRIMMED_EVERY;
+        if sample.is_queued_for(QUEUED_FROM) && !self.needs_all {
+            self.wider = Some(Wider {
+                connections: self.connections,
+                bytes_per_second,
+                misses: 0,
+            });
+            self.connections -= self.connections / TRIMMED_EVERY;
+        }
+    }
+
+    fn trimmed(&mut self, mut wider: Wider, sample: Sample, bytes_per_second: f64) {
+        wider.misses += 1;
+        if bytes_per_second >= wider.bytes_per_second * TRIMMED_RATE_SHARE_MIN {
+            self.shrink(self.connections, self.retry, PoolLimit::NoGain);
+            self.trim(sample, wider.bytes_per_second.midpoint(bytes_per_second));
+        } else if wider.misses < MISSES_MAX {
+            self.wider = Some(wider);
+        } else {
+            self.connections = wider.connections;
+            self.needs_all = true;
         }
     }
 
@@ -193,6 +250,7 @@ impl Width {
         }
         self.connections = self.connections.min(self.peak);
         self.narrower = None;
+        self.wider = None;
         self.retry = RETRY_MIN;
         self.peak = 0;
         self.peak_elapsed = Duration::ZERO;
@@ -201,6 +259,7 @@ impl Width {
     fn shrink(&mut self, connections: usize, hold: Duration, why: PoolLimit) {
         self.connections = connections;
         self.narrower = None;
+        self.wider = None;
         self.hold = Some((hold, why));
         self.limit = Some(why);
     }
@@ -219,6 +278,8 @@ mod tests {
             bytes: busy.min(link) as u64,
             busy: SECOND * busy as u32,
             peak: busy,
+            responses: 1,
+            queued: Duration::ZERO,
             is_throttled: false,
             has_backlog: true,
             is_wasteful: false,
@@ -253,7 +314,7 @@ mod tests {
             (12, 999, 64, [32, 32, 32, 32], None),
             (3, 999, 64, [16; 4], None),
         ] {
-            let mut width = Width::new(max);
+            let mut width = Width::new(0, max);
             let found = run(&mut width, 4, needed, link, max);
             assert_eq!(found, widths, "{needed} {link} {max}");
             assert_eq!(width.limit, limit, "{needed} {link} {max}");
@@ -270,7 +331,7 @@ mod tests {
             (999, 999, 4, 1, 4),
             (999, 999, 0, 1, 0),
         ] {
-            let mut width = Width::new(64);
+            let mut width = Width::new(0, 64);
             run(&mut width, 3, 999, 999, 64);
             run(&mut width, seconds, needed, link, max);
             assert_eq!(width.connections, expected, "{needed} {link} {max}");
@@ -279,7 +340,7 @@ mod tests {
 
     #[test]
     fn a_pool_that_keeps_up_with_the_producers_stays_as_it_is() {
-        let mut width = Width::new(64);
+        let mut width = Width::new(0, 64);
         run(&mut width, 1, 999, 999, 64);
         let following = Sample {
             has_backlog: false,
@@ -291,7 +352,7 @@ mod tests {
 
     #[test]
     fn the_maximum_is_not_the_limit_of_a_pool_that_discards_much() {
-        let mut width = Width::new(16);
+        let mut width = Width::new(0, 16);
         for (is_wasteful, limit) in [(false, Some(PoolLimit::Configured)), (true, None)] {
             let sample = Sample {
                 is_wasteful,
@@ -304,7 +365,7 @@ mod tests {
 
     #[test]
     fn a_pool_grows_again_at_once_if_shrinking_has_lowered_the_rate() {
-        let mut width = Width::new(64);
+        let mut width = Width::new(0, 64);
         assert_eq!(run(&mut width, 5, 999, 30, 64), [32, 64, 64, 32, 32]);
         assert_eq!(run(&mut width, 1, 999, 15, 64), [64]);
         assert_eq!(run(&mut width, 5, 999, 30, 64), [64; 5]);
@@ -312,15 +373,49 @@ mod tests {
 
     #[test]
     fn a_saturated_link_is_probed_less_and_less_often() {
-        let widths = run(&mut Width::new(64), 3_600, 999, 2, 64);
+        let widths = run(&mut Width::new(0, 64), 3_600, 999, 2, 64);
         let probes = widths.windows(2).filter(|it| it[1] > it[0]).count();
         assert!((10..20).contains(&probes), "{probes}");
     }
 
+    /// The widths during ten minutes at a disk that so many connections saturate. Others wait.
+    fn widths_at_a_disk(enough: usize, round_trip: Duration, latency: Duration) -> Vec<usize> {
+        let mut width = Width::for_partitions(48, 64);
+        let step = |_| {
+            let waiting = width.connections.saturating_sub(enough);
+            let queued = latency + round_trip * waiting as u32 / enough as u32;
+            let sample = sample(width.connections, enough);
+            width.sampled(Sample { queued, ..sample }, 64);
+            width.connections
+        };
+        (0..600).map(step).collect()
+    }
+
     #[test]
-    fn a_rejection_frees_half_of_the_connections_for_minutes() {
-        let mut width = Width::new(64);
-        width.rejected(7);
+    fn a_pool_keeps_few_more_connections_than_a_slow_disk_serves() {
+        for enough in 3..=30 {
+            for round_trip in [70, 100, 200].map(Duration::from_millis) {
+                let widths = widths_at_a_disk(enough, round_trip, Duration::ZERO);
+                let connections: usize = widths.iter().sum();
+                let served: usize = widths.iter().map(|&it| it.min(enough)).sum();
+                let case = format!("{enough} {round_trip:?}: {widths:?}");
+                assert!(connections * 100 <= enough * widths.len() * 140, "{case}");
+                assert!(served * 100 >= enough * widths.len() * 89, "{case}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_pool_grows_although_each_response_is_late_as_from_remote_storage() {
+        let widths = widths_at_a_disk(999, SECOND, SECOND);
+        assert_eq!(widths[..7], [24, 24, 32, 64, 48, 48, 64]);
+        assert!(widths[7..].iter().all(|&it| it == 64));
+    }
+
+    #[test]
+    fn a_rejection_limits_the_connections_for_minutes() {
+        let mut width = Width::new(0, 64);
+        width.rejected(3);
         assert_eq!(run(&mut width, 300, 999, 999, 64), [3; 300]);
         assert_eq!(width.limit, Some(PoolLimit::Rejected));
         assert_eq!(run(&mut width, 1, 999, 999, 64), [6]);
@@ -328,7 +423,7 @@ mod tests {
 
     #[test]
     fn a_quota_halves_the_pool_once_in_each_of_its_windows() {
-        let mut width = Width::new(64);
+        let mut width = Width::new(0, 64);
         let throttled = Sample {
             is_throttled: true,
             ..sample(8, 8)
@@ -351,7 +446,7 @@ mod tests {
 
     #[test]
     fn a_read_of_known_size_starts_with_the_connections_that_it_can_use() {
-        for (mebibytes, max, expected) in [(4, 64, 16), (40, 64, 40), (900, 200, 64), (900, 8, 8)] {
+        for (mebibytes, max, expected) in [(4, 64, 16), (24, 64, 24), (900, 200, 32), (900, 8, 8)] {
             assert_eq!(Width::for_read(mebibytes << 20, max).connections, expected);
         }
     }
