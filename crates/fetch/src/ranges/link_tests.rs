@@ -321,7 +321,6 @@ fn follow(log: &Log, load: &Load) -> Followed {
 /// Takes the sent percentages of a hundred logs.
 fn assert_few_cost_more_than_a_fifth(mut sent: Vec<usize>) {
     sent.sort_unstable();
-    println!("{sent:?}");
     assert!(
         sent[50] <= 107 && sent[89] <= 120 && sent[99] <= 145,
         "{sent:?}"

@@ -9,10 +9,12 @@ const DELIVERED_PER_OVERLAP: f64 = 8.0;
 const REMAINING_PER_OVERLAP: f64 = 16.0;
 /// The same for a live partition, whose lag matters more than its bytes.
 const LIVE_REMAINING_PER_OVERLAP: f64 = 3.2;
+/// An overlap of so few bytes is no reason to read more slowly.
+const OVERLAP_BYTES_FREE: f64 = 262_144.0;
 /// The share of a lane's range, or of the difference between batches, that is likely to overlap.
 pub(super) const OVERLAP_SHARE: f64 = 0.25;
-/// The first responses may miss the large records of an uneven log. Half of a range is then at risk,
-/// and less once so many bytes have been delivered.
+/// The first responses may miss the large records of an uneven log. Half of a range is then at
+/// risk, and less once so many bytes have been delivered.
 const UNKNOWN_BYTES: f64 = 1e6;
 /// Ranges are enlarged if fewer bytes are delivered for each discarded one.
 const ENLARGE_BELOW: f64 = 20.0;
@@ -175,7 +177,7 @@ impl Waste {
             false => remaining_bytes / REMAINING_PER_OVERLAP,
         };
         let overlap = self.discarded - self.cut;
-        self.delivered / DELIVERED_PER_OVERLAP + ahead - overlap
+        self.delivered / DELIVERED_PER_OVERLAP + ahead.max(OVERLAP_BYTES_FREE) - overlap
     }
 
     /// By how many bytes a range of this size in an even log is likely to overlap.
