@@ -37,10 +37,14 @@ pub(super) fn uneven_key(number: i64) -> String {
 }
 
 /// Behind a proxy, Tarn needs several requests to notice the distance. The backlog therefore
-/// follows the first copy.
+/// follows the first copy. A mirror that keeps up would need no ranges, so the topic is paused.
 pub(super) fn copy_backlog_in_ranges(scene: &mut Scene<'_>) {
     let backlog = Step::Append(Topic::Events, BACKLOG_RECORDS);
+    let topic = scene.names.topic(Topic::Events);
+    let mirror = scene.standby.mirror_of(&topic);
+    scene.standby.run_ok(&format!("pause {mirror} {topic}"));
     scene.workload.run(&scene.kafka, &[backlog]);
+    scene.standby.run_ok(&format!("resume {mirror} {topic}"));
     scene.standby.await_copy(&scene.kafka, &scene.tarn);
     assert_ranges_were_read(&scene.tarn);
 }
