@@ -41,8 +41,8 @@ pub use handle::Handle;
 pub use leaders::LeaderView;
 pub use lookup::CoordinatorKind;
 pub use operations::{
-    Bound, Commit, FETCH_VERSIONS, FetchOptions, FetchResult, Fetched, PartitionError,
-    PartitionKey, PerPartition, Read, Retention, fetch_request,
+    Bound, Commit, FETCH_VERSIONS, FetchOptions, FetchResult, Fetched, LocalStarts, PartitionError,
+    PartitionKey, PerPartition, REMOTE_READS_MAX, Read, Retention, fetch_request,
 };
 pub use rate_limiter::RateLimiter;
 pub use reader::{

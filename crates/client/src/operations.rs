@@ -12,6 +12,7 @@ mod fetch;
 mod log_dirs;
 mod offsets;
 mod produce;
+mod remote;
 mod resources;
 mod share_offsets;
 mod topics;
@@ -29,6 +30,7 @@ pub use self::configs::{
 pub use self::fetch::{FETCH_VERSIONS, FetchOptions, FetchResult, Fetched, Read, fetch_request};
 pub use self::log_dirs::{DiskSpace, LogDir};
 pub use self::offsets::Bound;
+pub use self::remote::{LocalStarts, REMOTE_READS_MAX};
 pub use self::resources::{
     PerResource, RESOURCES_PER_REQUEST_MAX, Repeating, ResourceError, ResourceResult, Route,
     has_code,

@@ -3,9 +3,13 @@
 //! A broker serves the partitions of a session in turn, so a partition with one new record would
 //! wait behind a megabyte of each that is far behind. Here those that are behind wait in a queue
 //! outside of the session, and only as many are admitted as keep the responses full. An admitted
-//! partition stays until it got records. Partitions that have caught up are always asked for.
+//! partition stays until it got records. Partitions that have caught up are always asked for, and
+//! live ones have a window of their own.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// For so many bytes in the chosen order, one goes to the partition that has waited longest.
 const ORDERED_PER_OLDEST: i64 = 3;
@@ -13,8 +17,8 @@ const ORDERED_PER_OLDEST: i64 = 3;
 /// From this size, the records of a partition in a response may be a backlog.
 const BACKLOG_BYTES_MIN: u64 = 128 << 10;
 
-/// A partition is live if it lacks at most what is written during so many responses.
-const LAG_RESPONSES_MAX: u64 = 4;
+/// A partition is live up to this lag. Under a low rate, one batch of a backlog can take seconds.
+const LIVE_LAG_MAX: Duration = Duration::from_secs(30);
 
 /// Which of the partitions that are behind are served first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,19 +45,14 @@ pub struct Served {
     pub bytes: u64,
 }
 
-/// Whether a partition that lacked `left_before` offsets lacks only recent ones after `served`.
-fn is_live(left_before: u64, served: Served) -> bool {
-    let known = served.offsets.saturating_add(served.offsets_left);
-    let written = known.saturating_sub(left_before);
-    written > 0 && served.offsets_left <= written.saturating_mul(LAG_RESPONSES_MAX)
-}
-
 /// How much is admitted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
-    /// Bytes of all partitions.
+    /// Bytes of live partitions.
+    pub(crate) live_bytes: i64,
+    /// Bytes of the others. With 0, all of them wait.
     pub(crate) bytes: i64,
-    /// Most bytes of one partition in a response.
+    /// Most bytes of one of those in a response.
     pub(crate) partition_bytes: i64,
 }
 
@@ -67,18 +66,16 @@ struct Backlog {
     ticket: Option<u64>,
     /// Its last records had [`BACKLOG_BYTES_MIN`].
     was_large: bool,
-    /// It lacked only recent offsets after its last records.
-    is_live: bool,
-    /// It was handed over since its last records, so `offsets` is outdated.
-    was_away: bool,
+    /// It is live until then, even if it gets no more records.
+    live_until: Option<Instant>,
 }
 
 /// See the module. Partitions are indices into the fetcher's assignment.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
     pub(crate) order: CatchUpOrder,
-    /// Live partitions do not wait in the queue, and take no room in the window.
-    pub(crate) serves_live_first: bool,
+    /// When the window was last filled.
+    filled_at: Option<Instant>,
     backlogs: Vec<Backlog>,
     /// Found behind by the last response; they join the queue before the next Fetch.
     behind: Vec<usize>,
@@ -102,6 +99,11 @@ impl CatchUp {
         }
     }
 
+    /// Whether no Fetch has been prepared yet, so that any partition may have a backlog.
+    pub(crate) fn is_new(&self) -> bool {
+        self.filled_at.is_none()
+    }
+
     pub(crate) fn has_waiting(&self) -> bool {
         !self.by_ticket.is_empty()
     }
@@ -110,12 +112,25 @@ impl CatchUp {
         self.backlogs[index].ticket.is_some()
     }
 
-    pub(crate) fn is_live(&self, index: usize) -> bool {
-        self.backlogs[index].is_live
+    pub(crate) fn is_admitted(&self, index: usize) -> bool {
+        self.admitted.contains(&index)
     }
 
-    pub(crate) fn goes_first(&self, index: usize) -> bool {
-        self.serves_live_first && self.is_live(index)
+    pub(crate) fn is_live(&self, index: usize) -> bool {
+        self.backlogs[index].live_until > self.filled_at
+    }
+
+    /// Takes the lag of a partition, and returns it if the partition is live.
+    pub(crate) fn lags(
+        &mut self,
+        index: usize,
+        lag: Option<Duration>,
+        now: Instant,
+    ) -> Option<Duration> {
+        let is_preferred = self.order == CatchUpOrder::SmallLagFirst;
+        let lag = lag.filter(|&it| is_preferred && it < LIVE_LAG_MAX);
+        self.backlogs[index].live_until = lag.map(|it| now + LIVE_LAG_MAX.saturating_sub(it));
+        lag
     }
 
     /// Partitions that are behind and requested, and have had no records since.
@@ -149,14 +164,8 @@ impl CatchUp {
 
     /// A response spoke of the partition.
     pub(crate) fn served(&mut self, index: usize, served: Served) {
-        let left_before = self.backlogs[index].offsets;
         self.backlogs[index].offsets = served.offsets_left;
         if served.offsets > 0 {
-            // Without an earlier count, a backlog cannot be told from new records.
-            if !std::mem::take(&mut self.backlogs[index].was_away) {
-                let is_known = self.backlogs[index].bytes_per_offset.is_some();
-                self.backlogs[index].is_live = is_known && is_live(left_before, served);
-            }
             self.backlogs[index].was_large = served.bytes >= BACKLOG_BYTES_MIN;
             self.bytes_per_offset = served.bytes as f64 / served.offsets as f64;
             self.backlogs[index].bytes_per_offset = Some(self.bytes_per_offset);
@@ -172,7 +181,6 @@ impl CatchUp {
     /// Another reader takes the partition for a while.
     pub(crate) fn hand_over(&mut self, index: usize) {
         self.served(index, Served::default());
-        self.backlogs[index].was_away = true;
     }
 
     /// The partition neither waits nor takes room in the window until a response finds it behind.
@@ -194,19 +202,23 @@ impl CatchUp {
         };
     }
 
-    /// Fills the window, and adds those that it admits to `touched`.
-    pub(crate) fn admit(&mut self, window: Window, touched: &mut Vec<usize>) {
+    /// Fills the window, and adds those that it admits or takes back to `touched`.
+    pub(crate) fn admit(&mut self, window: Window, now: Instant, touched: &mut Vec<usize>) {
+        self.filled_at = Some(now);
         for index in std::mem::take(&mut self.behind) {
-            if self.backlogs[index].offsets == 0 {
-                continue;
-            }
-            if !self.goes_first(index) {
+            if self.backlogs[index].offsets > 0 {
                 self.enqueue(index);
-            } else if !self.admitted.contains(&index) {
-                self.release(index);
-                self.admitted.insert(index);
+            }
+        }
+        let (live, others): (Vec<_>, Vec<_>) = self.admitted().partition(|&it| self.is_live(it));
+        let taken = live.iter().map(|&it| self.backlogs[it].bytes);
+        self.admit_live(taken.fold(window.live_bytes, i64::saturating_sub), touched);
+        if window.bytes == 0 {
+            for index in others {
+                self.enqueue(index);
                 touched.push(index);
             }
+            return;
         }
         let most = window.partition_bytes.max(1);
         let cost = |backlog: &Backlog| backlog.bytes.clamp(1, most);
@@ -214,15 +226,9 @@ impl CatchUp {
             CatchUpOrder::RoundRobin => i64::MAX,
             _ => window
                 .bytes
-                .max(1)
                 .saturating_mul(2i64.saturating_pow(self.doublings)),
         };
-        room -= self
-            .admitted
-            .iter()
-            .filter(|&&i| !self.goes_first(i))
-            .map(|&i| cost(&self.backlogs[i]))
-            .sum::<i64>();
+        room -= others.iter().map(|&i| cost(&self.backlogs[i])).sum::<i64>();
         // The window may have been a far larger one.
         self.owed_to_oldest = self.owed_to_oldest.clamp(-ORDERED_PER_OLDEST * most, most);
         while room > 0 {
@@ -236,6 +242,20 @@ impl CatchUp {
             let Some(index) = next else { return };
             let bytes = cost(&self.backlogs[index]);
             self.owed_to_oldest += weight * bytes;
+            room -= bytes;
+            self.release(index);
+            self.admitted.insert(index);
+            touched.push(index);
+        }
+    }
+
+    /// Those that lack little go first.
+    fn admit_live(&mut self, mut room: i64, touched: &mut Vec<usize>) {
+        let waiting = self.by_bytes.iter().copied();
+        for (bytes, index) in Vec::from_iter(waiting.filter(|it| self.is_live(it.1))) {
+            if room <= 0 {
+                return;
+            }
             room -= bytes;
             self.release(index);
             self.admitted.insert(index);
@@ -284,6 +304,7 @@ mod tests {
     }
 
     const ONE: Window = Window {
+        live_bytes: 1_000,
         bytes: 100,
         partition_bytes: 100,
     };
@@ -308,7 +329,7 @@ mod tests {
 
     fn admit(queue: &mut CatchUp) -> Vec<usize> {
         let mut admitted = Vec::new();
-        queue.admit(ONE, &mut admitted);
+        queue.admit(ONE, Instant::now(), &mut admitted);
         admitted
     }
 
@@ -333,33 +354,21 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_live_if_it_lacks_only_what_was_just_written() {
-        for (before, after, expected) in
-            [(0, 0, true), (2, 3, true), (1, 0, false), (90, 90, false)]
-        {
-            assert_eq!(is_live(before, left(after)), expected, "{before} {after}");
-        }
-    }
-
-    #[test]
-    fn a_partition_that_returns_is_live_only_if_it_was_live_before() {
-        for (lacks, expected) in [([500, 499, 400, 399], false), ([2, 3, 2, 3], true)] {
-            let mut queue = CatchUp::new(1);
-            queue.served(0, left(lacks[0]));
-            queue.served(0, left(lacks[1]));
-            queue.hand_over(0);
-            for offsets in &lacks[2..] {
-                queue.served(0, left(*offsets));
-                assert_eq!(queue.is_live(0), expected, "{lacks:?}");
-            }
+    fn a_closed_window_admits_only_live_partitions_and_those_only_up_to_a_lag() {
+        let mut queue = behind(CatchUpOrder::SmallLagFirst, &[500, 20, 30]);
+        assert_eq!(admit(&mut queue), [1]);
+        let (now, closed) = (Instant::now(), Window { bytes: 0, ..ONE });
+        queue.lags(2, Some(LIVE_LAG_MAX / 2), now);
+        for (at, expected) in [(now, vec![2]), (now + LIVE_LAG_MAX / 2, vec![])] {
+            queue.admit(closed, at, &mut Vec::new());
+            assert_eq!(Vec::from_iter(queue.admitted()), expected);
         }
     }
 
     #[test]
     fn a_live_partition_is_in_every_request_and_leaves_the_window_to_backlogs() {
         let mut queue = behind(CatchUpOrder::SmallLagFirst, &[500, 2, 9_000]);
-        queue.serves_live_first = true;
-        queue.served(1, left(2));
+        queue.lags(1, Some(Duration::ZERO), Instant::now());
         for turn in 1..20 {
             let admitted = admit(&mut queue);
             assert!(admitted.len() == 2 && admitted[0] == 1, "{admitted:?}");

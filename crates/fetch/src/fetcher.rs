@@ -292,7 +292,8 @@ impl<P: FetchPolicy> Fetcher<P> {
             .await;
         self.renew_requests(version);
         // Each round takes partitions out of the queue that turned out not to be ready.
-        while self.told.requests.is_empty() && self.own.catch_up.has_waiting() {
+        while self.told.requests.is_empty() && self.own.catch_up.has_waiting() && !self.own.yields()
+        {
             self.renew_requests(version);
         }
         if self.told.requests.is_empty() {
@@ -486,7 +487,7 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// Sleeps until the next scan, which is no later than the end of any partition's backoff, or
     /// until the assignment changes.
     async fn idle_wait(&mut self) {
-        if !self.handed_over.is_empty() {
+        if !self.handed_over.is_empty() || self.own.yields() {
             return tokio::time::sleep(handover::RETURN_WAIT).await;
         }
         let until = self.scan.at.max(Instant::now() + IDLE_WAIT_MIN);

@@ -8,8 +8,9 @@
 //!
 //! The engine owns fetch sessions ([`FetchSession`], KIP-227), how much one Fetch asks for
 //! (`sizing`), the pauses after responses that bring nothing (`held_back`), rates ([`Throttle`]),
-//! and the order in which partitions catch up ([`CatchUpOrder`]). A [`RangeReader`] reads backlogs
-//! from a distant broker over a [`ConnectionPool`].
+//! how readers share them ([`SharedRate`]), and the order in which partitions catch up
+//! ([`CatchUpOrder`]). A [`RangeReader`] reads backlogs from a distant broker over a
+//! [`ConnectionPool`].
 //!
 //! Invariants:
 //! * a fetcher never holds more than one piece of records, and its work grows with the partitions
@@ -33,6 +34,7 @@ mod policy;
 mod pool;
 mod ranges;
 mod session;
+mod shared_rate;
 mod size_limits;
 mod sizing;
 mod stalls;
@@ -52,6 +54,7 @@ pub use policy::{
 pub use pool::{ConnectionPool, PoolLimit};
 pub use ranges::{Chunk, LIVE_LAG_MAX, RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader};
 pub use session::{FetchSession, PartitionRequest, PartitionRequests, Plan};
+pub use shared_rate::{RecentRate, SharedRate};
 pub use sizing::Answer;
 pub use stalls::{Patience, StallCounter};
 pub use throttle::Throttle;

@@ -1,97 +1,139 @@
-//! Keeps the responses of a fetcher short while live partitions share a slow link with a backlog.
-//! Pure.
+//! Divides the responses of one fetcher between live partitions and backlogs, and tells when its
+//! live partitions are late. Pure. The rule is in [`crate::shared_rate`].
 //!
-//! A partition gets records once in each response at most, so its lag is at least the duration of
-//! a response.
+//! A partition gets records once in each response at most. So backlogs get only a short part of a
+//! response, and live partitions get room for all that they lack.
 
+use std::mem::take;
 use std::time::Duration;
 
-use crate::Served;
-use crate::sizing::{Answer, Sizing};
+use tokio::time::Instant;
 
-/// Responses are long again after so many without records of a live partition.
-const QUIET_RESPONSES: u32 = 16;
-/// A short response takes so many round trips to arrive, within these limits.
-const ROUND_TRIPS: u32 = 7;
-const DURATION_MIN: Duration = Duration::from_millis(500);
-const DURATION_MAX: Duration = Duration::from_secs(2);
-/// It has room for so many batches, because one can be cut and one repeated.
-const BATCHES_MIN: u64 = 8;
-const BYTES_MIN: u64 = 256 << 10;
+use crate::Served;
+use crate::shared_rate::RecentRate;
+use crate::sizing::Answer;
+use crate::throttle::{BATCHES_MIN, OVERLAP_BATCHES_MIN};
+
+/// Live partitions are late from this lag.
+const LAG_MAX: Duration = Duration::from_secs(1);
+const YIELD_MIN: Duration = Duration::from_millis(250);
+/// They have room for what they get in this time, and for at least so many batches.
+const LIVE_ROOM: Duration = Duration::from_secs(1);
+const LIVE_BATCHES_MIN: i32 = 4;
+/// If a backlog gets one batch in so many round trips, a cut batch costs more than a request for
+/// each batch.
+const ROUND_TRIPS_PER_BATCH: u32 = 8;
+/// Batches that seem equal can differ by one part in so many.
+const BATCH_TOLERANCE: i32 = 16;
+
+/// The live partitions of a fetcher, or its backlogs.
+#[derive(Debug, Default)]
+pub(crate) struct Part<R> {
+    /// In the current response.
+    pub(crate) bytes: u64,
+    rate: R,
+    /// The largest average batch of a partition in the last response that had one.
+    batch_bytes: i32,
+}
+
+impl<R> Part<R> {
+    fn served(&mut self, served: Served, bytes: u32) {
+        if let Some(average) = served.bytes.checked_div(served.batches) {
+            let largest = if self.bytes > 0 { self.batch_bytes } else { 0 };
+            self.batch_bytes = largest.max(i32::try_from(average).unwrap_or(i32::MAX));
+        }
+        self.bytes += u64::from(bytes);
+    }
+
+    /// Kafka cuts the last batch at the limit, and sends the cut part in vain. A limit of one byte
+    /// brings exactly one batch when the partition is the first with records.
+    fn in_whole_batches(&self, bytes: i32, count_min: i32) -> i32 {
+        match bytes.checked_div(self.batch_bytes) {
+            None => bytes,
+            Some(count) if count < count_min => 1,
+            Some(count) => (count * self.batch_bytes)
+                .saturating_add(self.batch_bytes / BATCH_TOLERANCE)
+                .min(bytes),
+        }
+    }
+}
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(crate) struct ShortResponses {
-    /// For how many more responses a live partition is expected.
-    live_for: u32,
-    /// The largest average batch of a partition in the current response.
-    batch_bytes: u64,
-    /// The size of a short response, if the last full one was not much faster.
-    bytes: Option<u64>,
+pub(crate) struct Division {
+    /// Their rate is a short average, so that their room grows soon when they need more.
+    pub(crate) live: Part<RecentRate<2>>,
+    pub(crate) backlogs: Part<RecentRate>,
+    /// From then on, a live partition of the current response is late.
+    late_at: Option<Instant>,
+    /// When the last response began that left no live partition behind.
+    complete_at: Option<Instant>,
+    answered_at: Option<Instant>,
+    /// The shortest wait for a response.
+    round_trip: Option<Duration>,
 }
 
-impl ShortResponses {
-    pub(crate) fn served(&mut self, served: Served, is_live: bool) {
-        self.batch_bytes = self.batch_bytes.max(served.bytes / served.batches.max(1));
-        if is_live {
-            self.live_for = QUIET_RESPONSES;
+impl Division {
+    /// The current response mentions a live partition with this lag. The round trip and the linger
+    /// are `excused`, because other reads do not cause them.
+    pub(crate) fn begin_live(&mut self, lag: Duration, excused: Duration, now: Instant) {
+        // Both are upper bounds. A partition's lag includes the time for which it was idle.
+        let lag = lag.min(now - self.complete_at.unwrap_or(now));
+        let late_at = now + (LAG_MAX + excused).saturating_sub(lag);
+        self.late_at = Some(self.late_at.map_or(late_at, |it| it.min(late_at)));
+    }
+
+    /// If live partitions are late, how long other reads wait. If some are left behind, that is
+    /// until about the next response.
+    pub(crate) fn yield_time(&self, is_live_behind: bool, now: Instant) -> Option<Duration> {
+        let cycle = is_live_behind.then_some(now - self.answered_at?);
+        (now >= self.late_at?).then(|| cycle.unwrap_or_default().max(YIELD_MIN))
+    }
+
+    /// The current response has so many bytes of a partition.
+    pub(crate) fn served(&mut self, served: Served, bytes: u32, is_live: bool) {
+        match is_live {
+            true => self.live.served(served, bytes),
+            false => self.backlogs.served(served, bytes),
         }
     }
 
-    /// Whether the current response had records of a live partition.
-    pub(crate) fn has_served_live(&self) -> bool {
-        self.live_for == QUIET_RESPONSES
-    }
-
-    pub(crate) fn answered(&mut self, answer: Answer) {
-        self.live_for = self.live_for.saturating_sub(1);
-        let batch_bytes = std::mem::take(&mut self.batch_bytes);
-        if !Sizing::is_full(answer) {
-            return;
+    /// Ends the current response.
+    pub(crate) fn answered(&mut self, answer: Answer, is_live_behind: bool, now: Instant) {
+        let Division { live, backlogs, .. } = self;
+        live.rate.count(take(&mut live.bytes), now);
+        backlogs.rate.count(take(&mut backlogs.bytes), now);
+        self.round_trip = Some(answer.waited.min(self.round_trip.unwrap_or(Duration::MAX)));
+        (self.late_at, self.answered_at) = (None, Some(now));
+        if !is_live_behind || self.complete_at.is_none() {
+            self.complete_at = now.checked_sub(answer.receiving);
         }
-        let duration = (answer.waited * ROUND_TRIPS).clamp(DURATION_MIN, DURATION_MAX);
-        let bytes = answer.bytes as f64 * duration.div_duration_f64(answer.receiving);
-        let bytes = (bytes as u64).max(batch_bytes * BATCHES_MIN).max(BYTES_MIN);
-        self.bytes = (answer.receiving >= DURATION_MIN / 4).then_some(bytes);
     }
 
-    /// The limit for the next response, if there is one.
-    pub(crate) fn bytes_max(&self) -> Option<i32> {
-        let bytes = self.bytes.filter(|_| self.live_for > 0)?;
-        i32::try_from(bytes).ok()
+    /// The room for live partitions, which is at most `bytes_max`.
+    pub(crate) fn live_bytes(&self, bytes_max: i32, now: Instant) -> i32 {
+        let batches = self.live.batch_bytes.saturating_mul(LIVE_BATCHES_MIN);
+        let bytes = self.live.rate.bytes_in(LIVE_ROOM, now).max(batches);
+        self.live
+            .in_whole_batches(bytes.min(bytes_max), LIVE_BATCHES_MIN)
+            .max(1)
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SERVED: Served = Served {
-        offsets_left: 0,
-        offsets: 100,
-        batches: 10,
-        bytes: 100_000,
-    };
-
-    #[test]
-    fn responses_are_short_only_on_a_slow_link_and_beside_a_live_partition() {
-        for (receiving_ms, is_live, expected) in [
-            (2_000, true, Some(2_500_000)),
-            (2_000, false, None),
-            (20, true, None),
-        ] {
-            let mut short = ShortResponses::default();
-            short.served(SERVED, is_live);
-            let answer = Answer {
-                asked_bytes: 10_000_000,
-                waited: Duration::from_millis(70),
-                receiving: Duration::from_millis(receiving_ms),
-                bytes: 10_000_000,
-            };
-            short.answered(answer);
-            assert_eq!(short.bytes_max(), expected);
-            (0..QUIET_RESPONSES).for_each(|_| short.answered(answer));
-            assert_eq!(short.bytes_max(), None);
+    /// The room for backlogs, which is at most `bytes_max`.
+    pub(crate) fn backlog_bytes(&self, bytes_max: i32, needs_batches: bool, now: Instant) -> i32 {
+        let backlogs = &self.backlogs;
+        let bytes = backlogs.rate.other_read_bytes(now);
+        if needs_batches {
+            let batches = backlogs
+                .batch_bytes
+                .saturating_mul(OVERLAP_BATCHES_MIN.into());
+            return bytes.max(batches).min(bytes_max);
         }
+        let round_trips = self.round_trip.unwrap_or_default() * ROUND_TRIPS_PER_BATCH;
+        let count_min = match backlogs.rate.bytes_in(round_trips, now) < backlogs.batch_bytes {
+            true => BATCHES_MIN.into(),
+            false => 2,
+        };
+        backlogs.in_whole_batches(bytes.min(bytes_max), count_min)
     }
 }

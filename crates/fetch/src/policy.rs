@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::sizing::Answer;
 use crate::{
     CatchUpOrder, FetcherKey, HeldBackReason, LogBounds, NoOffset, PartitionRequest, Served,
-    Throttle,
+    SharedRate, Throttle,
 };
 
 /// Options of all Fetches of a fetcher. Read before each, so that a change applies in place.
@@ -330,6 +330,18 @@ pub trait FetchPolicy: Send + Sync + 'static {
     fn served(&self, partition: &Self::Partition, progress: &Self::Progress) -> Served {
         let _ = (partition, progress);
         Served::default()
+    }
+
+    /// The time since the leader last had no more of the partition than is here, if that is known.
+    /// The current response does not count yet. Partitions with a short lag are live.
+    fn lag(&self, partition: &Self::Partition, now: TimeMs) -> Option<Duration> {
+        let _ = (partition, now);
+        None
+    }
+
+    /// What all readers of the same cluster share. Read together with the throttles.
+    fn shared_rate(&self) -> Arc<SharedRate> {
+        Arc::default()
     }
 
     /// A throttle or the order of catch-up keeps partitions waiting, so no response tells where

@@ -20,6 +20,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::SharedRate;
 use crate::sizing::Answer;
 use headroom::Headroom;
 use opening::{Opener, SPARE_CONNECTIONS, Stop};
@@ -56,6 +57,8 @@ type Connect = dyn Fn() -> BoxFuture<'static, Option<Connection>> + Send + Sync;
 /// See the module. Clones share the connections, and the last one closes them.
 #[derive(Clone)]
 pub struct ConnectionPool {
+    /// What its readers share with all others of the same cluster.
+    pub shared_rate: Arc<SharedRate>,
     shared: Arc<Shared>,
     task: Arc<Mutex<JoinSet<Option<()>>>>,
 }
@@ -170,6 +173,7 @@ impl ConnectionPool {
             changed: Notify::new(),
         };
         ConnectionPool {
+            shared_rate: Arc::default(),
             shared: Arc::new(shared),
             task: Arc::default(),
         }

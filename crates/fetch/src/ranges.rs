@@ -18,9 +18,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tarn_client::REMOTE_READS_MAX;
 use tarn_types::LeaderEpoch;
 use tarn_wire::fetch_stream::FetchPartitionStart;
 use tarn_wire::{ErrorCode, Str, Uuid};
+use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
@@ -86,6 +88,8 @@ pub struct RangeRead {
     pub offsets: Range<i64>,
     /// The leader epoch of the batch before them, or none.
     pub last_epoch: LeaderEpoch,
+    /// The offsets below this one are known to be in the broker's remote storage.
+    pub local_start: Option<i64>,
     /// The end moves with the broker's, and the read is complete when little is left.
     pub follows: bool,
     /// It lacks only recent records, as far as is known before the first response.
@@ -110,6 +114,7 @@ impl RangeRead {
             leader_epoch,
             offsets,
             last_epoch: LeaderEpoch::NONE,
+            local_start: None,
             follows: false,
             is_live: false,
             confirmed_at: Instant::now(),
@@ -178,6 +183,7 @@ pub struct RangeReader<K> {
     pub options: RangeOptions,
     pool: ConnectionPool,
     memory: Account,
+    remote_reads: Arc<Semaphore>,
     reads: BTreeMap<u64, ActiveRead<K>>,
     reads_added: u64,
     requests: JoinSet<Option<Exchange>>,
@@ -201,6 +207,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             },
             pool,
             memory: Account::new(&BUDGET),
+            remote_reads: Arc::new(Semaphore::new(REMOTE_READS_MAX)),
             reads: BTreeMap::new(),
             reads_added: 0,
             requests: JoinSet::new(),
@@ -395,6 +402,12 @@ impl<K: RangeKey + Clone> RangeReader<K> {
                 if let Some(active) = self.reads.get_mut(&part.id) {
                     active.plan.requested(&part.wanted);
                     active.key.count(part.wanted.counted_bytes());
+                    let (rate, bytes) =
+                        (&self.pool.shared_rate, part.wanted.counted_bytes() as u64);
+                    match active.is_live {
+                        true => rate.count_live(bytes, now),
+                        false => rate.count_other(bytes, now),
+                    }
                 }
             }
             self.requests_sent += 1;
@@ -407,7 +420,8 @@ impl<K: RangeKey + Clone> RangeReader<K> {
     /// would wait for the whole response, so it shares no request with a backlog.
     fn next_parts(&self, size: RangeSize, live_size: RangeSize) -> Vec<Part> {
         let turn = Turn::new(self.options.order, self.requests_sent);
-        let serves_backlogs = turn.is_for_oldest || self.pool.has_idle_for_backlogs();
+        let serves_backlogs = (turn.is_for_oldest || self.pool.has_idle_for_backlogs())
+            && self.pool.shared_rate.admits_range(Instant::now());
         let mut candidates: Vec<(u64, &ActiveRead<K>, Wanted)> = Vec::new();
         for (&id, active) in &self.reads {
             let wanted = if active.is_live {
@@ -440,7 +454,10 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             if is_full && !parts.is_empty() {
                 break;
             }
+            let is_remote = Some(wanted.offsets.start) < active.read.local_start;
+            let remote_read = is_remote.then(|| self.remote_reads.clone().try_acquire_owned());
             if active.key.may_request()
+                && let Ok(remote_read) = remote_read.transpose()
                 && let Some(memory) = self.memory.reserve(wanted.bytes, wanted.is_next)
                 && named.insert((&*active.read.topic, active.read.partition))
             {
@@ -451,6 +468,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
                     read: active.read.clone(),
                     wanted,
                     memory,
+                    remote_read,
                     start: None,
                     records: Vec::new(),
                     has_diverged: false,

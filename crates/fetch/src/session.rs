@@ -164,6 +164,11 @@ impl FetchSession {
         self.known.get(index).copied().flatten()
     }
 
+    /// Whether the source keeps the session, and serves its partitions in turn.
+    pub(crate) fn is_open(&self) -> bool {
+        self.id != 0
+    }
+
     /// Takes the session id of a good answer.
     pub fn answered(&mut self, session_id: i32) {
         if session_id == 0 || (self.id != 0 && session_id != self.id) {

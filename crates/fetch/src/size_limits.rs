@@ -5,17 +5,15 @@
 //! the same size.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::shared_rate::QUOTA_WINDOW;
 use crate::sizing::RESPONSE_BYTES_MAX;
 
 /// What the Java consumer requests per partition, so what brokers are tuned to serve.
 const USUAL_BYTES: i32 = 1 << 20;
-/// Limits go below that, down to [`BYTES_MIN`], when no record has arrived for longer than Kafka's
-/// quota window.
-const QUOTA_WINDOW: Duration = Duration::from_secs(11);
+/// Limits go below that, down to this, when no record has arrived for longer than a quota's window.
 const BYTES_MIN: i32 = 16 << 10;
 const SHRINK_FACTOR: i32 = 4;
 /// A limit doubles after this many responses with records.

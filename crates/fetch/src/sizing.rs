@@ -99,6 +99,11 @@ impl Sizing {
         i32::try_from(self.room).unwrap_or(i32::MAX)
     }
 
+    /// By what factor responses have grown.
+    pub(crate) fn growth(&self) -> i32 {
+        self.bytes_max() / self.configured.unwrap_or(FETCH_RESPONSE_MAX_BYTES).max(1)
+    }
+
     /// Longest wait of the next Fetch for so many partitions. Data ends a wait, so nothing comes
     /// later for it; but the broker looks at every partition each time, so a quiet one is asked the
     /// less often the more there are.

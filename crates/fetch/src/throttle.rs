@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use tarn_client::RateLimiter;
 use tokio::time::Instant;
 
+use crate::SharedRate;
+
 /// Unused capacity accumulates for this long, which makes up for round trips.
 const BURST: Duration = Duration::from_secs(1);
 /// The fetchers of a throttle together ask for the rate of so many seconds at a time.
@@ -23,15 +25,16 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const REACHED_FOR: Duration = Duration::from_secs(3);
 /// Kafka cuts the last batch of a response, and the cut part is sent in vain. Where fewer batches
 /// than this would fit, a Fetch asks for one byte, which brings exactly one whole batch.
-const BATCHES_MIN: u32 = 16;
+pub(crate) const BATCHES_MIN: u16 = 16;
 /// A response that may begin with a batch that is here already has room for so many batches.
-const OVERLAP_BATCHES_MIN: u32 = 4;
+pub(crate) const OVERLAP_BATCHES_MIN: u16 = 4;
 
 /// A rate. Another rate is another throttle, so the debt of a high rate never meets a low one.
 #[derive(Debug)]
 pub struct Throttle {
     bytes_per_second: i64,
     account: Mutex<Account>,
+    pub(crate) shared: SharedRate,
 }
 
 #[derive(Debug)]
@@ -55,6 +58,7 @@ impl Throttle {
                 fetchers: 0,
                 waited_at: None,
             }),
+            shared: SharedRate::default(),
         })
     }
 
@@ -155,6 +159,16 @@ impl Throttling {
         !self.shares.is_empty()
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Throttle> {
+        self.shares.iter().map(|it| &*it.throttle)
+    }
+
+    /// The lowest rate.
+    pub(crate) fn bytes_per_second(&self) -> i32 {
+        let rates = self.all().map(|it| it.bytes_per_second.try_into());
+        rates.flatten().min().unwrap_or(i32::MAX)
+    }
+
     /// So many bytes of records come for a partition, whether or not they are kept.
     pub(crate) fn count(&self, index: usize, bytes: u32, now: Instant) {
         for throttle in self.by_index.get(index).into_iter().flatten() {
@@ -190,7 +204,7 @@ impl Throttling {
             bytes = bytes.min(slice.max(credit));
             is_used_up |= available < rate * BURST.as_secs_f64() / 2.0;
         }
-        let batches = |count: u32| f64::from(self.batch_bytes) * f64::from(count);
+        let batches = |count: u16| f64::from(self.batch_bytes) * f64::from(count);
         if demand.may_overlap {
             bytes = bytes.max(batches(OVERLAP_BATCHES_MIN));
         } else if is_used_up && bytes < batches(BATCHES_MIN) {

@@ -33,7 +33,7 @@ use tarn_client::{
     ClientError, Cluster, ClusterOptions, ConnectionOptions, HostPort, LeaderView, MetadataTopics,
     Versions, text_cut,
 };
-use tarn_fetch::{ConnectionPool, NoOffset};
+use tarn_fetch::{ConnectionPool, NoOffset, SharedRate};
 use tarn_metadata::QuotaKey;
 use tarn_metadata::acl::Acl;
 use tarn_mirror_model::config::comparison::EffectiveConfigs;
@@ -177,6 +177,7 @@ pub struct SourceClient {
     reach: Arc<Reach>,
     lookups: Lookups,
     pools: Mutex<BTreeMap<NodeId, ConnectionPool>>,
+    pub(crate) shared_rate: Arc<SharedRate>,
     pub(crate) comparisons: Comparisons,
     /// Topics that a listing of all topics lacked, and when.
     unlisted: Mutex<BTreeMap<Str, tokio::time::Instant>>,
@@ -193,6 +194,7 @@ impl SourceClient {
             reach: Reach::new(),
             lookups: Lookups::default(),
             pools: Mutex::default(),
+            shared_rate: Arc::default(),
             comparisons: Comparisons::new(),
             unlisted: Mutex::default(),
         }

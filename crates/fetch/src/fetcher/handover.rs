@@ -22,8 +22,7 @@ const PING_EVERY: Duration = Duration::from_secs(5);
 impl<P: FetchPolicy> Fetcher<P> {
     /// Tells the policy how old the records of live partitions are after a complete response.
     pub(super) fn report_live(&self, answer: Answer) {
-        let is_preferred = self.own.catch_up.order == CatchUpOrder::SmallLagFirst;
-        if is_preferred && self.own.short.has_served_live() {
+        if self.own.division.live.bytes > 0 {
             // The oldest were written while the response before it was received.
             self.policy.served_live(self.key, answer.receiving * 2);
         }

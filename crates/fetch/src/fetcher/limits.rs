@@ -1,28 +1,37 @@
-//! Applies the policy's throttles and its order of catch-up to a fetcher. The decisions are in
-//! [`crate::throttle`] and [`crate::catch_up`].
+//! Applies the policy's throttles, its order of catch-up and the precedence of live partitions to a
+//! fetcher. The decisions are in [`crate::throttle`], [`crate::catch_up`] and [`crate::live`].
+
+use std::sync::Arc;
 
 use tokio::time::Instant;
 
 use super::Fetcher;
 use crate::catch_up::{CatchUp, Window};
-use crate::live::ShortResponses;
+use crate::live::Division;
 use crate::size_limits::Scope;
+use crate::sizing::{Answer, Sizing};
 use crate::throttle::{Demand, Throttling};
-use crate::{CatchUpOrder, FetchPolicy};
+use crate::{FetchPolicy, SharedRate};
 
-/// Without a throttle, partitions for so many responses are admitted: sizes are estimates, and a
+/// Without a limit, partitions for so many responses are admitted: sizes are estimates, and a
 /// response that is not full costs throughput.
 const WINDOW_RESPONSES: i64 = 2;
+/// A response that may begin with a batch that is here already keeps room for a few large batches.
+const OVERLAPPING_BYTES_MIN: i32 = 4 << 20;
 
 /// What holds partitions of a fetcher back on our side.
 #[derive(Default)]
 pub(super) struct OwnLimits {
     pub(super) throttling: Throttling,
     pub(super) catch_up: CatchUp,
-    pub(super) short: ShortResponses,
+    pub(super) division: Division,
+    /// Of the source's link and its quota.
+    pub(super) source: Arc<SharedRate>,
+    /// The room for backlogs in the next response, if it is divided. With 0, they wait.
+    pub(super) backlog_bytes_max: Option<i32>,
     /// Most bytes of the next response.
     pub(super) response_bytes_max: i32,
-    /// A throttle or the handover of backlogs has set that size.
+    /// A throttle, live partitions or the handover of backlogs have set that size.
     pub(super) has_small_responses: bool,
     /// The nudges seen when the policy was last asked for throttles and order.
     nudges_seen: Option<u64>,
@@ -33,6 +42,31 @@ impl OwnLimits {
     pub(super) fn forget(&mut self, partitions: usize) {
         self.catch_up = CatchUp::new(partitions);
         self.nudges_seen = None;
+    }
+
+    /// Whether backlogs wait for live partitions.
+    pub(super) fn yields(&self) -> bool {
+        self.backlog_bytes_max == Some(0)
+    }
+
+    /// Makes other reads wait if live partitions of the current response are late.
+    pub(super) fn report_lateness(&self, is_live_behind: bool, now: Instant) {
+        let Some(time) = self.division.yield_time(is_live_behind, now) else {
+            return;
+        };
+        // Readers that are not under a throttle take nothing from it.
+        let reached = Vec::from_iter(self.throttling.all().filter(|it| it.is_reached(now)));
+        if reached.is_empty() {
+            self.source.yield_for(time, now);
+        }
+        for throttle in reached {
+            throttle.shared.yield_for(time, now);
+        }
+    }
+
+    fn shared_rates(&self) -> impl Iterator<Item = &SharedRate> {
+        let of_throttles = self.throttling.all().map(|it| &it.shared);
+        of_throttles.chain([&*self.source])
     }
 }
 
@@ -48,6 +82,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         if !self.knows_own_limits() {
             self.own.nudges_seen = Some(self.shared.nudges());
             self.own.catch_up.order = self.policy.catch_up_order();
+            self.own.source = self.policy.shared_rate();
             let throttles = self.policy.throttles(&self.assignment.partitions);
             self.own.throttling.configure(throttles);
         }
@@ -60,44 +95,69 @@ impl<P: FetchPolicy> Fetcher<P> {
         false
     }
 
-    /// The size at which live partitions do not wait long behind a backlog. A throttle has its own.
-    fn short_response_bytes(&self) -> Option<i32> {
-        let catch_up = &self.own.catch_up;
-        let applies = catch_up.order == CatchUpOrder::SmallLagFirst
-            && catch_up.is_behind()
-            && !self.own.throttling.is_on();
-        self.own.short.bytes_max().filter(|_| applies)
-    }
-
     /// Sizes the next response and admits partitions to it, each with at most `share` bytes.
     pub(super) fn admit(&mut self, share: i32, now: Instant) {
         let unthrottled = self.sizing.bytes_max().min(self.handover_bytes_max());
-        let short = self.short_response_bytes().filter(|&it| it < unthrottled);
-        let unthrottled = short.unwrap_or(unthrottled);
+        let served_max = self.size_limits.apply(Scope::Response, unthrottled);
         let own = &mut self.own;
-        own.catch_up.serves_live_first = short.is_some();
         let demand = Demand {
             is_behind: own.catch_up.is_behind(),
             may_overlap: !self.assignment.all_have_ids,
         };
-        let bytes_max = own
-            .throttling
-            .bytes_max(demand, now)
-            .min(self.size_limits.apply(Scope::Response, unthrottled));
+        let mut bytes_max = own.throttling.bytes_max(demand, now).min(served_max);
+        let is_throttled = own.throttling.is_on();
+        let yields = demand.is_behind && !own.shared_rates().all(|it| it.admits(now));
+        own.backlog_bytes_max = yields.then_some(0);
+        // Partitions count as lagging until a response has mentioned them.
+        let is_short = is_throttled || served_max < unthrottled || self.lagging.count > 0;
+        if is_short && own.source.has_live(now) {
+            let (division, is_new) = (&own.division, own.catch_up.is_new());
+            // Without a session, a backlog is seldom the first partition with records.
+            let needs_batches = demand.may_overlap || !(is_new || self.told.session.is_open());
+            let backlogs = || division.backlog_bytes(bytes_max, needs_batches, now);
+            let backlogs = *own.backlog_bytes_max.get_or_insert_with(backlogs);
+            let live_max = own.throttling.bytes_per_second().min(served_max);
+            let live = division.live_bytes(if is_new { 0 } else { live_max }, now);
+            let bytes_min = if demand.may_overlap {
+                bytes_max.min(OVERLAPPING_BYTES_MIN)
+            } else {
+                1
+            };
+            bytes_max = backlogs.saturating_add(live).min(served_max).max(bytes_min);
+        }
         own.response_bytes_max = bytes_max;
-        own.has_small_responses = own.throttling.is_on() || unthrottled < self.sizing.bytes_max();
-        let responses = if own.throttling.is_on() || short.is_some() {
-            1
-        } else {
-            WINDOW_RESPONSES
-        };
+        let is_limited = is_throttled || own.backlog_bytes_max.is_some();
+        own.has_small_responses = is_limited || unthrottled < self.sizing.bytes_max();
+        let responses = if is_limited { 1 } else { WINDOW_RESPONSES };
+        let backlog_bytes = own.backlog_bytes_max.unwrap_or(bytes_max);
         let window = Window {
-            bytes: i64::from(bytes_max) * responses,
-            partition_bytes: share.min(bytes_max).into(),
+            live_bytes: bytes_max.into(),
+            bytes: i64::from(backlog_bytes) * responses,
+            partition_bytes: share.min(backlog_bytes).into(),
         };
-        own.catch_up.admit(window, &mut self.told.touched);
+        own.catch_up.admit(window, now, &mut self.told.touched);
         if own.catch_up.has_waiting() {
             self.policy.partitions_wait();
         }
+    }
+
+    /// Whether the partitions that were admitted have used their room in the current response.
+    pub(super) fn has_filled_window(&self, mut answer: Answer) -> bool {
+        if let Some(bytes_max) = self.own.backlog_bytes_max {
+            (answer.asked_bytes, answer.bytes) = (bytes_max, self.own.division.backlogs.bytes);
+        }
+        self.own.yields() || (answer.bytes > 0 && Sizing::is_full(answer))
+    }
+
+    /// Tells the other readers what a complete response has brought, and whether they must wait.
+    pub(super) fn share_rate(&mut self, answer: Answer) {
+        let (own, now) = (&mut self.own, Instant::now());
+        for rate in own.shared_rates() {
+            rate.count_live(own.division.live.bytes, now);
+            rate.count_other(own.division.backlogs.bytes, now);
+        }
+        let is_live_behind = own.catch_up.all_behind().any(|it| own.catch_up.is_live(it));
+        own.report_lateness(is_live_behind, now);
+        own.division.answered(answer, is_live_behind, now);
     }
 }

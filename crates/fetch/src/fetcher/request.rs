@@ -54,6 +54,9 @@ impl<P: FetchPolicy> Fetcher<P> {
         // hold.
         let lagging = i32::try_from(self.lagging.count.max(1)).unwrap_or(i32::MAX);
         let share = configured.max(self.sizing.bytes_max() / lagging);
+        // Kafka starts as many reads from remote storage as their limits fit into the response.
+        let per_partition = self.policy.options().partition_bytes_max;
+        let share = share.max(per_partition.saturating_mul(self.sizing.growth()));
         self.admit(share, now);
         self.told
             .touched
@@ -63,11 +66,13 @@ impl<P: FetchPolicy> Fetcher<P> {
                 self.told.requests.set(index, None);
                 continue;
             }
-            let lags = self.lagging.by_index[index];
-            let bytes_max = match lags {
-                _ if self.own.catch_up.goes_first(index) => share.max(self.own.response_bytes_max),
-                true => share,
-                false => configured,
+            let bytes_max = match self.own.backlog_bytes_max {
+                Some(_) if self.own.catch_up.is_live(index) => {
+                    share.max(self.own.response_bytes_max)
+                }
+                Some(bytes_max) if self.own.catch_up.is_admitted(index) => share.min(bytes_max),
+                _ if self.lagging.by_index[index] => share,
+                _ => configured,
             };
             let limits = RequestLimits {
                 version,
@@ -163,6 +168,9 @@ impl<P: FetchPolicy> Fetcher<P> {
     }
 
     fn wait_ms(&self, options: FetchOptions) -> i32 {
+        if self.own.yields() {
+            return options.wait_ms_max.min(RETURN_WAIT.as_millis() as i32);
+        }
         if self.own.catch_up.has_waiting() {
             // If those that are asked for have nothing, others have.
             return 0;

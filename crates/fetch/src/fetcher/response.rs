@@ -27,6 +27,8 @@ pub(super) struct ResponseState {
     begun: Instant,
     /// [`SLOW_RESPONSE`] after it began.
     slow_after: Instant,
+    /// The wait for its first byte, and the linger.
+    excused: Duration,
     /// When its latest piece arrived, and how many bytes were still to come then.
     received: Moment,
     bytes_to_come: u64,
@@ -43,6 +45,7 @@ impl ResponseState {
             sent: now,
             begun: now,
             slow_after: now,
+            excused: Duration::ZERO,
             received: Moment::now(),
             bytes_to_come: 0,
             number: 0,
@@ -116,6 +119,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             .begin(self.sent.at, connection.fetch_bytes_to_come());
         let begun = self.response.begun;
         let waited = begun.saturating_duration_since(self.sent.at);
+        self.response.excused = waited + self.policy.options().linger;
         let asked_bytes = self.sent.bytes_max;
         let mut bytes = 0;
         loop {
@@ -124,6 +128,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                     self.held_back.begin(header.throttle_time_ms);
                     if header.throttle_time_ms > 0 {
                         self.policy.throttled(self.key, header.throttle_time_ms);
+                        self.own.source.throttled(header.throttle_time_ms, begun);
                     }
                     self.header(connection, &header).await?;
                 }
@@ -159,6 +164,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                     self.report_live(answer);
                     self.hand_over(answer);
                     self.learn(answer);
+                    self.share_rate(answer);
                     return Ok(());
                 }
             }
@@ -209,9 +215,8 @@ impl<P: FetchPolicy> Fetcher<P> {
         }
         if is_news {
             self.scan.complete_sent = Some(self.response.sent);
-            let was_full = answer.bytes > 0 && Sizing::is_full(answer);
+            let was_full = self.has_filled_window(answer);
             self.own.catch_up.answered(was_full);
-            self.own.short.answered(answer);
             if self.policy.options().acknowledges {
                 // A larger response takes longer to be acknowledged.
                 self.sizing.heard(answer);
@@ -303,6 +308,12 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.response.served_in[index] = self.response.number;
             self.size_limits.served(Scope::Partition(index));
         }
+        let Moment { time, instant } = requested.received;
+        let lag = self.policy.lag(&self.assignment.partitions[index], time);
+        if let Some(lag) = self.own.catch_up.lags(index, lag, instant) {
+            let excused = self.response.excused;
+            self.own.division.begin_live(lag, excused, instant);
+        }
         let response = if code == ErrorCode::NONE {
             let partition = &self.assignment.partitions[index];
             Some(self.policy.begin(partition, start, requested)?)
@@ -326,6 +337,8 @@ impl<P: FetchPolicy> Fetcher<P> {
         self.policy.push(partition, response, piece);
         if self.response.received.instant > self.response.slow_after {
             self.policy.busy();
+            let now = self.response.received.instant;
+            self.own.report_lateness(false, now);
         }
     }
 
@@ -374,8 +387,8 @@ impl<P: FetchPolicy> Fetcher<P> {
                 }
                 let is_backlog = self.own.catch_up.is_backlog(index, served);
                 self.own.catch_up.served(index, served);
-                let is_live = served.offsets > 0 && self.own.catch_up.is_live(index);
-                self.own.short.served(served, is_live);
+                let is_live = self.own.catch_up.is_live(index);
+                self.own.division.served(served, current.bytes, is_live);
                 if P::RECORDS_PROGRESS {
                     self.progress.push((partition.clone(), progress));
                 }

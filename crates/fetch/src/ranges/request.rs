@@ -5,6 +5,7 @@ use tarn_types::LeaderEpoch;
 use tarn_wire::fetch_stream::{FetchEvent, FetchLimits, FetchPartitionStart};
 use tarn_wire::messages::FetchRequest;
 use tarn_wire::messages::fetch_request::FetchPartition;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::memory::Reservation;
@@ -24,6 +25,8 @@ pub(super) struct Part {
     pub(super) read: RangeRead,
     pub(super) wanted: Wanted,
     pub(super) memory: Reservation,
+    /// Held until the response begins, if the broker reads the range from remote storage.
+    pub(super) remote_read: Option<OwnedSemaphorePermit>,
     /// `None` if the response omits the partition.
     pub(super) start: Option<FetchPartitionStart>,
     pub(super) records: Vec<u8>,
@@ -79,6 +82,7 @@ pub(super) async fn fetch(
     let is_throttled = throttle_ms > 0;
     if is_throttled {
         pool.observe_throttle(throttle_ms);
+        pool.shared_rate.throttled(throttle_ms, Instant::now());
     }
     lease.give_back(connection);
     Some(Exchange {
@@ -148,6 +152,7 @@ async fn receive(connection: &mut Connection, lease: &Lease, parts: &mut [Part])
             FetchEvent::Header(header) if header.error_code != 0 => return None,
             FetchEvent::Header(header) => {
                 lease.waited(sent.elapsed());
+                parts.iter_mut().for_each(|part| part.remote_read = None);
                 throttle_ms = header.throttle_time_ms;
             }
             FetchEvent::Topic { .. } => {}

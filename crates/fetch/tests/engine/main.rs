@@ -6,6 +6,7 @@
 mod fake;
 mod follower;
 mod pool;
+mod rates;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

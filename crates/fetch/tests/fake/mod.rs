@@ -37,6 +37,8 @@ pub(crate) const NODE: i32 = 7;
 const REPLICA_STATE_FROM: i16 = 15;
 /// First version of Fetch whose responses name brokers (KIP-951).
 const ENDPOINTS_FROM: i16 = 16;
+/// The time to the first byte of remote storage.
+const REMOTE_READ: Duration = Duration::from_millis(20);
 /// Timestamp of the first record of each batch.
 pub(crate) const NOW: i64 = 1_700_000_000_000;
 
@@ -49,6 +51,8 @@ pub(crate) struct Partition {
     pub(crate) batches: Vec<Bytes>,
     pub(crate) epoch: i32,
     pub(crate) start: i64,
+    /// The offsets below are in remote storage.
+    pub(crate) local_start: i64,
 }
 
 impl Partition {
@@ -131,6 +135,9 @@ pub(crate) struct State {
     pub(crate) round_trip: Option<Duration>,
     /// Fetches that want no session: ranges and comparisons.
     pub(crate) sessionless_fetches: usize,
+    /// The reads from remote storage that are under way, and their highest number so far.
+    remote_reads: usize,
+    pub(crate) remote_reads_max: usize,
     /// Grows when all connections have to close.
     generation: u64,
     /// No connection is taken.
@@ -184,6 +191,8 @@ impl Fake {
             endpoints: Vec::new(),
             round_trip: None,
             sessionless_fetches: 0,
+            remote_reads: 0,
+            remote_reads_max: 0,
             generation: 0,
             away: false,
         };
@@ -218,6 +227,7 @@ impl Fake {
             batches,
             epoch,
             start,
+            local_start: 0,
         };
         state.topics.insert(topic.to_owned(), (id, vec![partition]));
     }
@@ -329,7 +339,7 @@ impl Fake {
         let metadata_max = if state.ids { 12 } else { 9 };
         let ranges = [
             (ApiKey::FETCH, 4, state.fetch_version_max),
-            (ApiKey::LIST_OFFSETS, 1, 5),
+            (ApiKey::LIST_OFFSETS, 1, if state.ids { 8 } else { 5 }),
             (ApiKey::METADATA, 4, metadata_max),
             (ApiKey::API_VERSIONS, 0, 3),
             (ApiKey::OFFSET_FOR_LEADER_EPOCH, 0, 3),
@@ -408,6 +418,7 @@ impl Fake {
                 };
                 match partition {
                     Some(p) if asked.timestamp == -1 => answer.offset = p.end(),
+                    Some(p) if asked.timestamp == -4 => answer.offset = p.local_start.max(p.start),
                     Some(p) => answer.offset = p.start,
                     None => answer.error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,
                 }
@@ -472,6 +483,7 @@ impl Fake {
                 };
             }
         };
+        self.read_remote_storage(&request).await;
         let is_first = request.session_epoch <= 0;
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
         let until = Instant::now() + wait;
@@ -488,6 +500,32 @@ impl Fake {
                 return response;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Kafka starts a read for each remote partition, until their limits fill the response.
+    async fn read_remote_storage(&self, request: &m::FetchRequest) {
+        let (mut room, mut reads) = (request.max_bytes, 0);
+        {
+            let state = &mut *self.state.lock();
+            for topic in &request.topics {
+                let mut all = state.topics.iter();
+                let found = all.find(|it| **it.0 == *topic.topic || it.1.0 == topic.topic_id);
+                for asked in &topic.partitions {
+                    let log = found.and_then(|it| it.1.1.get(asked.partition as usize));
+                    let remote = log.map_or(0..0, |it| it.start..it.local_start);
+                    if room > 0 && remote.contains(&asked.fetch_offset) {
+                        room -= asked.partition_max_bytes;
+                        reads += 1;
+                    }
+                }
+            }
+            state.remote_reads += reads;
+            state.remote_reads_max = state.remote_reads_max.max(state.remote_reads);
+        }
+        if reads > 0 {
+            tokio::time::sleep(REMOTE_READ).await;
+            self.state.lock().remote_reads -= reads;
         }
     }
 

@@ -201,7 +201,7 @@ pub static KEYS: &[ConfigDef] = &[
          grow up to 55 MiB when round trips limit throughput."),
     key("mirror.fetch.max.bytes", Int, Some("1048576"), AtLeast(1),
         "Maximum record bytes per partition in a fetch response. When only a few partitions lag, \
-         they share the whole response."),
+         they share the whole response. The limit grows when responses do."),
     key("mirror.fetch.isolation.level", Text, Some("read_uncommitted"),
         OneOf(&["read_uncommitted", "read_committed"]),
         "With read_committed, the mirror stops at the source's last stable offset and copies no \

@@ -65,7 +65,7 @@ pub(super) struct Cursor {
     searched: (i64, usize),
     /// The last `begin` or `take` stopped at remote records, and must be repeated after this.
     pub(super) download: Option<Download>,
-    /// From where the source has the log on its disk. It is listed if [`Cursor::may_be_at_gap`].
+    /// From where the source has the log on its disk.
     pub(super) source_local_start: Option<i64>,
     /// The windows that a budget has chosen.
     pub(super) sample: Option<Sample>,
@@ -116,7 +116,7 @@ impl Cursor {
     }
 
     /// Whether the source's cleaner can be the reason that an attempt has made no progress.
-    pub(super) fn may_be_at_gap(&self) -> bool {
+    fn may_be_at_gap(&self) -> bool {
         self.stalled.is_some() && self.comparison.compaction == Compaction::On
     }
 

@@ -11,7 +11,7 @@ use tarn_client::{
     ClientError, Connection, FETCH_VERSIONS, FetchOptions, FetchSize, Handle, REMOTE_READ_WAIT_MS,
     RateLimiter, Read, THROTTLE_MS_MAX, fetch_request,
 };
-use tarn_fetch::Chunk;
+use tarn_fetch::{Chunk, RecentRate, SharedRate};
 use tarn_mirror_source::source::source_error;
 use tarn_records::BatchView;
 use tarn_wire::fetch_stream::{FetchEvent, FetchLimits};
@@ -165,15 +165,20 @@ impl Rate {
 /// Sends the Fetches of one pass to one broker.
 pub(super) struct Fetcher {
     pub(super) rate: Rate,
+    /// Of the mirror, whose live partitions go first.
+    shared_rate: Arc<SharedRate>,
+    recent: RecentRate,
     size: FetchSize,
     /// The end of the broker's throttle time.
     not_before: Instant,
 }
 
 impl Fetcher {
-    pub(super) fn new(rate: Rate) -> Fetcher {
+    pub(super) fn new(rate: Rate, shared_rate: Arc<SharedRate>) -> Fetcher {
         Fetcher {
             rate,
+            shared_rate,
+            recent: RecentRate::default(),
             size: FetchSize::up_to(FETCH_BYTES_MAX),
             not_before: Instant::now(),
         }
@@ -196,7 +201,10 @@ impl Fetcher {
         if wanted.is_empty() {
             return Ok(());
         }
-        let allowed = self.rate.bytes_per_second() as i64 / FETCHES_PER_SECOND;
+        let mut allowed = self.rate.bytes_per_second() as i64 / FETCHES_PER_SECOND;
+        if self.shared_rate.has_live(Instant::now()) {
+            allowed = allowed.min(self.recent.other_read_bytes(Instant::now()).into());
+        }
         let options = FetchOptions {
             max_wait_ms: REMOTE_READ_WAIT_MS,
             ..FetchOptions::new(allowed.clamp(1, self.size.bytes.into()) as i32)
@@ -212,6 +220,7 @@ impl Fetcher {
         if due > Instant::now() {
             tokio::time::sleep_until(due).await;
         }
+        self.shared_rate.admitted().await;
         let sent = Instant::now();
         let version = connection
             .versions()
@@ -221,7 +230,11 @@ impl Fetcher {
             .await
             .map_err(text)?;
         into.receive(connection).await?;
+        let (bytes, now) = (into.buffer.len() as u64, Instant::now());
+        self.recent.count(bytes, now);
+        self.shared_rate.count_other(bytes, now);
         if into.throttle_ms > 0 {
+            self.shared_rate.throttled(into.throttle_ms, now);
             // The rate may have limited the request to less than the current size.
             self.size.bytes = request.max_bytes;
             self.size.shrink();

@@ -5,8 +5,9 @@
 use std::mem::take;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use parking_lot::Mutex;
-use tarn_client::{Connection, Handle, REMOTE_READ_WAIT_MS};
+use tarn_client::{Connection, Handle, LocalStarts, REMOTE_READ_WAIT_MS};
 use tarn_fetch::{ConnectionPool, LogBounds, RangeKey, RangeRead, RangeReader};
 use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_source::source::{PARALLEL_BYTES_MIN, SourceClient, list_bounds};
@@ -77,20 +78,22 @@ impl AtLeader<'_> {
     }
 
     /// The connection that asks has proven the cluster id at the leader's address.
-    async fn ask_bounds(&self, cursors: &mut [Cursor]) -> Result<Handle, String> {
+    async fn ask_bounds(&self, cursors: &mut [Cursor]) -> Result<(Handle, LocalStarts), String> {
         let handle = self.handle().await?;
         let keys: Vec<_> = cursors.iter().map(Cursor::key).collect();
-        let ask = |end| list_bounds(self.source, &handle, &keys, end);
-        let (starts, ends) = tokio::try_join!(ask(false), ask(true)).map_err(|e| e.to_string())?;
+        let ask = |end| list_bounds(self.source, &handle, &keys, end).map_err(|e| e.to_string());
+        let ask_local = handle.local_starts(&keys).map_ok(LocalStarts).map_err(text);
+        let (starts, ends, local_starts) = tokio::try_join!(ask(false), ask(true), ask_local)?;
         let before = offsets(cursors);
         for (cursor, bounds) in cursors.iter_mut().zip(starts.into_iter().zip(ends)) {
+            cursor.source_local_start = local_starts.get(&cursor.key());
             match bounds {
                 (Ok(start), Ok(end)) => cursor.take_bounds(LogBounds { start, end }),
                 (Err(why), _) | (_, Err(why)) => cursor.refused("ListOffsets", &why),
             }
         }
         self.progress.count(before, cursors);
-        Ok(handle)
+        Ok((handle, local_starts))
     }
 
     /// Fetches and compares until none of these partitions is running.
@@ -99,8 +102,7 @@ impl AtLeader<'_> {
         connection: &mut Connection,
         cursors: &mut Vec<Cursor>,
     ) -> Result<(), String> {
-        let mut handle = self.ask_bounds(cursors).await?;
-        ask_local_starts(&handle, cursors).await?;
+        let (mut handle, local_starts) = self.ask_bounds(cursors).await?;
         let mut ranges_due = Instant::now();
         self.buffers.0.clear();
         while cursors.iter().any(Cursor::is_running) {
@@ -114,7 +116,9 @@ impl AtLeader<'_> {
                 ranges_due = Instant::now() + RANGES_RETRY;
             }
             let (last, mut next, local) = take(&mut self.buffers);
-            let wanted = cursors.iter().filter_map(|it| it.wanted(&last)).collect();
+            let mut has_room = local_starts.room();
+            let wanted = cursors.iter().filter_map(|it| it.wanted(&last));
+            let wanted = wanted.filter(|it| has_room(&it.key, it.offset)).collect();
             let before = offsets(cursors);
             let comparing = step_all(take(cursors), (last, local), |_, cursor, (last, local)| {
                 cursor.take(last, local);
@@ -148,7 +152,8 @@ impl AtLeader<'_> {
         for (index, cursor) in cursors.iter().enumerate() {
             let (topic, partition) = cursor.key();
             let epoch = handle.leader_epoch(&topic, partition);
-            let read = RangeRead::new(topic, partition, epoch, cursor.remaining());
+            let mut read = RangeRead::new(topic, partition, epoch, cursor.remaining());
+            read.local_start = cursor.source_local_start;
             let rate = self.fetcher.rate.clone();
             reader.add(RatedRead { index, rate }, read);
         }
@@ -174,24 +179,6 @@ impl AtLeader<'_> {
             self.progress.count(before, &cursors[index..=index]);
         }
     }
-}
-
-/// Rules out remote storage for the partitions whose log may end with a gap.
-async fn ask_local_starts(handle: &Handle, cursors: &mut [Cursor]) -> Result<(), String> {
-    let mut keys = Vec::new();
-    for cursor in cursors.iter() {
-        if cursor.may_be_at_gap() {
-            keys.push(cursor.key());
-        }
-    }
-    if keys.is_empty() {
-        return Ok(());
-    }
-    let mut starts = handle.local_starts(&keys).await.map_err(text)?;
-    for cursor in cursors {
-        cursor.source_local_start = starts.remove(&cursor.key()).and_then(Result::ok);
-    }
-    Ok(())
 }
 
 fn unsampled_bytes(cursors: &[Cursor]) -> u64 {

@@ -174,7 +174,9 @@ impl Work {
         let reason = "it has no leader at the source";
         self.suspended = self.progress.end_attempt(leaderless, Some(reason));
         for &leader in by_leader.keys().flatten() {
-            let new = || Fetcher::new(self.rate.clone());
+            let pool = self.verifier.data.pool(&self.settings.mirror, leader);
+            let shared_rate = pool.map(|it| it.shared_rate).unwrap_or_default();
+            let new = || Fetcher::new(self.rate.clone(), shared_rate);
             self.fetchers.entry(leader).or_insert_with(new);
         }
         let mut jobs = Vec::new();

@@ -13,7 +13,7 @@ use tarn_client::{BrokerNode, Connection, HostPort};
 use tarn_fetch::{
     AfterError, Answer, Behind, CatchUpOrder, ConnectionPool, FetchOptions, FetchPolicy,
     FetcherKey, Finished, HeldBackReason, LogBounds, Moment, NextRequest, NoOffset,
-    PartitionRequest, RequestLimits, Requested, Served, Throttle,
+    PartitionRequest, RequestLimits, Requested, Served, SharedRate, Throttle,
 };
 use tarn_mirror_model::config::Isolation;
 use tarn_replica::DeferredWakeup;
@@ -565,6 +565,14 @@ impl FetchPolicy for MirrorPolicy {
             batches: appended.map_or(0, |it| it.batches),
             bytes: appended.map_or(0, |it| it.bytes),
         }
+    }
+
+    fn lag(&self, partition: &PartitionFetchState, now: TimeMs) -> Option<Duration> {
+        partition.tracker.lock().lag.since_complete(now.0)
+    }
+
+    fn shared_rate(&self) -> Arc<SharedRate> {
+        self.source.shared_rate.clone()
     }
 
     fn partitions_wait(&self) {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tarn_client::REMOTE_READ_WAIT_MS;
+use tarn_client::{LocalStarts, REMOTE_READ_WAIT_MS, REMOTE_READS_MAX};
 use tarn_fetch::{
     Behind, Chunk, ConnectionPool, FetchedPartition, LIVE_LAG_MAX, PoolLimit, RangeEnd, RangeKey,
     RangeOptions, RangeRead, RangeReader, Requested,
@@ -34,6 +34,8 @@ const THROTTLED_RATE_MIN: i64 = 1 << 20;
 const REST_AFTER_NO_RECORDS: Duration = Duration::from_secs(30);
 /// How often settings are read, and partitions that have left are dropped.
 const REVIEW_EVERY: Duration = Duration::from_millis(500);
+/// How long the other reads of a copier wait while it lists the local starts of new ones.
+const LIST_WAIT: Duration = Duration::from_secs(1);
 /// The destination limits the copy if appends take this share of the time.
 const APPEND_SHARE_MAX: f64 = 0.8;
 /// Closing a partition waits for the write of at most so many bytes.
@@ -243,6 +245,7 @@ impl Job {
                 leader_epoch,
                 offsets: backlog.clone(),
                 last_epoch,
+                local_start: None,
                 follows: true,
                 is_live,
                 confirmed_at: sent,
@@ -280,7 +283,7 @@ impl Copiers {
         let queue = self.queues.entry(key).or_insert_with(|| {
             let (sender, receiver) = mpsc::unbounded_channel();
             self.tasks
-                .spawn(run(handover.mirror.clone(), pool, receiver));
+                .spawn(run(handover.mirror.clone(), node, pool, receiver));
             sender
         });
         queue.send(jobs).ok();
@@ -289,6 +292,7 @@ impl Copiers {
 
 async fn run(
     mirror: Arc<MirrorPlane>,
+    node: NodeId,
     pool: ConnectionPool,
     mut queue: mpsc::UnboundedReceiver<Vec<Job>>,
 ) {
@@ -308,7 +312,10 @@ async fn run(
             jobs = queue.recv() => {
                 let Some(jobs) = jobs else { return };
                 copier.configure();
-                for Job { handover, read } in jobs {
+                let local_starts = local_starts(&copier.mirror, node, &jobs).await;
+                for Job { handover, mut read } in jobs {
+                    let key = (read.topic.clone(), read.partition);
+                    read.local_start = local_starts.as_ref().and_then(|it| it.get(&key));
                     copier.reader.add(handover, read);
                 }
                 has_work = true;
@@ -321,6 +328,19 @@ async fn run(
             }
         }
     }
+}
+
+/// Where the backlogs leave the broker's remote storage. Live partitions are local.
+async fn local_starts(mirror: &MirrorPlane, node: NodeId, jobs: &[Job]) -> Option<LocalStarts> {
+    let backlogs = jobs.iter().map(|it| &it.read).filter(|it| !it.is_live);
+    let keys = Vec::from_iter(backlogs.map(|it| (it.topic.clone(), it.partition)));
+    let source = mirror.source();
+    let list = async {
+        let broker = source.cluster().ok()?.broker(node).await.ok()?;
+        LocalStarts::of_many(&broker, &keys).await.ok()
+    };
+    let list = (keys.len() > REMOTE_READS_MAX).then_some(list)?;
+    tokio::time::timeout(LIST_WAIT, list).await.ok()?
 }
 
 struct Copier {

@@ -10,7 +10,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tarn_client::{Handle, REMOTE_READ_WAIT_MS};
+use tarn_client::{Handle, LocalStarts, PartitionKey, REMOTE_READ_WAIT_MS};
 use tarn_fetch::{fetch_name, push_partition};
 use tarn_log::PartitionLog;
 use tarn_records::BatchHeader;
@@ -53,6 +53,12 @@ pub(crate) struct Subject {
     pub local: Arc<Partition>,
     /// Both logs should agree below this offset.
     pub(crate) agreed: i64,
+}
+
+impl Subject {
+    fn key(&self) -> PartitionKey {
+        (self.topic.clone(), self.partition)
+    }
 }
 
 /// What the comparison of one partition found.
@@ -142,10 +148,12 @@ pub(super) async fn compare_batches(
     compared: Compared,
     room: Option<&Semaphore>,
 ) -> Result<Vec<Finding>, AskError> {
+    let keys = Vec::from_iter(subjects.iter().map(Subject::key));
     let asker = Asker {
         client,
         handle,
         subjects,
+        local_starts: client.note_broker(LocalStarts::of_many(handle, &keys).await)?,
     };
     let mut findings = vec![Finding::NothingInCommon; subjects.len()];
     let of_subject = |subject: &Subject| batch_below(subject.local.log(), subject.agreed);
@@ -160,7 +168,7 @@ pub(super) async fn compare_batches(
     };
     let probes: Vec<Probe> = tails.iter().enumerate().filter_map(of_tail).collect();
     let mut second = Vec::new();
-    for chunk in chunks(&probes) {
+    for chunk in asker.chunks(&probes) {
         let bytes = chunk.iter().map(|probe| probe.bytes).sum();
         let _reserved = reserve(room, bytes).await;
         let answers = asker.ask(chunk).await?;
@@ -184,22 +192,6 @@ pub(super) async fn compare_batches(
         asker.compare_first_common(second, &mut findings).await?;
     }
     Ok(findings)
-}
-
-/// Probes that one Fetch may ask.
-fn chunks(probes: &[Probe]) -> impl Iterator<Item = &[Probe]> {
-    let mut rest = probes;
-    std::iter::from_fn(move || {
-        let mut bytes = 0;
-        let fits = |probe: &&Probe| {
-            bytes += probe.bytes;
-            bytes <= BYTES_MAX
-        };
-        let count = rest.iter().take(PARTITIONS_MAX).take_while(fits).count();
-        let (chunk, later) = rest.split_at(count.max(1).min(rest.len()));
-        rest = later;
-        (!chunk.is_empty()).then_some(chunk)
-    })
 }
 
 /// What comparing our last batch gave.
@@ -298,9 +290,25 @@ struct Asker<'a> {
     client: &'a SourceClient,
     handle: &'a Handle,
     subjects: &'a [Subject],
+    local_starts: LocalStarts,
 }
 
 impl Asker<'_> {
+    /// Probes that one Fetch may ask.
+    fn chunks<'p>(&self, mut rest: &'p [Probe]) -> Vec<&'p [Probe]> {
+        let mut chunks = Vec::new();
+        while !rest.is_empty() {
+            let (mut bytes, mut has_room) = (0, self.local_starts.room());
+            let fits = |probe: &&Probe| {
+                bytes += probe.bytes;
+                bytes <= BYTES_MAX && has_room(&self.subjects[probe.subject].key(), probe.offset)
+            };
+            let count = rest.iter().take(PARTITIONS_MAX).take_while(fits).count();
+            chunks.extend(rest.split_off(..count.max(1)));
+        }
+        chunks
+    }
+
     /// Where the source has nothing left of our last batch: the first batch that it has, if we have
     /// it too.
     async fn compare_first_common(
@@ -316,7 +324,7 @@ impl Asker<'_> {
         let mut probes: Vec<Probe> = second.into_iter().map(probe).collect();
         for _ in 0..SEARCH_ROUNDS_MAX {
             let mut next = Vec::new();
-            for chunk in chunks(&probes) {
+            for chunk in self.chunks(&probes) {
                 for (probe, probed) in chunk.iter().zip(self.ask(chunk).await?) {
                     match self.search(probe, probed).await? {
                         Break(finding) => findings[probe.subject] = finding,

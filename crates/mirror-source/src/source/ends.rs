@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tarn_client::{
-    EndError, FetchOptions, MetadataTopics, PartitionEnd, PartitionEnds, PartitionKey, Read,
+    EndError, FetchOptions, LocalStarts, MetadataTopics, PartitionEnd, PartitionEnds, PartitionKey,
+    PerPartition, Read,
 };
 use tarn_types::NodeId;
 use tarn_wire::messages::metadata_response::MetadataResponsePartition;
@@ -31,16 +32,24 @@ pub(super) async fn with_only_markers(
     leader: NodeId,
     mut ranges: Ranges,
 ) -> Result<Vec<PartitionKey>, SourceError> {
-    let reads = Vec::from_iter(ranges.iter().map(|(key, range)| Read {
+    let mut reads = Vec::from_iter(ranges.iter().map(|(key, range)| Read {
         key: key.clone(),
         offset: range.start,
         max_bytes: MARKER_BYTES_MAX,
     }));
     let broker = client.note_broker(client.cluster()?.broker(leader).await)?;
     let options = FetchOptions::new(MARKER_RESPONSE_BYTES_MAX);
-    let response = client.note_broker(broker.fetch(&reads, options).await)?;
+    let keys = Vec::from_iter(ranges.keys().cloned());
+    let local_starts = client.note_broker(LocalStarts::of_many(&broker, &keys).await)?;
+    let mut partitions = PerPartition::new();
+    while !reads.is_empty() {
+        let mut has_room = local_starts.room();
+        let next = Vec::from_iter(reads.extract_if(.., |it| has_room(&it.key, it.offset)));
+        let response = client.note_broker(broker.fetch(&next, options).await)?;
+        partitions.extend(response.partitions);
+    }
     ranges.retain(|key, range| {
-        let Some(Ok(fetched)) = response.partitions.get(key) else {
+        let Some(Ok(fetched)) = partitions.get(key) else {
             return false;
         };
         let batches = tarn_records::batches(&fetched.records).map_while(Result::ok);

@@ -81,12 +81,15 @@ impl SourceClient {
             let handshake = self.cluster().ok().and_then(|it| it.round_trip_min());
             let source = Arc::downgrade(self);
             let settings = Arc::new(settings.clone());
-            ConnectionPool::new(settings.fetch.extra_connections_max, handshake, move || {
+            let max = settings.fetch.extra_connections_max;
+            let mut pool = ConnectionPool::new(max, handshake, move || {
                 let source = source.upgrade();
                 let settings = settings.clone();
                 // With the client ID of the first fetcher, they share its quota.
                 Box::pin(async move { source?.connect_fetcher(node, 0, &settings).await.ok() })
-            })
+            });
+            pool.shared_rate = self.shared_rate.clone();
+            pool
         };
         self.pools.lock().entry(node).or_insert_with(new).clone()
     }

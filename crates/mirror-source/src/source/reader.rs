@@ -98,6 +98,8 @@ impl SourceReader {
             return Ok(chunk.records);
         }
         let batches = self.fetch(offset).await?;
+        let bytes = batches.len() as u64;
+        self.pool.shared_rate.count_other(bytes, Instant::now());
         if let Some(end) = read_ahead_to {
             self.ranges = self.read_ahead(offset, &batches, end).await?;
         }
@@ -146,6 +148,7 @@ impl SourceReader {
     }
 
     async fn fetch(&mut self, offset: i64) -> Result<Bytes, SourceError> {
+        self.pool.shared_rate.admitted().await;
         let result = self.log.read(&mut self.connection, offset).await;
         let code = match result.map_err(|e| source_error(&e))? {
             Ok(ReadOutcome::Batches { fetched, .. }) => return Ok(fetched.records),

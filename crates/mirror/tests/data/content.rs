@@ -264,6 +264,7 @@ async fn many_partitions_are_compared_with_few_requests() {
     let source = Fake::start(16).await;
     {
         let partition = crate::fake::Partition {
+            local_start: 0,
             batches: history(20, 0, "first"),
             epoch: 0,
             start: 0,

@@ -17,6 +17,7 @@ const WIDE: i32 = 50;
 async fn wide(fetch_version_max: i16) -> (Fake, World) {
     let source = Fake::start(fetch_version_max).await;
     let partition = Partition {
+        local_start: 0,
         batches: vec![batch(0, 4, 10, "first")],
         epoch: 4,
         start: 0,

@@ -9,4 +9,5 @@ mod engine;
 #[path = "../../../fetch/tests/fake/mod.rs"]
 mod fake;
 mod progress;
+mod remote;
 mod world;
