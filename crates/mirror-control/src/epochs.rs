@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -65,6 +66,8 @@ pub struct EpochBumper {
     wanted: Mutex<HashMap<TopicIdPartition, LeaderEpoch>>,
     /// Failovers to record in the same decision.
     failovers: Mutex<HashMap<TopicIdPartition, Failover>>,
+    /// The partitions led here that are STOPPING, as the reconciler has last counted them.
+    pub(crate) stopping: AtomicUsize,
     wake: Notify,
     /// Requests that the controller took, one a partition.
     pub bumps: Counter,
@@ -77,6 +80,7 @@ impl EpochBumper {
             broker,
             wanted: Mutex::default(),
             failovers: Mutex::default(),
+            stopping: AtomicUsize::new(0),
             wake: Notify::new(),
             bumps: Counter::default(),
         });
@@ -186,9 +190,14 @@ impl EpochBumper {
         }
     }
 
+    fn paced_partitions(&self) -> usize {
+        let stopping = self.stopping.load(Ordering::Relaxed);
+        pace::size(self.broker.replicas.partition_count(), stopping)
+    }
+
     /// Waits for as long as further partitions begin their failover, within a limit.
     async fn gather_failovers(&self) {
-        let partitions = self.broker.replicas.partition_count();
+        let partitions = self.paced_partitions();
         let deadline = tokio::time::Instant::now() + failover_pause(partitions);
         let mut seen = 0;
         loop {
@@ -238,7 +247,7 @@ impl EpochBumper {
             } else {
                 self.bumps.add(wanted.len() as u64);
             }
-            let pause = pace::after_change(self.broker.replicas.partition_count());
+            let pause = pace::after_change(self.paced_partitions());
             tokio::time::sleep(pause.max(Duration::from_millis(COALESCE_MS))).await;
         }
     }

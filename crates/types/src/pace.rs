@@ -12,11 +12,22 @@ const PASS_PAUSE_PER_PARTITION: Duration = Duration::from_micros(10);
 const CHANGE_PAUSE_PER_PARTITION: Duration = Duration::from_micros(25);
 /// Far below the timeouts of those who wait for the next pass or change.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A small failover shortens the pauses by at most this factor, because it may be stuck.
+const FAILOVER_HASTE: usize = 10;
 
 fn pause(partitions: usize, per_partition: Duration) -> Duration {
     let paced = partitions.saturating_sub(UNPACED_PARTITIONS);
     let paced = u32::try_from(paced).unwrap_or(u32::MAX);
     per_partition.saturating_mul(paced).min(PAUSE_MAX)
+}
+
+/// The number that stands for a broker's `partitions` in these pauses while some are `stopping` for
+/// a failover. Applications wait for those, and a small failover has few events.
+pub fn size(partitions: usize, stopping: usize) -> usize {
+    match stopping {
+        0 => partitions,
+        _ => stopping.max(partitions / FAILOVER_HASTE),
+    }
 }
 
 /// How long events are gathered after a pass over all of a broker's partitions.
@@ -33,6 +44,19 @@ pub fn after_change(partitions: usize) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failover_pauses_for_its_own_size() {
+        for (partitions, stopping, pass_ms) in [
+            (11_000, 0, 100),
+            (11_000, 1_000, 1),
+            (11_000, 10_000, 90),
+            (20_000, 1, 10),
+            (20_000, 20_000, 190),
+        ] {
+            assert_eq!(after_pass(size(partitions, stopping)).as_millis(), pass_ms);
+        }
+    }
 
     #[test]
     fn only_a_large_broker_pauses_and_never_for_long() {

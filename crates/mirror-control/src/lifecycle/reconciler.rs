@@ -52,6 +52,8 @@ struct Scan {
     next_ms: Option<i64>,
     /// The store refused something or did not answer.
     awaits_store: bool,
+    /// The partitions whose failover is not finished.
+    stopping: usize,
     reads: Vec<(TopicIdPartition, u64, StateKey)>,
     writes: Vec<(TopicIdPartition, u64, Write)>,
     jobs: Vec<(TopicIdPartition, u64, JobKind, CancellationToken)>,
@@ -108,13 +110,15 @@ impl LifeCycle {
                 scan.awaits_store
                     .then_some("the state store is unavailable"),
             );
+            let stopping = scan.stopping;
+            self.bumper.stopping.store(stopping, Ordering::Relaxed);
             self.send(scan, &hooks);
             let asked = self.sweep.swap(false, Ordering::Relaxed);
             if asked || swept.elapsed() >= SWEEP_EVERY {
                 self.store.sweep().await;
                 swept = Instant::now();
             }
-            let pause = pace::after_pass(self.partitions.lock().len());
+            let pause = pace::after_pass(pace::size(self.partitions.lock().len(), stopping));
             tokio::time::sleep(pause.max(Duration::from_millis(GATHER_MS))).await;
         }
     }
@@ -150,6 +154,7 @@ impl LifeCycle {
                 Some(Work::Fetch(assignment)) => scan.fetches.push(assignment),
             }
             scan.awaits_store |= state.awaits_store();
+            scan.stopping += usize::from(state.shown().state == MirrorState::Stopping);
             self.guard(state);
             scan.count_stopped(&mut open, key.topic_id, state);
             let next_ms = if state.remembers_failure() || self.wants_guard(state) {
@@ -211,6 +216,7 @@ impl LifeCycle {
             stopped,
             next_ms: _,
             awaits_store: _,
+            stopping: _,
         } = scan;
         for assignment in fetches {
             self.data.add_partition(assignment);
