@@ -31,7 +31,7 @@ pub struct FetchOptions {
     pub wait_ms_max: i32,
     /// The same while nothing comes.
     pub quiet_wait_ms_max: i32,
-    /// Pause after a response that brought records and left no partition behind.
+    /// Shortest interval between fetches that bring records and leave no partition behind.
     pub linger: Duration,
     /// Least bytes of a response before the wait ends.
     pub min_bytes: i32,

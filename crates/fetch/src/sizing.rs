@@ -23,15 +23,15 @@ const QUIET_ROUNDS: u32 = 3;
 /// How much longer it may wait then.
 const QUIET_FACTOR: i32 = 2;
 
-/// After a small response of a fetch session with many partitions, the next Fetch waits this many
-/// times as long as the source took for the response. A source visits every partition of a session
-/// to answer one Fetch, some 10 µs each, and several times when it has to wait for the first
-/// record: with an answer per record, 1,000 partitions keep it busy with nothing else.
-const REST_FACTOR: u32 = 2;
-/// Longest rest for each partition of the session, as the source's time may have been spent waiting
-/// for a record …
+/// After a small response of a fetch session with many partitions, the interval between fetches is
+/// this many times as long as the source took for the response. A source visits every partition of
+/// a session to answer one Fetch, some 10 µs each, and several times when it has to wait for the
+/// first record: with an answer per record, 1,000 partitions keep it busy with nothing else.
+const REST_FACTOR: u32 = 3;
+/// The longest such interval for each partition of the session. The rest of the source's time was
+/// spent on the link, or on waiting for a record.
 const REST_PER_PARTITION: Duration = Duration::from_micros(40);
-/// … and for all of them together: the lag grows by no more.
+/// The longest rest. The lag grows by no more.
 const REST_MAX: Duration = Duration::from_millis(100);
 /// Sessions with fewer partitions cost the source little and never rest.
 const REST_PARTITIONS_MIN: u32 = 100;
@@ -118,19 +118,21 @@ impl Sizing {
     }
 
     /// The pause before the next Fetch of a session that has caught up. Records that arrive
-    /// meanwhile share one response.
+    /// meanwhile share one response. The time of the last Fetch counts as a part of the interval,
+    /// so a round trip that is as long as the linger needs no pause.
     pub(crate) fn pause(&self, options: &FetchOptions, partitions: usize) -> Duration {
         let Some(last) = self.last else {
             return Duration::ZERO;
         };
         let mut pause = Duration::ZERO;
         if last.bytes > 0 && !Self::is_full(last) {
-            pause = options.linger;
+            pause = options.linger.saturating_sub(last.waited);
         }
         let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
         if last.bytes <= REST_BYTES_MAX && partitions >= REST_PARTITIONS_MIN {
-            let most = REST_PER_PARTITION.saturating_mul(partitions).min(REST_MAX);
-            pause = pause.max(last.waited.saturating_mul(REST_FACTOR).min(most));
+            let interval_max = REST_PER_PARTITION.saturating_mul(partitions);
+            let interval = last.waited.saturating_mul(REST_FACTOR).min(interval_max);
+            pause = pause.max(interval.saturating_sub(last.waited).min(REST_MAX));
         }
         pause
     }
@@ -252,7 +254,7 @@ mod tests {
         assert_eq!(rest(&sizing, 8), 0);
         assert_eq!(rest(&sizing, 500), 10);
         sizing.answered(answer(900, 0, 500));
-        assert_eq!(rest(&sizing, 500), 20, "it waited for a record");
+        assert_eq!(rest(&sizing, 500), 0, "it waited for a record");
         assert_eq!(rest(&sizing, 100_000), REST_MAX.as_millis());
         sizing.answered(answer(1, 10, 1 << 20));
         assert_eq!(rest(&sizing, 5_000), 0, "there is more to fetch");
@@ -264,18 +266,24 @@ mod tests {
             linger: Duration::from_millis(25),
             ..options(0)
         };
-        for (bytes, partitions, pause_ms) in [
-            (0, 1, 0),
-            (500, 1, 25),
-            (500, 500, 25),
-            (500, 2_000, 80),
-            (1 << 20, 2_000, 25),
-            (FETCH_RESPONSE_MAX_BYTES, 1, 0),
+        for (waited_ms, bytes, partitions, pause_ms) in [
+            (0, 0, 1, 0),
+            (0, 500, 1, 25),
+            (5, 500, 500, 20),
+            (20, 500, 2_000, 40),
+            (100, 500, 10_000, 100),
+            (20, 1 << 20, 2_000, 5),
+            (0, FETCH_RESPONSE_MAX_BYTES, 1, 0),
+            // The round trip to a distant source already spaces the fetches.
+            (30, 500, 1, 0),
+            (30, 500, 1_000, 10),
+            (70, 500, 1_000, 0),
         ] {
             let mut sizing = Sizing::new(None);
-            sizing.answered(answer(900, 1, bytes));
+            sizing.answered(answer(waited_ms, 1, bytes));
             let pause = sizing.pause(&options, partitions);
-            assert_eq!(pause.as_millis(), pause_ms, "{bytes} {partitions}");
+            let case = (waited_ms, bytes, partitions);
+            assert_eq!(pause.as_millis(), pause_ms, "{case:?}");
         }
     }
 

@@ -190,8 +190,8 @@ pub static KEYS: &[ConfigDef] = &[
         "Maximum time that a fetch waits at the source for new records; longer while the \
          partitions are idle."),
     key("mirror.fetch.linger.ms", Int, Some("25"), Between(0, 1000),
-        "Pause before the next fetch when a response has brought all that the source had. It adds \
-         up to this much lag, and saves CPU on both clusters. A catch-up does not pause."),
+        "Minimum interval between fetches that bring all that the source has. It adds up to this \
+         much lag, and saves CPU on both clusters. A catch-up does not pause."),
     key("mirror.fetch.backoff.ms", Long, Some("1000"), AtLeast(0),
         "Initial backoff of a fetcher after an error; it grows with repeated errors."),
     key("mirror.fetch.min.bytes", Int, Some("1"), AtLeast(0),
