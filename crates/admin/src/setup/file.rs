@@ -232,8 +232,8 @@ fn load_on_the_source(facts: &Facts) -> [Choice; 3] {
         choice(
             "mirror.fetch.linger.ms",
             "250",
-            Ok(()),
-            "Pause between fetches, which saves CPU on both clusters. The default is 25.\n\
+            Err("a failover loses less with the default of 25"),
+            "Fetch less often, which saves about half of the mirror's CPU on both clusters.\n\
              Cost: a failover can lose this many more milliseconds of records, or twice as\n\
              many before Kafka 2.8.",
         ),

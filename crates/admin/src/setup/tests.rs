@@ -104,15 +104,16 @@ fn a_config_is_set_only_if_it_is_known_to_work() {
 }
 
 #[test]
-fn the_file_has_a_linger_and_from_level_6_a_budget_with_their_costs() {
+fn the_file_offers_a_linger_and_from_level_6_sets_a_budget_with_their_costs() {
     for (format_level, budget_percent) in [(5, None), (6, Some(10))] {
         let mut facts = secured();
         facts.destination.format_level = format_level;
         let configs = configs(&facts);
         let schedule = configs.verify_schedule().unwrap();
         assert_eq!(schedule.budget_percent, budget_percent);
-        assert_eq!(configs.number("mirror.fetch.linger.ms"), 250);
+        assert_eq!(configs.get("mirror.fetch.linger.ms"), None);
         let text = file::yaml(&SetupRequest::default(), &facts);
+        assert!(text.contains("# mirror.fetch.linger.ms: 250\n"), "{text}");
         assert_eq!(text.matches("# Cost: ").count(), 2);
     }
 }
