@@ -100,6 +100,9 @@ pub const KEYED_CASES: [&str; 4] = [
 /// The cases of S1, S3 to S5 and H1.
 pub const STANDBY_CASES: [&str; 2] = ["100 partitions", "1,000 partitions"];
 
+/// The second case of `standby-wan`.
+pub const FAR_STANDBY_CASE: &str = "1,000 partitions, 70 ms";
+
 /// The cases of Z2.
 pub const PARTITION_CASES: [&str; 2] = ["2,000 partitions", "20,000 partitions"];
 
@@ -352,6 +355,7 @@ fn standby_goals() -> Vec<Goal> {
     let one_node = [
         both(PROCESSOR_S_PER_GB, ratio(10.0), ratio(20.0)),
         both(SOURCE_ADDED_S_PER_GB, ratio(2.0), ratio(4.0)),
+        [STANDBY_CASES[1], FAR_STANDBY_CASE].map(|name| case(name, P99_MS, ratio(1.0), ratio(2.0))),
     ];
     let thousand = STANDBY_CASES[1];
     let three_replicas = vec![
@@ -510,7 +514,7 @@ fn mirror_end_goals() -> Vec<Goal> {
             "X11",
             "Mirror failover",
             vec![
-                case("1,000 partitions", SECONDS, absolute(3.0), absolute(1.0)),
+                case("1,000 partitions", SECONDS, absolute(0.3), absolute(0.2)),
                 case("10,000 partitions", SECONDS, absolute(15.0), absolute(5.0)),
             ],
         ),
@@ -544,9 +548,9 @@ mod tests {
     #[test]
     fn an_absolute_bound_needs_no_rival() {
         let case = &find("X11").unwrap().cases[0];
-        assert_eq!(case.verdict(Some(3.1), None), Verdict::Missed);
-        assert_eq!(case.verdict(Some(2.0), None), Verdict::Met);
-        assert_eq!(case.verdict(Some(1.0), None), Verdict::Stretch);
+        assert_eq!(case.verdict(Some(0.31), None), Verdict::Missed);
+        assert_eq!(case.verdict(Some(0.25), None), Verdict::Met);
+        assert_eq!(case.verdict(Some(0.2), None), Verdict::Stretch);
     }
 
     #[test]

@@ -25,12 +25,12 @@ fn cpu_goals() -> Vec<Goal> {
     let added = |name| case(name, SOURCE_ADDED_S_PER_GB, share(0.5), share(0.25));
     let cpu = |name, target| vec![case(name, PROCESSOR_S_PER_GB, share(target), share(0.5))];
     let instructions = limit("", INSTRUCTIONS, [50_000.0, 45_000.0]);
+    let lag = |measure| case(thousand, measure, share(1.0), share(0.5));
+    let mut production = Vec::from(STANDBY_CASES.map(added));
+    production.extend([lag(P50_MS), lag(P99_MS)]);
+    production.extend(cpu(thousand, 0.6));
     vec![
-        goal(
-            "H1",
-            "Production against MirrorMaker 2",
-            STANDBY_CASES.map(added).into(),
-        ),
+        goal("H1", "Production against MirrorMaker 2", production),
         goal(
             "S4",
             "One node against the previous release",

@@ -1,15 +1,17 @@
 //! S1, S3 to S5 and H1: the cost of a standby that follows a stock producer with random keys.
 
 mod destination;
+mod rows;
 mod source;
 
 use anyhow::Result;
 
 use self::destination::{Destination, Kind};
+use self::rows::Row;
 use self::source::{Source, SourceMeter};
 use super::java_client::JavaClient;
 use crate::disk;
-use crate::goals::{STANDBY_CASES, measure};
+use crate::goals::measure;
 use crate::mirroring::wire::Topic;
 use crate::process::Meter;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
@@ -17,15 +19,15 @@ use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 /// Records per second.
 const RATE: u64 = 5_000;
 const VALUE_BYTES: f64 = 1_000.0;
-/// The partitions of each of [`STANDBY_CASES`].
-const PARTITIONS: [u64; 2] = [100, 1_000];
+const WARM_UP_PARTITIONS: u64 = 100;
 const SETTLE_MS: u64 = 2_000;
 /// Long enough for Tarn to change to one fetcher, and for the previous topic to be deleted.
 const FOLLOW_MS: u64 = 8_000;
 const BASELINE_MS: u64 = 10_000;
 /// Two of Tarn's checkpoint intervals.
 const COST_MS: u64 = 20_000;
-const LAG_MS: u64 = 6_000;
+/// One of those intervals, so that every round includes a checkpoint.
+const LAG_MS: u64 = 10_000;
 /// The warm-up runs at this rate, so that it also fills Tarn's journal files.
 const WARM_UP_RATE: u64 = 2 * RATE;
 const JVM_WARM_UP_MS: u64 = 30_000;
@@ -39,7 +41,7 @@ macro_rules! about {
              second, with random keys, to one Kafka broker. Its log is in memory, so that the disk \
              counts only the destination's writes. All systems run for all rounds, after a warm-up \
              at twice the rate. Each row has a new topic. After 8 s, 20 s give the CPU of both \
-             sides and the disk bytes per replica. For 6 s more, a Java consumer of the \
+             sides and the disk bytes per replica. For 10 s more, a Java consumer of the \
              destination measures the lag from the scheduled send time. Then 10 s without the \
              destination give the source's own CPU. The source's CPU leaves out its JIT compiler \
              threads. Tarn's copies are compared byte for byte, and MirrorMaker 2's by their \
@@ -55,7 +57,7 @@ pub enum Variant {
     Production,
     /// The same network namespace.
     Loopback,
-    /// An emulated link with a round trip of 30 ms.
+    /// An emulated link with round trips of 30 and 70 ms.
     Wan,
 }
 
@@ -76,6 +78,10 @@ impl Scenario for Variant {
         }
     }
 
+    fn rows(&self) -> Vec<&'static str> {
+        Row::of(*self).iter().map(|row| row.name).collect()
+    }
+
     fn rival(&self) -> Option<Side> {
         Some(Side::Mm2)
     }
@@ -93,18 +99,19 @@ impl Scenario for Variant {
                 "Loopback. Two more Java clients transform 20 records per second in transactions \
                  with offsets, and another commits plainly; both sides copy their topics too. Tarn \
                  has three replicas, min.insync.replicas=2 and the file that its own setup command \
-                 writes. Unlike the other systems, its nodes are new for each row, and are killed \
-                 before the source is measured alone. MirrorMaker 2 has its defaults, one broker \
-                 and no checkpoint connector."
+                 writes; two rows with 1,000 partitions add another linger. Unlike the other \
+                 systems, its nodes are new for each row, and are killed before the source is \
+                 measured alone. MirrorMaker 2 has its defaults, one broker and no checkpoint \
+                 connector."
             ),
             Self::Loopback => about!(
                 "Loopback, defaults on all sides. Three replicas and the previous release run only \
                  with 1,000 partitions."
             ),
             Self::Wan => about!(
-                "One node, 1,000 partitions and a round trip of 30 ms without loss. The operating \
-                 system tunes the source's send buffers and MirrorMaker 2's receive buffers; all \
-                 else is default."
+                "One node, 1,000 partitions and a round trip of 30 or 70 ms without loss. The \
+                 operating system tunes the source's send buffers and MirrorMaker 2's receive \
+                 buffers; all else is default."
             ),
         }
     }
@@ -117,6 +124,8 @@ impl Scenario for Variant {
         // Fails before any broker starts if the device's writes cannot be counted.
         disk::written_bytes()?;
         let source = Source::start(ctx, *self)?;
+        // The destinations must not measure a shorter distance during the warm-up.
+        source.set_round_trip(Row::of(*self)[0].round_trip);
         let load = Load {
             producer: JavaClient::start_in(source.namespace(), "KeyedProduce.java")?,
             consumer: JavaClient::start("ReadLag.java")?,
@@ -157,18 +166,21 @@ impl Rounds for Standbys {
 
     fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
         let mut samples = Vec::new();
-        for (partitions, case) in PARTITIONS.into_iter().zip(STANDBY_CASES) {
+        let rows = Row::of(self.variant).into_iter();
+        for row in rows.filter(|row| ctx.runs_row(row.name)) {
+            let case = row.case;
+            self.load.source.set_round_trip(row.round_trip);
             let mut one_node_cpu = None;
             for (of, kind, destination) in &mut self.destinations {
-                if *of != side || !kind.runs(self.variant, side, case) {
+                if *of != side || !row.is_for(*kind, side) {
                     continue;
                 }
                 if *kind == Kind::SetUp {
                     *destination = Destination::start(ctx, *kind, &self.load.source)?;
                 }
                 ctx.progress(format!("{kind:?}, {case}"));
-                let profile = format!("standby-{kind:?}-{partitions}");
-                let (cpu, mut figures) = self.load.row(ctx, destination, partitions, &profile)?;
+                let profile = format!("standby-{kind:?}-{}", row.name.replace(' ', "-"));
+                let (cpu, mut figures) = self.load.row(ctx, destination, row, &profile)?;
                 match kind {
                     Kind::OneNode => one_node_cpu = Some(cpu),
                     _ => figures.extend(one_node_cpu.map(|it| (measure::TIMES_ONE_NODE, cpu / it))),
@@ -216,8 +228,8 @@ impl Load {
     }
 
     fn warm_up(&mut self, ctx: &Ctx, to: &mut Destination, millis: u64) -> Result<()> {
-        let topic = self.open_topic(ctx, PARTITIONS[0])?;
-        to.follow(ctx, &self.source, &topic)?;
+        let topic = self.open_topic(ctx, WARM_UP_PARTITIONS)?;
+        to.follow(ctx, &self.source, &topic, None)?;
         self.send(ctx, WARM_UP_RATE, millis)?;
         self.lag(ctx, to, &topic)?;
         to.detach(&self.source, &topic)?;
@@ -229,12 +241,12 @@ impl Load {
         &mut self,
         ctx: &Ctx,
         to: &mut Destination,
-        partitions: u64,
+        row: Row,
         profile: &str,
     ) -> Result<(f64, Vec<(&'static str, f64)>)> {
-        let topic = self.open_topic(ctx, partitions)?;
+        let topic = self.open_topic(ctx, row.partitions)?;
         let pids = to.pids();
-        to.follow(ctx, &self.source, &topic)?;
+        to.follow(ctx, &self.source, &topic, row.linger_ms)?;
         if matches!(to, Destination::SetUp(_)) {
             self.send(ctx, WARM_UP_RATE, TARN_WARM_UP_MS)?;
         }

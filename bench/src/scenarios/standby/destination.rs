@@ -9,7 +9,6 @@ use tarn_tests::{segments, wait};
 
 use super::Variant;
 use super::source::{DELETE_AT_ONCE, Source};
-use crate::goals::STANDBY_CASES;
 use crate::mirroring::commands;
 use crate::mirroring::wire::{self, Topic};
 use crate::mm2::{Mm2, Tuning};
@@ -41,13 +40,6 @@ impl Kind {
             (_, Variant::Loopback) => &[Self::OneNode, Self::ThreeReplicas],
             (_, Variant::Wan) => &[Self::OneNode],
         }
-    }
-
-    /// Whether it runs this one of [`STANDBY_CASES`]. Every destination runs the larger case.
-    pub(super) fn runs(self, variant: Variant, side: Side, case: &str) -> bool {
-        let runs_both =
-            variant != Variant::Wan && side != Side::Previous && self != Self::ThreeReplicas;
-        runs_both || case == STANDBY_CASES[1]
     }
 
     /// The goals that compare its figures. Each goal has at most one other side.
@@ -126,7 +118,13 @@ impl Destination {
     }
 
     /// Starts to copy the topic, and waits until it has caught up.
-    pub(super) fn follow(&mut self, ctx: &Ctx, source: &Source, topic: &Topic) -> Result<()> {
+    pub(super) fn follow(
+        &mut self,
+        ctx: &Ctx,
+        source: &Source,
+        topic: &Topic,
+        linger_ms: Option<u32>,
+    ) -> Result<()> {
         match self {
             Self::Tarn(cluster) => {
                 cluster.node(1).add_topics(MIRROR, &topic.name);
@@ -134,7 +132,9 @@ impl Destination {
             }
             Self::SetUp(cluster) => {
                 let bootstrap = cluster.bootstrap();
-                let configs = commands::set_up(&bootstrap, &source.bootstrap(), "")?;
+                let linger = linger_ms.map(|millis| format!("mirror.fetch.linger.ms={millis}"));
+                let linger = linger.unwrap_or_default();
+                let configs = commands::set_up(&bootstrap, &source.bootstrap(), &linger)?;
                 ctx.remark(format!("setup wrote {configs}"));
                 cluster.await_in_sync(&topic.name);
                 commands::await_point(&bootstrap)?;

@@ -21,7 +21,6 @@ use crate::scenarios::java_client::JavaClient;
 use crate::wan::{Shape, Wan};
 
 const TIMEOUT_MS: i32 = 60_000;
-const ROUND_TRIP: Duration = Duration::from_millis(30);
 const APPLICATION_TOPICS: [&str; 2] = ["input", "output"];
 const APPLICATION_PARTITIONS: i32 = 10;
 /// The files of one row's topic must not be deleted during a later row.
@@ -48,10 +47,6 @@ impl Source {
                 settings.push(("socket.send.buffer.bytes", "-1"));
                 let kafka =
                     Kafka::start_measured_in(wan.namespace(), wan.inner_address(), &settings);
-                wan.set_shape(Shape {
-                    one_way: ROUND_TRIP / 2,
-                    ..Shape::CLEAR
-                });
                 (kafka, Some(wan))
             }
         };
@@ -80,6 +75,16 @@ impl Source {
         let [_total, _transactions, _records] = client.run("run 100 1000")?;
         self.applications = Some(client);
         Ok(())
+    }
+
+    /// Has no effect on a source without a link.
+    pub(super) fn set_round_trip(&self, round_trip: Option<Duration>) {
+        if let Some((wan, round_trip)) = self.wan.as_ref().zip(round_trip) {
+            wan.set_shape(Shape {
+                one_way: round_trip / 2,
+                ..Shape::CLEAR
+            });
+        }
     }
 
     /// The topics that a destination copies beside the measured one.
