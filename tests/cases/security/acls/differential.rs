@@ -91,6 +91,8 @@ fn settings() -> (Settings, [u16; 2]) {
         .set("group.share.max.session.timeout.ms", 3_600_000)
         // A broker that a busy machine gets fenced answers otherwise.
         .set("broker.session.timeout.ms", 120_000)
+        // On a busy machine, the administrator's connection can be idle for over ten minutes.
+        .set("connections.max.idle.ms", 3_600_000)
         // Metadata tries to create topics, and what is absent stays so.
         .set("auto.create.topics.enable", true)
         .set("default.replication.factor", 2);
