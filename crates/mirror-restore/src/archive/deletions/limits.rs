@@ -133,7 +133,11 @@ pub(super) enum BySize {
 impl BySize {
     pub(super) fn of(retention_bytes: Highest, sample: &Sample, waited_ms: i64) -> BySize {
         let limit = retention_bytes.limit(sample);
-        let awaits_lag = sample.is_mirrored && sample.is_leader && !sample.is_lag_current;
+        // An earlier response can lack the very writes that made the source delete.
+        let noticed_ms = sample.now_ms - waited_ms;
+        let has_later_response = sample.fetched.is_some_and(|it| it.at_ms >= noticed_ms);
+        let knows_size = sample.is_lag_current && has_later_response;
+        let awaits_lag = sample.is_mirrored && sample.is_leader && !knows_size;
         if limit.is_some_and(|limit| reaches(sample.bytes, limit)) {
             BySize::Explained
         } else if limit.is_some() && awaits_lag && waited_ms < SIZE_WAIT_MS_MAX {
@@ -244,6 +248,24 @@ mod tests {
         ] {
             highest.update(900, &sample);
             assert_eq!(BySize::of(highest, &sample, 0), expected, "{sample:?}");
+        }
+    }
+
+    #[test]
+    fn the_size_of_the_source_comes_from_a_response_after_the_deletion_was_noticed() {
+        for (fetched_ms, waited_ms, expected) in [
+            (8_900, 0, Unknown),
+            (7_900, 1_000, Unknown),
+            (8_900, 1_000, Unexplained),
+        ] {
+            let sample = Sample {
+                now_ms: 9_000,
+                ..mirrored(fetched_ms, 50)
+            };
+            let mut highest = Highest::default();
+            highest.update(100, &sample);
+            let result = BySize::of(highest, &sample, waited_ms);
+            assert_eq!(result, expected, "{fetched_ms} {waited_ms}");
         }
     }
 
