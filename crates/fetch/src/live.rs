@@ -19,7 +19,7 @@ const LAG_MAX: Duration = Duration::from_secs(1);
 const YIELD_MIN: Duration = Duration::from_millis(250);
 /// They have room for what they get in this time, and for at least so many batches.
 const LIVE_ROOM: Duration = Duration::from_secs(1);
-const LIVE_BATCHES_MIN: i32 = 4;
+const LIVE_BATCHES_MIN: u16 = 4;
 /// If a backlog gets one batch in so many round trips, a cut batch costs more than a request for
 /// each batch.
 const ROUND_TRIPS_PER_BATCH: u32 = 8;
@@ -47,10 +47,10 @@ impl<R> Part<R> {
 
     /// Kafka cuts the last batch at the limit, and sends the cut part in vain. A limit of one byte
     /// brings exactly one batch when the partition is the first with records.
-    fn in_whole_batches(&self, bytes: i32, count_min: i32) -> i32 {
+    fn in_whole_batches(&self, bytes: i32, count_min: u16) -> i32 {
         match bytes.checked_div(self.batch_bytes) {
             None => bytes,
-            Some(count) if count < count_min => 1,
+            Some(count) if count < i32::from(count_min) => 1,
             Some(count) => (count * self.batch_bytes)
                 .saturating_add(self.batch_bytes / BATCH_TOLERANCE)
                 .min(bytes),
@@ -112,7 +112,10 @@ impl Division {
 
     /// The room for live partitions, which is at most `bytes_max`.
     pub(crate) fn live_bytes(&self, bytes_max: i32, now: Instant) -> i32 {
-        let batches = self.live.batch_bytes.saturating_mul(LIVE_BATCHES_MIN);
+        let batches = self
+            .live
+            .batch_bytes
+            .saturating_mul(LIVE_BATCHES_MIN.into());
         let bytes = self.live.rate.bytes_in(LIVE_ROOM, now).max(batches);
         self.live
             .in_whole_batches(bytes.min(bytes_max), LIVE_BATCHES_MIN)
@@ -131,7 +134,7 @@ impl Division {
         }
         let round_trips = self.round_trip.unwrap_or_default() * ROUND_TRIPS_PER_BATCH;
         let count_min = match backlogs.rate.bytes_in(round_trips, now) < backlogs.batch_bytes {
-            true => BATCHES_MIN.into(),
+            true => BATCHES_MIN,
             false => 2,
         };
         backlogs.in_whole_batches(bytes.min(bytes_max), count_min)

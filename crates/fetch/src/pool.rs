@@ -528,7 +528,7 @@ impl Generation {
             let mut unused = Vec::new();
             while open < tried {
                 let connect = || (self.shared.connect)();
-                let (opened, stop) = opener.wave(tried - open, open, connect).await;
+                let (opened, stop) = opener.wave(open..tried, connect).await;
                 open += opened.len();
                 unused.extend(opened);
                 if let Some(stop) = stop {

@@ -7,6 +7,8 @@
 //!
 //! Kafka enforces a quota over a window of 11 s. A burst that fills the window holds up all readers
 //! until it has left the window. So once a quota is met, other reads are spread evenly.
+//!
+//! Guards M-88.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -87,8 +87,8 @@ impl Sizing {
     }
 
     /// Of the bytes `received` for a partition, so many were `stored`.
-    pub(crate) fn served(&mut self, received: u64, stored: u64) {
-        let owed = self.room + received.saturating_sub(stored) * STORED_PER_LOST;
+    pub(crate) fn served(&mut self, received: u32, stored: u64) {
+        let owed = self.room + u64::from(received).saturating_sub(stored) * STORED_PER_LOST;
         let most = RESPONSE_BYTES_MAX.unsigned_abs().into();
         self.room = owed.saturating_sub(stored).min(most);
     }
@@ -236,7 +236,7 @@ mod tests {
                     let received = u64::try_from(sizing.room().max(limit).max(batch)).unwrap();
                     let whole = received - received % u64::try_from(batch).unwrap();
                     let received = received + u64::try_from(repeated).unwrap();
-                    sizing.served(received, whole);
+                    sizing.served(u32::try_from(received).unwrap(), whole);
                     sent += received;
                     stored += whole;
                 }

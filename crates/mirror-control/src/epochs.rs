@@ -3,6 +3,7 @@
 //! carries the epoch.
 
 use std::collections::HashMap;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -191,7 +192,7 @@ impl EpochBumper {
     }
 
     fn paced_partitions(&self) -> usize {
-        let stopping = self.stopping.load(Ordering::Relaxed);
+        let stopping = NonZeroUsize::new(self.stopping.load(Ordering::Relaxed));
         pace::size(self.broker.replicas.partition_count(), stopping)
     }
 

@@ -4,6 +4,7 @@
 //! pass over all of them, the cost would be quadratic. With pauses that grow in the same way, the
 //! number of passes stays the same.
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 /// Passes over this many partitions are too cheap to be delayed.
@@ -23,10 +24,10 @@ fn pause(partitions: usize, per_partition: Duration) -> Duration {
 
 /// The number that stands for a broker's `partitions` in these pauses while some are `stopping` for
 /// a failover. Applications wait for those, and a small failover has few events.
-pub fn size(partitions: usize, stopping: usize) -> usize {
+pub fn size(partitions: usize, stopping: Option<NonZeroUsize>) -> usize {
     match stopping {
-        0 => partitions,
-        _ => stopping.max(partitions / FAILOVER_HASTE),
+        None => partitions,
+        Some(stopping) => stopping.get().max(partitions / FAILOVER_HASTE),
     }
 }
 
@@ -54,7 +55,8 @@ mod tests {
             (20_000, 1, 10),
             (20_000, 20_000, 190),
         ] {
-            assert_eq!(after_pass(size(partitions, stopping)).as_millis(), pass_ms);
+            let paced = size(partitions, NonZeroUsize::new(stopping));
+            assert_eq!(after_pass(paced).as_millis(), pass_ms);
         }
     }
 

@@ -120,7 +120,6 @@ impl<P: FetchPolicy> Fetcher<P> {
         let begun = self.response.begun;
         let waited = begun.saturating_duration_since(self.sent.at);
         self.response.excused = waited + self.policy.options().linger;
-        let asked_bytes = self.sent.bytes_max;
         let mut bytes = 0;
         loop {
             match event {
@@ -156,7 +155,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                         self.policy.learn_broker(endpoint);
                     }
                     let answer = Answer {
-                        asked_bytes,
+                        asked_bytes: self.sent.bytes_max,
                         waited,
                         receiving: begun.elapsed(),
                         bytes,
@@ -383,7 +382,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                 let served = self.policy.served(partition, &progress);
                 self.own.throttling.measure(current.bytes, served.batches);
                 if served.batches > 0 {
-                    self.sizing.served(current.bytes.into(), served.bytes);
+                    self.sizing.served(current.bytes, served.bytes);
                 }
                 let is_backlog = self.own.catch_up.is_backlog(index, served);
                 self.own.catch_up.served(index, served);

@@ -4,6 +4,7 @@
 //! stops accepting. Its other clients then wait too, also behind attempts that were given up. So
 //! the first attempt that takes much longer than the others ends the opening.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use tarn_types::BoxFuture;
@@ -64,19 +65,18 @@ impl Opener {
         }
     }
 
-    /// Opens a few of the `missing` connections of a pool that has so many `existing` ones.
+    /// Opens a few of the `missing` connections of a pool, which are numbered from 0.
     pub(super) async fn wave<C: Send + 'static>(
         &mut self,
-        missing: usize,
-        existing: usize,
+        missing: Range<usize>,
         connect: impl Fn() -> BoxFuture<'static, Option<C>>,
     ) -> (Vec<C>, Option<Stop>) {
         let is_probe = self.handshake.is_none() || self.trust == Trust::Stalled;
-        let size = missing.min(if is_probe { PROBES } else { WAVE_MAX });
+        let size = missing.len().min(if is_probe { PROBES } else { WAVE_MAX });
         let usual_wait = self.handshake.map(|it| it * 3 / 2 + GAP_MAX);
         // A full link slows all attempts alike. The long wait must hold no connection.
         let mut wait = usual_wait
-            .filter(|_| !is_probe || existing > 0)
+            .filter(|_| !is_probe || missing.start > 0)
             .unwrap_or(PROBE_WAIT);
         let began = Instant::now();
         let mut attempts: JoinSet<_> = (0..size).map(|_| connect()).collect();
@@ -135,7 +135,7 @@ mod tests {
         let mut opener = Opener::new(handshake);
         let mut all = Vec::new();
         while all.len() < count {
-            let (opened, stop) = opener.wave(count - all.len(), all.len(), &connect).await;
+            let (opened, stop) = opener.wave(all.len()..count, &connect).await;
             all.extend(opened);
             if let Some(stop) = stop {
                 all.truncate(stop.kept(all.len()));

@@ -2,6 +2,7 @@
 //! results in. What is due is decided by [`super::partition_state`].
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -110,8 +111,8 @@ impl LifeCycle {
                 scan.awaits_store
                     .then_some("the state store is unavailable"),
             );
-            let stopping = scan.stopping;
-            self.bumper.stopping.store(stopping, Ordering::Relaxed);
+            let stopping = NonZeroUsize::new(scan.stopping);
+            self.bumper.stopping.store(scan.stopping, Ordering::Relaxed);
             self.send(scan, &hooks);
             let asked = self.sweep.swap(false, Ordering::Relaxed);
             if asked || swept.elapsed() >= SWEEP_EVERY {

@@ -5,6 +5,7 @@
 //! ([`crate::claims`]), and, where the source has no topic ids, only when they are proven to follow
 //! ours ([`super::proof`]).
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,12 +75,13 @@ impl MirrorPolicy {
         self.source.pool(key.broker, &self.mirror.settings())
     }
 
-    /// The offset up to which the source would serve records.
-    fn readable_end(&self, high_watermark: i64, last_stable_offset: i64) -> i64 {
-        if last_stable_offset < high_watermark && self.options().read_committed {
-            return last_stable_offset;
+    /// The offset up to which the source would serve records. The `unstable` offsets reach from its
+    /// last stable offset to its high watermark.
+    fn readable_end(&self, unstable: Range<i64>) -> i64 {
+        if !unstable.is_empty() && self.options().read_committed {
+            return unstable.start;
         }
-        high_watermark
+        unstable.end
     }
 
     fn find_leader(
@@ -390,7 +392,7 @@ impl FetchPolicy for MirrorPolicy {
             self.mirror.use_read_replica(partition, node, ends.source);
         }
         let has_news = has_records
-            || self.readable_end(start.high_watermark, start.last_stable_offset) > ends.local;
+            || self.readable_end(start.last_stable_offset..start.high_watermark) > ends.local;
         if has_news && !may_take(partition, from, requested.begun) {
             return None;
         }
@@ -430,7 +432,7 @@ impl FetchPolicy for MirrorPolicy {
             self.mirror.wake();
             return Finished::Unused;
         }
-        let source_end = self.readable_end(progress.high_watermark, progress.last_stable_offset);
+        let source_end = self.readable_end(progress.last_stable_offset..progress.high_watermark);
         partition.with(|s| {
             s.ranges.source_end = source_end;
             s.bytes_min = progress.cut_batch_bytes;
@@ -555,7 +557,7 @@ impl FetchPolicy for MirrorPolicy {
     }
 
     fn served(&self, partition: &PartitionFetchState, progress: &PartitionProgress) -> Served {
-        let end = self.readable_end(progress.high_watermark, progress.last_stable_offset);
+        let end = self.readable_end(progress.last_stable_offset..progress.high_watermark);
         let left = end.saturating_sub(partition.local.log().log_end_offset());
         let appended = progress.appended.as_ref();
         let offsets = appended.and_then(|it| Some(it.end_offset.abs_diff(it.first_offset?)));
