@@ -235,6 +235,14 @@ fn state(group: &Group) -> Transcript {
             &try_call(group.port, "FindCoordinator", version, &request).unwrap()
         ))
     };
+    // Kafka's share coordinator learns of a topic after the partitions accept records.
+    wait::until(SOON, "the coordinator knows the topic", || {
+        let answer = summary(0);
+        errors(&answer)
+            .is_empty()
+            .then_some(())
+            .ok_or(answer.to_string())
+    });
     vec![
         ("read nothing", group.read(0, 0)),
         ("write to nothing", group.write(0, [1, 0], 0, &[])),
