@@ -8,7 +8,7 @@
 #   bin/test.sh lint             rustfmt, clippy, shellcheck, eslint, tsc, cargo-deny, mdbook and tidy
 #   bin/test.sh full             all of the above, then those of the next line
 #   bin/test.sh portable | memcheck | gates | storm [--long] | rolling-upgrade
-#   bin/test.sh soak [FILTER]    the long forms listed in tests/soak.txt
+#   bin/test.sh soak [FILTER]    the rows of tests/soak.txt that have no result for this build yet
 # shellcheck disable=SC2317  # The functions are called through `phase`.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
@@ -325,14 +325,50 @@ long_form() ( # a row of tests/soak.txt
   cargo_test --workspace "${test[@]}" -- --include-ignored --nocapture --test-threads=1 "$2"
 )
 
+# The commit, and a checksum of the uncommitted changes and of a given binary.
+build_name() {
+  local commit checksum
+  commit=$(git rev-parse --short HEAD) || return 1
+  checksum=$({ git diff HEAD; [ -z "$given_bin" ] || cat "$given_bin"; } | sha256sum) || return 1
+  echo "$commit-${checksum:0:8}"
+}
+
+# Prints the line of a row that has a result. Its fields are the result, the seconds and the row.
+find_result() { # file of results, row
+  awk -F '\t' -v row="$2" '$3 == row { print; found = 1 } END { exit !found }' "$1"
+}
+
+soak_row() { # file of results, row
+  local test filter setting result=passed began=$SECONDS
+  read -r test filter setting <<< "$2"
+  TARN_NOT_RUN=$work/row-not-run phase "$2" long_form "$test" "$filter" "$setting" || result=FAILED
+  if [ -s "$work/row-not-run" ]; then
+    [ "$result" = FAILED ] || result="not run"
+    cat "$work/row-not-run" >> "$TARN_NOT_RUN"
+    rm "$work/row-not-run"
+  fi
+  printf '%s\t%d\t%s\n' "$result" $((SECONDS - began)) "$2" >> "$1"
+  [ "$result" = passed ] || cp "$work/output" "${1%/*}/${2//[^[:alnum:]_]/-}.log"
+}
+
+# A row runs once for each build, so a second run cannot hide a failure.
 soak() { # filter
-  local rows row test filter setting
-  mapfile -t rows < <(grep -v '^#' tests/soak.txt | grep -F -- "$1")
+  local rows row build results earlier
+  build=$(build_name) || { failed+=("the soak tests need a Git checkout"); return; }
+  results=$target/soak/$build/results.txt
+  mkdir -p "${results%/*}"
+  touch "$results"
+  mapfile -t rows < <(grep -v '^#' tests/soak.txt | grep -F -- "$1" | tr -s ' ')
   [ ${#rows[@]} -gt 0 ] || failed+=("no row of tests/soak.txt matches the filter")
   for row in "${rows[@]}"; do
-    read -r test filter setting <<< "$row"
-    phase "$filter ($setting)" long_form "$test" "$filter" "$setting"
+    if earlier=$(find_result "$results" "$row"); then
+      [[ $earlier != FAILED* ]] || failed+=("$row (in an earlier run)")
+    else
+      soak_row "$results" "$row"
+    fi
   done
+  echo "== results of this build, in $results"
+  cat "$results"
 }
 
 command -v cargo >/dev/null || { echo "The tests need Rust. Install it with rustup." >&2; exit 1; }
