@@ -11,14 +11,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::live::LIVE_LAG_MAX;
+
 /// For so many bytes in the chosen order, one goes to the partition that has waited longest.
 const ORDERED_PER_OLDEST: i64 = 3;
 
 /// From this size, the records of a partition in a response may be a backlog.
 const BACKLOG_BYTES_MIN: u64 = 128 << 10;
-
-/// A partition is live up to this lag. Under a low rate, one batch of a backlog can take seconds.
-const LIVE_LAG_MAX: Duration = Duration::from_secs(30);
 
 /// Which of the partitions that are behind are served first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,6 +59,8 @@ pub(crate) struct Window {
 struct Backlog {
     offsets: u64,
     bytes_per_offset: Option<f64>,
+    /// The average batch of its last records.
+    batch_bytes: i64,
     /// Estimated when it joined the queue.
     bytes: i64,
     /// Its number in the queue while it waits.
@@ -85,6 +86,8 @@ pub(crate) struct CatchUp {
     admitted: BTreeSet<usize>,
     /// Of the last records; stands in for partitions that have had none.
     bytes_per_offset: f64,
+    /// The largest average batch that any partition has had.
+    batch_bytes_max: i64,
     /// Positive = it is the turn of the partition that has waited longest.
     owed_to_oldest: i64,
     /// How often the window is doubled, because estimates were too high.
@@ -170,6 +173,11 @@ impl CatchUp {
             self.bytes_per_offset = served.bytes as f64 / served.offsets as f64;
             self.backlogs[index].bytes_per_offset = Some(self.bytes_per_offset);
         }
+        if let Some(average) = served.bytes.checked_div(served.batches) {
+            let average = i64::try_from(average).unwrap_or(i64::MAX);
+            self.backlogs[index].batch_bytes = average;
+            self.batch_bytes_max = self.batch_bytes_max.max(average);
+        }
         if served.offsets > 0 || served.offsets_left == 0 {
             self.release(index);
         }
@@ -230,7 +238,9 @@ impl CatchUp {
         };
         room -= others.iter().map(|&i| cost(&self.backlogs[i])).sum::<i64>();
         // The window may have been a far larger one.
-        self.owed_to_oldest = self.owed_to_oldest.clamp(-ORDERED_PER_OLDEST * most, most);
+        let turn_max = most.max(self.batch_bytes_max);
+        let owed_min = -ORDERED_PER_OLDEST * turn_max;
+        self.owed_to_oldest = self.owed_to_oldest.clamp(owed_min, turn_max);
         while room > 0 {
             let (next, weight) = match self.order {
                 _ if self.owed_to_oldest > 0 => {
@@ -241,7 +251,8 @@ impl CatchUp {
             };
             let Some(index) = next else { return };
             let bytes = cost(&self.backlogs[index]);
-            self.owed_to_oldest += weight * bytes;
+            // A turn brings a whole batch, however small the window is.
+            self.owed_to_oldest += weight * bytes.max(self.backlogs[index].batch_bytes);
             room -= bytes;
             self.release(index);
             self.admitted.insert(index);
@@ -351,6 +362,33 @@ mod tests {
             }
             assert_eq!(turns, expected, "{order:?}");
         }
+    }
+
+    #[test]
+    fn the_parts_are_bytes_also_if_each_request_brings_one_batch() {
+        let (lags, batch_bytes) = ([500, 500], [16_000, 900_000]);
+        let one_batch = Window {
+            bytes: 1,
+            partition_bytes: 1,
+            ..ONE
+        };
+        let mut queue = CatchUp::new(2);
+        let mut copied = [0; 2];
+        let mut admitted = vec![0, 1];
+        for _ in 0..5_000 {
+            for index in admitted.drain(..) {
+                let bytes = batch_bytes[index];
+                let served = Served {
+                    bytes,
+                    ..left(lags[index])
+                };
+                queue.served(index, served);
+                copied[index] += bytes;
+            }
+            queue.admit(one_batch, Instant::now(), &mut admitted);
+        }
+        let parts = copied[0] as f64 / copied[1] as f64;
+        assert!((2.8..3.2).contains(&parts), "{copied:?}");
     }
 
     #[test]

@@ -45,6 +45,7 @@ pub use bounds::{LogBounds, NoOffset, bounds_request, read_all_bounds, read_boun
 pub use catch_up::{CatchUpOrder, Served};
 pub use fetcher::{FetcherEnd, scan_every};
 pub use held_back::HeldBackReason;
+pub use live::LIVE_LAG_MAX;
 pub use manager::{Ended, FetcherManager, Outcome, Pause};
 pub use placement::{FetcherKey, Placement};
 pub use policy::{
@@ -52,7 +53,7 @@ pub use policy::{
     RequestLimits, Requested,
 };
 pub use pool::{ConnectionPool, PoolLimit};
-pub use ranges::{Chunk, LIVE_LAG_MAX, RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader};
+pub use ranges::{Chunk, RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader};
 pub use session::{FetchSession, PartitionRequest, PartitionRequests, Plan};
 pub use shared_rate::{RecentRate, SharedRate};
 pub use sizing::Answer;

@@ -14,8 +14,10 @@ use crate::shared_rate::RecentRate;
 use crate::sizing::Answer;
 use crate::throttle::{BATCHES_MIN, OVERLAP_BATCHES_MIN};
 
+/// A partition is live up to this lag. Under a low rate, one batch of a backlog can take seconds.
+pub const LIVE_LAG_MAX: Duration = Duration::from_secs(30);
 /// Live partitions are late from this lag.
-const LAG_MAX: Duration = Duration::from_secs(1);
+pub(crate) const LAG_MAX: Duration = Duration::from_secs(1);
 const YIELD_MIN: Duration = Duration::from_millis(250);
 /// They have room for what they get in this time, and for at least so many batches.
 const LIVE_ROOM: Duration = Duration::from_secs(1);

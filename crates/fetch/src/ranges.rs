@@ -26,10 +26,10 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-use crate::CatchUpOrder;
+use crate::live::LAG_MAX;
 use crate::pool::ConnectionPool;
+use crate::{CatchUpOrder, Throttle};
 use memory::{Account, BUDGET, Reservation};
-pub use order::LIVE_LAG_MAX;
 use order::{Candidate, Turn, Writes};
 use plan::{Density, Discontinuous, Plan, Wanted};
 use request::{Exchange, Part};
@@ -53,6 +53,11 @@ pub trait RangeKey {
     /// Counts bytes when they are requested, and any excess when it arrives.
     fn count(&self, _bytes: usize) {}
 
+    /// The throttles that it shares with fetchers and other reads.
+    fn throttles(&self) -> Vec<Arc<Throttle>> {
+        Vec::new()
+    }
+
     /// So many received bytes were of no use.
     fn discarded(&self, _bytes: usize) {}
 }
@@ -66,6 +71,10 @@ impl<K: RangeKey> RangeKey for Arc<K> {
 
     fn count(&self, bytes: usize) {
         K::count(self, bytes);
+    }
+
+    fn throttles(&self) -> Vec<Arc<Throttle>> {
+        K::throttles(self)
     }
 
     fn discarded(&self, bytes: usize) {
@@ -342,7 +351,9 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             let lag = active.writes().live_lag().filter(|_| is_preferred);
             active.is_live = lag.is_some();
             if let Some(lag) = lag {
-                self.pool.observe_live(lag + exchange.sent.elapsed());
+                let lag = lag + exchange.sent.elapsed();
+                self.pool.observe_live(lag);
+                active.report_lateness(lag);
             }
             match received {
                 Ok(()) => self.arrived.extend([id]),
@@ -401,13 +412,10 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             for part in &parts {
                 if let Some(active) = self.reads.get_mut(&part.id) {
                     active.plan.requested(&part.wanted);
-                    active.key.count(part.wanted.counted_bytes());
-                    let (rate, bytes) =
-                        (&self.pool.shared_rate, part.wanted.counted_bytes() as u64);
-                    match active.is_live {
-                        true => rate.count_live(bytes, now),
-                        false => rate.count_other(bytes, now),
-                    }
+                    let bytes = part.wanted.counted_bytes();
+                    active.count(bytes);
+                    let rate = &self.pool.shared_rate;
+                    rate.count_range(bytes as u64, active.is_live, now);
                 }
             }
             self.requests_sent += 1;
@@ -456,7 +464,7 @@ impl<K: RangeKey + Clone> RangeReader<K> {
             }
             let is_remote = Some(wanted.offsets.start) < active.read.local_start;
             let remote_read = is_remote.then(|| self.remote_reads.clone().try_acquire_owned());
-            if active.key.may_request()
+            if active.may_request()
                 && let Ok(remote_read) = remote_read.transpose()
                 && let Some(memory) = self.memory.reserve(wanted.bytes, wanted.is_next)
                 && named.insert((&*active.read.topic, active.read.partition))
@@ -480,6 +488,31 @@ impl<K: RangeKey + Clone> RangeReader<K> {
 }
 
 impl<K: RangeKey> ActiveRead<K> {
+    fn may_request(&self) -> bool {
+        let now = Instant::now();
+        let admits = |it: &Arc<Throttle>| it.admits(now) && (self.is_live || it.shared.admits(now));
+        self.key.may_request() && self.key.throttles().iter().all(admits)
+    }
+
+    fn count(&self, bytes: usize) {
+        let now = Instant::now();
+        self.key.count(bytes);
+        for throttle in self.key.throttles() {
+            throttle.count(bytes as u64, now);
+            throttle.shared.count_range(bytes as u64, self.is_live, now);
+        }
+    }
+
+    /// Makes the backlogs under its throttles wait if this live partition is late.
+    fn report_lateness(&self, lag: Duration) {
+        let now = Instant::now();
+        for throttle in self.key.throttles() {
+            if lag >= LAG_MAX && throttle.is_reached(now) {
+                throttle.shared.yield_for(LAG_MAX, now);
+            }
+        }
+    }
+
     fn writes(&self) -> Writes {
         let remaining = &self.plan.remaining;
         Writes {
@@ -505,7 +538,7 @@ impl<K: RangeKey> ActiveRead<K> {
     }
 
     fn receive(&mut self, part: Part, sent: Instant, read_committed: bool) -> Result<(), RangeEnd> {
-        self.key.count(
+        self.count(
             part.records
                 .len()
                 .saturating_sub(part.wanted.counted_bytes()),
@@ -536,5 +569,46 @@ impl<K: RangeKey> ActiveRead<K> {
         }
         self.served_at = Instant::now();
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_client::Connection;
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[derive(Clone)]
+    struct Throttled(Arc<Throttle>);
+
+    impl RangeKey for Throttled {
+        fn throttles(&self) -> Vec<Arc<Throttle>> {
+            vec![self.0.clone()]
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_leaves_its_throttle_to_a_live_partition_that_is_late() {
+        for (lag, backlog_continues) in [(LAG_MAX / 2, true), (LAG_MAX * 12, false)] {
+            let pool = ConnectionPool::new(4, None, || Box::pin(async { None::<Connection> }));
+            let mut reader = RangeReader::new(pool);
+            reader.options.order = CatchUpOrder::SmallLagFirst;
+            let key = Throttled(Throttle::new(1_000_000, Instant::now()));
+            for is_live in [true, false] {
+                let read = RangeRead::new("t".into(), 0, LeaderEpoch(0), 0..100);
+                reader.add(key.clone(), RangeRead { is_live, ..read });
+            }
+            let live = &reader.reads[&1];
+            let backlog = &reader.reads[&2];
+            backlog.count(100_000);
+            assert!(!live.may_request(), "the throttle is in debt");
+            live.report_lateness(lag);
+            advance(LAG_MAX / 2).await;
+            assert!(live.may_request());
+            assert_eq!(backlog.may_request(), backlog_continues);
+            advance(LAG_MAX).await;
+            assert!(backlog.may_request());
+        }
     }
 }

@@ -105,6 +105,14 @@ impl SharedRate {
         }
     }
 
+    /// Counts the bytes of a range.
+    pub(crate) fn count_range(&self, bytes: u64, is_live: bool, now: Instant) {
+        match is_live {
+            true => self.count_live(bytes, now),
+            false => self.count_other(bytes, now),
+        }
+    }
+
     /// Counts bytes of live partitions.
     pub(crate) fn count_live(&self, bytes: u64, now: Instant) {
         if bytes > 0 {

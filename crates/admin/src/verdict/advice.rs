@@ -175,7 +175,10 @@ impl Facts<'_> {
                 let remedy = self.failing_item().and_then(|item| item.remedy.as_deref());
                 Advice::say(remedy.unwrap_or("Resolve the problems that the status shows."))
             }
-            Diagnosis::Lagging => Advice::say("No action is needed while the lag falls."),
+            Diagnosis::Lagging => Advice::say(
+                "No action is needed while the lag falls. If it keeps growing, the mirror needs a \
+                 higher rate.",
+            ),
             Diagnosis::Healthy if self.has_notice(Cause::LateRecords) => self.export_late(),
             Diagnosis::Healthy if self.has_notice(Cause::Salvaged) => self.export_salvaged(),
             Diagnosis::Healthy => Advice::say("No action is needed."),

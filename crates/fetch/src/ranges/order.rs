@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use crate::CatchUpOrder;
+use crate::live::LIVE_LAG_MAX;
 
-/// A partition is live if its producers have written all that it lacks within this time.
-pub const LIVE_LAG_MAX: Duration = Duration::from_secs(10);
 /// One request in this many serves the partitions that have waited longest, whatever the order.
 const OLDEST_EVERY: u64 = 4;
 
@@ -70,7 +69,7 @@ mod tests {
     fn a_partition_is_live_if_it_lacks_only_recent_records() {
         for (seconds, written, missing, expected) in [
             (1, 1_000, 1_500, true),
-            (1, 1_000, 10_001, false),
+            (1, 1_000, 30_001, false),
             (60, 60_000, 9_000, true),
             (60, 100, 9_000, false),
             (1, 0, 1, false),

@@ -22,6 +22,8 @@ const LIVE_ALONE: Duration = Duration::from_secs(12);
 /// In this time a backlog fills a quota's window, and its burst leaves the window again.
 const START: Duration = Duration::from_secs(18);
 
+const DOWNTIME: Duration = Duration::from_secs(3);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Limit {
     Link,
@@ -61,6 +63,8 @@ struct Case {
     fetchers: i32,
     round_trip_ms: u64,
     linger_ms: u64,
+    /// The mirror restarts when the backlog is added.
+    restarts: bool,
 }
 
 #[derive(Debug)]
@@ -93,6 +97,7 @@ impl Case {
             fetchers: random.pick(&[1, 2, 2, 4]),
             round_trip_ms: random.pick(&[0, 4, 30, 70]),
             linger_ms: random.pick(&[0, 25, 250]),
+            restarts: false,
         }
     }
 
@@ -149,6 +154,11 @@ impl Case {
         // A mirror that keeps up uses one fetcher.
         fetchers.assign(&mirror, placed(live, 1));
         sleep(LIVE_ALONE).await;
+        if self.restarts {
+            fetchers.assign(&mirror, BTreeMap::new());
+            sleep(DOWNTIME).await;
+            live.iter().for_each(|it| it.forget_lag());
+        }
         fetchers.assign(&mirror, placed(&all, self.fetchers));
         let began = Instant::now();
         let take_lag = || live.iter().map(|it| it.take_longest_lag()).max().unwrap();
@@ -213,6 +223,19 @@ fn a_backlog_gets_what_live_partitions_leave_of_a_throttle() {
 #[test]
 fn a_backlog_gets_what_live_partitions_leave_of_a_quota() {
     assert_live_goes_first(Limit::Quota);
+}
+
+#[test]
+fn live_partitions_go_first_again_after_a_restart() {
+    for seed in 0..SEEDS {
+        let limit = [Limit::Link, Limit::Throttle][seed as usize % 2];
+        let case = Case {
+            restarts: true,
+            seconds: 40.0,
+            ..Case::drawn(limit, seed)
+        };
+        assert!(case.run().lag.as_secs_f64() <= 2.0, "{case:?}");
+    }
 }
 
 #[test]

@@ -21,6 +21,8 @@ use crate::seam::FetchProgress;
 const ENDS_MAX: usize = 32;
 /// With a longer time between two answers, the source was not watched.
 const WATCHED_GAP_MS_MAX: i64 = 10_000;
+/// In a shorter time, one batch would pass for a high rate of writes.
+const RATE_AFTER_MS: i64 = 1_000;
 /// The average size of records follows about the last so many bytes.
 const AVERAGE_OVER_BYTES: u64 = 16 << 20;
 
@@ -100,10 +102,24 @@ impl Lag {
         self.newest.map(|end| end.valid_ms)
     }
 
-    /// The time since the source last had no more than what is here now.
-    pub(super) fn since_complete(&self, now_ms: i64) -> Option<Duration> {
-        let elapsed_ms = now_ms.saturating_sub(self.complete_until_ms?);
+    /// The time since the source last had no more than what is here now. After a start, the rate at
+    /// which the source is written gives an estimate.
+    pub(super) fn time_behind(&self, now_ms: i64) -> Option<Duration> {
+        let elapsed_ms = match self.complete_until_ms {
+            Some(complete_ms) => now_ms.saturating_sub(complete_ms),
+            None => self.ms_to_write_the_missing(now_ms)?,
+        };
         u64::try_from(elapsed_ms).ok().map(Duration::from_millis)
+    }
+
+    fn ms_to_write_the_missing(&self, now_ms: i64) -> Option<i64> {
+        let first = self.earlier.front()?;
+        let newest = self.newest?;
+        let watched_ms = now_ms.saturating_sub(first.seen_ms);
+        let written = newest.offset.saturating_sub(first.offset);
+        let missing = newest.offset.saturating_sub(self.local_end);
+        let estimate_ms = missing.saturating_mul(watched_ms).checked_div(written);
+        estimate_ms.filter(|_| watched_ms >= RATE_AFTER_MS)
     }
 
     /// The source told its high watermark.
@@ -266,11 +282,28 @@ mod tests {
         let mut lag = Lag::default();
         lag.source_ends_at(50, Exchange::at(1_000));
         lag.local_ends_at(49);
-        assert_eq!(lag.since_complete(2_000), None);
+        assert_eq!(lag.time_behind(2_000), None);
         lag.local_ends_at(50);
         lag.source_ends_at(90, Exchange::at(2_000));
-        assert_eq!(lag.since_complete(3_000), Some(Duration::from_secs(2)));
-        assert_eq!(lag.since_complete(999), None);
+        assert_eq!(lag.time_behind(3_000), Some(Duration::from_secs(2)));
+        assert_eq!(lag.time_behind(999), None);
+    }
+
+    #[test]
+    fn after_a_start_the_rate_of_writes_tells_the_time_behind() {
+        // The source has 1,000 offsets at first sight.
+        for (local_end, source_end, now_ms, expected_s) in [
+            (700, 1_200, 2_000, Some(5)),
+            (0, 1_002, 2_000, Some(1_002)),
+            (700, 1_000, 2_000, None),
+            (700, 1_200, 10, None),
+        ] {
+            let mut lag = Lag::default();
+            lag.source_ends_at(1_000, Exchange::at(0));
+            lag.local_ends_at(local_end);
+            lag.source_ends_at(source_end, Exchange::at(now_ms));
+            assert_eq!(lag.time_behind(now_ms), expected_s.map(Duration::from_secs));
+        }
     }
 
     #[test]

@@ -570,7 +570,7 @@ impl FetchPolicy for MirrorPolicy {
     }
 
     fn lag(&self, partition: &PartitionFetchState, now: TimeMs) -> Option<Duration> {
-        partition.tracker.lock().lag.since_complete(now.0)
+        partition.tracker.lock().lag.time_behind(now.0)
     }
 
     fn shared_rate(&self) -> Arc<SharedRate> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tarn_client::{LocalStarts, REMOTE_READ_WAIT_MS, REMOTE_READS_MAX};
 use tarn_fetch::{
     Behind, Chunk, ConnectionPool, FetchedPartition, LIVE_LAG_MAX, PoolLimit, RangeEnd, RangeKey,
-    RangeOptions, RangeRead, RangeReader, Requested,
+    RangeOptions, RangeRead, RangeReader, Requested, Throttle,
 };
 use tarn_mirror_model::config::Isolation;
 use tarn_mirror_model::limit::CopyLimit;
@@ -74,18 +74,13 @@ struct Handover {
 
 impl RangeKey for Handover {
     fn may_request(&self) -> bool {
-        let now = Instant::now();
-        let throttles = self.mirror.throttles.load();
-        let mut throttles = throttles.of(self.partition.name());
-        self.is_valid()
-            && !self.partition.local.awaits_upload()
-            && throttles.all(|(_, it)| it.admits(now))
+        self.is_valid() && !self.partition.local.awaits_upload()
     }
 
-    fn count(&self, bytes: usize) {
-        for (_, throttle) in self.mirror.throttles.load().of(self.partition.name()) {
-            throttle.count(bytes as u64, Instant::now());
-        }
+    fn throttles(&self) -> Vec<Arc<Throttle>> {
+        let throttles = self.mirror.throttles.load();
+        let own = throttles.of(self.partition.name());
+        own.map(|(_, it)| it.clone()).collect()
     }
 
     fn discarded(&self, bytes: usize) {
@@ -226,7 +221,7 @@ impl Job {
         let leader_epoch = mirror.source().fencing_epoch(leader.epoch);
         let last_epoch = last_epoch(&partition.local);
         // A fetcher forgets which partitions are live when its assignment changes.
-        let lag = partition.tracker.lock().lag.since_complete(now_ms());
+        let lag = partition.tracker.lock().lag.time_behind(now_ms());
         let is_live = behind.is_live || lag.is_some_and(|it| it <= LIVE_LAG_MAX);
         partition.with(|s| {
             if s.ranges.rests_until > Some(now) || !leader_epoch.is_known() {

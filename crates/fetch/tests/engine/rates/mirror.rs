@@ -51,6 +51,12 @@ impl Partition {
         progress.longest_lag = progress.longest_lag.max(lag.unwrap_or_default());
     }
 
+    pub(super) fn forget_lag(&self) {
+        let mut progress = self.progress.lock();
+        progress.source_ends.clear();
+        progress.complete_at = None;
+    }
+
     /// The longest time for which a new batch was missing since the last call.
     pub(super) fn take_longest_lag(&self) -> Duration {
         self.measure_lag();
@@ -186,7 +192,14 @@ impl FetchPolicy for Mirror {
     }
 
     fn lag(&self, partition: &Partition, _: TimeMs) -> Option<Duration> {
-        Some(partition.progress.lock().complete_at?.elapsed())
+        let progress = partition.progress.lock();
+        if let Some(complete_at) = progress.complete_at {
+            return Some(complete_at.elapsed());
+        }
+        // A mirror needs a second to estimate the lag from the rate of writes.
+        let watched = progress.source_ends.front()?.1.elapsed();
+        let oldest_missing = partition.log.written_at(progress.end)?;
+        (watched.as_secs() >= 1).then(|| oldest_missing.elapsed())
     }
 
     fn shared_rate(&self) -> Arc<SharedRate> {
