@@ -437,6 +437,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         self.scan.nudges_seen = nudges;
         self.scan.response_seen = self.response.number();
         self.find_starts(&due, connection).await?;
+        self.find_live();
         self.sizing
             .configure(self.policy.options().response_bytes_max);
         if let Some(sent) = self.scan.complete_sent.take() {

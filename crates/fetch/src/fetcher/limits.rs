@@ -11,7 +11,7 @@ use crate::live::Division;
 use crate::size_limits::Scope;
 use crate::sizing::{Answer, Sizing};
 use crate::throttle::{Demand, Throttling};
-use crate::{FetchPolicy, SharedRate};
+use crate::{FetchPolicy, Moment, SharedRate};
 
 /// Without a limit, partitions for so many responses are admitted: sizes are estimates, and a
 /// response that is not full costs throughput.
@@ -93,6 +93,17 @@ impl<P: FetchPolicy> Fetcher<P> {
         self.policy.partitions_wait();
         let _ = tokio::time::timeout(wait, self.shared.changed()).await;
         false
+    }
+
+    /// Asks which of the waiting partitions are live. After a start, their lag becomes known while
+    /// no response mentions them.
+    pub(super) fn find_live(&mut self) {
+        let catch_up = &mut self.own.catch_up;
+        let now = Moment::now();
+        for index in Vec::from_iter(catch_up.all_behind()) {
+            let partition = &self.assignment.partitions[index];
+            catch_up.lags(index, self.policy.lag(partition, now.time), now.instant);
+        }
     }
 
     /// Sizes the next response and admits partitions to it, each with at most `share` bytes.

@@ -155,7 +155,7 @@ impl Case {
         fetchers.assign(&mirror, placed(live, 1));
         sleep(LIVE_ALONE).await;
         if self.restarts {
-            fetchers.assign(&mirror, BTreeMap::new());
+            fetchers.shutdown().await;
             sleep(DOWNTIME).await;
             live.iter().for_each(|it| it.forget_lag());
         }
