@@ -52,7 +52,7 @@ pub use policy::{
     AfterError, Behind, FetchOptions, FetchPolicy, FetchedPartition, Finished, Moment, NextRequest,
     RequestLimits, Requested,
 };
-pub use pool::{ConnectionPool, PoolLimit};
+pub use pool::{ConnectionPool, DISTANT_FROM, PoolLimit};
 pub use ranges::{Chunk, RangeEnd, RangeKey, RangeOptions, RangeRead, RangeReader};
 pub use session::{FetchSession, PartitionRequest, PartitionRequests, Plan};
 pub use shared_rate::{RecentRate, SharedRate};

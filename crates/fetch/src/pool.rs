@@ -29,7 +29,7 @@ pub use width::PoolLimit;
 use width::{Sample, Width, reserved_for_live};
 
 /// A broker that has ever responded faster gets no extra connections.
-const DISTANT_FROM: Duration = Duration::from_millis(10);
+pub const DISTANT_FROM: Duration = Duration::from_millis(10);
 /// Behind a proxy the TCP handshake is fast. This many slow requests then prove the distance.
 const PROBES: usize = 8;
 /// The time for new connections to leave TCP's slow start.

@@ -18,6 +18,8 @@ pub(crate) const RESPONSE_BYTES_MAX: i32 = 55 * 1024 * 1024;
 const WAIT_SHARE: u32 = 32;
 /// Limits grow until so many bytes are stored for each one of a cut or repeated batch.
 const STORED_PER_LOST: u64 = 12;
+/// A response that takes up to this time does not hold back the live partitions behind it.
+const PROMPT: Duration = Duration::from_millis(250);
 /// After this many empty responses in a row a Fetch may wait longer.
 const QUIET_ROUNDS: u32 = 3;
 /// How much longer it may wait then.
@@ -58,6 +60,7 @@ pub(crate) struct Sizing {
     bytes_max: i32,
     /// The bytes that must still be stored to make up for cut and repeated batches.
     room: u64,
+    prompt_bytes: u64,
     quiet_rounds: u32,
     last: Option<Answer>,
 }
@@ -69,6 +72,7 @@ impl Sizing {
             configured,
             bytes_max: configured.unwrap_or(FETCH_RESPONSE_MAX_BYTES),
             room: 0,
+            prompt_bytes: 0,
             quiet_rounds: 0,
             last: None,
         }
@@ -97,6 +101,11 @@ impl Sizing {
     /// that fits below a limit.
     pub(crate) fn room(&self) -> i32 {
         i32::try_from(self.room).unwrap_or(i32::MAX)
+    }
+
+    /// The bytes that the connection has recently carried in the time [`PROMPT`].
+    pub(crate) fn prompt_bytes(&self) -> i32 {
+        i32::try_from(self.prompt_bytes).unwrap_or(i32::MAX)
     }
 
     /// By what factor responses have grown.
@@ -145,6 +154,10 @@ impl Sizing {
     /// Learns from a complete answer how long the next one may take.
     pub(crate) fn heard(&mut self, answer: Answer) {
         self.last = Some(answer);
+        let time = (answer.waited + answer.receiving).max(Duration::from_millis(1));
+        let carried = answer.bytes as f64 * PROMPT.div_duration_f64(time);
+        // A pause of the source makes one response slow, and the next one large.
+        self.prompt_bytes = (carried as u64).max(self.prompt_bytes / 4 * 3);
         self.quiet_rounds = if answer.bytes == 0 {
             self.quiet_rounds.saturating_add(1)
         } else {
@@ -188,6 +201,23 @@ mod tests {
             sizing.answered(answer(100, u64::try_from(bytes).unwrap() / 50_000, bytes));
         }
         assert_eq!(sizing.bytes_max(), RESPONSE_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_prompt_response_has_room_for_what_the_connection_has_carried() {
+        for (responses, prompt_bytes) in [
+            (&[(70, 30, 400_000)][..], 1_000_000),
+            // A small send buffer needs several round trips.
+            (&[(70, 430, 400_000)], 200_000),
+            (&[(70, 30, 400_000), (470, 30, 400_000)], 750_000),
+            (&[(500, 0, 0)], 0),
+        ] {
+            let mut sizing = Sizing::new(None);
+            for &(waited_ms, receiving_ms, bytes) in responses {
+                sizing.heard(answer(waited_ms, receiving_ms, bytes));
+            }
+            assert_eq!(sizing.prompt_bytes(), prompt_bytes, "{responses:?}");
+        }
     }
 
     #[test]

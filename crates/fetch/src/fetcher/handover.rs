@@ -14,7 +14,7 @@ use crate::{Behind, CatchUpOrder, FetchPolicy};
 pub(super) const RETURN_WAIT: Duration = Duration::from_millis(50);
 /// The size of responses while a backlog can be handed over. Others do not wait long behind it.
 const RESPONSE_BYTES: i32 = 256 << 10;
-/// Large batches can raise that size to this.
+/// Large batches and a fast connection can raise that size to this.
 const RESPONSE_BYTES_MAX: i32 = 4 << 20;
 /// Keeps a connection open whose partitions are all handed over, and detects a restart.
 const PING_EVERY: Duration = Duration::from_secs(5);
@@ -52,7 +52,8 @@ impl<P: FetchPolicy> Fetcher<P> {
 
     pub(super) fn handover_bytes_max(&self) -> i32 {
         if self.assignment.all_have_ids && self.policy.takes_backlogs(self.key) {
-            self.sizing.room().clamp(RESPONSE_BYTES, RESPONSE_BYTES_MAX)
+            let wanted = self.sizing.room().max(self.sizing.prompt_bytes());
+            wanted.clamp(RESPONSE_BYTES, RESPONSE_BYTES_MAX)
         } else {
             self.policy.backlog_bytes_max(self.key)
         }

@@ -3,11 +3,20 @@
 
 use std::time::Duration;
 
+use tarn_fetch::DISTANT_FROM;
 use tokio::time::Instant;
 
 /// How long no fetcher must have been busy. The time doubles whenever one fetcher was not enough.
 const QUIET_MIN: Duration = Duration::from_secs(5);
 const QUIET_MAX: Duration = Duration::from_secs(600);
+/// A wider mirror keeps all its fetchers, because each partition makes a fetch slower.
+const ONE_FETCHER_PARTITIONS_MAX: usize = 2_000;
+
+/// A single partition has one fetcher already. At a distance, the round trip spaces the fetches,
+/// and each move to another fetcher would delay the partitions by several round trips.
+pub(super) fn may_use_one_fetcher(partitions: usize, round_trip: Option<Duration>) -> bool {
+    (2..=ONE_FETCHER_PARTITIONS_MAX).contains(&partitions) && round_trip < Some(DISTANT_FROM)
+}
 
 #[derive(Debug)]
 pub(super) struct Demand {
@@ -43,6 +52,19 @@ impl Demand {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wide_or_distant_mirror_keeps_all_its_fetchers() {
+        for (partitions, round_trip_ms, expected) in [
+            (1_000, Some(1), true),
+            (1_000, None, true),
+            (1_000, Some(30), false),
+            (2_001, Some(1), false),
+        ] {
+            let round_trip = round_trip_ms.map(Duration::from_millis);
+            assert_eq!(may_use_one_fetcher(partitions, round_trip), expected);
+        }
+    }
 
     #[test]
     fn a_load_that_one_fetcher_cannot_carry_is_tried_less_and_less_often() {

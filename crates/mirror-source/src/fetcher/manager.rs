@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::checks::{self, Turn};
-use super::demand::Demand;
+use super::demand::{Demand, may_use_one_fetcher};
 use super::mirror::MirrorPlane;
 use super::partition_state::PartitionFetchState;
 use super::policy::MirrorPolicy;
@@ -31,9 +31,6 @@ const RESOLVE_EVERY: Duration = Duration::from_millis(200);
 const DISCONNECT_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Topics in one Metadata.
 const NAMES_CHUNK: usize = 1_000;
-
-/// A wider mirror keeps all its fetchers, because each partition makes a fetch slower.
-const ONE_FETCHER_PARTITIONS_MAX: usize = 2_000;
 
 /// Keeps a fetcher manager running until the mirror is cancelled; partitions say so after one that
 /// panicked.
@@ -438,8 +435,9 @@ impl MirrorFetcherManager {
     fn review_demand(&mut self, partitions: &[Arc<PartitionFetchState>]) -> Option<Instant> {
         self.is_demand_low = false;
         let is_configured = self.mirror.settings().fetch.fetchers.is_some();
-        // A single partition has one fetcher already, and a move would only reconnect it.
-        if is_configured || !(2..=ONE_FETCHER_PARTITIONS_MAX).contains(&partitions.len()) {
+        let cluster = self.source.cluster().ok();
+        let round_trip = cluster.and_then(|it| it.round_trip_min());
+        if is_configured || !may_use_one_fetcher(partitions.len(), round_trip) {
             return None;
         }
         let is_new = |it: &Arc<PartitionFetchState>| it.with(|s| !s.placed && s.leader.is_some());

@@ -211,8 +211,9 @@ pub(super) const KEYS: &[BrokerKey] = &[
     read_only("mirror.num.replica.fetchers", Int, Some(text::MIRROR_NUM_REPLICA_FETCHERS),
         AtLeast(1),
         "Number of fetchers, each with one connection, per mirror and source broker. If not set, a \
-         mirror that has caught up uses 1 on a broker that leads at most 2,000 of its partitions. \
-         Setting it changes the default of mirror.max.extra.connections to 0."),
+         mirror that has caught up with a nearby source uses 1 on a broker that leads at most \
+         2,000 of its partitions. Setting it changes the default of \
+         mirror.max.extra.connections to 0."),
     dynamic("mirror.metadata.refresh.interval.ms", Long,
         Some(text::MIRROR_METADATA_REFRESH_INTERVAL_MS), AtLeast(0),
         "Interval at which mirrors refresh topics, partitions and configs from their sources, \
