@@ -1,11 +1,11 @@
 # An image with the Debian package. Its build context is the directory that holds the package:
 #   bin/package.sh
-#   docker build -f config/docker/Dockerfile -t tarn:0.4.0 target/dist
+#   docker build -f config/docker/Dockerfile -t tarn:0.5.0 target/dist
 
 # Its C library must be at least as new as that of the machine that built the package.
 ARG BASE=debian:trixie-slim
 FROM ${BASE}
-ARG VERSION=0.4.0
+ARG VERSION=0.5.0
 
 # The user is created first, so that it has the fixed ID that volumes and Kubernetes need.
 # Another user, such as one that OpenShift assigns, must be able to enter the two directories.

@@ -20,7 +20,7 @@ services:
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: "1"
 
   tarn:
-    image: tarn:0.4.0
+    image: tarn:0.5.0
     # The image is local. A public one of the same name would not be this project's.
     pull_policy: never
     environment:
