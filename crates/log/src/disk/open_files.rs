@@ -105,6 +105,9 @@ impl OpenFiles {
             scanned: AtomicUsize::new(0),
         })
     }
+    pub(crate) fn max(&self) -> usize {
+        self.max.load(Ordering::Relaxed)
+    }
     fn eighths(&self, n: usize) -> usize {
         let max = self.max.load(Ordering::Relaxed);
         (max / 8).saturating_mul(n).max(max.saturating_mul(n) / 8)

@@ -13,8 +13,9 @@ use crate::disk::state::LogDirState;
 use crate::error::LogError;
 use crate::names;
 
-/// Logs that share a syncfs. Their files stay open until then.
-const CLOSED_TOGETHER_MAX: usize = 1024;
+/// The four files of the active segment stay open until they are synced. The fifth descriptor keeps
+/// a group below the level at which the budget of open files starts its own syncs.
+const DESCRIPTORS_PER_LOG: usize = 5;
 
 /// Added to the name of a file that waits for a syncfs. Opening a log removes such files.
 const STAGED_EXTENSION: &str = "close.tmp";
@@ -30,37 +31,35 @@ struct Staged {
 /// Closes the logs of one directory. A log that fails does not stop the others, and the first error
 /// is returned.
 pub(crate) fn close_all(state: &LogDirState, logs: &[Arc<PartitionLog>]) -> Result<(), LogError> {
-    let mut outcome = Ok(());
-    for logs in logs.chunks(CLOSED_TOGETHER_MAX) {
-        let closed = if logs.len() >= TOGETHER_MIN && state.can_sync_file_system() {
-            close_together(state, logs)
-        } else {
-            let each = in_parallel(logs, PartitionLog::close_clean);
-            each.into_iter().collect()
-        };
-        outcome = outcome.and(closed);
+    if logs.len() >= TOGETHER_MIN && state.can_sync_file_system() {
+        return close_together(state, logs);
     }
-    outcome
+    let each = in_parallel(logs, PartitionLog::close_clean);
+    each.into_iter().collect()
 }
 
-/// The first syncfs covers the batches, the indexes and the staged files, and the second one their
-/// renames. A file that cannot be staged or renamed is left to [`PartitionLog::finish_close`].
+/// A syncfs waits for every writer to the file system, so the calls must be few. One for each group
+/// of logs covers the batches, the indexes and the staged files, and a last one covers all renames.
+/// A file that cannot be staged or renamed is left to [`PartitionLog::finish_close`].
 fn close_together(state: &LogDirState, logs: &[Arc<PartitionLog>]) -> Result<(), LogError> {
-    let begun = in_parallel(logs, PartitionLog::stage_close);
-    state.sync_file_system()?;
+    let group_size = (state.open_files.max() / DESCRIPTORS_PER_LOG).max(TOGETHER_MIN);
     let mut outcome: Result<(), LogError> = Ok(());
     let mut closing: Vec<Arc<PartitionLog>> = Vec::new();
     let mut installed: Vec<&PartitionLog> = Vec::new();
-    for (log, begun) in logs.iter().zip(begun) {
-        match begun {
-            Ok(Some(staged)) => {
-                closing.push(Arc::clone(log));
-                if log.install_staged(&staged) {
-                    installed.push(log);
+    for group in logs.chunks(group_size) {
+        let begun = in_parallel(group, PartitionLog::stage_close);
+        state.sync_file_system()?;
+        for (log, begun) in group.iter().zip(begun) {
+            match begun {
+                Ok(Some(staged)) => {
+                    closing.push(Arc::clone(log));
+                    if log.install_staged(&staged) {
+                        installed.push(log);
+                    }
                 }
+                Ok(None) => {}
+                Err(error) => outcome = outcome.and(Err(error)),
             }
-            Ok(None) => {}
-            Err(error) => outcome = outcome.and(Err(error)),
         }
     }
     let flushed = flush_in_dir(state, &installed, u64::MAX);
@@ -162,6 +161,7 @@ impl PartitionLog {
         }
         for segment in self.segments.load().iter() {
             segment.synced_with_others(true);
+            segment.release_files();
         }
         let _busy = stall::enter(&self.state);
         let install = |path: PathBuf| fs::rename(staged_path(&path), &path).is_ok();

@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering;
 
 use super::journal::Broker;
 use super::*;
+use crate::disk::open_files::OpenFiles;
+use crate::partition_log::close_all;
 
 const LOGS: i32 = 70;
 
@@ -54,6 +56,39 @@ fn many_logs_share_the_syncs_of_a_shutdown_and_survive_a_power_cut() {
         assert_eq!(all_bytes(&log), content);
         assert_eq!(log.recovery_point(), 4);
         assert_eq!(log.active_producers().len(), 1);
+    }
+}
+
+#[test]
+fn a_shutdown_syncs_once_for_each_group_that_the_open_files_allow_and_once_more() {
+    const MANY_LOGS: i32 = 130;
+    for (budget, expected_syncs) in [(65_536, 2), (320, 4)] {
+        let root = tempfile::tempdir().unwrap();
+        let state = LogDirState::with_open_files(root.path(), OpenFiles::new(budget));
+        let open = |partition| {
+            let options = OpenOptions {
+                dir_state: Arc::clone(&state),
+                ..options(root.path(), true, Some(0))
+            };
+            let dir = root.path().join(format!("t-{partition}"));
+            PartitionLog::open(&dir, LogConfig::default(), options).unwrap()
+        };
+        let logs = Vec::from_iter((0..MANY_LOGS).map(open));
+        for log in &logs {
+            client(log, idempotent(7, 0, 0, 4, false)).unwrap();
+        }
+        let before = state.counters().syncs.count();
+        close_all(&state, &logs).unwrap();
+        let syncs = state.counters().syncs.count() - before;
+        assert_eq!(
+            syncs == expected_syncs,
+            state.can_sync_file_system(),
+            "{syncs} syncs with {budget} files"
+        );
+        for log in &logs {
+            assert_eq!(log.durable_end(), 4);
+            assert!(snapshot_at_end(log).exists());
+        }
     }
 }
 
