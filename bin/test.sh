@@ -120,7 +120,7 @@ build() {
     sed -n 's/.*"executable":"\([^"]*\/blackbox-[^"]*\)".*/\1/p')
   [ -z "$given_bin" ] || return 0
   export TARN_BIN=$target/checked/tarn
-  install -D "$target/debug/tarn" "$TARN_BIN" || exit 1
+  install -CD "$target/debug/tarn" "$TARN_BIN" || exit 1
 }
 
 # Downloads wait for the network, so the build runs beside them.
@@ -317,8 +317,8 @@ rolling_upgrades() {
     cases --include-ignored cluster::links::before_the_upgrade upgrade::mixed_bucket
 }
 
-long_form() ( # a row of tests/soak.txt
-  [ -z "$3" ] || export "${3?}"
+long_form() ( # test target, name filter, setting…
+  [ $# -le 2 ] || export "${@:3}"
   local test=(--test "$1")
   [ "$1" != lib ] || test=(--lib)
   if [ "$1" = storm ]; then build_optimized; storm; return; fi
@@ -339,9 +339,9 @@ find_result() { # file of results, row
 }
 
 soak_row() { # file of results, row
-  local test filter setting result=passed began=$SECONDS
-  read -r test filter setting <<< "$2"
-  TARN_NOT_RUN=$work/row-not-run phase "$2" long_form "$test" "$filter" "$setting" || result=FAILED
+  local fields result=passed began=$SECONDS
+  read -ra fields <<< "$2"
+  TARN_NOT_RUN=$work/row-not-run phase "$2" long_form "${fields[@]}" || result=FAILED
   if [ -s "$work/row-not-run" ]; then
     [ "$result" = FAILED ] || result="not run"
     cat "$work/row-not-run" >> "$TARN_NOT_RUN"
@@ -358,7 +358,7 @@ soak() { # filter
   results=$target/soak/$build/results.txt
   mkdir -p "${results%/*}"
   touch "$results"
-  mapfile -t rows < <(grep -v '^#' tests/soak.txt | grep -F -- "$1" | tr -s ' ')
+  mapfile -t rows < <(grep -v '^#' tests/soak.txt | tr -s ' ' | grep -F -- "$1")
   [ ${#rows[@]} -gt 0 ] || failed+=("no row of tests/soak.txt matches the filter")
   for row in "${rows[@]}"; do
     if earlier=$(find_result "$results" "$row"); then
