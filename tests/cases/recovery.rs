@@ -13,7 +13,7 @@ mod loss;
 mod metrics;
 mod new_topics;
 mod promote;
-mod runbook;
+pub(crate) mod runbook;
 mod settings;
 mod throttles;
 mod verify;

@@ -17,8 +17,11 @@ use tarn_tests::{raw, wait};
 use super::machine::{Login, Machine};
 use super::{LIMIT, VERSION, network, repository, stop, strings, succeed, yaml_documents};
 use crate::fixture::sample_topic;
+use crate::recovery::runbook::tutorial::{self, Installation};
 
 const NOBODY: &str = "65534";
+/// Enough for a build from nothing on a heavily loaded machine.
+const BUILD_LIMIT: Duration = Duration::from_secs(3 * 3600);
 
 struct Packages {
     tarball: PathBuf,
@@ -208,6 +211,45 @@ fn the_compose_service_starts_with_the_command_of_the_image() {
     machine.as_root(&format!("test -s {volume}/tarn-data/meta.properties"));
 }
 
+fn assert_is_this_commit(machine: &Machine, tarn: &str) {
+    let mut git = Command::new("git");
+    git.args(["rev-parse", "--short=10", "HEAD"]);
+    let version = machine.as_root(&format!("{tarn} --version"));
+    assert!(version.ends_with(&succeed(git)), "{version}");
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn the_optimized_packages_run_the_tutorial() {
+    let Some(machine) = Machine::new() else {
+        return;
+    };
+    let scratch = Scratch::new("optimized-packages");
+    let mut package = Command::new(repository().join("bin/package.sh"));
+    package.arg(scratch.path());
+    package.env_remove("TARN_BIN").env_remove("TARN_COMMIT");
+    let output = process::run(package, BUILD_LIMIT).unwrap();
+    assert_eq!(output.code, 0, "{}", output.stderr);
+    let (tarball, deb) = output.stdout.trim_end().split_once('\n').unwrap();
+
+    let tarball = machine.upload(tarball.as_ref());
+    machine.as_root(&format!("install -d /opt; tar -xf {tarball} -C /opt"));
+    let deb = machine.upload(deb.as_ref());
+    machine.as_root(&format!("dpkg --no-triggers --install {deb}"));
+    let home = format!("/opt/tarn-{VERSION}");
+    let installations = [
+        (format!("{home}/bin/tarn"), format!("{home}/config")),
+        ("/usr/bin/tarn".into(), "/usr/share/tarn/config".into()),
+    ];
+    for (tarn, samples) in installations {
+        assert_is_this_commit(&machine, &tarn);
+        tutorial::follow(&Installation {
+            tarn: machine.path(&tarn),
+            samples: machine.path(&samples),
+        });
+    }
+}
+
 #[test]
 #[ignore = "needs a release build from nothing"]
 fn cargo_install_from_git_mirrors_and_fails_over() {
@@ -225,13 +267,14 @@ fn cargo_install_from_git_mirrors_and_fails_over() {
     cargo
         .env_remove("CARGO_TARGET_DIR")
         .env_remove("TARN_COMMIT");
-    let output = process::run(cargo, Duration::from_secs(3 * 3600)).unwrap();
+    let output = process::run(cargo, BUILD_LIMIT).unwrap();
     assert_eq!(output.code, 0, "{}", output.stderr);
 
     let tarn = machine.upload(&scratch.path().join("bin/tarn"));
-    let mut git = Command::new("git");
-    git.args(["rev-parse", "--short=10", "HEAD"]);
-    let version = machine.as_root(&format!("{tarn} --version"));
-    assert!(version.ends_with(&succeed(git)), "{version}");
+    assert_is_this_commit(&machine, &tarn);
     serve_as_nobody(&machine, &tarn);
+    tutorial::follow(&Installation {
+        tarn: machine.path(&tarn),
+        samples: repository().join("config"),
+    });
 }

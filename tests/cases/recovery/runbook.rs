@@ -6,7 +6,7 @@ mod applications;
 mod mistakes;
 mod refunds;
 mod transcript;
-mod tutorial;
+pub(crate) mod tutorial;
 
 use std::path::Path;
 use std::process::Command;

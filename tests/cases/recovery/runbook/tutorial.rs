@@ -83,10 +83,27 @@ fn read_doc(name: &str) -> String {
     fs::read_to_string(doc_path(name)).unwrap()
 }
 
+/// What the reader has installed before the tutorial begins.
+pub(crate) struct Installation {
+    /// The absolute path of the binary.
+    pub(crate) tarn: PathBuf,
+    /// The directory that the page calls `SAMPLES`.
+    pub(crate) samples: PathBuf,
+}
+
+impl Installation {
+    fn of_the_checkout() -> Installation {
+        Installation {
+            tarn: program().canonicalize().unwrap(),
+            samples: repository().join("config"),
+        }
+    }
+}
+
 /// Puts the one file that `cargo install` installs, and Kafka's scripts, into `dir`.
-fn install(dir: &Path) {
+fn install(tarn: &Path, dir: &Path) {
     fs::create_dir(dir).unwrap();
-    symlink(program().canonicalize().unwrap(), dir.join("tarn")).unwrap();
+    symlink(tarn, dir.join("tarn")).unwrap();
     for (name, class, level) in KAFKA_SCRIPTS {
         let configs = dir.join(class);
         fs::create_dir(&configs).unwrap();
@@ -110,26 +127,26 @@ struct Machine {
 }
 
 impl Machine {
-    fn new() -> Machine {
+    fn new(installation: &Installation) -> Machine {
         let scratch = Scratch::new("tutorial");
         let home = scratch.path().canonicalize().unwrap();
         let programs = home.join("programs");
-        install(&programs);
+        install(&installation.tarn, &programs);
         let mut machine = Machine {
             terminal: Terminal::open(&home, &programs),
             addresses: ADDRESSES.map(|shown| (shown, format!("localhost:{}", free_port()))),
             dir: home.join("tutorial"),
             _scratch: scratch,
         };
-        machine.install_samples(&home.join("samples/tutorial"));
+        machine.install_samples(&installation.samples, &home.join("samples/tutorial"));
         machine.enter("SAMPLES=$PWD/samples\n").unwrap();
         machine
     }
 
     /// Copies the samples with their permissions, and with the addresses of this machine.
-    fn install_samples(&self, dir: &Path) {
+    fn install_samples(&self, samples: &Path, dir: &Path) {
         fs::create_dir_all(dir).unwrap();
-        for entry in fs::read_dir(repository().join("config/tutorial")).unwrap() {
+        for entry in fs::read_dir(samples.join("tutorial")).unwrap() {
             let sample = entry.unwrap();
             let copy = dir.join(sample.file_name());
             fs::copy(sample.path(), &copy).unwrap();
@@ -286,12 +303,16 @@ fn assert_screens(steps: &[Step], outputs: &[String]) {
 
 #[test(Long)]
 fn the_tutorial_works_as_printed() {
+    follow(&Installation::of_the_checkout());
+}
+
+pub(crate) fn follow(installation: &Installation) {
     let writes = env::var("TARN_TEST_RUNBOOK").is_ok_and(|it| it == "write");
     let text = read_doc(PAGE);
     let unprinted = fs::read_to_string(repository().join(UNPRINTED)).unwrap();
     let mut unprinted_steps = page::steps(&unprinted).into_iter().peekable();
     let mut unprinted_outputs = Vec::new();
-    let mut machine = Machine::new();
+    let mut machine = Machine::new(installation);
     let mut outputs = Vec::new();
     let mut differences = Vec::new();
     let mut visited = Vec::new();

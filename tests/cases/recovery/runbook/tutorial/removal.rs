@@ -1,6 +1,6 @@
 //! A user ends a trial after the tutorial's setup, and follows `docs/remove.md`.
 
-use super::{Machine, PAGE, page, read_doc};
+use super::{Installation, Machine, PAGE, page, read_doc};
 
 const WARNING: &str = "Warning: The source is up, and this failover will stop its producers";
 const KAFKA_STATE: &str = "\
@@ -76,7 +76,7 @@ fn removing_tarn_leaves_kafka_as_it_was() {
     let (mirror, _) = rest.split_once("\n## 5. ").unwrap();
     let removal = read_doc("remove.md");
     let (failover, cleanup) = removal.split_once("\n## 2. ").unwrap();
-    let mut machine = Machine::new();
+    let mut machine = Machine::new(&Installation::of_the_checkout());
     machine.follow(clusters);
     let before = machine.output_of(KAFKA_STATE);
     machine.follow(mirror);
