@@ -11,7 +11,7 @@
 //! * `stopped`: the producer has the result of every send.
 
 use std::cell::{Ref, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -23,7 +23,9 @@ use tarn_tests::jars::{self, KAFKA_CURRENT, Logging};
 use tarn_tests::process::Process;
 use tarn_tests::wait;
 
-use super::plan::{Application, CONSUMERS, LIBRARIES, Library, Plan, Role, TRANSACTIONAL};
+use super::plan::{
+    Application, CONSUMERS, LIBRARIES, Library, PARTITIONS, Plan, Role, TRANSACTIONAL,
+};
 use super::{LIMIT, is_short_form};
 use crate::clients::command_of;
 
@@ -199,6 +201,7 @@ impl Programs {
             programs.start_client(application, &application.name);
         }
         for group in plan.with_roles(&[Role::ClassicGroup, Role::ConsumerGroup]) {
+            programs.await_start_offsets(group);
             programs.start_client(group, &format!("{}-second", group.name));
         }
         let outputs = plan.with_roles(TRANSACTIONAL).map(|writer| &*writer.name);
@@ -213,6 +216,20 @@ impl Programs {
         let role = application.role.word();
         self.processes[&application.library]
             .write_line(&format!("{role} {name} {client_id} {input}"));
+    }
+
+    /// If librdkafka loses a partition while it looks up the start offset, it still fetches from
+    /// there, and can deliver those records when the partition returns. It also does so on Kafka.
+    fn await_start_offsets(&self, group: &Application) {
+        if group.library != Library::Librdkafka {
+            return;
+        }
+        self.await_events("the first member reads each partition", |events| {
+            let read = events.of(&group.name).iter();
+            let partitions = BTreeSet::from_iter(read.map(|event| event.record.partition));
+            let is_complete = partitions.len() == PARTITIONS as usize;
+            is_complete.then_some(()).ok_or(format!("{partitions:?}"))
+        });
     }
 
     pub(super) fn stop_producers(&self, plan: &Plan) {
