@@ -23,7 +23,7 @@ use tarn_security::Credentials;
 use tarn_types::{BoxFuture, NodeId};
 use tarn_wire::messages::metadata_request::MetadataRequestTopic;
 use tarn_wire::messages::{MetadataRequest, MetadataResponse};
-use tarn_wire::{ErrorCode, Request, Str, Uuid, VersionRange};
+use tarn_wire::{ErrorCode, Request, Str, VersionRange};
 use tokio::time::Instant;
 
 use self::current::Confirm;
@@ -127,8 +127,6 @@ pub enum MetadataTopics {
     All,
     /// These names.
     Names(Vec<Str>),
-    /// These ids (clusters from 3.1 on).
-    Ids(Vec<Uuid>),
 }
 
 /// A cluster. Cheap to clone; the connections close with the last clone.
@@ -488,10 +486,7 @@ impl Cluster {
         let mut last = None;
         for _ in 0..QUESTION_TRIES_MAX {
             let handle = self.any_in_contact().await?;
-            match handle
-                .call_within(&request, metadata_versions(topics))
-                .await
-            {
+            match handle.call_within(&request, METADATA_VERSIONS).await {
                 Err(e) if e.is_connectivity() => last = Some(e),
                 Err(e) => return Err(e),
                 Ok(response) => match self.check_metadata(&handle, &response) {
@@ -614,13 +609,6 @@ fn brokers_of(response: &MetadataResponse) -> BTreeMap<NodeId, BrokerNode> {
     brokers.filter_map(node).collect()
 }
 
-fn metadata_versions(topics: &MetadataTopics) -> VersionRange {
-    match topics {
-        MetadataTopics::Ids(_) => VersionRange::new(12..=METADATA_VERSIONS.max),
-        _ => METADATA_VERSIONS,
-    }
-}
-
 fn node_peer(node: &BrokerNode) -> Peer {
     Peer {
         address: node.address.clone(),
@@ -633,16 +621,10 @@ fn metadata_request(topics: &MetadataTopics) -> MetadataRequest {
         name: Some(name.clone()),
         ..Default::default()
     };
-    let by_id = |id: &Uuid| MetadataRequestTopic {
-        topic_id: *id,
-        name: None,
-        ..Default::default()
-    };
     let list = match topics {
         MetadataTopics::None => Some(Vec::new()),
         MetadataTopics::All => None,
         MetadataTopics::Names(names) => Some(names.iter().map(by_name).collect()),
-        MetadataTopics::Ids(ids) => Some(ids.iter().map(by_id).collect()),
     };
     MetadataRequest {
         topics: list,

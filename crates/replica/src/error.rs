@@ -168,9 +168,6 @@ pub enum ReplicaError {
         /// Partition index.
         partition: i32,
     },
-    /// `acks` is not −1, 0 or 1.
-    #[error("acks must be -1, 0 or 1, not {0}")]
-    InvalidAcks(i16),
     /// Durability was not reached in time; it may still be.
     #[error("timed out waiting for the records to become durable")]
     Timeout,
@@ -213,7 +210,6 @@ impl ReplicaError {
             ReplicaError::NotReplica { .. } => ErrorCode::UNKNOWN_LEADER_EPOCH,
             ReplicaError::NotFollower { .. } => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             ReplicaError::EndUnknown { .. } => ErrorCode::OFFSET_NOT_AVAILABLE,
-            ReplicaError::InvalidAcks(_) => ErrorCode::INVALID_REQUIRED_ACKS,
             ReplicaError::Timeout => ErrorCode::REQUEST_TIMED_OUT,
             ReplicaError::Offline { .. } => ErrorCode::KAFKA_STORAGE_ERROR,
             ReplicaError::Log(error) => log_code(error),

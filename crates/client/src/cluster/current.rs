@@ -7,8 +7,7 @@ use tarn_wire::messages::MetadataResponse;
 use tokio::task::JoinSet;
 
 use super::{
-    BrokerNode, Cluster, METADATA_VERSIONS, MetadataTopics, brokers_of, metadata_request,
-    metadata_versions, node_peer,
+    BrokerNode, Cluster, METADATA_VERSIONS, MetadataTopics, brokers_of, metadata_request, node_peer,
 };
 use crate::leaders::{LeaderView, Poll, Tick};
 use crate::{ClientError, Handle, Peer, Result};
@@ -97,9 +96,7 @@ impl Cluster {
             if let Some(current) = current.filter(|_| is_doubted || !self.trusts(handle.peer())) {
                 handle = self.connect(&current).await?;
                 let request = metadata_request(topics);
-                response = handle
-                    .call_within(&request, metadata_versions(topics))
-                    .await?;
+                response = handle.call_within(&request, METADATA_VERSIONS).await?;
                 self.check_metadata(&handle, &response)?;
             }
         }
