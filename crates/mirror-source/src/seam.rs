@@ -64,10 +64,6 @@ impl SourceError {
 pub struct SourceCluster {
     /// Cluster id; `None` when the source is too old to have one.
     pub cluster_id: Option<Str>,
-    /// Number of live brokers it named.
-    pub brokers: usize,
-    /// Whether it has topic ids (2.8 and later).
-    pub has_topic_ids: bool,
 }
 
 /// Metadata of one partition at the source.
@@ -578,8 +574,6 @@ pub struct FetchProgress {
     pub recent: Option<RecentCopy>,
     /// Batches were appended since the assignment was added (clears the failure record).
     pub appended: bool,
-    /// Bytes appended since the broker started.
-    pub bytes_total: u64,
     /// Offsets that were gone at the source before they could be copied.
     pub skipped_offsets: u64,
     /// Offsets cut from the local log because the source diverged.

@@ -447,7 +447,6 @@ impl MirrorPlane {
             if let Some(appended) = &progress.appended {
                 self.counters.offsets.add(tracker.lag.appended(appended));
                 tracker.progress.appended = true;
-                tracker.progress.bytes_total += appended.bytes;
                 self.counters.bytes.add(appended.bytes);
                 tracker.moved_on();
             } else {

@@ -14,9 +14,9 @@ use tarn_mirror_model::config::comparison::COMPARED_TOPIC_CONFIGS;
 use tarn_mirror_model::config::message_format::{MESSAGE_FORMAT, is_old_format};
 use tarn_mirror_model::task::join_all;
 use tarn_types::{LeaderEpoch, NodeId};
+use tarn_wire::messages::MetadataResponse;
 use tarn_wire::messages::metadata_response::MetadataResponseTopic;
-use tarn_wire::messages::{MetadataRequest, MetadataResponse};
-use tarn_wire::{ErrorCode, Message, Str, VersionRange};
+use tarn_wire::{ErrorCode, Str, VersionRange};
 use tokio::time::Instant;
 
 use super::{SourceClient, SourceError, is_denial};
@@ -54,8 +54,6 @@ pub(super) async fn cluster(client: &SourceClient) -> Result<SourceCluster, Sour
     if let Err(ClientError::WrongCluster { found, .. }) = outcome {
         return Ok(SourceCluster {
             cluster_id: Some(found),
-            brokers: 0,
-            has_topic_ids: false,
         });
     }
     let response = client.note(outcome)?;
@@ -66,9 +64,6 @@ pub(super) async fn cluster(client: &SourceClient) -> Result<SourceCluster, Sour
             .require::<tarn_wire::messages::FetchRequest>(any.peer(), fetch)
             .map(|_| ()),
     )?;
-    let metadata = any
-        .versions()
-        .common::<MetadataRequest>(MetadataRequest::VERSIONS);
     let cluster_id = response.cluster_id.as_ref().filter(|id| !id.is_empty());
     if cluster_id.is_some_and(|id| id.len() > CLUSTER_ID_BYTES_MAX) {
         return Err(SourceError::Other(format!(
@@ -77,8 +72,6 @@ pub(super) async fn cluster(client: &SourceClient) -> Result<SourceCluster, Sour
     }
     Ok(SourceCluster {
         cluster_id: cluster_id.map(Str::detach),
-        brokers: response.brokers.len(),
-        has_topic_ids: metadata.is_some_and(|v| v >= 10),
     })
 }
 

@@ -126,8 +126,6 @@ impl Source for Scripted {
     fn cluster(&self) -> BoxFuture<'_, Result<SourceCluster, SourceError>> {
         now(self.ask(|s| SourceCluster {
             cluster_id: s.cluster_id.clone(),
-            brokers: 1,
-            has_topic_ids: true,
         }))
     }
 

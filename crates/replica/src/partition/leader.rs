@@ -30,8 +30,6 @@ pub struct FollowerStatus {
     pub log_end: i64,
     /// The start of its log, or −1.
     pub log_start: i64,
-    /// How long ago it fetched.
-    pub fetched: Option<Duration>,
     /// How long ago it had everything that the leader had.
     pub caught_up: Option<Duration>,
     /// Whether it is in the ISR.
@@ -463,7 +461,6 @@ impl Partition {
                     id: follower.id,
                     log_end: follower.log_end.unwrap_or(-1),
                     log_start: follower.log_start,
-                    fetched: ago(follower.last_fetch()),
                     caught_up: ago(follower.last_caught_up()),
                     in_sync: leadership.isr().contains(&follower.id),
                 };
