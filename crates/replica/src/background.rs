@@ -201,18 +201,14 @@ impl ReplicaManager {
         }
     }
 
-    /// Drops old segments and idle producers. Blocks on disk; runs by itself every
-    /// `log.retention.check.interval.ms`.
-    pub fn retention(&self) {
-        self.dirs.iter().for_each(|dir| self.retention_of(dir));
-    }
-
     pub(crate) fn in_dir(&self, dir: &LogDir) -> Vec<Arc<Partition>> {
         let mut all = self.hosted.online();
         all.retain(|p| Arc::ptr_eq(p.log().dir_state(), dir.state()));
         all
     }
 
+    /// Drops old segments and idle producers. Blocks on disk; runs every
+    /// `log.retention.check.interval.ms`.
     fn retention_of(&self, dir: &LogDir) {
         let now = now_ms();
         for partition in self.in_dir(dir) {

@@ -176,12 +176,6 @@ impl ConfigDef {
         self
     }
 
-    /// Marks a value that is never shown.
-    pub const fn sensitive(mut self) -> Self {
-        self.sensitive = true;
-        self
-    }
-
     /// Parses and checks one value.
     pub fn parse(&self, raw: &str) -> Result<ConfigValue, InvalidConfig> {
         let value = parse_kind(self.kind, raw).map_err(|reason| self.invalid(raw, reason))?;

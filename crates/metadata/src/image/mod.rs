@@ -303,11 +303,6 @@ impl Image {
             .map(|broker| broker.id)
     }
 
-    /// Registered controllers by id.
-    pub fn controllers(&self) -> &BTreeMap<NodeId, RegisterControllerRecord> {
-        &self.controllers
-    }
-
     /// Finalized level of a feature; 0 if it was never set.
     pub fn feature(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)

@@ -23,7 +23,6 @@ pub struct ClientTls(Arc<Reloading<Client>>);
 struct Client {
     config: Arc<ClientConfig>,
     identity: Option<Arc<CertifiedKey>>,
-    verifies_host_name: bool,
 }
 
 impl ClientTls {
@@ -33,11 +32,6 @@ impl ClientTls {
             "client".to_owned(),
             properties,
         )?)))
-    }
-
-    /// False when any server with a trusted certificate is taken for the one that was meant.
-    pub fn verifies_host_name(&self) -> bool {
-        self.0.current().verifies_host_name
     }
 
     /// When the first certificate of its own chain expires, epoch seconds. Reads no file.
@@ -105,7 +99,6 @@ impl Loaded for Client {
         Ok(Client {
             config: Arc::new(config),
             identity,
-            verifies_host_name,
         })
     }
 
