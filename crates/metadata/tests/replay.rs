@@ -415,7 +415,11 @@ fn clearing_a_membership_clears_it_in_replay_and_in_the_snapshot() {
         (membership.is_wanted(), membership.change_offset),
         (true, 3)
     );
-    let clear = membership.to_clearing_record().into();
+    let clear: Record = MirrorMembershipRecord {
+        mirror_name: None,
+        ..membership.to_record()
+    }
+    .into();
     let (cleared, delta) = image.apply(&[clear], 4, 1).unwrap();
     assert!(cleared.membership("topic-1").is_none() && cleared.to_records().is_empty());
     assert!(delta.memberships.contains(&name(1)));

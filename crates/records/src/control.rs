@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::varint::{Cursor, put_u64};
+use crate::varint::put_u64;
 use crate::{BatchBuilder, Record, RecordsError};
 
 const KEY_VERSION: i16 = 0;
@@ -200,19 +200,6 @@ fn mirror_pid_reset_value(source_cluster_id: &str) -> Vec<u8> {
     v.extend_from_slice(source_cluster_id.as_bytes());
     v.push(0);
     v
-}
-
-/// Source cluster id of a PID reset value.
-pub fn parse_mirror_pid_reset(value: &[u8]) -> Result<String, RecordsError> {
-    let bad = RecordsError::InvalidControl("pid reset value is malformed");
-    let mut c = Cursor::new(value, 0);
-    let read = |c: &mut Cursor<'_>| {
-        c.take(2)?;
-        let size = c.u32()?.checked_sub(1)?;
-        let id = c.take(size as usize)?;
-        String::from_utf8(id.to_vec()).ok()
-    };
-    read(&mut c).ok_or(bad)
 }
 
 /// LeaderChange batch; `value` is an encoded `LeaderChangeMessage`.

@@ -35,7 +35,6 @@ pub use compressor::{Compressor, RecompressLimits};
 pub use control::{
     ControlRecord, ControlType, EndTxnMarker, control_batch, control_batch_of,
     end_transaction_marker, leader_change, mirror_pid_reset, parse_control_record,
-    parse_mirror_pid_reset,
 };
 pub use crc::{Crc32c, crc32c};
 pub use decoder::{PIECE_BYTES, StreamPace, Unpaced};

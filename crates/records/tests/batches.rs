@@ -299,10 +299,9 @@ fn markers_and_pid_reset_read_back() {
     let control = parse_control_record(&record).unwrap();
     assert_eq!(control.kind, ControlType::MirrorPidReset);
     assert_eq!(
-        parse_mirror_pid_reset(&control.value.unwrap()).unwrap(),
-        "MkU3OEVBNTcwNTJENDM2Qk"
+        control.value.unwrap().to_vec(),
+        b"\x00\x00\x17MkU3OEVBNTcwNTJENDM2Qk\x00"
     );
-    assert!(parse_mirror_pid_reset(&[0, 0, 200]).is_err());
 }
 
 #[test]

@@ -131,14 +131,6 @@ impl ReplicaManager {
     pub fn lost_leaders(&self) -> Vec<NodeId> {
         self.shared.lost_leaders.at(Instant::now())
     }
-
-    /// Partitions led here of which not all replicas are in sync: topic and index.
-    pub fn under_replicated(&self) -> Vec<(Str, i32)> {
-        let mut found = self.hosted.online();
-        found.retain(|partition| partition.followers().iter().any(|f| !f.in_sync));
-        let name = |partition: Arc<Partition>| (partition.topic().clone(), partition.index());
-        found.into_iter().map(name).collect()
-    }
 }
 
 /// How often the log says that TLS or the login fails; unlike a dead leader, nothing else tells it.

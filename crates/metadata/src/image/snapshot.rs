@@ -101,15 +101,6 @@ impl Membership {
             ..MirrorMembershipRecord::default()
         }
     }
-
-    /// The record that ends this membership.
-    pub fn to_clearing_record(&self) -> MirrorMembershipRecord {
-        MirrorMembershipRecord {
-            mirror_name: None,
-            desired_state: -1,
-            ..self.to_record()
-        }
-    }
 }
 
 impl PartitionImage {
