@@ -401,7 +401,7 @@ fn read(path: &Path) -> Result<Option<MetaProperties>, StartError> {
     })
 }
 
-fn unusable(path: &Path, error: &LogError) -> StartError {
+pub(crate) fn unusable(path: &Path, error: &LogError) -> StartError {
     StartError::LogDir {
         path: path.to_owned(),
         reason: error.to_string(),

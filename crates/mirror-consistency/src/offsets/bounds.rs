@@ -28,11 +28,6 @@ use super::scans::{self, Scanner};
 /// The offsets that each partition's leader has reported.
 pub type Bounds = BTreeMap<TopicIdPartition, MirrorBounds>;
 
-/// Whether the log follows the source's in this state.
-pub(super) fn is_mirroring(state: MirrorState) -> bool {
-    matches!(state, MirrorState::Mirroring | MirrorState::EpochFencing)
-}
-
 /// Of a log on this broker. `end` is where the copy has ended, if it has.
 pub(super) fn of_log(
     broker: &Broker,
@@ -147,7 +142,7 @@ fn standing(desired: DesiredState, record: &PartitionRecord) -> Standing {
     {
         return Standing::Finished(end);
     }
-    let mirroring = is_mirroring(record.state) && desired == DesiredState::Mirroring;
+    let mirroring = record.state.is_fetching() && desired == DesiredState::Mirroring;
     // STOPPING is shown before its end offset is known.
     let state = match record.state {
         MirrorState::Stopping => record.previous,

@@ -122,12 +122,7 @@ impl GroupSync {
             });
         }
         let (key, end) = (partition.key(), record.last_mirror_offset?);
-        let log = bounds::of_log(
-            broker,
-            key,
-            Some(end),
-            bounds::is_mirroring(record.previous),
-        )?;
+        let log = bounds::of_log(broker, key, Some(end), record.previous.is_fetching())?;
         let source = self.refresher.source(&partition.mirror);
         let reachability = source.map(|source| source.reachability());
         let asks = log.mirroring && !matches!(reachability, Some(Reachability::Unreachable { .. }));

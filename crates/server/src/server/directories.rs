@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::error::StartError;
 use crate::node::Node;
+use crate::storage::unusable;
 
 /// Beside the metadata log: where each directory was last seen.
 pub(super) const SEEN: &str = "log-directories";
@@ -287,12 +288,5 @@ pub(super) async fn follow(node: Arc<Node>, stop: CancellationToken) {
         if let Err(error) = reported.await {
             tracing::warn!(%error, "failed to report the online log directories to the controller");
         }
-    }
-}
-
-fn unusable(path: &Path, error: &tarn_log::LogError) -> StartError {
-    StartError::LogDir {
-        path: path.to_owned(),
-        reason: error.to_string(),
     }
 }
