@@ -319,10 +319,17 @@ rolling_upgrades() {
 
 long_form() ( # test target, name filter, setting…
   [ $# -le 2 ] || export "${@:3}"
-  local test=(--test "$1")
-  [ "$1" != lib ] || test=(--lib)
-  if [ "$1" = storm ]; then build_optimized; storm; return; fi
-  cargo_test --workspace "${test[@]}" -- --include-ignored --nocapture --test-threads=1 "$2"
+  local test=(--workspace --test "$1")
+  case $1 in
+    lib) test=(--workspace --lib) ;;
+    storm) build_optimized; storm; return ;;
+    simulation)
+      # The seeds need hours of CPU time, so a build of their own is worth its time.
+      export CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS=true
+      export CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS=true
+      test=(--release --target-dir "$target/simulator" -p tarn-cli -p tarn-raft --test simulation) ;;
+  esac
+  cargo_test "${test[@]}" -- --include-ignored --nocapture --test-threads=1 "$2"
 )
 
 # The commit, and a checksum of the uncommitted changes and of a given binary.
