@@ -450,7 +450,13 @@ impl<'a> Cluster<'a> {
 
     /// Reads every partition of a topic from its leader with `read_committed`.
     pub(crate) fn consume(&self, topic: &str) -> Result<Vec<Log>> {
-        let logs = self.client().consume(topic).map_err(text)?;
+        let read = self.client().consume(topic);
+        let failure = read.as_ref().err().and_then(|error| error.downcast_ref());
+        if let Some(client::StorageFailure(broker)) = failure {
+            let node = &self.nodes.borrow()[*broker as usize - 1];
+            node.make_room_for_remote_records().map_err(text)?;
+        }
+        let logs = read.map_err(text)?;
         let visible = &aborted_ids(&logs) - &self.unrepaired;
         match visible.is_empty() {
             true => Ok(logs),

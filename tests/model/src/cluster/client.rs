@@ -1,6 +1,7 @@
 //! A minimal Kafka client for sequences: metadata, produce and fetch. It never retries.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, UNIX_EPOCH};
@@ -30,6 +31,16 @@ pub(super) fn check(code: i16) -> Result<()> {
     match ResponseError::try_from_code(code) {
         Some(error) => bail!("{error:?}"),
         None => Ok(()),
+    }
+}
+
+/// The broker with this id has responded to a fetch with KAFKA_STORAGE_ERROR.
+#[derive(Debug)]
+pub(super) struct StorageFailure(pub(super) i32);
+
+impl fmt::Display for StorageFailure {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "KafkaStorageError on broker {}", self.0)
     }
 }
 
@@ -253,6 +264,9 @@ impl Client<'_> {
                     .remove(0)
                     .partitions
                     .remove(0);
+                if data.error_code == ResponseError::KafkaStorageError.code() {
+                    bail!(StorageFailure(partition.leader_id.0));
+                }
                 check(data.error_code)?;
                 let aborted = data.aborted_transactions.unwrap_or_default();
                 decode(data.records.unwrap_or_default(), aborted, &mut log)?;

@@ -18,6 +18,10 @@ use crate::state::Side;
 /// `broker.session.timeout.ms` and `replica.lag.time.max.ms`.
 pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The file that fills the disk of a node.
+const FILLER: &str = "disk/filler";
+const CACHE_ROOM_BYTES: u64 = 1 << 20;
+
 /// Short timeouts and small internal topics keep a sequence cheap.
 const COMMON: &str = "\
 controller.listener.names=CONTROLLER
@@ -129,6 +133,7 @@ pub(super) struct Node<'a> {
     dir: PathBuf,
     process: Option<Box<dyn Server>>,
     is_full: bool,
+    is_tiered: bool,
     /// Dropped after the process.
     _mount: Option<Tmpfs>,
 }
@@ -152,6 +157,7 @@ impl<'a> Node<'a> {
             dir,
             process: None,
             is_full: false,
+            is_tiered: scenario.tiered,
             _mount: mount.transpose()?,
         };
         fs::write(node.config_file(), node.config(scenario))?;
@@ -275,7 +281,7 @@ impl<'a> Node<'a> {
 
     pub(super) fn inject(&mut self, fault: Fault) -> Result<()> {
         self.check_running()?;
-        let filler = self.dir.join("disk/filler");
+        let filler = self.dir.join(FILLER);
         match fault {
             Fault::Up => {
                 self.process = None;
@@ -299,6 +305,16 @@ impl<'a> Node<'a> {
             }
             Fault::Damage(Damage::MissingPartition) => remove(&self.partition_dir(0))?,
             Fault::Damage(Damage::Corrupt) => self.flip_bit()?,
+        }
+        Ok(())
+    }
+
+    /// A broker caches remote records on its disk, so it serves them only when that has room.
+    pub(super) fn make_room_for_remote_records(&self) -> Result<()> {
+        if self.is_full && self.is_tiered {
+            let filler = File::options().write(true).open(self.dir.join(FILLER))?;
+            let bytes = filler.metadata()?.len();
+            filler.set_len(bytes.saturating_sub(CACHE_ROOM_BYTES))?;
         }
         Ok(())
     }
