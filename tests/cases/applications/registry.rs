@@ -11,7 +11,7 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::ports::free_port;
 use tarn_tests::process::{self, Process, Scratch};
 use tarn_tests::tarn::Tarn;
-use tarn_tests::{http, librdkafka, wait};
+use tarn_tests::{librdkafka, wait};
 
 use super::connect::assert_warns;
 use super::standby::GAP_CONFIG;
@@ -27,6 +27,25 @@ const PLACEHOLDER_ID: u32 = 100_000;
 struct Registry {
     port: u16,
     process: Process,
+}
+
+/// Gets `path`, or posts `body` to it. Returns `None` if the registry does not know the path.
+/// It uses curl, because Apicurio can close an HTTP/1.0 connection before it sends the response.
+fn call(port: u16, path: &str, body: Option<&Value>) -> Result<Option<Value>, String> {
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--show-error", "--noproxy", "*"]);
+    curl.args(["--write-out", "\n%{http_code}"]);
+    if let Some(body) = body {
+        curl.args(["--header", "Content-Type: application/json"]);
+        curl.args(["--data", &body.to_string()]);
+    }
+    curl.arg(format!("http://127.0.0.1:{port}{path}"));
+    let output = process::run(curl, LIMIT).unwrap();
+    match output.stdout.rsplit_once('\n') {
+        Some((text, "200")) => Ok(Some(serde_json::from_str(text).unwrap())),
+        Some((_, "404")) => Ok(None),
+        _ => Err(format!("{path}: {output:?}")),
+    }
 }
 
 impl Registry {
@@ -50,7 +69,7 @@ impl Registry {
             process.check_running().unwrap();
             let has_read = process.output().contains("KafkaSQL storage bootstrapped");
             has_read.then_some(()).ok_or(process.tail(5))?;
-            http::call_json(port, "GET", &format!("{API}/subjects"), &Value::Null)
+            call(port, &format!("{API}/subjects"), None)?.ok_or("no subjects".to_owned())
         });
         Registry { port, process }
     }
@@ -60,23 +79,15 @@ impl Registry {
         let fields = json!([{"name": "amount", "type": "int"}]);
         let schema = json!({"type": "record", "name": name, "fields": fields});
         let path = format!("{API}/subjects/{name}/versions");
-        let answer = http::call_json(
-            self.port,
-            "POST",
-            &path,
-            &json!({"schema": schema.to_string()}),
-        );
+        let body = json!({"schema": schema.to_string()});
+        let answer = call(self.port, &path, Some(&body)).unwrap();
         answer.unwrap()["id"].as_u64().unwrap() as u32
     }
 
     /// The name of the record that has this ID.
     fn resolve(&self, id: u32) -> Option<String> {
-        let response = http::get(self.port, &format!("{API}/schemas/ids/{id}")).unwrap();
-        if response.status == 404 {
-            return None;
-        }
-        let answer: Value = serde_json::from_str(&response.body).unwrap();
-        let schema = answer["schema"].as_str().expect(&response.body);
+        let answer = call(self.port, &format!("{API}/schemas/ids/{id}"), None).unwrap()?;
+        let schema = answer["schema"].as_str().unwrap();
         let schema: Value = serde_json::from_str(schema).unwrap();
         Some(schema["name"].as_str().unwrap().to_owned())
     }
@@ -84,7 +95,7 @@ impl Registry {
     /// Apicurio's own serializers can use this ID instead.
     fn global_id(&self, name: &str) -> u64 {
         let path = format!("/apis/registry/v3/groups/default/artifacts/{name}/versions/1");
-        let version = http::call_json(self.port, "GET", &path, &Value::Null).unwrap();
+        let version = call(self.port, &path, None).unwrap().unwrap();
         version["globalId"].as_u64().unwrap()
     }
 
