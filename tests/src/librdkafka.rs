@@ -84,9 +84,11 @@ pub fn read_partition(
                 keep(&message);
             }
             Some(Err(KafkaError::PartitionEOF(_))) => return Ok(()),
-            // One broker of several is away; librdkafka goes on with the others.
-            Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::BrokerTransportFailure)))
-                if bootstrap.contains(',') => {}
+            // One broker of several is away; librdkafka goes on with the others. It can also
+            // report that all are down, because it counts bootstrap addresses as brokers.
+            Some(Err(KafkaError::MessageConsumption(
+                RDKafkaErrorCode::BrokerTransportFailure | RDKafkaErrorCode::AllBrokersDown,
+            ))) if bootstrap.contains(',') => {}
             Some(Err(e)) => {
                 return Err(e).with_context(|| format!("{topic}-{partition} on {bootstrap}"));
             }
