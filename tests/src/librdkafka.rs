@@ -84,7 +84,7 @@ pub fn read_partition(
                 keep(&message);
             }
             Some(Err(KafkaError::PartitionEOF(_))) => return Ok(()),
-            // One broker of several is away; librdkafka goes on with the others. It can also
+            // If one of several brokers is down, librdkafka continues with the others. It can also
             // report that all are down, because it counts bootstrap addresses as brokers.
             Some(Err(KafkaError::MessageConsumption(
                 RDKafkaErrorCode::BrokerTransportFailure | RDKafkaErrorCode::AllBrokersDown,
