@@ -68,7 +68,7 @@ async fn a_pool_keeps_to_its_maximum_and_to_what_the_broker_accepts() {
         let (broker, pool) = distant(4, accepted).await;
         assert!(pool.open(32 << 20).await);
         assert_eq!(run(&pool, whole_log()).await, (100, RangeEnd::Complete));
-        assert_eq!(broker.requests(ApiKey::API_VERSIONS), 4);
+        assert_eq!(broker.state.lock().connections, 4);
     }
     let (_broker, pool) = distant(4, 1).await;
     assert!(!pool.open(32 << 20).await);

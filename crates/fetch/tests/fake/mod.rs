@@ -112,6 +112,8 @@ pub(crate) struct State {
     pub(crate) topics: BTreeMap<String, (Uuid, Vec<Partition>)>,
     /// Requests by key.
     pub(crate) requests: BTreeMap<i16, usize>,
+    /// How many connections were accepted.
+    pub(crate) connections: usize,
     pub(crate) lie: Option<Lie>,
     pub(crate) throttle_ms: i32,
     /// Answers to ListOffsets and OffsetForLeaderEpoch leave all partitions out.
@@ -178,6 +180,7 @@ impl Fake {
             fetch_version_max,
             topics: BTreeMap::new(),
             requests: BTreeMap::new(),
+            connections: 0,
             lie: None,
             throttle_ms: 0,
             leaves_out: false,
@@ -204,7 +207,8 @@ impl Fake {
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 // Under one lock, or the connection could outlive a hang-up.
-                let state = accepting.state.lock();
+                let mut state = accepting.state.lock();
+                state.connections += 1;
                 if !state.away {
                     tokio::spawn(accepting.clone().serve(socket, state.generation));
                 }
