@@ -133,6 +133,14 @@ impl Object {
         let found = self.epochs.iter().rfind(|it| it.1 <= offset);
         found.map(|it| LeaderEpoch(it.0))
     }
+
+    /// Whether it belongs to another log than the one in which `offset` has this leader epoch.
+    pub fn rules_out(&self, offset: i64, epoch: LeaderEpoch) -> bool {
+        // A cleaner can drop the last batches of an epoch, and also all of them.
+        let may_be_dropped = offset < self.compacted_to;
+        let differs = |own: LeaderEpoch| own > epoch || (own < epoch && !may_be_dropped);
+        epoch.0 >= 0 && self.epoch_for_offset(offset).is_some_and(differs)
+    }
 }
 
 /// What the bucket has of one partition.
@@ -327,6 +335,27 @@ impl Manifest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lower_epoch_rules_an_offset_out_unless_compaction_has_passed_it() {
+        for (compacted_to, epoch, expected) in [
+            (0, 3, false),
+            (0, -1, false),
+            (0, 2, true),
+            (0, 4, true),
+            (15, 4, true),
+            (16, 4, false),
+            (16, 2, true),
+        ] {
+            let object = Object {
+                compacted_to,
+                epochs: vec![(1, 10), (3, 12), (5, 16)],
+                ..Object::empty(ObjectId::new(1), 10..20)
+            };
+            let found = object.rules_out(15, LeaderEpoch(epoch));
+            assert_eq!(found, expected, "{compacted_to} {epoch}");
+        }
+    }
 
     #[test]
     fn the_coldest_object_is_the_oldest_one_that_is_large_enough() {

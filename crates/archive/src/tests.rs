@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod decoding;
+mod diverging;
 mod faulty;
 mod model;
 mod progress;

@@ -17,7 +17,7 @@ use tarn_records::Crc32c;
 use tarn_types::TimeMs;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 
-use self::state::{Gap, State, has_object};
+use self::state::{Gap, Relation, State, has_object};
 use crate::buffers::UploadBuffers;
 use crate::error::ArchiveError;
 use crate::folder::PartitionFolder;
@@ -230,14 +230,20 @@ impl Upload {
             self.next_change(since_ms, &[RemovalKind::Truncated]) == Some(since_ms);
         // A replica that was moved away and back had no log in between, but its partition had.
         let is_shortened = follows_truncation && view.end_offset() > 0;
-        let trusted_above = match change_ms.is_none() || is_shortened {
-            true => i64::MAX,
-            false => view.exact_end_offset(),
+        let relation = match change_ms.is_none() || is_shortened {
+            true => Relation::ReplicaIsNewer,
+            false => Relation::of(&view, &manifest.current)?,
         };
+        let trusted_above = match relation {
+            Relation::ReplicaIsNewer => i64::MAX,
+            Relation::SameLog => view.exact_end_offset(),
+            Relation::ObjectsAreNewer => 0,
+        };
+        let end = end.min(view.exact_end_offset()).min(trusted_above);
         Ok(State {
             until_ms: change_ms.map_or(self.now_ms, |time_ms| self.now_ms.min(time_ms - 1)),
             is_current: change_ms.is_none(),
-            offsets: start.max(view.start_offset())..end.min(view.exact_end_offset()),
+            offsets: start.max(view.start_offset())..end,
             trusted_below: remote_end.max(view.start_offset()),
             trusted_above,
             view,

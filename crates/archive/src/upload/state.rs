@@ -1,9 +1,11 @@
 //! Compares one state of a log with a manifest, and finds the offsets that need objects. Blocks on
 //! disk, and makes no requests.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use tarn_log::{LogError, LogView};
+use tarn_types::LeaderEpoch;
 
 use crate::manifest::{EarlyAbort, Manifest, Object};
 use crate::point::PointPartition;
@@ -52,6 +54,38 @@ pub(crate) fn has_object(view: &LogView, object: &Object) -> Result<Option<bool>
     Ok(Some(
         is_same && (!may_be_compacted || view.size_bytes(offsets)? == object.bytes),
     ))
+}
+
+/// How an earlier state of a replica relates to the current objects. A replica can truncate long
+/// after its leader, and with another clock, so only leader epochs tell which log is the newer one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Relation {
+    /// One of the two may lack the end of the other.
+    SameLog,
+    /// The objects beyond the replica's end were truncated.
+    ReplicaIsNewer,
+    /// The replica still had records that its leader had truncated.
+    ObjectsAreNewer,
+}
+
+impl Relation {
+    pub(super) fn of(view: &LogView, objects: &[Object]) -> Result<Relation, LogError> {
+        let offset = view.exact_end_offset() - 1;
+        let last_batch = view.batch_from(offset)?;
+        let last_batch = last_batch.filter(|batch| batch.base_offset <= offset);
+        let last_entry = Manifest::epochs(objects).pop();
+        let (Some(batch), Some(entry)) = (last_batch, last_entry) else {
+            return Ok(Relation::SameLog);
+        };
+        let epoch = LeaderEpoch(batch.leader_epoch);
+        let object = objects.iter().rfind(|it| it.offsets.start <= offset);
+        let has_diverged = object.is_some_and(|it| it.rules_out(offset, epoch));
+        Ok(match epoch.cmp(&entry.epoch) {
+            Ordering::Greater => Relation::ReplicaIsNewer,
+            Ordering::Less if has_diverged => Relation::ObjectsAreNewer,
+            _ => Relation::SameLog,
+        })
+    }
 }
 
 impl State {

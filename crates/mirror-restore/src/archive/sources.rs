@@ -101,14 +101,8 @@ pub(super) fn named_objects(
     };
     let found = manifest.at(time_ms, point.start_offset..checked_end);
     let mut objects = found.map_err(Unavailable::Missing)?;
-    let epoch = objects
-        .last()
-        .and_then(|it| it.epoch_for_offset(checked_end - 1));
-    let is_compacted = objects.iter().any(|it| it.compacted_to > 0);
-    // A cleaner can drop the last batches of an epoch, and also all of them.
-    let differs =
-        |it: LeaderEpoch| it.0 > point.last_epoch || (it.0 < point.last_epoch && !is_compacted);
-    if is_whole && point.last_epoch >= 0 && epoch.is_some_and(differs) {
+    let differs = |last: &Object| last.rules_out(checked_end - 1, LeaderEpoch(point.last_epoch));
+    if is_whole && objects.last().is_some_and(differs) {
         return Err(Unavailable::Truncated);
     }
     objects.retain(|it| it.offsets.start < end_offset);
