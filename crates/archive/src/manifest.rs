@@ -136,10 +136,12 @@ impl Object {
 
     /// Whether it belongs to another log than the one in which `offset` has this leader epoch.
     pub fn rules_out(&self, offset: i64, epoch: LeaderEpoch) -> bool {
-        // A cleaner can drop the last batches of an epoch, and also all of them.
-        let may_be_dropped = offset < self.compacted_to;
-        let differs = |own: LeaderEpoch| own > epoch || (own < epoch && !may_be_dropped);
-        epoch.0 >= 0 && self.epoch_for_offset(offset).is_some_and(differs)
+        // A cleaner can drop the last batches of an epoch. A log that awaits a repair has no bound.
+        let may_be_dropped = offset < self.compacted_to && self.compacted_to != i64::MAX;
+        let must_have = self.offsets.contains(&offset) && !may_be_dropped;
+        let differs = |own: LeaderEpoch| own > epoch || (own < epoch && must_have);
+        let own = self.epoch_for_offset(offset.min(self.offsets.end - 1));
+        epoch.0 >= 0 && own.is_some_and(differs)
     }
 }
 
@@ -338,22 +340,25 @@ mod tests {
 
     #[test]
     fn a_lower_epoch_rules_an_offset_out_unless_compaction_has_passed_it() {
-        for (compacted_to, epoch, expected) in [
-            (0, 3, false),
-            (0, -1, false),
-            (0, 2, true),
-            (0, 4, true),
-            (15, 4, true),
-            (16, 4, false),
-            (16, 2, true),
+        for (offset, compacted_to, epoch, expected) in [
+            (15, 0, 3, false),
+            (15, 0, -1, false),
+            (15, 0, 2, true),
+            (15, 0, 4, true),
+            (15, 15, 4, true),
+            (15, 16, 4, false),
+            (15, 16, 2, true),
+            (15, i64::MAX, 4, true),
+            (20, 0, 4, true),
+            (20, 0, 6, false),
         ] {
             let object = Object {
                 compacted_to,
                 epochs: vec![(1, 10), (3, 12), (5, 16)],
                 ..Object::empty(ObjectId::new(1), 10..20)
             };
-            let found = object.rules_out(15, LeaderEpoch(epoch));
-            assert_eq!(found, expected, "{compacted_to} {epoch}");
+            let found = object.rules_out(offset, LeaderEpoch(epoch));
+            assert_eq!(found, expected, "{offset} {compacted_to} {epoch}");
         }
     }
 

@@ -230,9 +230,10 @@ impl Upload {
             self.next_change(since_ms, &[RemovalKind::Truncated]) == Some(since_ms);
         // A replica that was moved away and back had no log in between, but its partition had.
         let is_shortened = follows_truncation && view.end_offset() > 0;
+        let next_truncation = self.next_change(since_ms + 1, &[RemovalKind::Truncated]);
         let relation = match change_ms.is_none() || is_shortened {
             true => Relation::ReplicaIsNewer,
-            false => Relation::of(&view, &manifest.current)?,
+            false => Relation::of(&view, &manifest.current, next_truncation.is_some())?,
         };
         let trusted_above = match relation {
             Relation::ReplicaIsNewer => i64::MAX,

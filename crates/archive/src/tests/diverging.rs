@@ -21,6 +21,8 @@ const SMALL_OBJECT_BYTES: usize = 230;
 fn replica(epochs: &[i32]) -> Replica {
     let replica = Replica::new(LogConfig {
         archive: Some("m".into()),
+        compact: true,
+        segment_bytes: 300,
         ..LogConfig::default()
     });
     append(&replica, epochs);
@@ -155,4 +157,20 @@ async fn a_replica_that_was_only_behind_keeps_the_objects_beyond_its_end() {
         let stored = stored_epochs(&folder, &manifest, time_ms, 0..9).await;
         assert_eq!(stored, expected, "the replica ended at {end}");
     }
+}
+
+#[tokio::test]
+async fn a_log_with_lower_epochs_replaces_the_objects_unless_it_is_truncated_later() {
+    let folder = folder();
+    let manifest = upload(&replica(&[7; 6]), &folder, Manifest::default()).await;
+    let successor = replica(&[3; 9]);
+    let time_ms = distinct_time();
+    let log = &successor.log;
+    log.flush().unwrap();
+    log.clean(1 << 20, now_ms(), &mut |_| true).unwrap();
+    assert!(log.compacted_to() > 0);
+
+    let manifest = upload(&successor, &folder, manifest).await;
+    let stored = stored_epochs(&folder, &manifest, time_ms, 0..9).await;
+    assert_eq!(stored, [3; 9]);
 }

@@ -69,7 +69,11 @@ pub(super) enum Relation {
 }
 
 impl Relation {
-    pub(super) fn of(view: &LogView, objects: &[Object]) -> Result<Relation, LogError> {
+    pub(super) fn of(
+        view: &LogView,
+        objects: &[Object],
+        is_truncated_later: bool,
+    ) -> Result<Relation, LogError> {
         let offset = view.exact_end_offset() - 1;
         let last_batch = view.batch_from(offset)?;
         let last_batch = last_batch.filter(|batch| batch.base_offset <= offset);
@@ -81,9 +85,9 @@ impl Relation {
         let object = objects.iter().rfind(|it| it.offsets.start <= offset);
         let has_diverged = object.is_some_and(|it| it.rules_out(offset, epoch));
         Ok(match epoch.cmp(&entry.epoch) {
-            Ordering::Greater => Relation::ReplicaIsNewer,
-            Ordering::Less if has_diverged => Relation::ObjectsAreNewer,
-            _ => Relation::SameLog,
+            Ordering::Less | Ordering::Equal if !has_diverged => Relation::SameLog,
+            Ordering::Less if is_truncated_later => Relation::ObjectsAreNewer,
+            _ => Relation::ReplicaIsNewer,
         })
     }
 }
