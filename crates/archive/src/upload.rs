@@ -225,15 +225,9 @@ impl Upload {
             Some(time_ms) => (log.view(TimeMs(time_ms - 1), start)?, i64::MAX),
             None => (current, high_watermark),
         };
-        let since_ms = manifest.captured_ms + 1;
-        let follows_truncation =
-            self.next_change(since_ms, &[RemovalKind::Truncated]) == Some(since_ms);
-        // A replica that was moved away and back had no log in between, but its partition had.
-        let is_shortened = follows_truncation && view.end_offset() > 0;
-        let next_truncation = self.next_change(since_ms + 1, &[RemovalKind::Truncated]);
-        let relation = match change_ms.is_none() || is_shortened {
-            true => Relation::ReplicaIsNewer,
-            false => Relation::of(&view, &manifest.current, next_truncation.is_some())?,
+        let relation = match change_ms {
+            Some(_) => self.relation(&view, manifest)?,
+            None => Relation::ReplicaIsNewer,
         };
         let trusted_above = match relation {
             Relation::ReplicaIsNewer => i64::MAX,
@@ -249,6 +243,22 @@ impl Upload {
             trusted_above,
             view,
         })
+    }
+
+    /// How `view`, the earlier state that follows `manifest`, relates to it. Blocks on disk.
+    fn relation(&self, view: &LogView, manifest: &Manifest) -> Result<Relation, LogError> {
+        let since_ms = manifest.captured_ms + 1;
+        let next_truncation = |from_ms| self.next_change(from_ms, &[RemovalKind::Truncated]);
+        // A replica that was moved away and back had no log in between, but its partition had.
+        if next_truncation(since_ms) == Some(since_ms) && view.end_offset() > 0 {
+            let before = self.log.view(TimeMs(since_ms - 1), view.start_offset())?;
+            // After a late truncation, the replica is only behind.
+            if Relation::of(&before, &manifest.current, true)? != Relation::ObjectsAreNewer {
+                return Ok(Relation::ReplicaIsNewer);
+            }
+        }
+        let is_truncated_later = next_truncation(since_ms + 1).is_some();
+        Relation::of(view, &manifest.current, is_truncated_later)
     }
 
     /// Blocks on disk.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use object_store::memory::InMemory;
 use tarn_log::{AppendOrigin, LogConfig};
 use tarn_records::{BatchBuilder, batches};
-use tarn_types::{LeaderEpoch, TopicIdPartition, now_ms};
+use tarn_types::{LeaderEpoch, TimeMs, TopicIdPartition, now_ms};
 use tarn_wire::Uuid;
 
 use super::replica::Replica;
@@ -173,4 +173,35 @@ async fn a_log_with_lower_epochs_replaces_the_objects_unless_it_is_truncated_lat
     let manifest = upload(&successor, &folder, manifest).await;
     let stored = stored_epochs(&folder, &manifest, time_ms, 0..9).await;
     assert_eq!(stored, [3; 9]);
+}
+
+#[tokio::test]
+async fn a_replica_that_is_behind_after_a_late_truncation_keeps_the_objects_beyond_its_end() {
+    let folder = folder();
+    let expected = new_log(4, 9);
+    let absent = replica(&[1; 6]);
+    let manifest = upload(&replica(&expected), &folder, Manifest::default()).await;
+    distinct_time();
+    absent.log.truncate_to(4).unwrap();
+    let time_ms = distinct_time();
+    absent.log.truncate_to(0).unwrap();
+
+    let manifest = upload(&absent, &folder, manifest).await;
+    let stored = stored_epochs(&folder, &manifest, time_ms, 0..9).await;
+    assert_eq!(stored, expected);
+}
+
+#[test]
+fn a_view_knows_which_of_its_batches_were_truncated_since() {
+    let replica = replica(&[1; 9]);
+    let log = &replica.log;
+    let time = TimeMs(distinct_time());
+    assert_eq!(log.view(time, 0).unwrap().untruncated_end_offset(), 9);
+    for (offset, expected) in [(4, 4), (6, 4), (2, 2), (0, 2)] {
+        log.truncate_to(offset).unwrap();
+        let view = log.view(time, 0).unwrap();
+        assert_eq!(view.end_offset(), 9);
+        assert_eq!(view.untruncated_end_offset(), expected, "{offset}");
+        append(&replica, &[2; 5]);
+    }
 }

@@ -64,6 +64,7 @@ pub struct LogView {
     end_offset: i64,
     compacted_to: i64,
     copied_to: i64,
+    truncated_to: Option<i64>,
     /// The offsets that the log has jumped over, newest first. `None` if the view ends at a jump.
     skipped: Option<Vec<Range<i64>>>,
     /// The log, and its count of truncations.
@@ -127,6 +128,7 @@ impl PartitionLog {
                 end_offset: self.log_end_offset(),
                 compacted_to: self.compaction_bound(),
                 copied_to: i64::MAX,
+                truncated_to: None,
                 skipped,
                 live: Some((Arc::clone(self), w.truncations)),
             };
@@ -188,6 +190,9 @@ impl LogView {
                     self.parts = [self.slice(0..start)?, segments()?].concat();
                     (self.end_offset, self.compacted_to) = (end, removal.compacted_to);
                     self.copied_to = i64::MAX;
+                    if start > 0 {
+                        self.truncated_to = Some(self.truncated_to.unwrap_or(start).min(start));
+                    }
                 }
                 RemovalKind::Compacted if start == end => {
                     self.copied_to = self.copied_to.min(end);
@@ -251,6 +256,13 @@ impl LogView {
     /// then has copied the later ones from a log that may have been compacted in the meantime.
     pub fn exact_end_offset(&self) -> i64 {
         self.end_offset.min(self.copied_to)
+    }
+
+    /// The end of the exact batches that the log has not truncated since. The removal of the whole
+    /// log does not count.
+    pub fn untruncated_end_offset(&self) -> i64 {
+        let end = self.exact_end_offset();
+        self.truncated_to.unwrap_or(end).min(end)
     }
 
     /// Only records below this offset can have made a cleaner drop older ones.

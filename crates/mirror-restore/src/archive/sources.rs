@@ -101,9 +101,11 @@ pub(super) fn named_objects(
     };
     let found = manifest.at(time_ms, point.start_offset..checked_end);
     let mut objects = found.map_err(Unavailable::Missing)?;
-    let differs = |last: &Object| last.rules_out(checked_end - 1, LeaderEpoch(point.last_epoch));
-    if is_whole && objects.last().is_some_and(differs) {
-        return Err(Unavailable::Truncated);
+    if let Some(last) = objects.last_mut() {
+        last.offsets.end = last.offsets.end.min(checked_end);
+        if last.rules_out(point.high_watermark - 1, LeaderEpoch(point.last_epoch)) {
+            return Err(Unavailable::Truncated);
+        }
     }
     objects.retain(|it| it.offsets.start < end_offset);
     if !objects
@@ -297,6 +299,29 @@ impl Archive {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_objects_before_a_local_part_have_no_higher_epoch_than_the_point() {
+        let epochs = [(LeaderEpoch(3), 0), (LeaderEpoch(7), 50)];
+        let manifest = Manifest::of_lost(0..100, &epochs, 0);
+        for (last_epoch, local_start, expected) in [
+            (4, 50, true),
+            (4, 51, false),
+            (7, 80, true),
+            (8, 80, true),
+            (7, 100, true),
+            (8, 100, false),
+        ] {
+            let point = PointPartition {
+                end_offset: 100,
+                high_watermark: 100,
+                last_epoch,
+                ..PointPartition::default()
+            };
+            let found = named_objects(&manifest, 1, &point, local_start);
+            assert_eq!(found.is_ok(), expected, "{last_epoch} {local_start}");
+        }
+    }
 
     #[test]
     fn a_log_that_awaits_a_later_repair_does_not_pass_for_an_earlier_one() {

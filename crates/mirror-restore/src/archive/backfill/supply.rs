@@ -76,11 +76,14 @@ impl Supplier {
                 compacted_to: i64::MAX - 1,
                 commits: Vec::new(),
             };
-            if let Some(source) = self.source(time_ms, &log)? {
-                return Ok(Some(Supply {
-                    offsets: source.start_offset..gap.end.min(source.view.exact_end_offset()),
-                    view: Arc::new(source.view),
-                }));
+            let Some(source) = self.source(time_ms, &log)? else {
+                continue;
+            };
+            // A replica that was offline may still have had records that its leader had truncated.
+            let offsets = source.start_offset..gap.end.min(source.view.untruncated_end_offset());
+            if !offsets.is_empty() {
+                let view = Arc::new(source.view);
+                return Ok(Some(Supply { view, offsets }));
             }
         }
         Ok(None)
