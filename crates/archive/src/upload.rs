@@ -73,6 +73,18 @@ pub struct Uploaded {
     pub error: Option<ArchiveError>,
 }
 
+impl Uploaded {
+    /// The new end of a tier that ended at `old_end`. No upload fills a gap below an evicted
+    /// segment, so the tier does not grow beyond a gap, even if the log start offset has passed it.
+    pub fn tier_end(&self, log_start: i64, old_end: i64) -> i64 {
+        let limit = match self.is_compared {
+            true => old_end.max(self.end_offset),
+            false => old_end,
+        };
+        self.manifest.end_from(log_start).min(limit)
+    }
+}
+
 /// What one state of the log needs.
 struct Plan {
     manifest: Manifest,

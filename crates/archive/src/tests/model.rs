@@ -239,17 +239,8 @@ impl World {
         if is_deposed {
             return Ok(());
         }
-        let (start, old_end) = (log.log_start_offset(), self.tier.end);
-        let end = uploaded
-            .manifest
-            .contiguous_from(start)
-            .last()
-            .map_or(start, |it| it.offsets.end);
-        self.tier = start..if uploaded.is_compared {
-            end
-        } else {
-            end.min(old_end)
-        };
+        let start = log.log_start_offset();
+        self.tier = start..uploaded.tier_end(start, self.tier.end);
         self.committed = Some(id);
         self.publish();
         if uploaded.is_compared && log.evict(generation, i64::MAX, TimeMs(now_ms()))? {

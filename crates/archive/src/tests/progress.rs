@@ -88,3 +88,26 @@ async fn a_compaction_during_an_upload_does_not_delay_removals() {
     assert_eq!(uploaded.manifest.start_offset(), 10);
     assert_eq!(uploaded.manifest.removed.len(), 10);
 }
+
+#[test]
+fn the_tier_does_not_grow_beyond_a_gap_below_the_log_start_offset() {
+    // The log starts at 36, and the objects have the offsets from 29 to 47.
+    for (end_offset, is_compared, old_end, expected) in [
+        (47, true, 0, 47),
+        (47, false, 40, 40),
+        (47, false, 60, 47),
+        (13, true, 0, 13),
+        (13, true, 40, 40),
+    ] {
+        let uploaded = Uploaded {
+            manifest: Manifest::of_lost(29..47, &[], 0),
+            end_offset,
+            is_compared,
+            is_complete: false,
+            is_stale: false,
+            error: None,
+        };
+        let found = uploaded.tier_end(36, old_end);
+        assert_eq!(found, expected, "{end_offset} {is_compared} {old_end}");
+    }
+}
