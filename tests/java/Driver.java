@@ -172,8 +172,7 @@ public final class Driver {
             case "describe_topic": describeTopic(c, a); break;
             case "list_topics": listTopics(c, a); break;
             case "delete_topic": admin(c).deleteTopics(List.of(c.get("topic").asText())).all().get(); break;
-            case "create_partitions":
-                admin(c).createPartitions(Map.of(c.get("topic").asText(), NewPartitions.increaseTo(c.get("count").asInt()))).all().get(); break;
+            case "create_partitions": createPartitions(c); break;
             case "alter_topic": alterTopic(c); break;
             case "topic_config": topicConfig(c, a); break;
             case "delete_records": deleteRecords(c, a); break;
@@ -304,11 +303,22 @@ public final class Driver {
         } catch (ExecutionException oldBroker) {
             a.put("topicId", org.apache.kafka.common.Uuid.ZERO_UUID.toString());
         }
-        // The controller acknowledges a topic before the broker serves it, and an idempotent producer that begins in between may get its
-        // second batch in first: the first one is out of order for ever then. Each partition must have answered once.
+        awaitLeaders(c, name, partitions);
+    }
+
+    private void createPartitions(JsonNode c) throws Exception {
+        String name = c.get("topic").asText();
+        int count = c.get("count").asInt();
+        admin(c).createPartitions(Map.of(name, NewPartitions.increaseTo(count))).all().get();
+        awaitLeaders(c, name, count);
+    }
+
+    // The controller acknowledges a partition before the broker serves it, and an idempotent producer that begins in between may get its
+    // second batch in first: the first one is out of order for ever then. Each partition must have answered once.
+    private void awaitLeaders(JsonNode c, String name, int partitions) throws Exception {
         Map<TopicPartition, OffsetSpec> ends = new HashMap<>();
         for (int p = 0; p < partitions; p++) {
-            ends.put(new TopicPartition(topic.name(), p), OffsetSpec.latest());
+            ends.put(new TopicPartition(name, p), OffsetSpec.latest());
         }
         long giveUp = System.nanoTime() + TimeUnit.SECONDS.toNanos(60);
         while (true) {
