@@ -23,7 +23,8 @@ impl ApplicationEffects {
         let checkpoint = self.safe_checkpoint_ms.map(|time_ms| {
             format!(
                 "Restore each job of mirror.transactions.two.phase.ids from its newest checkpoint \
-                 that completed before {}. An older one repeats output, and a newer one may fail",
+                 that completed before {}. An older one repeats output, and a newer one may fail \
+                 or lose output",
                 utc_ms(time_ms)
             )
         });

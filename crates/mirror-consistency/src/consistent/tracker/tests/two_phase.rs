@@ -19,6 +19,8 @@ enum Restored {
     /// A commit is rejected.
     Fails,
     Duplicates,
+    /// Of a subtask that has nothing to commit, so that no request of it can be rejected.
+    LosesIdleOutput,
     LosesOutput,
 }
 
@@ -44,6 +46,10 @@ struct FailedOver {
 
 fn log_of(topic: &str) -> usize {
     TOPICS.iter().position(|it| *it == topic).unwrap()
+}
+
+fn subtask_of(transaction: &jobs::Transaction) -> &str {
+    transaction.id.rsplit_once('-').unwrap().0
 }
 
 impl Mirror {
@@ -260,8 +266,10 @@ impl Mirror {
 
     fn restore(&self, destination: &FailedOver, job: usize, checkpoint: usize) -> Restored {
         let (source, mut committed) = (&self.source, destination.committed.clone());
+        let mut committing = BTreeSet::new();
         for &at in &source.jobs[job].checkpoints[checkpoint].commits {
             let transaction = &source.transactions[at];
+            committing.insert(subtask_of(transaction));
             let adoption = destination.adoptions.get(&transaction.id).cloned();
             let (adoption, producer) = (adoption.unwrap_or_default(), transaction.producer);
             if adoption.open.is_some_and(|it| it.producer == producer) {
@@ -280,7 +288,12 @@ impl Mirror {
                 let is_due = transaction.checkpoint.is_some_and(|it| it <= checkpoint);
                 let is_visible = offset < destination.ends[log] && committed.contains(&(at, log));
                 match (transaction.job == job, is_due, is_visible) {
-                    (true, true, false) => return Restored::LosesOutput,
+                    (true, true, false) if committing.contains(subtask_of(transaction)) => {
+                        return Restored::LosesOutput;
+                    }
+                    (true, true, false) if result == Restored::Exact => {
+                        result = Restored::LosesIdleOutput;
+                    }
                     (true, false, true) => result = Restored::Duplicates,
                     _ => {}
                 }
@@ -331,7 +344,7 @@ impl Mirror {
             for newer in self.completed(job, i64::MAX).take_while(|it| *it > safe) {
                 let restored = self.restore(&destination, job, newer);
                 assert!(
-                    matches!(restored, Restored::Exact | Restored::Fails),
+                    !matches!(restored, Restored::Duplicates | Restored::LosesOutput),
                     "{restored:?}"
                 );
                 tally.rejected += usize::from(restored == Restored::Fails);
