@@ -136,8 +136,9 @@ impl Object {
 
     /// Whether it belongs to another log than the one in which `offset` has this leader epoch.
     pub fn rules_out(&self, offset: i64, epoch: LeaderEpoch) -> bool {
-        // A cleaner can drop the last batches of an epoch. A log that awaits a repair has no bound.
-        let may_be_dropped = offset < self.compacted_to && self.compacted_to != i64::MAX;
+        // A cleaner can drop the last batches of an epoch, but keeps the last one that it cleans.
+        // A log that awaits a repair has no bound.
+        let may_be_dropped = offset + 1 < self.compacted_to && self.compacted_to != i64::MAX;
         let must_have = self.offsets.contains(&offset) && !may_be_dropped;
         let differs = |own: LeaderEpoch| own > epoch || (own < epoch && must_have);
         let own = self.epoch_for_offset(offset.min(self.offsets.end - 1));
@@ -346,8 +347,9 @@ mod tests {
             (15, 0, 2, true),
             (15, 0, 4, true),
             (15, 15, 4, true),
-            (15, 16, 4, false),
-            (15, 16, 2, true),
+            (15, 16, 4, true),
+            (15, 17, 4, false),
+            (15, 17, 2, true),
             (15, i64::MAX, 4, true),
             (20, 0, 4, true),
             (20, 0, 6, false),

@@ -62,9 +62,13 @@ fn check_view(view: &LogView, point: &PointPartition) -> Result<i64, Unavailable
     if start >= point.end_offset || view.exact_end_offset() <= last {
         return Err(Unavailable::Missing(point.end_offset - 1));
     }
-    // A batch after it means that the cleaner has dropped the last one.
-    let batch = view.batch_from(last)?.filter(|it| it.base_offset <= last);
-    if batch.is_some_and(|it| it.leader_epoch != point.last_epoch && point.last_epoch >= 0) {
+    let differs = view.batch_from(last)?.is_some_and(|batch| {
+        // A later batch means that a cleaner has dropped the last one.
+        let is_later = batch.base_offset > last;
+        batch.leader_epoch < point.last_epoch
+            || (batch.leader_epoch > point.last_epoch && !is_later)
+    });
+    if differs && point.last_epoch >= 0 {
         return Err(Unavailable::Truncated);
     }
     if !point.allows_compaction_to(view.compacted_to()) {
