@@ -74,12 +74,12 @@ pub struct Uploaded {
 }
 
 impl Uploaded {
-    /// The new end of a tier that ended at `old_end`. No upload fills a gap below an evicted
+    /// The new end of a tier that had the offsets `old`. No upload fills a gap below an evicted
     /// segment, so the tier does not grow beyond a gap, even if the log start offset has passed it.
-    pub fn tier_end(&self, log_start: i64, old_end: i64) -> i64 {
+    pub fn tier_end(&self, old: &Range<i64>, log_start: i64) -> i64 {
         let limit = match self.is_compared {
-            true => old_end.max(self.end_offset),
-            false => old_end,
+            true => old.end.max(self.end_offset),
+            false => old.end,
         };
         self.manifest.end_from(log_start).min(limit)
     }

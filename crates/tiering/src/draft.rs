@@ -423,7 +423,7 @@ impl Job {
             return Err(TieringError::Incomplete(end));
         }
         let tier_end = match self.policy.is_tiered || start < local_start {
-            true => uploaded.tier_end(start, base.tier.offsets.end),
+            true => uploaded.tier_end(&base.tier.offsets, start),
             false => 0,
         };
         let has_points = self.policy.horizon_ms.is_some();

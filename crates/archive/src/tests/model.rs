@@ -240,7 +240,7 @@ impl World {
             return Ok(());
         }
         let start = log.log_start_offset();
-        self.tier = start..uploaded.tier_end(start, self.tier.end);
+        self.tier = start..uploaded.tier_end(&self.tier, start);
         self.committed = Some(id);
         self.publish();
         if uploaded.is_compared && log.evict(generation, i64::MAX, TimeMs(now_ms()))? {

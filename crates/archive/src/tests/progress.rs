@@ -107,7 +107,7 @@ fn the_tier_does_not_grow_beyond_a_gap_below_the_log_start_offset() {
             is_stale: false,
             error: None,
         };
-        let found = uploaded.tier_end(36, old_end);
+        let found = uploaded.tier_end(&(0..old_end), 36);
         assert_eq!(found, expected, "{end_offset} {is_compared} {old_end}");
     }
 }
