@@ -117,7 +117,11 @@ impl Check<'_> {
     async fn chunk(&self, node: NodeId, turns: Vec<Turn>) -> Result<(), AskError> {
         let cluster = self.source.cluster()?;
         let handle = self.source.note_broker(cluster.broker(node).await)?;
-        let turns = self.compare_epochs(&handle, turns).await?;
+        let fetch_tells = handle.versions().common::<FetchRequest>(FETCH_TELLS);
+        let turns = match fetch_tells {
+            Some(_) => turns,
+            None => self.compare_epochs(&handle, turns).await?,
+        };
         let subject = |turn: &Turn| Subject {
             topic: turn.partition.name().topic.clone(),
             topic_id: turn.partition.assignment.source_topic_id,
@@ -129,19 +133,28 @@ impl Check<'_> {
         let subjects: Vec<Subject> = turns.iter().map(subject).collect();
         let findings = compare_all(self.source, &handle, &subjects).await?;
         let mut out_of_range = Vec::new();
+        let mut undecided = Vec::new();
         for (turn, finding) in turns.into_iter().zip(findings) {
             match finding {
                 Finding::Same => turn.settle(),
                 Finding::NothingInCommon => nothing_in_common(turn),
                 Finding::OutOfRange => out_of_range.push(turn),
-                Finding::NotYet(text) => turn.partition.back_off(&text, now_ms()),
+                Finding::NotYet(text) => {
+                    turn.partition.back_off(&text, now_ms());
+                    undecided.push(turn);
+                }
                 Finding::Refused(code) => {
                     self.no_value(&turn.partition, &NoValue::Refused(code), "a Fetch");
                 }
                 Finding::Different(d) => self.mirror.diverged(&turn.partition, d.to_string()),
             }
         }
-        self.compare_bounds(&handle, out_of_range).await
+        self.compare_bounds(&handle, out_of_range).await?;
+        // These are not fetched, so no Fetch tells whether the source has lost their last offset.
+        if fetch_tells.is_some() && !undecided.is_empty() {
+            self.compare_epochs(&handle, undecided).await?;
+        }
+        Ok(())
     }
 
     /// Where Fetch does not tell that the source's log has lost a tail of ours,
@@ -151,10 +164,6 @@ impl Check<'_> {
         handle: &Handle,
         turns: Vec<Turn>,
     ) -> Result<Vec<Turn>, AskError> {
-        let versions = handle.versions();
-        if versions.common::<FetchRequest>(FETCH_TELLS).is_some() {
-            return Ok(turns);
-        }
         let question = |turn: &Turn| EpochQuestion {
             topic: turn.partition.name().topic.clone(),
             partition: turn.partition.name().partition,

@@ -95,6 +95,22 @@ async fn a_lost_tail_is_cut_where_the_epochs_part_and_the_content_agrees() {
     }
 }
 
+/// A Fetch at the end of a log returns neither records nor an error.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_that_ends_at_the_last_copied_offset_is_followed() {
+    for fetch_version_max in [16, 11] {
+        let kept = history(60, 4, "first");
+        let mut copied = kept.clone();
+        copied.push(batch(60, 4, 1, "first"));
+        let (source, world) = mirrored(fetch_version_max, 4, copied).await;
+        source.put("t", 5, kept.clone());
+        world
+            .until("the same bytes", |w| w.bytes("t") == joined(&kept))
+            .await;
+        world.stop().await;
+    }
+}
+
 /// The source is restored to an earlier state, in a lower epoch or in the same one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_without_a_later_epoch_is_followed_only_with_consent() {
