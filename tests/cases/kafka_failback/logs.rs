@@ -214,19 +214,26 @@ fn memory_does_not_grow_with_partitions_or_records() {
     let output = running.output();
     println!("peak {peak} KiB\n{output}");
     assert!(output.contains(&format!("Copied and verified {records} records")));
-    assert!((1..128 << 10).contains(&peak));
+    assert!((1..MEMORY_KIB_MAX).contains(&peak));
 }
 
-/// Waits until the command has ended.
+/// The long form copies three times as much.
+pub(super) const MEMORY_KIB_MAX: u64 = 100 << 10;
+
+/// Waits until the command has ended. The pages of the executable do not count, because they depend
+/// on the build and on the page cache.
 pub(super) fn peak_memory_kib(running: &mut Process) -> u64 {
     let mut peak = 0;
     // The peak can be read only while the process runs.
     let status = format!("/proc/{}/status", running.id());
     wait::until(SOON * 10, "the command ends", || {
         let text = std::fs::read_to_string(&status).unwrap_or_default();
-        let line = text.lines().find_map(|it| it.strip_prefix("VmHWM:"));
-        let kib = line.and_then(|it| it.trim_end_matches("kB").trim().parse().ok());
-        peak = peak.max(kib.unwrap_or(0u64));
+        let kib = |field: &str| {
+            let line = text.lines().find_map(|it| it.strip_prefix(field));
+            let kib = line.and_then(|it| it.trim_end_matches("kB").trim().parse().ok());
+            kib.unwrap_or(0u64)
+        };
+        peak = peak.max(kib("VmHWM:").saturating_sub(kib("RssFile:")));
         running
             .check_running()
             .err()

@@ -16,7 +16,7 @@ use tarn_tests::settings::Settings;
 use tarn_wire::ApiKey;
 
 use super::guards::member;
-use super::logs::{crash_and_truncate, peak_memory_kib};
+use super::logs::{MEMORY_KIB_MAX, crash_and_truncate, peak_memory_kib};
 use super::salvage::{end_transaction, exported};
 use super::*;
 use crate::archive::undo::{DAY_MS, now_ms, set, write_at};
@@ -280,7 +280,7 @@ fn a_large_log_is_replaced_with_bounded_memory() {
     let output = running.output();
     println!("{peak_kib} KiB, {:?}\n{output}", started.elapsed());
     assert!(output.contains("Copied and verified 1000800 records"));
-    assert!((1..128 << 10).contains(&peak_kib));
+    assert!((1..MEMORY_KIB_MAX).contains(&peak_kib));
     for partition in 0..PARTITIONS {
         let copy = count_and_hash(&target, "t", partition);
         assert_eq!(copy, count_and_hash(&dr, "t", partition));
