@@ -67,7 +67,10 @@ impl Standby {
             .set("mirror.truncation.backoff.ms", 100);
         if distance::is_distant() {
             let listener = format!("http://:{}", distance::METRICS_PORT);
-            settings = settings.set("metrics.listener", listener);
+            // With large responses, a fetcher copies the backlog before more connections are open.
+            settings = settings
+                .set("mirror.fetch.response.max.bytes", 32 << 10)
+                .set("metrics.listener", listener);
         }
         let second_mirror = setup.second_mirror.iter().map(|topic| names.topic(*topic));
         let places = placements_at(&network.addresses()[TARN_HOSTS_AFTER as usize..]);
