@@ -2,6 +2,7 @@
 
 mod erasure;
 mod faults;
+mod late_truncation;
 mod losses;
 mod mistakes;
 mod policy;
