@@ -414,7 +414,10 @@ case $#:${1:-} in
     for part in "" lint remaining portable memcheck gates storm rolling-upgrade; do
       phase "bin/test.sh $part" bin/test.sh "$part"
     done ;;
-  [12]:soak) prepare; install_clients; build; soak "${2:-}" ;;
+  [12]:soak)
+    prepare; install_clients
+    tests/install.sh kube-apiserver || true
+    build; soak "${2:-}" ;;
   1:[!-]*)
     prepare; build
     if [ -n "$(list_cases "$1")" ]; then
