@@ -261,16 +261,20 @@ impl Upload {
     fn relation(&self, view: &LogView, manifest: &Manifest) -> Result<Relation, LogError> {
         let since_ms = manifest.captured_ms + 1;
         let next_truncation = |from_ms| self.next_change(from_ms, &[RemovalKind::Truncated]);
+        let is_late = |truncation_ms: i64| -> Result<bool, LogError> {
+            let time = TimeMs(truncation_ms - 1);
+            let before = self.log.view(time, view.start_offset())?;
+            Ok(Relation::of(&before, &manifest.current, true)? == Relation::ObjectsAreNewer)
+        };
         // A replica that was moved away and back had no log in between, but its partition had.
-        if next_truncation(since_ms) == Some(since_ms) && view.end_offset() > 0 {
-            let before = self.log.view(TimeMs(since_ms - 1), view.start_offset())?;
-            // After a late truncation, the replica is only behind.
-            if Relation::of(&before, &manifest.current, true)? != Relation::ObjectsAreNewer {
-                return Ok(Relation::ReplicaIsNewer);
-            }
+        let follows_truncation =
+            next_truncation(since_ms) == Some(since_ms) && view.end_offset() > 0;
+        // After a late truncation, the replica is only behind.
+        if follows_truncation && !is_late(since_ms)? {
+            return Ok(Relation::ReplicaIsNewer);
         }
-        let is_truncated_later = next_truncation(since_ms + 1).is_some();
-        Relation::of(view, &manifest.current, is_truncated_later)
+        let truncates_late = next_truncation(since_ms + 1).map_or(Ok(false), is_late)?;
+        Relation::of(view, &manifest.current, truncates_late)
     }
 
     /// Blocks on disk.

@@ -143,6 +143,53 @@ async fn a_replica_that_truncates_late_leaves_the_states_of_its_absence_alone() 
     }
 }
 
+/// The manifest of an upload of `epochs` in which the requests for the offsets in `gap` failed.
+async fn upload_with_gap(epochs: &[i32], folder: &PartitionFolder, gap: Range<i64>) -> Manifest {
+    let mut manifest = upload(&replica(epochs), folder, Manifest::default()).await;
+    let is_stored = |object: &Object| !gap.contains(&object.offsets.start);
+    manifest.current.retain(is_stored);
+    manifest
+}
+
+#[tokio::test]
+async fn a_replica_that_truncates_late_fills_no_gap_with_its_truncated_batches() {
+    for (common, old_end) in divergences() {
+        for gap in [0..6, 3..6, 3..9] {
+            let folder = folder();
+            let expected = new_log(common, 12);
+            let follower = replica(&vec![1; old_end]);
+            let manifest = upload_with_gap(&expected, &folder, gap.clone()).await;
+            distinct_time();
+            follower.log.truncate_to(common as i64).unwrap();
+            append(&follower, &expected[common..]);
+
+            let manifest = upload(&follower, &folder, manifest).await;
+            let stored = stored_epochs(&folder, &manifest, manifest.captured_ms, 0..12).await;
+            assert_eq!(stored, expected, "old end {old_end}, gap {gap:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_earlier_state_of_the_same_log_fills_a_gap_although_it_is_truncated_later() {
+    let folder = folder();
+    let expected = new_log(9, 12);
+    let follower = replica(&expected[..8]);
+    let manifest = upload_with_gap(&expected, &folder, 3..9).await;
+    let time_ms = distinct_time();
+    let log = &follower.log;
+    log.flush().unwrap();
+    log.clean(1 << 20, now_ms(), &mut |_| true).unwrap();
+    assert!(log.compacted_to() > 0);
+    append(&follower, &expected[8..]);
+    distinct_time();
+    log.truncate_to(0).unwrap();
+
+    let manifest = upload(&follower, &folder, manifest).await;
+    let stored = stored_epochs(&folder, &manifest, time_ms, 0..8).await;
+    assert_eq!(stored, expected[..8]);
+}
+
 #[tokio::test]
 async fn a_replica_that_was_only_behind_keeps_the_objects_beyond_its_end() {
     let expected = new_log(4, 9);

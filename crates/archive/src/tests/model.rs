@@ -170,8 +170,11 @@ impl World {
         let Some(&offset) = bases.get(self.random.below(bases.len() + 1)) else {
             return;
         };
-        self.logs()
-            .for_each(|it| assert_eq!(it.truncate_to(offset).unwrap(), offset));
+        for log in self.logs() {
+            assert_eq!(log.truncate_to(offset).unwrap(), offset);
+            // No two replicas truncate at the same time.
+            std::thread::sleep(Duration::from_millis(2));
+        }
         self.tier.end = self.tier.end.min(offset);
         self.publish();
         self.epoch.0 += 1;

@@ -72,7 +72,7 @@ impl Relation {
     pub(super) fn of(
         view: &LogView,
         objects: &[Object],
-        is_truncated_later: bool,
+        truncates_late: bool,
     ) -> Result<Relation, LogError> {
         let offset = view.exact_end_offset() - 1;
         let last_batch = view.batch_from(offset)?;
@@ -84,9 +84,11 @@ impl Relation {
         let epoch = LeaderEpoch(batch.leader_epoch);
         let object = objects.iter().rfind(|it| it.offsets.start <= offset);
         let has_diverged = object.is_some_and(|it| it.rules_out(offset, epoch));
+        // An incomplete upload can leave a gap in which the logs diverge.
+        let is_confirmed = !has_diverged && object.is_some_and(|it| offset < it.offsets.end);
         Ok(match epoch.cmp(&entry.epoch) {
+            Ordering::Less if truncates_late && !is_confirmed => Relation::ObjectsAreNewer,
             Ordering::Less | Ordering::Equal if !has_diverged => Relation::SameLog,
-            Ordering::Less if is_truncated_later => Relation::ObjectsAreNewer,
             _ => Relation::ReplicaIsNewer,
         })
     }
