@@ -37,6 +37,7 @@ fn syntax_that_the_regex_crate_lacks_is_accepted() {
     check("(?)(?P<1>a)(?ii)b(?i-i)c", "aBc", "aBC");
     check("a+(?i)?", "", "A");
     check(r"[^\x{D800}-\x{DFFF}a]", "b", "a");
+    check(r"(?i)[a-\x{D800}]", "A", "1");
 }
 
 #[test]
@@ -134,7 +135,10 @@ fn results_of_re2j(patterns: &[String], names: &[String]) -> Vec<String> {
 #[ignore = "needs Kafka's jars and TARN_TEST_PATTERNS; a soak test"]
 fn generated_expressions_match_the_same_names_as_in_re2j() {
     let count = std::env::var("TARN_TEST_PATTERNS").expect("TARN_TEST_PATTERNS");
-    let (strategy, mut runner) = (patterns(), TestRunner::deterministic());
+    // RE2/J never returns from a case-insensitive class that contains U+1C80.
+    let may_hang = |pattern: &str| pattern.contains("(?i") && pattern.contains(r"-\x{D800}");
+    let strategy = patterns().prop_filter("RE2/J may hang", move |pattern| !may_hang(pattern));
+    let mut runner = TestRunner::deterministic();
     let generate = |_| strategy.new_tree(&mut runner).unwrap().current();
     let patterns = Vec::from_iter((0..count.parse().unwrap()).map(generate));
     let names = names();
