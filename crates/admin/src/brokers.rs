@@ -118,13 +118,7 @@ impl Brokers {
     /// The same cluster through new connections. A broker serves one request of a connection at a
     /// time.
     pub fn with_own_connections(&self) -> Brokers {
-        let mut options = self.cluster.options().clone();
-        let view = self.cluster.view();
-        options.cluster_id = view.cluster_id;
-        let cluster = Cluster::new(options);
-        for node in view.brokers.into_values() {
-            cluster.learn_node(node);
-        }
+        let cluster = self.cluster.with_own_connections();
         Brokers {
             leaders: self.leaders.clone(),
             ..Brokers::new(self.name, cluster, self.topics.clone(), self.retry_limit)

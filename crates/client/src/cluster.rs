@@ -184,6 +184,20 @@ impl Cluster {
         }
     }
 
+    /// The same cluster through new connections.
+    pub fn with_own_connections(&self) -> Cluster {
+        let mut options = self.options().clone();
+        let view = self.view();
+        options.cluster_id = view.cluster_id;
+        let cluster = Cluster::new(options);
+        for node in view.brokers.into_values() {
+            cluster.learn_node(node);
+        }
+        // A busy process connects slowly, and would take that for distance.
+        *cluster.inner.round_trip_min.lock() = self.round_trip_min();
+        cluster
+    }
+
     /// The options it was made with.
     pub fn options(&self) -> &ClusterOptions {
         &self.inner.options
@@ -696,5 +710,13 @@ mod tests {
         );
         assert!(cluster.prove(&peer, &answer("a", &[])).is_ok());
         assert!(cluster.prove(&peer, &answer("", &[])).is_ok(), "no proof");
+    }
+
+    #[test]
+    fn new_connections_keep_the_shortest_round_trip() {
+        let cluster = cluster("a");
+        let round_trip = Some(Duration::from_millis(1));
+        *cluster.inner.round_trip_min.lock() = round_trip;
+        assert_eq!(cluster.with_own_connections().round_trip_min(), round_trip);
     }
 }
