@@ -47,6 +47,9 @@ case " $* " in
       *" append-cost "* | *" published "* | *" all "*) tests/install.sh valgrind >&2 || true ;;
     esac
     case " $* " in
+      *" traffic "* | *" published "* | *" all "*) tests/install.sh old-java >&2 || true ;;
+    esac
+    case " $* " in
       *" archive "* | *" published "* | *" all "*) tests/install.sh seaweedfs >&2 || true ;;
     esac
     case " $* " in

@@ -105,7 +105,7 @@ await() { # function that has been started; prints its output
 }
 
 prepare() {
-  required "install dependencies" tests/install.sh cc make openssl curl jdk maven
+  required "install dependencies" tests/install.sh cc make openssl curl jdk old-java maven
   required "fetch Kafka" bin/fetch-kafka.sh
 }
 
@@ -132,7 +132,7 @@ prepare_and_build() {
 }
 
 download() {
-  tests/install.sh openssl curl jdk maven && bin/fetch-kafka.sh || return 1
+  tests/install.sh openssl curl jdk old-java maven && bin/fetch-kafka.sh || return 1
   [ "${CI:-}" != true ] || install_clients
 }
 
@@ -238,7 +238,7 @@ lint() {
   phase rustfmt cargo fmt --check
   phase clippy "${clippy[@]}"
   phase shellcheck shellcheck .cargo/rustc.sh .ci/run bin/test.sh tests/install.sh \
-    .ci/idle-loop.sh tests/limit-files.sh bench/recovery.sh
+    .ci/idle-loop.sh tests/limit-files.sh tests/old-java.sh bench/recovery.sh
   phase "shellcheck of the packaging" shellcheck bin/package.sh config/debian/p* \
     config/helm/tarn/files/*.sh config/tutorial/*.sh tests/cases/install/root.sh
   phase tidy tidy

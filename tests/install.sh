@@ -3,15 +3,17 @@
 # Exits with 1 and names those that are still missing.
 #   tests/install.sh cc make openssl curl jdk maven python node go prometheus valgrind shellcheck
 #     dpkg-dev helm chromium kdc kube-apiserver seaweedfs haproxy socat mdbook cargo-deny rsync burrow
+#     old-java
 set -uo pipefail
 wanted=("$@")
 
 java_major() { java -version 2>&1 | sed -n 's/.* version "\([0-9]*\)\(\.\([0-9]*\)\)\{0,1\}.*/\1/p' | head -1; }
-jdk_is_there() { command -v javac >/dev/null && [ "$(java_major)" -ge 17 ] 2>/dev/null; }
+jdk_is_there() { command -v javac >/dev/null && [ "$(java_major)" -ge 25 ] 2>/dev/null; }
 
 is_installed() {
   case $1 in
     jdk) jdk_is_there ;;
+    old-java) "$(dirname "${BASH_SOURCE[0]}")/old-java.sh" ;;
     maven) command -v mvn ;;
     python) python3 -c 'import venv, ensurepip' ;;
     node) command -v npm ;;
@@ -33,10 +35,14 @@ missing() {
 
 packages() { # package manager, thing: names of its packages
   case $1:$2 in
-    apt-get:jdk) apt-cache show openjdk-21-jdk-headless >/dev/null 2>&1 && echo openjdk-21-jdk-headless || echo openjdk-17-jdk-headless ;;
-    dnf:jdk|zypper:jdk) echo java-21-openjdk-devel ;;
-    apk:jdk) echo openjdk21-jdk ;;
-    pacman:jdk) echo jdk21-openjdk ;;
+    apt-get:jdk) echo openjdk-25-jdk-headless ;;
+    dnf:jdk|zypper:jdk) echo java-25-openjdk-devel ;;
+    apk:jdk) echo openjdk25-jdk ;;
+    pacman:jdk) echo jdk25-openjdk ;;
+    apt-get:old-java) apt-cache show openjdk-21-jre-headless >/dev/null 2>&1 && echo openjdk-21-jre-headless || echo openjdk-17-jre-headless ;;
+    dnf:old-java|zypper:old-java) echo java-21-openjdk-headless ;;
+    apk:old-java) echo openjdk21-jre-headless ;;
+    pacman:old-java) echo jre21-openjdk-headless ;;
     apt-get:cc) echo gcc g++ libc6-dev ;;
     apk:cc) echo gcc g++ musl-dev ;;
     *:cc) echo gcc gcc-c++ ;;
@@ -117,4 +123,4 @@ install_missing() {
 }
 
 [ -z "$(missing)" ] || install_missing
-[ -z "$(missing)" ] || { echo "Missing: $(missing | xargs). Install them (the JDK must be 17 or newer), or run this as root." >&2; exit 1; }
+[ -z "$(missing)" ] || { echo "Missing: $(missing | xargs). Install them (the JDK must be 25 or newer), or run this as root." >&2; exit 1; }

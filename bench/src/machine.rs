@@ -198,11 +198,11 @@ pub fn java_partitions_max() -> u64 {
 /// A sentence that says what is missing and how to get it.
 pub fn check_java() -> Result<()> {
     if java_version().is_none() {
-        bail!("there is no Java: install a JDK of version 17 or newer, the real Kafka runs on it");
+        bail!("there is no Java: install a JDK of version 25 or newer, the real Kafka runs on it");
     }
     if Command::new("javac").arg("-version").output().is_err() {
         bail!(
-            "there is no Java compiler: install a whole JDK of version 17 or newer, not only a \
+            "there is no Java compiler: install a whole JDK of version 25 or newer, not only a \
              runtime"
         );
     }

@@ -27,36 +27,41 @@ installed() { # key, function: runs the function once in the folder of the key
 }
 
 java_client() {
-  local version=${client#java-} libs
+  local version=${client#java-} libs java=java
   command -v javac >/dev/null || lacks "a JDK"
   libs=${TARN_KAFKA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tarn/kafka}/$version/libs
   [ -e "$libs/../complete" ] || "$here/../../bin/fetch-kafka.sh" "$version" >&2
-  compile() { javac --release 11 -nowarn -Xlint:none -cp "$libs/*" -d . "$here"/java/*.java; }
+  compile() { javac --release 17 -nowarn -Xlint:none -cp "$libs/*" -d . "$here"/java/*.java; }
   installed "$client" compile
-  printf '%s\n' java -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xmx128m -cp "$folder:$libs/*" Client
+  [[ $version != 2.* ]] || java=$("$here/../old-java.sh")
+  printf '%s\n' "$java" -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xmx128m -cp "$folder:$libs/*" Client
 }
 
 python_client() { # program, package…
   local program=$1; shift
   command -v python3 >/dev/null && python3 -c 'import venv, ensurepip' 2>/dev/null || lacks "Python 3 with venv"
   packages=("$@")
-  venv() { python3 -m venv . && bin/pip install -q --disable-pip-version-check "${packages[@]}"; }
+  venv() {
+    python3 -m venv .
+    bin/pip install -q --disable-pip-version-check "${packages[@]}"
+    # kafka-python 2.0.2 has a copy of six that Python cannot import since 3.12.
+    [ "$client" != kafka-python-2 ] || cp lib/*/site-packages/six.py lib/*/site-packages/kafka/vendor/
+  }
   installed "$client" venv
   printf '%s\n' "$folder/bin/python" "$here/python/$program"
 }
 
 node_client() { # program
   command -v node >/dev/null && command -v npm >/dev/null || lacks "Node.js with npm"
-  # The packages bring the Node.js that they need.
   packages() { cp "$here"/node/* . && npm install --silent --no-audit --no-fund; }
   installed node packages
-  printf '%s\n' "$folder/node_modules/node/bin/node" "$folder/$1"
+  printf '%s\n' node "$folder/$1"
 }
 
 go_client() { # folder, build option…
   local module=$1; shift
-  command -v go >/dev/null || lacks "Go 1.24 or newer"
-  (cd "$here/go/$module" && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || lacks "Go 1.24 or newer"
+  command -v go >/dev/null || lacks "Go 1.27 or newer"
+  (cd "$here/go/$module" && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || lacks "Go 1.27 or newer"
   command -v cc >/dev/null || lacks "a C compiler"
   options=("$@")
   build() { local out=$PWD/client; cd "$here/go/$module" && go build "${options[@]}" -o "$out" .; }
@@ -65,14 +70,14 @@ go_client() { # folder, build option…
 }
 
 franz_go_tests() {
-  command -v go >/dev/null || lacks "Go 1.24 or newer"
+  command -v go >/dev/null || lacks "Go 1.27 or newer"
   build() { local out=$PWD/tests; cd "$here/go/franz-go" && go test -c -o "$out" github.com/twmb/franz-go/pkg/kgo; }
   installed "$client" build
   printf '%s\n' "$folder/tests"
 }
 
 kfake() {
-  command -v go >/dev/null || lacks "Go 1.24 or newer"
+  command -v go >/dev/null || lacks "Go 1.27 or newer"
   build() { local out=$PWD/kfake; cd "$here/go/franz-go" && go build -o "$out" ./kfake; }
   installed "$client" build
   printf '%s\n' "$folder/kfake"
@@ -80,37 +85,32 @@ kfake() {
 
 apicurio() {
   command -v mvn >/dev/null || lacks "Maven"
-  local artifact=io.apicurio:apicurio-registry-app:3.3.3:tar.gz:all java='' candidate
-  for candidate in java /usr/lib/jvm/*/bin/java; do
-    [[ $("$candidate" -version 2>&1) =~ version\ \"([0-9]+) ]] || continue
-    if [ "${BASH_REMATCH[1]}" -ge 21 ]; then java=$candidate; break; fi
-  done
-  [ -n "$java" ] || lacks "Java 21 or newer"
+  local artifact=io.apicurio:apicurio-registry-app:3.3.3:tar.gz:all
   unpack() {
     mvn -q -B dependency:copy -Dartifact="$artifact" -DoutputDirectory=.
     tar xzf ./*.tar.gz
     rm ./*.tar.gz
   }
   installed "$client" unpack
-  printf '%s\n' "$java" -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xmx512m \
+  printf '%s\n' java -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xmx512m \
     -jar "$folder/quarkus-run.jar"
 }
 
-codecs=(python-snappy==0.7.3 lz4==4.4.5 zstandard==0.25.0)
+codecs=(python-snappy==0.7.3 lz4==4.4.5 zstandard==0.26.0)
 
 kafka_python_2() { # program
   client=kafka-python-2
-  python_client "$1" kafka-python==2.0.2 xxhash==3.5.0 "${codecs[@]}"
+  python_client "$1" kafka-python==2.0.2 six==1.17.0 xxhash==4.1.0 "${codecs[@]}"
 }
 
 case $client in
   java-*) java_client ;;
-  librdkafka) python_client confluent.py confluent-kafka==2.16.1 ;;
+  librdkafka) python_client confluent.py confluent-kafka==2.16.2 ;;
   kafka-python-2) kafka_python_2 kafka_python.py ;;
   kafka-python-pinned) kafka_python_2 pinned.py ;;
   message-sets) kafka_python_2 message_sets.py ;;
-  kafka-python-3) python_client kafka_python.py kafka-python==3.0.12 "${codecs[@]}" ;;
-  aiokafka) python_client aio_kafka.py aiokafka==0.14.0 cramjam==2.14.0 ;;
+  kafka-python-3) python_client kafka_python.py kafka-python==3.0.13 "${codecs[@]}" ;;
+  aiokafka) python_client aio_kafka.py aiokafka==0.15.0 cramjam==2.15.1 ;;
   kafkajs) node_client kafkajs.js ;;
   platformatic) node_client platformatic.mjs ;;
   sarama) go_client sarama ;;

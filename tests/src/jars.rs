@@ -6,7 +6,7 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Once, OnceLock};
+use std::sync::{LazyLock, Once, OnceLock};
 
 /// The Kafka that serves as source, oracle and client unless a case says otherwise.
 pub const KAFKA_CURRENT: &str = "4.3.1";
@@ -122,6 +122,8 @@ pub fn compile(names: &[&str], class_path: &str) -> PathBuf {
     let output = Command::new("javac")
         .args(JVM_FAST.map(|option| format!("-J{option}")))
         .args(["-nowarn", "-Xlint:none", "-proc:none", "-cp", class_path])
+        // Kafka 2.x runs on an older Java.
+        .args(["--release", "17"])
         // Without a source path, javac would also compile the sources that a jar contains.
         .arg("-sourcepath")
         .arg(work.path())
@@ -129,7 +131,7 @@ pub fn compile(names: &[&str], class_path: &str) -> PathBuf {
         .arg(work.path())
         .args(&files)
         .output()
-        .expect("javac runs (a JDK 17 or newer is needed)");
+        .expect("javac runs (a JDK 25 or newer is needed)");
     assert!(
         output.status.success(),
         "javac failed on {names:?}: {}",
@@ -160,7 +162,7 @@ pub fn program(version: &str, name: &str) -> Vec<String> {
 /// logging to its standard error.
 #[must_use]
 pub fn java(version: &str, heap_mb: u32, logging: &Logging) -> Command {
-    let mut command = Command::new("java");
+    let mut command = Command::new(java_of(version));
     command
         .args(JVM_FAST)
         .args(huge_pages_option())
@@ -169,6 +171,22 @@ pub fn java(version: &str, heap_mb: u32, logging: &Logging) -> Command {
         .args(logging.options())
         .args(["-cp", &class_path(version)]);
     command
+}
+
+/// The Java that runs `version`. See `tests/old-java.sh`.
+fn java_of(version: &str) -> &'static str {
+    static OLD_JAVA: LazyLock<String> = LazyLock::new(|| {
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("old-java.sh");
+        let output = Command::new(script).output().expect("old-java.sh runs");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{errors}");
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    });
+    if version.starts_with("2.") {
+        &OLD_JAVA
+    } else {
+        "java"
+    }
 }
 
 /// Huge pages save page faults. Where the kernel has none, the option makes a JVM print a warning.
@@ -233,7 +251,7 @@ const JVM_OF_KAFKAS_SCRIPTS: [&str; 6] = [
 /// own start scripts choose.
 #[must_use]
 pub fn java_full(version: &str, heap_mb: u32, logging: &Logging) -> Command {
-    let mut command = Command::new("java");
+    let mut command = Command::new(java_of(version));
     command
         .args(JVM_OF_KAFKAS_SCRIPTS)
         .arg(format!("-Xmx{heap_mb}m"))

@@ -1,7 +1,7 @@
 //! Byte equality with the classes inside Kafka's own jars, for every message and version that Kafka
 //! 4.3.1 knows: metadata and coordinator records, too, which no other oracle has.
 //!
-//! Needs a JDK 17 and a folder with the jars (`kafka_2.13`, `kafka-tools` and what they depend on),
+//! Needs a JDK and a folder with the jars (`kafka_2.13`, `kafka-tools` and what they depend on),
 //! named by `TARN_KAFKA_LIBS`; without it the test says that it did not run.
 
 mod sample;

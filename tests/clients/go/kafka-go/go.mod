@@ -1,14 +1,15 @@
 module tarn/clients/kafka-go
 
-go 1.24
-
-require github.com/segmentio/kafka-go v0.4.51
-
-require tarn/clients/steps v0.0.0
+go 1.27
 
 require (
-	github.com/klauspost/compress v1.15.9 // indirect
-	github.com/pierrec/lz4/v4 v4.1.15 // indirect
+	github.com/segmentio/kafka-go v0.4.51
+	tarn/clients/steps v0.0.0
+)
+
+require (
+	github.com/klauspost/compress v1.21.1 // indirect
+	github.com/pierrec/lz4/v4 v4.2.1 // indirect
 )
 
 replace tarn/clients/steps => ../steps

@@ -1,6 +1,6 @@
 module tarn/clients/librdkafka-1-9
 
-go 1.24
+go 1.27
 
 require github.com/confluentinc/confluent-kafka-go v1.9.2
 

@@ -1,6 +1,6 @@
 module tarn/clients/sarama
 
-go 1.24
+go 1.27
 
 require github.com/IBM/sarama v1.26.4
 

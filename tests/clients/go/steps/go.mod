@@ -1,3 +1,3 @@
 module tarn/clients/steps
 
-go 1.24
+go 1.27
