@@ -60,11 +60,12 @@ pub fn program() -> PathBuf {
         return path.into();
     }
     let exe = std::env::current_exe().expect("path of the test");
-    // A test is target/PROFILE/deps/TEST, a program target/PROFILE/PROGRAM.
+    // A test is target/PROFILE/build/PACKAGE/HASH/out/TEST, a program target/PROFILE/PROGRAM.
     let folder = exe.parent().expect("a folder with the test");
-    let profile = match folder.file_name() {
-        Some(name) if name == "deps" => folder.parent().expect("target/PROFILE"),
-        _ => folder,
+    let profile = if folder.ends_with("out") {
+        folder.ancestors().nth(4).expect("target/PROFILE")
+    } else {
+        folder
     };
     let path = profile.join("tarn");
     assert!(

@@ -16,7 +16,7 @@ const ZSTD_LEVEL: i32 = 1;
 
 pub(crate) fn encode(kind: [u8; 4], value: &impl Serialize) -> Result<Bytes, ArchiveError> {
     let failed = |reason: String| ArchiveError::Request(format!("cannot encode: {reason}").into());
-    let plain = postcard::to_allocvec(value).map_err(|e| failed(e.to_string()))?;
+    let plain = postcard::to_vec(value).map_err(|e| failed(e.to_string()))?;
     if plain.len() as u64 > DECODED_BYTES_MAX {
         return Err(failed(format!("{} bytes are too many", plain.len())));
     }

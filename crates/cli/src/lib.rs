@@ -109,7 +109,6 @@ struct ToolArguments {
 }
 
 /// Runs the program with `arguments` (the first is its own name) and gives its exit code.
-#[must_use]
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     output::exit_code(run(arguments))
 }

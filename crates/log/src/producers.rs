@@ -374,7 +374,8 @@ impl Producers {
             return Err("entry count does not match the file size");
         }
         let mut out = Producers::default();
-        for e in body.chunks_exact(SNAPSHOT_ENTRY_BYTES) {
+        let (entries, _) = body.as_chunks::<SNAPSHOT_ENTRY_BYTES>();
+        for e in entries {
             out.read_entry(e);
         }
         Ok(out)

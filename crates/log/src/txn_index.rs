@@ -112,7 +112,7 @@ impl TxnIndex {
         if crc != checksum(&bytes, log_bytes) || bytes.len() % ENTRY_BYTES != 0 {
             return Ok(None);
         }
-        Ok(bytes.chunks_exact(ENTRY_BYTES).map(decode).collect())
+        Ok(decode_all(&bytes))
     }
     fn distrust(&self) -> LogError {
         self.wrong.store(true, Ordering::Release);
@@ -208,8 +208,7 @@ impl TxnIndex {
         let len = prefix.entries as usize * ENTRY_BYTES;
         let content = content(&self.file)?.unwrap_or_default();
         let bytes = content.get(..len).filter(|it| crc32c(it) == prefix.crc);
-        let list = bytes.and_then(|it| it.chunks_exact(ENTRY_BYTES).map(decode).collect());
-        let Some(list) = list else {
+        let Some(list) = bytes.and_then(decode_all) else {
             return Ok(false);
         };
         self.remove_crc()?;
@@ -377,7 +376,12 @@ fn encode(t: &AbortedTxn) -> [u8; ENTRY_BYTES] {
     e
 }
 
-fn decode(e: &[u8]) -> Option<AbortedTxn> {
+fn decode_all(bytes: &[u8]) -> Option<Vec<AbortedTxn>> {
+    let (entries, _) = bytes.as_chunks();
+    entries.iter().map(decode).collect()
+}
+
+fn decode(e: &[u8; ENTRY_BYTES]) -> Option<AbortedTxn> {
     if i16::from_be_bytes([e[0], e[1]]) != VERSION {
         return None;
     }

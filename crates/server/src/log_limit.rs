@@ -53,7 +53,7 @@ impl LogLimit {
         };
         let before = self
             .state
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |state| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |state| {
                 Some(next(state))
             })
             .unwrap_or_default();

@@ -85,7 +85,7 @@ fn import_jar(jar: &Path, out: &Path) -> Result<usize> {
     let mut written = 0;
     for at in 0..archive.len() {
         let mut entry = archive.by_index(at)?;
-        let name = entry.name().to_owned();
+        let name = entry.name()?.into_owned();
         let is_schema = ["message/", "metadata/"]
             .iter()
             .any(|dir| name.contains(dir))

@@ -63,7 +63,7 @@ fn summary() -> Summary {
 
 /// The `encoded` value with a few changes below its checksum.
 fn mutated(random: &mut Random, encoded: &[u8], value: &impl Serialize) -> Vec<u8> {
-    let mut plain = postcard::to_allocvec(value).unwrap();
+    let mut plain = postcard::to_vec(value).unwrap();
     for _ in 0..=random.below(3) {
         let at = random.below(plain.len());
         match random.below(3) {
@@ -119,11 +119,11 @@ fn mutated_values_with_a_valid_checksum_are_rejected_or_usable() {
 /// Archives outlive releases, so these bytes must stay readable.
 #[test]
 fn the_encodings_of_version_0_do_not_change() {
-    let sum = |plain: postcard::Result<Vec<u8>>| crc32c(&plain.unwrap());
+    let sum = |plain: Result<Vec<u8>, _>| crc32c(&plain.unwrap());
     let sums = [
-        sum(postcard::to_allocvec(&manifest())),
-        sum(postcard::to_allocvec(&point())),
-        sum(postcard::to_allocvec(&summary())),
+        sum(postcard::to_vec(&manifest())),
+        sum(postcard::to_vec(&point())),
+        sum(postcard::to_vec(&summary())),
     ];
     assert_eq!(sums, [3_408_434_343, 4_010_088_896, 2_128_135_264]);
 }

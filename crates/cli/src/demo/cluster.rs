@@ -42,11 +42,12 @@ impl Cluster {
             .tempdir()
             .map_err(|e| failed(name, e))?;
         let reserved = ReservedPorts::new(2 * usize::from(nodes)).map_err(|e| failed(name, e))?;
-        let pairs = reserved.addresses().chunks_exact(2);
+        let (pairs, _) = reserved.addresses().as_chunks();
         let ports: Vec<Ports> = pairs
-            .map(|pair| Ports {
-                clients: pair[0].port(),
-                quorum: pair[1].port(),
+            .iter()
+            .map(|[clients, quorum]| Ports {
+                clients: clients.port(),
+                quorum: quorum.port(),
             })
             .collect();
         let voters = (1..).zip(&ports);

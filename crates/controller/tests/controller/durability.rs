@@ -132,7 +132,7 @@ async fn a_damaged_snapshot_is_replaced_by_the_one_before_and_the_log() {
     for damage in 0..4 {
         let mut bytes = whole.clone();
         match damage {
-            0 => bytes.truncate(0),
+            0 => bytes.clear(),
             1 => bytes.truncate(whole.len() / 2),
             2 => bytes[whole.len() / 2] ^= 0x20,
             _ => bytes.truncate(whole.len() - 80),

@@ -31,14 +31,15 @@ pub(super) const CHECKPOINT_BYTES_MAX: usize = 8_000_000;
 /// The checkpoint of a follower of the source with this cluster id, in the format of `image`.
 pub(super) fn encode(cluster_id: &str, follower: &Follower, image: &Image) -> Bytes {
     let applications = &follower.tracker.applications;
-    let mut bytes = postcard::to_extend(&(cluster_id, follower), vec![VERSION]);
+    let mut bytes = vec![VERSION];
+    let mut result = postcard::to_extend(&(cluster_id, follower), &mut bytes);
     if image.allows_format(APPLICATION_FORMAT) {
-        bytes = bytes.and_then(|bytes| postcard::to_extend(applications, bytes));
+        result = result.and_then(|()| postcard::to_extend(applications, &mut bytes));
     }
     if image.allows_format(PARTIAL_FAILURE_FORMAT) {
-        bytes = bytes.and_then(|bytes| postcard::to_extend(&applications.ids.owners, bytes));
+        result = result.and_then(|()| postcard::to_extend(&applications.ids.owners, &mut bytes));
     }
-    bytes.unwrap_or_default().into()
+    result.map(|()| bytes.into()).unwrap_or_default()
 }
 
 /// `None` if it is empty, of another source or of an unknown version.
@@ -68,7 +69,7 @@ pub(super) fn handovers_key(mirror: &str) -> Str {
 
 /// The value of one of those records.
 pub(super) fn encode_record(value: &impl Serialize) -> Bytes {
-    let bytes = postcard::to_extend(value, vec![VERSION]);
+    let bytes = postcard::to_vec(&(VERSION, value));
     bytes.unwrap_or_default().into()
 }
 

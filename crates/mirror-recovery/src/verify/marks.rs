@@ -73,7 +73,7 @@ impl Marks {
         for (key, mark) in self.marks.lock().iter() {
             stored.push((key.topic_id.0, key.partition, *mark));
         }
-        postcard::to_allocvec(&stored).unwrap_or_default()
+        postcard::to_vec(&stored).unwrap_or_default()
     }
 
     pub(super) fn get(&self, key: TopicIdPartition) -> Option<Mark> {

@@ -241,7 +241,7 @@ impl Results {
                 let of_topic = topics.entry(key.topic_id.0).or_default();
                 of_topic.push((key.partition, **outcome));
             }
-            let value = postcard::to_allocvec(&Record { at_ms, topics }).map_err(unavailable)?;
+            let value = postcard::to_vec(&Record { at_ms, topics }).map_err(unavailable)?;
             let record = (Bytes::from_static(KEY), value.into());
             self.history.write_records(vec![record]).await?;
         }
@@ -317,7 +317,7 @@ mod tests {
         let mut index = Index::default();
         let mut after = |at_ms, outcome| {
             let topics = [([7; 16], vec![(0, outcome)])].into();
-            let stored = postcard::to_allocvec(&Record { at_ms, topics }).unwrap();
+            let stored = postcard::to_vec(&Record { at_ms, topics }).unwrap();
             index.apply(postcard::from_bytes(&stored).unwrap());
             let known = index.partitions[&TopicIdPartition::new(Uuid([7; 16]), 0)];
             (known.at_ms, known.differs)

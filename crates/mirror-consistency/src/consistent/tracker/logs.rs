@@ -144,8 +144,8 @@ mod tests {
     fn the_index_is_not_stored() {
         let logs = quiet_logs();
         assert!(busy_ids(&logs).is_empty());
-        let stored = postcard::to_extend(&logs, Vec::<u8>::new()).unwrap();
-        let map = postcard::to_extend(&logs.all, Vec::<u8>::new()).unwrap();
+        let stored = postcard::to_vec(&logs).unwrap();
+        let map = postcard::to_vec(&logs.all).unwrap();
         assert_eq!(stored, map);
         assert_eq!(postcard::from_bytes::<Logs>(&stored).unwrap(), logs);
     }

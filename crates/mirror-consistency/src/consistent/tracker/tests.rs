@@ -356,7 +356,7 @@ fn every_point_is_consistent_and_the_last_one_keeps_everything() {
                 world.paused = Some(world.random.below(3 * OFFSETS));
             }
             if step % 7 == 3 {
-                let stored = postcard::to_allocvec(&world.tracker).unwrap();
+                let stored = postcard::to_vec(&world.tracker).unwrap();
                 world.tracker = postcard::from_bytes(&stored).unwrap();
             }
             let log = 1 + world.random.below(OFFSETS - 1);
@@ -632,7 +632,7 @@ fn the_state_grows_with_the_transactions_in_flight_and_not_with_their_total() {
         }]);
         assert_eq!((tracker.advance(0), tracker.window_len()), (None, 200));
         if step == 200 || step == 1_999 {
-            sizes.push(postcard::to_allocvec(&tracker).unwrap().len());
+            sizes.push(postcard::to_vec(&tracker).unwrap().len());
         }
     }
     // The numbers in it get longer.
@@ -642,7 +642,7 @@ fn the_state_grows_with_the_transactions_in_flight_and_not_with_their_total() {
 /// A change of the serialized types needs a new version of the checkpoint.
 #[test]
 fn the_stored_form_is_unchanged() {
-    let stored = postcard::to_allocvec(&with_paused_output().tracker).unwrap();
+    let stored = postcard::to_vec(&with_paused_output().tracker).unwrap();
     assert_eq!(
         (stored.len(), tarn_records::crc32c(&stored)),
         (2_105, 1_825_320_220)

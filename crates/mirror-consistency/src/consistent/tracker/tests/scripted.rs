@@ -454,7 +454,7 @@ fn offsets_follow_a_group_to_another_partition() {
         (1..=10).for_each(|offset| script.transact(&["debit"], offset));
         script.settle(if is_paused { &[] } else { &NAMES });
         if is_restored {
-            let stored = postcard::to_allocvec(&script.tracker).unwrap();
+            let stored = postcard::to_vec(&script.tracker).unwrap();
             script.tracker = postcard::from_bytes(&stored).unwrap();
         }
         script.home = 1;

@@ -210,7 +210,7 @@ impl Mirror {
 
     /// Another broker becomes the coordinator.
     fn move_coordinator(&mut self) {
-        let stored = postcard::to_allocvec(&(&self.tracker, &self.tracker.applications)).unwrap();
+        let stored = postcard::to_vec(&(&self.tracker, &self.tracker.applications)).unwrap();
         let (tracker, applications) = postcard::from_bytes(&stored).unwrap();
         self.tracker = Tracker {
             applications,
