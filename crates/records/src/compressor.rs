@@ -100,6 +100,8 @@ impl Compressor {
                     .block_size(lz4_flex::frame::BlockSize::Max64KB);
                 let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, sink);
                 io::copy(&mut data, &mut encoder)?;
+                // Otherwise a short frame gets a content size, unlike those of the Java client.
+                encoder.flush()?;
                 encoder.finish().map_err(io::Error::from)
             }
             Compression::Zstd => {

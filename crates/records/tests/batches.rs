@@ -114,8 +114,19 @@ fn gzip_members_and_xerial_streams_may_be_concatenated() {
 
 #[test]
 fn lz4_is_framed_as_the_java_client_does() {
-    let packed = Compression::Lz4.compress(&vec![1u8; 300_000]).unwrap();
-    assert_eq!(packed[0..6], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40]);
+    for size in [0, 100, 300_000] {
+        let packed = Compression::Lz4.compress(&vec![1u8; size]).unwrap();
+        assert_eq!(packed[0..6], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40], "{size}");
+    }
+}
+
+#[test]
+fn an_lz4_frame_without_its_end_mark_is_rejected() {
+    let packed = Compression::Lz4.compress(b"records").unwrap();
+    assert!(matches!(
+        Compression::Lz4.decompress(&packed[..packed.len() - 4], CAP),
+        Err(RecordsError::Decompress { .. })
+    ));
 }
 
 #[test]
