@@ -12,6 +12,8 @@ use std::any::Any;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use parking_lot::MutexGuard;
+
 use super::flush::flush_in_dir;
 use super::{PartitionLog, Writer};
 use crate::disk::stall;
@@ -304,7 +306,8 @@ pub(crate) fn commit(state: &Arc<LogDirState>, logs: &[&PartitionLog]) -> bool {
         if sync_journal(state, || journal.commit()).is_err() {
             return false;
         }
-        drop(journal);
+        // The next commit follows at once, and must not starve a checkpoint or a truncation.
+        MutexGuard::unlock_fair(journal);
         added.drain(..).for_each(|tail| tail.committed());
     }
 }
