@@ -703,6 +703,11 @@ fn a_replica_that_returns_keeps_the_objects_from_its_absence() {
     check_seed(1_152, "MoveToNewBroker");
 }
 
+#[test]
+fn compaction_after_a_download_brings_back_no_deleted_key() {
+    check_seed(711, "EnableCompaction");
+}
+
 /// The log is empty at the mark, so its released segments could pass for offsets that it skipped.
 /// They are released while the undo runs. Later, a replica that has restarted its log becomes the
 /// leader, and its first upload lets the others delete the segment that its manifest needs.

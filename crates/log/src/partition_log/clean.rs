@@ -32,8 +32,11 @@ const OUTPUT_BUFFER_BYTES: usize = 1 << 20;
 /// The cleaner's state for one log.
 #[derive(Debug)]
 pub(super) struct CleanerState {
-    /// The cleaner has seen everything below.
-    pub(super) cleaned_to: AtomicI64,
+    /// The cleaner has filtered everything below.
+    cleaned_to: AtomicI64,
+    /// The cleaner has read the keys below this offset. Unlike `cleaned_to`, it can include the
+    /// last batch of the log, which a run does not change.
+    seen_to: AtomicI64,
     /// The cleaner leaves everything at or above alone.
     limit: AtomicI64,
     /// See [`PartitionLog::take_new_transactions`]; `i64::MAX` if there are none.
@@ -50,12 +53,32 @@ impl Default for CleanerState {
     fn default() -> CleanerState {
         CleanerState {
             cleaned_to: AtomicI64::new(0),
+            seen_to: AtomicI64::new(0),
             limit: AtomicI64::new(i64::MAX),
             new_transactions: AtomicI64::new(i64::MAX),
             delete_horizon: AtomicI64::new(i64::MAX),
             held_delete_horizon: AtomicI64::new(i64::MAX),
             swapping: Mutex::new(()),
         }
+    }
+}
+
+impl CleanerState {
+    /// Makes the records from `offset` on dirty.
+    pub(super) fn rewind(&self, offset: i64) {
+        self.cleaned_to.fetch_min(offset, Ordering::AcqRel);
+        self.seen_to.fetch_min(offset, Ordering::AcqRel);
+    }
+
+    fn note_run(&self, filter: &Filter) {
+        // The last batch stays dirty. Otherwise a value in it would outlive a tombstone in it.
+        let cleaned_to = filter.seen_to.min(filter.log_end - 1);
+        self.cleaned_to.store(cleaned_to, Ordering::Release);
+        self.seen_to.fetch_max(filter.seen_to, Ordering::AcqRel);
+        let horizon = filter.expiry.pending.unwrap_or(i64::MAX);
+        self.delete_horizon.store(horizon, Ordering::Release);
+        let held = filter.expiry.pending_held.unwrap_or(i64::MAX);
+        self.held_delete_horizon.store(held, Ordering::Release);
     }
 }
 
@@ -275,17 +298,7 @@ impl PartitionLog {
         }
         let w = self.lock_writer();
         if w.truncations == truncations {
-            self.cleaner
-                .cleaned_to
-                .store(run.filter.seen_to, Ordering::Release);
-            let horizon = run.filter.expiry.pending.unwrap_or(i64::MAX);
-            self.cleaner
-                .delete_horizon
-                .store(horizon, Ordering::Release);
-            let held = run.filter.expiry.pending_held.unwrap_or(i64::MAX);
-            self.cleaner
-                .held_delete_horizon
-                .store(held, Ordering::Release);
+            self.cleaner.note_run(&run.filter);
         }
         Ok(outcome)
     }
@@ -315,9 +328,16 @@ impl PartitionLog {
                 largest_timestamp: newest_ms(&pair[0])?,
             });
         }
+        let end = self.log_end_offset();
+        // The last batch alone is no reason for another run.
+        let has_seen_all = self.cleaner.seen_to.load(Ordering::Acquire) == end;
         let bounds = Bounds {
             has_expired,
-            first_dirty: self.first_dirty(),
+            first_dirty: if has_seen_all {
+                end
+            } else {
+                self.first_dirty()
+            },
             stable: self
                 .last_stable_offset()
                 .min(self.recovery_point())

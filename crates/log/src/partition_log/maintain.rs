@@ -180,7 +180,7 @@ impl PartitionLog {
         self.note_truncation(offset)?;
         self.recent.stop();
         w.truncations += 1;
-        self.cleaner.cleaned_to.fetch_min(offset, Ordering::AcqRel);
+        self.cleaner.rewind(offset);
         self.flush_state
             .recovery_point
             .fetch_min(offset, Ordering::AcqRel);

@@ -318,7 +318,7 @@ impl Replacement {
         w.truncations += 1;
         w.dirty.clear();
         w.snapshots = staged.lock_writer().snapshots.clone();
-        live.cleaner.cleaned_to.store(0, Ordering::Release);
+        live.cleaner.rewind(0);
         *live.epochs.write() = staged.epochs.read().clone();
         let mut producers = live.producers.lock();
         *producers = staged.producers.lock().clone();

@@ -230,6 +230,83 @@ fn a_tombstone_goes_when_its_time_is_over() {
     }
 }
 
+/// Runs the cleaner as a broker does, which first rolls the active segment of an idle log.
+fn clean_if_due(log: &PartitionLog, now_ms: i64) -> bool {
+    let options = crate::CleanOptions {
+        map_bytes: MAP_BYTES,
+        now_ms,
+        replicated_to: log.high_watermark(),
+        tombstone_hold: None,
+    };
+    let is_due = log.cleaning_due(options).unwrap().is_some();
+    if is_due {
+        clean(log, now_ms);
+    }
+    is_due
+}
+
+fn idle_config() -> LogConfig {
+    LogConfig {
+        max_compaction_lag_ms: DELETE_RETENTION_MS,
+        ..config()
+    }
+}
+
+#[test]
+fn a_key_that_the_last_batch_writes_and_deletes_stays_deleted() {
+    let home = Home::new();
+    let log = home.open(&idle_config());
+    let mut b = BatchBuilder::new();
+    b.add(NOW, Some(b"gone"), Some(b"x"), &[]);
+    b.add(NOW, Some(b"gone"), None, &[]);
+    client(&log, b.build().unwrap()).unwrap();
+    log.set_high_watermark(2);
+    assert!(clean_if_due(&log, NOW + 2_000));
+    assert_eq!(read(&log).len(), 2, "the last batch has changed");
+    assert!(!clean_if_due(&log, NOW + 2_000), "an idle log is due again");
+
+    let mut b = BatchBuilder::new();
+    b.add(NOW, Some(b"other"), Some(b"x"), &[]);
+    client(&log, b.build().unwrap()).unwrap();
+    log.set_high_watermark(3);
+    for later in [4_000, 6_000] {
+        assert!(clean_if_due(&log, NOW + later));
+    }
+    assert_eq!(Vec::from_iter(read(&log).into_keys()), [2]);
+}
+
+#[test]
+fn no_order_of_writes_and_idle_times_changes_the_table() {
+    for seed in 0..sized(8, 1) as u64 {
+        let home = Home::new();
+        let log = home.open(&idle_config());
+        let mut dice = Dice(seed);
+        let mut written = Found::new();
+        let mut now_ms = NOW;
+        for step in 0..60 {
+            if dice.roll(3) == 0 {
+                let end = log.log_end_offset();
+                let mut b = BatchBuilder::new();
+                for _ in 0..4 {
+                    let key = [dice.roll(2) as u8, step / 10];
+                    let value = (dice.roll(2) == 0).then_some(&b"x"[..]);
+                    b.add(now_ms, Some(&key), value, &[]);
+                }
+                client(&log, b.build().unwrap()).unwrap();
+                log.set_high_watermark(log.log_end_offset());
+                written.extend(read(&log).split_off(&end));
+            }
+            now_ms += dice.roll(2) as i64 * 2 * DELETE_RETENTION_MS;
+            clean_if_due(&log, now_ms);
+            assert_eq!(
+                living(&read(&log)),
+                living(&written),
+                "seed {seed}, step {step}"
+            );
+        }
+    }
+}
+
 #[test]
 fn aborted_records_go_markers_and_the_producers_last_batch_stay() {
     let home = Home::new();
