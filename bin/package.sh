@@ -78,7 +78,7 @@ build_tarball() { # staged directory, file
 }
 
 build_deb() { # staged directory, file
-  local root=$work/debian/tarn libraries
+  local root=$work/debian/tarn libraries multiarch
   local share=$root/usr/share
   mkdir -p "$root"/{DEBIAN,etc/tarn} "$share"/{bash-completion,zsh,fish,doc/tarn,tarn}
   cp -al "$1/bin" "$root/usr"
@@ -94,8 +94,10 @@ build_deb() { # staged directory, file
   install config/debian/{postinst,prerm,postrm} "$root/DEBIAN"
   echo /etc/tarn/server.properties > "$root/DEBIAN/conffiles"
   (cd "$root" && find lib usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum > DEBIAN/md5sums)
+  multiarch=$(dpkg-architecture -qDEB_BUILD_MULTIARCH)
   : > "$work/debian/control" # dpkg-shlibdeps requires it
-  libraries=$(cd "$work" && dpkg-shlibdeps -O "$root/usr/bin/tarn")
+  # The system's libraries go first, because no package owns those of a separately installed GCC.
+  libraries=$(cd "$work" && dpkg-shlibdeps -O -l"/lib/$multiarch" "$root/usr/bin/tarn")
   sed -e "s/@VERSION@/$deb_version/; s/@ARCHITECTURE@/$architecture/" \
     -e "s/@SIZE@/$(du -sk --apparent-size "$root" | cut -f1)/; s/@LIBRARIES@/${libraries#*=}/" \
     config/debian/control > "$root/DEBIAN/control"
