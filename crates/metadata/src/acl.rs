@@ -353,12 +353,12 @@ impl fmt::Display for Acl {
             f,
             "{} {} from {} to {} {}:{}:{}",
             self.permission,
-            self.principal.escape_debug(),
-            self.host.escape_debug(),
+            tarn_types::escape_text(&self.principal),
+            tarn_types::escape_text(&self.host),
             self.operation,
             self.resource_type,
             self.pattern_type,
-            self.resource_name.escape_debug()
+            tarn_types::escape_text(&self.resource_name)
         )
     }
 }

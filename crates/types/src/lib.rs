@@ -14,6 +14,7 @@ mod node;
 pub mod pace;
 mod partition;
 pub mod synced_offset;
+mod text;
 mod time;
 pub mod topics;
 
@@ -22,4 +23,5 @@ pub use epoch::LeaderEpoch;
 pub use future::BoxFuture;
 pub use node::NodeId;
 pub use partition::{TopicIdPartition, TopicPartition};
+pub use text::escape_text;
 pub use time::{Clock, TimeMs, now_ms, system_clock};

@@ -108,7 +108,7 @@ impl ClusterAdmin {
             for result in self.call(request).await?.results {
                 // A credential to delete does not exist.
                 if result.error_code != ErrorCode::RESOURCE_NOT_FOUND.0 {
-                    let what = format!("alter user {}", result.user.escape_debug());
+                    let what = format!("alter user {}", tarn_types::escape_text(&result.user));
                     check(result.error_code, &result.error_message, &what)?;
                 }
             }

@@ -113,8 +113,7 @@ fn escape(bytes: &[u8]) -> String {
     for chunk in bytes.utf8_chunks() {
         for part in chunk.valid().split_inclusive(QUOTES) {
             let unquoted = part.trim_end_matches(QUOTES);
-            // Unlike that of `char`, this leaves the vowel signs after a letter as they are.
-            text.extend(unquoted.escape_debug());
+            text.push_str(&tarn_types::escape_text(unquoted));
             text.push_str(&part[unquoted.len()..]);
         }
         text.extend(chunk.invalid().escape_ascii().map(char::from));
