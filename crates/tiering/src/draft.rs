@@ -12,7 +12,7 @@ use tarn_metadata::archive::{
 };
 use tarn_mirror_model::task::blocking;
 use tarn_replica::Partition;
-use tarn_types::{LeaderEpoch, NodeId, TimeMs, now_ms};
+use tarn_types::{LeaderEpoch, NodeId, now_ms};
 use tarn_wire::{Str, Uuid};
 use tracing::{error, warn};
 
@@ -148,18 +148,16 @@ impl Job {
         let Some((_, newest)) = newest_manifest(folder, sequences).await? else {
             return Ok(None);
         };
-        let log = self.partition.log().clone();
+        let log = self.partition.log();
         let mut remote = self.remote_offsets(&newest);
         let start = newest.start_offset().max(self.base.tier.offsets.start);
         if self.base.tier_offsets().is_none() && start < remote.end && !log.config().compact {
-            // The first tier may be forgotten too. Deleted segments would be in the local archive.
-            let view = blocking(move || log.view(TimeMs(i64::MAX), start)).await;
-            if !view.is_ok_and(|view| view.start_offset() <= start) {
-                remote.start = start;
-            }
+            // The first tier may be forgotten too. The disk does not tell local retention from a
+            // deletion, so a deletion that was not uploaded is undone.
+            remote.start = start;
         }
         if newest.end_from(remote.start) < remote.end {
-            if self.partition.log().has_remote_part() {
+            if log.has_remote_part() {
                 return Ok(None);
             }
             remote.start = remote.end;

@@ -127,6 +127,48 @@ fn metadata_from_before_the_first_tier_loses_no_remote_record() {
     check_on_three_nodes(Plan::script(TieredArchive, steps), &[RemoteRead]);
 }
 
+/// After the crash a backfill is pending, so local retention moves segments to the local archive.
+#[test]
+fn older_metadata_does_not_take_local_retention_for_a_deletion() {
+    let steps = [
+        set_tiering(false),
+        Write(5),
+        Mark,
+        SaveMetadata,
+        Write(5),
+        CrashAll,
+        WaitMs(200),
+        set_tiering(true),
+        Upload,
+        RollBackMetadata,
+        WaitMs(5_000),
+        Read,
+    ];
+    check_on_three_nodes(Plan::script(TieredArchive, steps), &[RemoteRead]);
+}
+
+#[test]
+fn a_mirror_repeats_a_deletion_that_older_metadata_has_undone() {
+    let steps = [
+        Write(5),
+        Mark,
+        SaveMetadata,
+        Write(5),
+        Mark,
+        Upload,
+        BreakBucket(DeniesWrites),
+        DeletePercent(50),
+        RollBackMetadata,
+        RepairBucket,
+        WaitMs(5_000),
+        Read,
+        Upload,
+        RestoreAll(BucketAlone),
+        ExpectNoGarbage,
+    ];
+    check_on_three_nodes(Plan::script(BucketArchive, steps), &[RestoredDeleted]);
+}
+
 #[test]
 fn older_metadata_loses_no_point_whose_records_have_left_the_disks() {
     let steps = [
