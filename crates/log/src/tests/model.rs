@@ -177,6 +177,13 @@ fn apply(
             let offset = (m.end - back).max(0);
             m.truncate(offset);
             log.truncate_to(offset).unwrap();
+            // Without an id, only a leader epoch confirms the checkpoint's log start offset, and an
+            // emptied log has none. Every log of a broker has an id.
+            if topic_id(config).is_none() && m.start == m.end {
+                compare(log, m);
+                m.restart(m.start);
+                log.truncate_fully_and_start_at(m.start).unwrap();
+            }
         }
         Op::Restart { offset } => {
             m.restart(offset);
@@ -336,6 +343,33 @@ fn the_epoch_stays_in_force_when_retention_deletes_every_batch() {
         mirror(0, 0),
     ];
     assert_eq!(run(&ops, true), Some(LeaderEpoch(1)));
+}
+
+#[test]
+fn deleted_records_stay_deleted_after_a_truncation_of_all_later_ones() {
+    let mirror = |gap| Op::Mirror {
+        gap,
+        count: 1,
+        delta_more: 0,
+        epoch_step: 0,
+        cut: 0,
+        tail: 0,
+    };
+    for restart in [Op::Crash, Op::CloseAndOpen] {
+        let ops = [
+            Op::Leader { count: 1, bytes: 0 },
+            mirror(3_000_000_000),
+            Op::Watermark { part: 1 },
+            Op::Truncate { back: 1 },
+            mirror(3_000_000_000),
+            Op::LogStart { part: 1 },
+            Op::Truncate { back: 1 },
+            mirror(0),
+            Op::Truncate { back: 1 },
+            restart,
+        ];
+        run(&ops, true);
+    }
 }
 
 proptest! {
