@@ -56,6 +56,12 @@ fn syntax_that_the_regex_crate_reads_differently_has_the_meaning_of_re2() {
 }
 
 #[test]
+fn a_category_of_letters_can_ignore_case() {
+    check(r"(?i)\p{Ll}", "A", "1");
+    check(r"(?i)\p{^Ll}", "1", "A");
+}
+
+#[test]
 fn syntax_that_only_earlier_releases_accepted_keeps_its_meaning() {
     check("(?x) a b", "ab", "a b");
     check(r"\u{4A}", "J", "u");
@@ -137,7 +143,10 @@ fn generated_expressions_match_the_same_names_as_in_re2j() {
     let count = std::env::var("TARN_TEST_PATTERNS").expect("TARN_TEST_PATTERNS");
     // RE2/J never returns from a case-insensitive class that contains U+1C80.
     let may_hang = |pattern: &str| pattern.contains("(?i") && pattern.contains(r"-\x{D800}");
-    let strategy = patterns().prop_filter("RE2/J may hang", move |pattern| !may_hang(pattern));
+    // Unlike RE2, it does not add the uppercase letters to a case-insensitive `\p{Ll}`.
+    let may_misfold = |pattern: &str| pattern.contains("(?i") && pattern.contains(r"\p{^Ll}");
+    let is_comparable = move |pattern: &String| !may_hang(pattern) && !may_misfold(pattern);
+    let strategy = patterns().prop_filter("RE2/J has a fault", is_comparable);
     let mut runner = TestRunner::deterministic();
     let generate = |_| strategy.new_tree(&mut runner).unwrap().current();
     let patterns = Vec::from_iter((0..count.parse().unwrap()).map(generate));
