@@ -153,8 +153,9 @@ impl PartitionLog {
         }
         self.settle(&mut w, options, end, epochs_from)?;
         if segments.len() > 1 {
-            // Found in batches, perhaps in front of the active segment.
-            w.epochs_unsynced |= std::mem::take(&mut w.epochs_behind);
+            // Found in batches, perhaps in front of the active segment. They stay behind too,
+            // because a roll can come before the next flush.
+            w.epochs_unsynced |= w.epochs_behind;
         }
         if known_epochs && !self.epochs_agree(self.local_start_offset()..end) {
             tracing::error!(

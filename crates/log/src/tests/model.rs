@@ -372,6 +372,28 @@ fn deleted_records_stay_deleted_after_a_truncation_of_all_later_ones() {
     }
 }
 
+#[test]
+fn an_epoch_that_a_recovery_has_found_survives_a_roll_and_another_crash() {
+    let mirror = |gap, count, epoch_step| Op::Mirror {
+        gap,
+        count,
+        delta_more: 0,
+        epoch_step,
+        cut: 0,
+        tail: 0,
+    };
+    let ops = [
+        Op::Leader { count: 1, bytes: 0 },
+        Op::CloseAndOpen,
+        mirror(3_000_000_000, 1, 1),
+        Op::Flush,
+        Op::Crash,
+        mirror(1, 4, 0),
+        Op::Crash,
+    ];
+    assert_eq!(run(&ops, true), Some(LeaderEpoch(1)));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
 
