@@ -2,6 +2,9 @@
 // Arguments: the bootstrap address, a work directory, and NAME:KIND[:OPTION] for each application.
 // An application reads the topic NAME-in and writes NAME-out, as group NAME.
 
+import static org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse.REPLACE_THREAD;
+import static org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
+
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -9,11 +12,13 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.errors.InvalidRequestException;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -80,8 +85,30 @@ public class Applications {
             .mapValues((digit, count) -> digit + "=" + count)
             .to(name + "-out");
         KafkaStreams streams = new KafkaStreams(builder.build(), p);
+        if (protocol.equals("streams")) {
+            replaceThreadOnce(streams);
+        }
         Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
         streams.start();
+    }
+
+    /**
+     * Follows the manual. If a member of a streams group is fenced while it unsubscribes, the client
+     * ends its next subscription too, and its thread fails. That also happens on Kafka.
+     */
+    private static void replaceThreadOnce(KafkaStreams streams) {
+        AtomicBoolean wasReplaced = new AtomicBoolean();
+        streams.setUncaughtExceptionHandler(error -> {
+            Throwable cause = error;
+            while (cause.getCause() != null) {
+                cause = cause.getCause();
+            }
+            // The exception depends on how far the member had rejoined.
+            boolean isLostSubscription = cause instanceof IllegalArgumentException
+                || cause instanceof InvalidRequestException;
+            boolean replaces = isLostSubscription && !wasReplaced.getAndSet(true);
+            return replaces ? REPLACE_THREAD : SHUTDOWN_CLIENT;
+        });
     }
 
     private static void copier(String name) {
