@@ -47,16 +47,6 @@ pub(super) async fn warm(file: &Arc<File>, range: Range<u64>) -> io::Result<()> 
     load.await.map_err(io::Error::other)?
 }
 
-/// The bytes of a range of at most `bytes_max` when all of them are in memory; one call.
-pub(super) fn copy_if_warm(range: &FileRange, bytes_max: u64) -> Option<Bytes> {
-    let len = usize::try_from(range.len)
-        .ok()
-        .filter(|_| range.len <= bytes_max)?;
-    let mut bytes = vec![0; len];
-    let read = system().read_cached(&range.file, &mut bytes, range.offset);
-    (read == CachedRead::Read(len)).then(|| Bytes::from(bytes))
-}
-
 /// Shows the bytes of a range, which the caller bounds, to `user` when all of them are in memory.
 /// They stand in a buffer of the thread, which is neither allocated nor cleared for each range.
 pub(super) fn lend_if_warm<T>(range: &FileRange, user: impl FnOnce(&[u8]) -> T) -> Option<T> {

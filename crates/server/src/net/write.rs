@@ -8,7 +8,7 @@
 use std::io::{self, IoSlice};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 use tarn_transport::{FileSender, RECORD_BYTES_MAX, WriteHalf};
 use tarn_wire::{FileRange, Frame, Segment};
 
@@ -38,12 +38,13 @@ pub(crate) async fn write_frame(
         transport,
         stall_max,
     };
-    let mut inline: Vec<Bytes> = Vec::new();
+    let mut inline: Vec<Bytes> = Vec::with_capacity(frame.segments.len());
+    let mut copies = BytesMut::with_capacity(copies_capacity(&frame));
     let mut copied = 0;
     for segment in frame.segments {
         match segment {
             Segment::Bytes(bytes) => inline.push(bytes),
-            Segment::File(range) => match cold::copy_if_warm(&range, COPIED_BYTES_MAX) {
+            Segment::File(range) => match copy_if_small(&range, &mut copies) {
                 Some(bytes) => {
                     copied += bytes.len();
                     inline.push(bytes);
@@ -60,6 +61,25 @@ pub(crate) async fn write_frame(
         }
     }
     out.write_inline(&mut inline).await
+}
+
+/// The size of the buffer that the copies of a frame share.
+fn copies_capacity(frame: &Frame) -> usize {
+    let lengths = frame.segments.iter().map(|segment| match segment {
+        Segment::File(range) if range.len <= COPIED_BYTES_MAX => range.len as usize,
+        _ => 0,
+    });
+    let held_max = COPIES_HELD_BYTES_MAX + COPIED_BYTES_MAX as usize;
+    held_max.min(lengths.sum())
+}
+
+/// The bytes of a small range, if all of them are in memory. They take their space from `copies`.
+fn copy_if_small(range: &FileRange, copies: &mut BytesMut) -> Option<Bytes> {
+    if range.len > COPIED_BYTES_MAX {
+        return None;
+    }
+    cold::lend_if_warm(range, |bytes| copies.extend_from_slice(bytes))?;
+    Some(copies.split().freeze())
 }
 
 /// Where an answer goes, and how long it may stall.
