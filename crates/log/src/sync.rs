@@ -627,7 +627,8 @@ impl Shared {
             return;
         };
         let is_open = |it: &Commit| it.log.durable_end() < it.offset;
-        let mut logs = Vec::from_iter(commits.iter().filter(|it| is_open(it)).map(|it| &*it.log));
+        let mut logs = Vec::with_capacity(commits.len());
+        logs.extend(commits.iter().filter(|it| is_open(it)).map(|it| &*it.log));
         logs.sort_unstable_by_key(|log| address(log));
         logs.dedup_by_key(|log| address(log));
         let needs_checkpoint = commit(&state, &logs);

@@ -5,17 +5,28 @@
 //! regression gates (`tarn-gates`).
 
 use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
 
 use tarn_types::LeaderEpoch;
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 /// How a session names topics; it never changes within a session.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicKey {
     /// Fetch versions below 13.
     Name(Str),
     /// Fetch 13 and above.
     Id(Uuid),
+}
+
+/// Hashes an ID with one write instead of three, because a Fetch looks up each of its partitions.
+impl Hash for TopicKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        match self {
+            TopicKey::Name(name) => name.hash(state),
+            TopicKey::Id(id) => state.write(&id.0),
+        }
+    }
 }
 
 impl TopicKey {

@@ -287,7 +287,7 @@ impl Tail<'_> {
 pub(crate) fn commit(state: &Arc<LogDirState>, logs: &[&PartitionLog]) -> bool {
     let in_dir = logs.iter().filter(|log| Arc::ptr_eq(&log.state, state));
     let mut tails = in_dir.filter_map(|log| log.tail()).peekable();
-    let mut added = Vec::new();
+    let mut added = Vec::with_capacity(logs.len());
     let now_ms = tarn_types::now_ms();
     state.commit_begun_ms.fetch_min(now_ms, Ordering::Relaxed);
     loop {

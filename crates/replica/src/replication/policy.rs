@@ -279,8 +279,8 @@ impl FetchPolicy for FollowerPolicy {
     /// Brings to the disk what the last response brought, all partitions together. One that is
     /// still behind is not waited for: it would catch up no faster than the disk answers.
     async fn settle(&self, partitions: &[Arc<Partition>], touched: &[usize]) {
+        let mut syncs = Vec::with_capacity(touched.len());
         let touched = || touched.iter().filter_map(|&index| partitions.get(index));
-        let mut syncs = Vec::new();
         for partition in touched() {
             if !self.is_settled(partition) {
                 if partition.claims_nothing() {

@@ -305,7 +305,8 @@ fn asked(call: &Call, request: &FetchRequest) -> Asked {
             TopicKey::Name(name.detach())
         }
     };
-    let mut partitions = Vec::new();
+    let counts = request.topics.iter().map(|topic| topic.partitions.len());
+    let mut partitions = Vec::with_capacity(counts.sum());
     for topic in &request.topics {
         let key = topic_key(&topic.topic, &topic.topic_id);
         for p in &topic.partitions {
