@@ -41,7 +41,8 @@ pub(super) fn run(config: &Config, arguments: &Arguments) -> Result<String, CliE
         ),
         format!(
             "\nThe metadata of this node ends at offset {}. Later changes to topics, configs, \
-             ACLs and mirrors are lost.",
+             ACLs and mirrors are lost. A topic that was first tiered later can lose the records \
+             that have left its disks.",
             recovery.last_offset
         ),
     ];
