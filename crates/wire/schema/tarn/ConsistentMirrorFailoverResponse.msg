@@ -58,3 +58,7 @@ fields
   IsAdopting bool 0+ tag=3
 # No other group was held back. Only a preview or a failover sets it.
   HeldGroupsComplete bool 0+ tag=4
+# Of action 4: the copy has a sign of transactions or of Kafka Connect.
+  NeedsPoint bool 0+ tag=5
+# Names a topic that is not being copied and holds the point back; null if none does.
+  HeldBecause string 0+ null=0+ tag=6 default=null

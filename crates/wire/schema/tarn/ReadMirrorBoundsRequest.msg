@@ -25,3 +25,10 @@ fields
   SelectedPartitions []SelectedPartition 0+ tag=5
     TopicId uuid 0+
     Partition int32 0+
+# Asks for HasTransactions.
+  FindsTransactions bool 0+ tag=6
+# Asks for LackOfRoom, if the partitions that this broker leads were truncated to these offsets.
+  Truncations []PlannedTruncation 0+ tag=7
+    TopicId uuid 0+
+    Partition int32 0+
+    Offset int64 0+

@@ -56,3 +56,7 @@ fields
     OldestOpen []OldestOpenTransaction 0+ tag=10
       ProducerId int64 0+
       LastTimestampMs int64 0+
+# 1 if a replica on this broker has a transactional producer, 0 if none has, and -1 if unknown.
+  HasTransactions int8 0+ tag=1 default=-1
+# Why the records of Truncations cannot be saved; null if they can.
+  LackOfRoom string 0+ null=0+ tag=2 default=null

@@ -12,3 +12,5 @@ fields
   ValidateOnly bool 0+ tag=103
 # The offsets that each partition skips; -1 for mirror.failover.offset.gap.
   OffsetGap int32 0+ tag=104 default=-1
+# The copies end where they are, whatever mirror.failover.consistent says.
+  IsPlain bool 0+ tag=105
