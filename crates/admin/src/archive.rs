@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use tarn_mirror_model::accepted::Acceptances;
+use tarn_metadata::ARCHIVE_FORMAT;
+use tarn_metadata::archive::RETENTION_CONFIG;
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::ArchiveTopic;
@@ -134,6 +136,15 @@ pub fn request(mirror: &str, action: ArchiveAction) -> MirrorArchiveRequest {
 }
 
 impl Admin {
+    /// Whether a mirror has an archive, on a cluster of this format level. The default depends on
+    /// the broker's release, so the broker is asked for it.
+    pub async fn has_archive(&self, mirror: &str, format_level: i16) -> Result<bool, AdminError> {
+        let rows = self.config_rows(mirror).await?;
+        let row = rows.iter().find(|row| row.key == RETENTION_CONFIG);
+        let window_ms = row.and_then(|row| row.value.as_ref()?.trim().parse::<i64>().ok());
+        Ok(format_level >= ARCHIVE_FORMAT && window_ms.is_some_and(|ms| ms > 0))
+    }
+
     /// The archive of a mirror, which may have been deleted or belong to another cluster. `from`
     /// chooses among those of other clusters, whose topics are those of the point at `time_ms`.
     /// Unless that is `i64::MAX`, the result may have only the points near it.

@@ -14,6 +14,7 @@ use crate::describe::{Description, MirrorRow, NoticeRow, PartitionRow};
 use crate::diagnosis::Diagnosis;
 use crate::error::AdminError;
 use crate::format::{as_text, known};
+use crate::format_level::format_level;
 use crate::health::Health;
 use crate::lag::Lag;
 use crate::overlap::overlap;
@@ -246,17 +247,15 @@ impl Admin {
         if !self.is_tarn() {
             return;
         }
-        let deadline = tokio::time::Instant::now() + HINT_WAIT_MAX;
-        for mirror in &mut status.mirrors {
-            let read = self.mirror_config_value(&mirror.mirror, "mirror.archive.retention.ms");
-            let Ok(window) = tokio::time::timeout_at(deadline, read).await else {
-                return;
-            };
-            mirror.has_archive = window
-                .ok()
-                .flatten()
-                .is_some_and(|value| value.trim() != "0");
-        }
+        let find = async {
+            let level = format_level(self).await?;
+            for mirror in &mut status.mirrors {
+                let found = self.has_archive(&mirror.mirror, level).await;
+                mirror.has_archive = found.unwrap_or(false);
+            }
+            Ok::<(), AdminError>(())
+        };
+        let _ = tokio::time::timeout(HINT_WAIT_MAX, find).await;
     }
 
     /// A list omits the mirrors that the caller may not describe. This request rejects the caller

@@ -85,6 +85,7 @@ use crate::copy::target::{Creations, validate_creation, weaker_topics};
 pub struct Undo<'a> {
     context: Context<'a>,
     config: MirrorConfig,
+    has_archive: bool,
     topics: Vec<TopicUndo>,
     /// Creates the staging topics that come from the archive.
     restore: Option<RestorePlan>,
@@ -131,8 +132,10 @@ pub async fn plan<'a>(
     let level = format_level(admin).await?;
     let context = Context::new(admin, mirror, &options, names, &stored, level, source);
     marks::check_continuable(&context, names).await?;
-    let config = MirrorConfig::new(admin.mirror_config(mirror).await?);
-    let mut survey = Survey::new(&context, &description, &selection, &config).await?;
+    let (config, has_archive) =
+        tokio::try_join!(biased; admin.mirror_config(mirror), admin.has_archive(mirror, level))?;
+    let config = MirrorConfig::new(config);
+    let mut survey = Survey::new(&context, &description, &selection, &config, has_archive).await?;
     let mut found = survey.run().await?;
     if let Some(denial) = denial.filter(|_| !found.topics.is_empty()) {
         return Err(denial);
@@ -158,6 +161,7 @@ pub async fn plan<'a>(
     let undo = Undo {
         context,
         config,
+        has_archive,
         topics: found.topics,
         restore: found.restore,
         loads: Loads::new(),
@@ -194,8 +198,7 @@ impl Undo<'_> {
         let outlooks = Box::pin(retention::check(context, topics, &lacking, loads)).await?;
         self.displaced = retention::displaced(&outlooks);
         let current = target::read_configs(context).await?;
-        let has_archive = self.config.archive_retention_ms() > 0;
-        retention::apply(&outlooks, has_archive, &mut self.topics, report);
+        retention::apply(&outlooks, self.has_archive, &mut self.topics, report);
         for topic in &self.topics {
             report.unchanged.retain(|name| **name != *topic.name);
             let lost = lacking.get(&topic.name);

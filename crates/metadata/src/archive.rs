@@ -12,7 +12,7 @@ use tarn_wire::messages::archive_record::{ArchiveWindow, TierEpoch, TierTimestam
 use tarn_wire::{Str, Uuid};
 
 pub use self::partition::{ArchiveState, Contents, PartitionArchive, Tier, span};
-pub use self::retention::{Retention, Window};
+pub use self::retention::{RETENTION_CONFIG, Retention, Window};
 use crate::Record;
 
 /// The format that stored windows, partial purges, counts of lost objects, a replaced bucket and

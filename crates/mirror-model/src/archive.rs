@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use tarn_metadata::{ARCHIVE_FORMAT, Image};
+use tarn_metadata::Image;
+use tarn_metadata::archive::RETENTION_CONFIG;
 
 use crate::config::MirrorConfig;
 
@@ -130,19 +131,23 @@ pub struct ArchiveConfig {
 }
 
 impl MirrorConfig {
-    /// `None` while the archive is disabled, or the upgrade is not finalized.
-    pub fn archive(&self, image: &Image) -> Option<ArchiveConfig> {
-        let retention_ms = self.archive_retention_ms();
+    /// `None` while the archive of `mirror` is disabled, or the upgrade is not finalized.
+    pub fn archive(&self, image: &Image, mirror: &str) -> Option<ArchiveConfig> {
         let interval_ms = self.number("mirror.archive.point.interval.ms");
-        (retention_ms > 0 && image.allows_format(ARCHIVE_FORMAT)).then(|| ArchiveConfig {
-            retention_ms,
+        Some(ArchiveConfig {
+            retention_ms: image.archive_window(mirror)?.retention_ms,
             point_interval: Duration::from_millis(interval_ms.unsigned_abs()),
         })
     }
 
-    /// `mirror.archive.retention.ms`.
+    /// `mirror.archive.retention.ms`, with the default of this release. A tool must ask the broker.
     pub fn archive_retention_ms(&self) -> i64 {
-        self.number("mirror.archive.retention.ms")
+        self.number(RETENTION_CONFIG)
+    }
+
+    /// Whether the mirror asks for an archive itself, and not only by default.
+    pub fn requests_archive(&self) -> bool {
+        self.get(RETENTION_CONFIG).is_some() && self.archive_retention_ms() > 0
     }
 
     /// `mirror.archive.expected.deletions`, as written.

@@ -34,6 +34,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tarn_metadata::archive::RETENTION_CONFIG;
 use tarn_metadata::config::{ConfigDef, ConfigValue, split_list};
 use tarn_metadata::{ConfigResource, Image, ResourceType};
 use tarn_security::properties_file::shown_key;
@@ -103,7 +104,9 @@ pub fn definition(key: &str) -> Option<&'static ConfigDef> {
 pub fn inheritable(key: &str) -> Option<&'static ConfigDef> {
     let is_own = [SOURCE_CLUSTER_ID, QUOTAS_SYNC, start::START_POSITION].contains(&key)
         || policy::KEYS.contains(&key)
-        || key.starts_with("mirror.acl.");
+        || key.starts_with("mirror.acl.")
+        // All brokers must agree on it, so it is read from the metadata.
+        || key == RETENTION_CONFIG;
     let def = KEYS.iter().find(|def| def.name == key)?;
     (key.starts_with("mirror.") && !is_own).then_some(def)
 }

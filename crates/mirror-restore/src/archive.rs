@@ -146,11 +146,9 @@ impl Archive {
 
     /// Starts and stops the tasks that take points.
     pub fn apply(self: &Arc<Self>, image: &Image) {
-        let mut mirrors = Vec::from_iter(image.mirrors());
-        mirrors.retain(|it| it.1.contains_key("mirror.archive.retention.ms"));
-        let enabled = BTreeMap::from_iter(mirrors.into_iter().filter_map(|(name, _)| {
+        let enabled = BTreeMap::from_iter(image.mirrors().filter_map(|(name, _)| {
             let config = MirrorConfig::of(image, name, &self.broker.settings);
-            Some((name.clone(), config.archive(image)?))
+            Some((name.clone(), config.archive(image, name)?))
         }));
         if *self.enabled.borrow() == enabled {
             return;

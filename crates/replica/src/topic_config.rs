@@ -102,12 +102,18 @@ impl TopicConfig {
             },
         };
         if image.allows_format(ARCHIVE_FORMAT) {
-            let mirror = image.removals_mirror(topic);
+            // Without mirroring, no task would delete what the logs keep.
+            let mirror = image.removals_mirror(topic).filter(|_| has_mirroring(broker));
             config.log.archive = mirror.map(|mirror| Arc::from(mirror.as_str()));
             apply_tiering(&lookup, &mut config.log);
         }
         config
     }
+}
+
+fn has_mirroring(broker: &BrokerValues) -> bool {
+    let value = broker.get("mirror.enable");
+    value.is_none_or(|value| !value.trim().eq_ignore_ascii_case("false"))
 }
 
 /// The default of `remote.storage.enable` for the topics of a mirror.
@@ -359,8 +365,8 @@ impl<'a> Lookup<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tarn_metadata::Record;
-    use tarn_wire::messages::ConfigRecord;
+    use tarn_metadata::{DesiredState, FORMAT_VERSION, Record, feature_records};
+    use tarn_wire::messages::{ConfigRecord, MirrorMembershipRecord};
 
     const NODE: NodeId = NodeId(1);
 
@@ -441,6 +447,23 @@ mod tests {
             !local(&[of_mirror, of_topic], &on_broker),
             "the topic's own value wins"
         );
+    }
+
+    #[test]
+    fn the_logs_of_a_mirror_keep_what_they_remove_unless_the_broker_has_no_mirroring() {
+        let mut records = feature_records(FORMAT_VERSION, ARCHIVE_FORMAT);
+        records.push(config(ResourceType::MIRROR, "m", "bootstrap.servers", "a:1"));
+        records.push(Record::from(MirrorMembershipRecord {
+            topic_name: "t".into(),
+            mirror_name: Some("m".into()),
+            desired_state: DesiredState::Stopped.code(),
+            ..Default::default()
+        }));
+        for (value, expected) in [(None, Some("m")), (Some("true"), Some("m")), (Some("false"), None)] {
+            let broker = BrokerValues::from_iter(value.map(|it| ("mirror.enable".into(), it.into())));
+            let config = TopicConfig::resolve(&image(&records), "t", NODE, &broker);
+            assert_eq!(config.log.archive.as_deref(), expected, "{value:?}");
+        }
     }
 
     #[test]

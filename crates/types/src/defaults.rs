@@ -49,6 +49,7 @@ defaults! {
     LOG_RETENTION_CHECK_INTERVAL_MS: u64 = 300_000;
     LOG_SCRUB_BYTES_PER_SECOND: i64 = 4_194_304;
     LOG_SCRUB_INTERVAL_MS: i64 = 604_800_000;
+    MIRROR_ARCHIVE_RETENTION_MS: i64 = 86_400_000;
     MIRROR_FAILBACK_TOMBSTONE_RETENTION_MS: i64 = 2_592_000_000;
 
     // Replication. Mirrors start with the same response size as followers.

@@ -164,9 +164,16 @@ mod tests {
     #[test]
     fn units_and_defaults_are_compared_by_their_values() {
         let key = "mirror.archive.retention.ms";
-        for (to, is_weaker) in [(Some("2d"), false), (Some("2h"), true), (None, true)] {
-            let effect = Effect::of_mirror_config("m", key, Some("86400000"), to);
-            assert_eq!(effect.is_some(), is_weaker, "{to:?}");
+        for (from, to, is_weaker) in [
+            (Some("86400000"), Some("2d"), false),
+            (Some("86400000"), Some("2h"), true),
+            (Some("86400000"), None, false),
+            (Some("86400001"), None, true),
+            (None, Some("0"), true),
+            (None, Some("1d"), false),
+        ] {
+            let effect = Effect::of_mirror_config("m", key, from, to);
+            assert_eq!(effect.is_some(), is_weaker, "{from:?} {to:?}");
         }
     }
 }

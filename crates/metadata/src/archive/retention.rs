@@ -6,10 +6,18 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use tarn_types::TimeMs;
+use tarn_types::{TimeMs, defaults};
 
 /// Beyond this number, the two oldest windows are merged, which only keeps points for longer.
 const WINDOWS_MAX: usize = 16;
+
+/// The config of a mirror's window.
+pub const RETENTION_CONFIG: &str = "mirror.archive.retention.ms";
+
+/// The `until_ms` of a default window while it applies. Up to 0.5.0, an unset config disabled the
+/// archive, so such a broker ends a window with `i64::MAX` whenever a later broker has recorded it.
+/// This one it leaves alone and obeys.
+const DEFAULT_UNTIL_MS: i64 = i64::MAX - 1;
 
 /// A value of `mirror.archive.retention.ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +39,19 @@ impl Window {
             retention_ms,
             records_ms: retention_ms.saturating_add(margin_ms),
         }
+    }
+
+    /// The window of a mirror that does not set [`RETENTION_CONFIG`].
+    pub fn by_default(point_interval: Duration) -> Window {
+        Window {
+            until_ms: DEFAULT_UNTIL_MS,
+            ..Window::new(defaults::MIRROR_ARCHIVE_RETENTION_MS, point_interval)
+        }
+    }
+
+    /// Whether it applies now, and only because the config is not set.
+    pub fn is_default(&self) -> bool {
+        self.until_ms == DEFAULT_UNTIL_MS
     }
 
     fn includes(&self, other: &Window) -> bool {
@@ -76,7 +97,7 @@ impl Retention {
             let is_superseded = configured.is_some_and(|new| new.includes(window));
             if !is_superseded && !window.has_expired(expiry.0) {
                 let until_ms = match window.until_ms {
-                    i64::MAX => now_ms,
+                    DEFAULT_UNTIL_MS | i64::MAX => now_ms,
                     ended_ms => ended_ms,
                 };
                 windows.push(Window {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use tarn_types::TimeMs;
+use tarn_wire::messages::{ConfigRecord, MirrorMembershipRecord};
 
 use super::ArchiveState::{Borrowed, Closed, Empty, Open};
 use super::*;
-use crate::Image;
+use crate::{ARCHIVE_FORMAT, DesiredState, FORMAT_LATEST, FORMAT_VERSION, Image, ResourceType, feature_records};
 
 const TOPIC: Uuid = Uuid([1; 16]);
 const OTHER: Uuid = Uuid([2; 16]);
@@ -149,6 +150,87 @@ fn only_the_limit_of_the_expiry_does_not_count_as_a_change() {
         assert_eq!(image.has_changed_since(&earlier), expected, "{records:?}");
     }
     assert!(Image::default().has_changed_since(&Image::default()));
+}
+
+const DAY_MS: i64 = 86_400_000;
+
+/// A cluster of this format level, whose mirror `m` has this config and the topic `t`.
+fn mirror_image(level: i16, retention: Option<&str>) -> Image {
+    let config = |name: &str, value: &str| {
+        Record::from(ConfigRecord {
+            resource_type: ResourceType::MIRROR.0,
+            resource_name: "m".into(),
+            name: name.into(),
+            value: Some(value.into()),
+            ..Default::default()
+        })
+    };
+    let mut records = feature_records(FORMAT_VERSION, level);
+    records.push(config("bootstrap.servers", "kafka:9092"));
+    records.extend(retention.map(|value| config(RETENTION_CONFIG, value)));
+    records.push(membership(Some("m")));
+    Image::default().apply(&records, 9, 1).unwrap().0
+}
+
+fn membership(mirror: Option<&str>) -> Record {
+    Record::from(MirrorMembershipRecord {
+        topic_id: TOPIC,
+        topic_name: "t".into(),
+        mirror_name: mirror.map(Str::from),
+        desired_state: DesiredState::Stopped.code(),
+        ..Default::default()
+    })
+}
+
+#[test]
+fn a_mirror_has_a_window_of_one_day_unless_its_config_or_the_format_level_says_otherwise() {
+    for (level, config, expected) in [
+        (FORMAT_LATEST, None, Some(DAY_MS)),
+        (FORMAT_LATEST, Some("0"), None),
+        (FORMAT_LATEST, Some("5"), Some(5)),
+        (ARCHIVE_FORMAT, None, Some(DAY_MS)),
+        (ARCHIVE_FORMAT - 1, None, None),
+        (ARCHIVE_FORMAT - 1, Some("5"), None),
+    ] {
+        let image = mirror_image(level, config);
+        let found = image.archive_window("m").map(|window| window.retention_ms);
+        assert_eq!(found, expected, "{level} {config:?}");
+        assert_eq!(image.removals_mirror("t").is_some(), expected.is_some());
+        assert_eq!(image.archive_window("another"), None);
+    }
+}
+
+#[test]
+fn the_default_changes_no_replay_until_its_window_is_recorded() {
+    for (config, is_recorded, has_departure) in [
+        (None, false, false),
+        (None, true, true),
+        (Some("5"), false, true),
+        (Some("0"), false, false),
+    ] {
+        let image = mirror_image(FORMAT_LATEST, config);
+        let retention = image.archive_retention("m", 0).filter(|_| is_recorded);
+        let recorded = retention.map(|it| ArchiveChange::Retention("m".into(), it).into());
+        let records = Vec::from_iter(recorded.into_iter().chain([membership(None)]));
+        let (image, _) = image.apply(&records, 20, 1).unwrap();
+        let found = image.former_horizon_ms(TOPIC, 0).is_some();
+        assert_eq!(found, has_departure, "{config:?} {is_recorded}");
+    }
+}
+
+#[test]
+fn the_default_window_ends_like_any_other_but_not_on_a_broker_that_lacks_the_default() {
+    let default = Window::by_default(Duration::ZERO);
+    let recorded = Retention::default().follow(Some(default), 0, TimeMs(0));
+    assert_eq!(recorded.follow(Some(default), 7, TimeMs(7)), recorded);
+    // A broker of 0.5.0 ends only a window with this time.
+    assert_ne!(default.until_ms, i64::MAX);
+
+    let disabled = recorded.follow(None, 250, TimeMs(250));
+    assert_eq!(disabled, after(&[(0, DAY_MS), (250, 0)]));
+    let explicit = Window::new(DAY_MS, Duration::ZERO);
+    let replaced = recorded.follow(Some(explicit), 250, TimeMs(250));
+    assert_eq!(replaced, after(&[(0, DAY_MS)]));
 }
 
 /// The retention after each change, given as its time and the new window.

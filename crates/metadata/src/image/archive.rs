@@ -9,7 +9,7 @@ use tarn_wire::{Str, Uuid};
 
 use super::{ConfigResource, DesiredState, Image, Membership};
 use crate::archive::{
-    ArchiveChange, DURABLE_ARCHIVE_FORMAT, Identity, PartitionArchive, Purge, Retention, Window,
+    ArchiveChange, DURABLE_ARCHIVE_FORMAT, Identity, PartitionArchive, Purge, RETENTION_CONFIG, Retention, Window,
 };
 use crate::{ARCHIVE_FORMAT, Delta};
 
@@ -144,15 +144,18 @@ impl Image {
         identity.map_or(0, |identity| identity.replaced_ms)
     }
 
-    /// The configured window of a mirror; `None` while its archive is disabled.
+    /// The configured or the default window of a mirror; `None` while its archive is disabled.
     pub fn archive_window(&self, mirror: &str) -> Option<Window> {
         let configs = self.mirror(mirror)?;
         let number = |key: &str| configs.get(key)?.trim().parse::<i64>().ok();
-        let retention_ms = number("mirror.archive.retention.ms")?;
         let interval_ms = number("mirror.archive.point.interval.ms");
         let interval_ms = interval_ms.unwrap_or(POINT_INTERVAL_MS_MAX).unsigned_abs();
-        let window = Window::new(retention_ms, Duration::from_millis(interval_ms));
-        (retention_ms > 0 && self.allows_format(ARCHIVE_FORMAT)).then_some(window)
+        let interval = Duration::from_millis(interval_ms);
+        let window = match number(RETENTION_CONFIG) {
+            Some(retention_ms) => Window::new(retention_ms, interval),
+            None => Window::by_default(interval),
+        };
+        (window.retention_ms > 0 && self.allows_format(ARCHIVE_FORMAT)).then_some(window)
     }
 
     /// Whether new restore points have a topic of a mirror.
@@ -228,12 +231,20 @@ impl Image {
         changes
     }
 
+    /// Whether the records themselves give a mirror a window. Every release must replay a log to
+    /// the same image, so a default counts only once a broker has recorded it.
+    fn has_written_window(&self, mirror: &str) -> bool {
+        let window = self.archive_window(mirror);
+        self.archives.retentions.contains_key(mirror)
+            || window.is_some_and(|window| !window.is_default())
+    }
+
     /// Call it before the mirror of a topic becomes `next`.
     pub(super) fn leave_mirror(&mut self, topic: &str, next: Option<&Str>, delta: &mut Delta) {
         if let Some(member) = self.membership(topic)
             && Some(&member.mirror) != next
             && !member.is_wanted()
-            && self.keeps_removals(&member.mirror)
+            && self.has_written_window(&member.mirror)
             && self.allows_format(DURABLE_ARCHIVE_FORMAT)
         {
             let mirror = member.mirror.clone();

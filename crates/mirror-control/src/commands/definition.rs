@@ -261,7 +261,7 @@ pub fn alter_mirror(
 fn check_acceptance(config: &MirrorConfig) -> Result<(), MirrorError> {
     if config.number(ACCEPT_AFTER) > 0 && config.archive_retention_ms() == 0 {
         return Err(MirrorError::InvalidConfig(format!(
-            "{ACCEPT_AFTER} needs an archive. Set mirror.archive.retention.ms too"
+            "{ACCEPT_AFTER} needs an archive, but mirror.archive.retention.ms is 0"
         )));
     }
     Ok(())

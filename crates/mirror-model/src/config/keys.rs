@@ -311,9 +311,10 @@ pub static KEYS: &[ConfigDef] = &[
     key("mirror.local.retention", Boolean, Some("false"), Any,
         "Whether retention.ms and retention.bytes apply to the mirror's topics. If false, their \
          log start offset only follows the source's."),
-    key("mirror.archive.retention.ms", Long, Some("0"), AtLeast(0),
-        "How far back tarn mirror restore can go. Records that deletion, retention, compaction or \
-         truncation removes are kept for this time; 0 disables the archive."),
+    key("mirror.archive.retention.ms", Long, Some(text::MIRROR_ARCHIVE_RETENTION_MS), AtLeast(0),
+        "How far back a restore or an undo can go. Records that deletion, retention, compaction or \
+         truncation removes are kept for this time, unless disk space runs short or they are \
+         purged; 0 disables the archive."),
     key("mirror.archive.point.interval.ms", Long, Some("60000"), Between(100, 60_000),
         "Interval between restore points."),
     key("mirror.archive.expected.deletions", List, Some(".*-repartition"), REGEXES,

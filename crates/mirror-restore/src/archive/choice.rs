@@ -63,8 +63,8 @@ pub(super) fn available(catalog: &Catalog, mirror: &str) -> String {
             time_text(*last)
         ),
         None => format!(
-            "mirror {mirror} has no complete restore points; they need \
-             mirror.archive.retention.ms{notes}"
+            "mirror {mirror} has no complete restore points; they are taken unless \
+             mirror.archive.retention.ms is 0{notes}"
         ),
     }
 }

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_log::{LogDirState, LogKey, Removal};
-use tarn_metadata::Image;
-use tarn_metadata::archive::{ArchiveChange, DURABLE_ARCHIVE_FORMAT, Retention};
+use tarn_metadata::{Image, Record, ResourceType};
+use tarn_metadata::archive::{ArchiveChange, DURABLE_ARCHIVE_FORMAT, RETENTION_CONFIG, Retention};
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_tiering::{ExpiryLimit, Holder, is_released};
 use tarn_types::{TimeMs, TopicIdPartition};
+use tarn_wire::messages::ConfigRecord;
 use tarn_wire::{Str, Uuid};
 
 use super::Archive;
@@ -70,18 +71,34 @@ fn mirrors_of(image: &Image) -> BTreeSet<&Str> {
 }
 
 /// What brings the recorded windows up to date with the configs and the time.
-fn window_changes(image: &Image, now_ms: i64) -> Vec<ArchiveChange> {
-    let mut changes = image.departure_changes(now_ms);
+fn window_changes(image: &Image, now_ms: i64) -> Vec<Record> {
+    let departures = image.departure_changes(now_ms);
+    let mut records = Vec::from_iter(departures.into_iter().map(Record::from));
     for mirror in mirrors_of(image) {
         let retention = image.archive_retention(mirror, now_ms);
-        if retention.as_ref() != image.stored_retentions().get(mirror) {
-            changes.push(ArchiveChange::Retention(
-                mirror.clone(),
-                retention.unwrap_or_default(),
-            ));
+        let stored = image.stored_retentions().get(mirror);
+        if retention.as_ref() == stored {
+            continue;
+        }
+        records.push(ArchiveChange::Retention(mirror.clone(), retention.unwrap_or_default()).into());
+        let window = image.archive_window(mirror);
+        if stored.is_none() && window.is_some_and(|window| window.is_default()) {
+            records.push(config_reminder(mirror));
         }
     }
-    changes
+    records
+}
+
+/// Deletes the config that a mirror with the default window does not have. In a rolling upgrade, a
+/// broker of 0.5.0 applies a new window to its logs only if the mirror's configs are written too.
+fn config_reminder(mirror: &Str) -> Record {
+    Record::Config(ConfigRecord {
+        resource_type: ResourceType::MIRROR.0,
+        resource_name: mirror.clone(),
+        name: RETENTION_CONFIG.into(),
+        value: None,
+        ..Default::default()
+    })
 }
 
 /// The oldest removal of a directory.

@@ -114,7 +114,7 @@ impl Archive {
             let image = self.broker.image();
             let is_wanted = !image.allows_format(ARCHIVE_FORMAT)
                 && self.groups.store.coordinates(&image, mirror)
-                && self.broker.config(mirror).archive_retention_ms() > 0;
+                && self.broker.config(mirror).requests_archive();
             let text = "mirror.archive.retention.ms has no effect until the upgrade is finalized";
             return Vec::from_iter(is_wanted.then(|| text.to_owned()));
         };

@@ -108,6 +108,7 @@ impl<'a> Survey<'a> {
         description: &'a Description,
         selection: &'a Selection,
         config: &MirrorConfig,
+        has_archive: bool,
     ) -> Result<Survey<'a>> {
         let on_tarn = context.tarn.topics().await?;
         let accepted = context.admin.acceptances(&context.mirror).await?;
@@ -122,7 +123,6 @@ impl<'a> Survey<'a> {
                 definition.former.clear();
             }
         }
-        let has_archive = config.archive_retention_ms() > 0;
         let past = match context.options.scope {
             UndoScope::Reported | UndoScope::Since(_) if has_archive => Past::read(context).await,
             _ => Past::default(),
