@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use tarn_mirror_model::accepted::Acceptances;
 use tarn_metadata::ARCHIVE_FORMAT;
 use tarn_metadata::archive::RETENTION_CONFIG;
+use tarn_mirror_model::accepted::Acceptances;
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::ArchiveTopic;

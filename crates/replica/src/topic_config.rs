@@ -103,7 +103,9 @@ impl TopicConfig {
         };
         if image.allows_format(ARCHIVE_FORMAT) {
             // Without mirroring, no task would delete what the logs keep.
-            let mirror = image.removals_mirror(topic).filter(|_| has_mirroring(broker));
+            let mirror = image
+                .removals_mirror(topic)
+                .filter(|_| has_mirroring(broker));
             config.log.archive = mirror.map(|mirror| Arc::from(mirror.as_str()));
             apply_tiering(&lookup, &mut config.log);
         }
@@ -452,15 +454,25 @@ mod tests {
     #[test]
     fn the_logs_of_a_mirror_keep_what_they_remove_unless_the_broker_has_no_mirroring() {
         let mut records = feature_records(FORMAT_VERSION, ARCHIVE_FORMAT);
-        records.push(config(ResourceType::MIRROR, "m", "bootstrap.servers", "a:1"));
+        records.push(config(
+            ResourceType::MIRROR,
+            "m",
+            "bootstrap.servers",
+            "a:1",
+        ));
         records.push(Record::from(MirrorMembershipRecord {
             topic_name: "t".into(),
             mirror_name: Some("m".into()),
             desired_state: DesiredState::Stopped.code(),
             ..Default::default()
         }));
-        for (value, expected) in [(None, Some("m")), (Some("true"), Some("m")), (Some("false"), None)] {
-            let broker = BrokerValues::from_iter(value.map(|it| ("mirror.enable".into(), it.into())));
+        for (value, expected) in [
+            (None, Some("m")),
+            (Some("true"), Some("m")),
+            (Some("false"), None),
+        ] {
+            let broker =
+                BrokerValues::from_iter(value.map(|it| ("mirror.enable".into(), it.into())));
             let config = TopicConfig::resolve(&image(&records), "t", NODE, &broker);
             assert_eq!(config.log.archive.as_deref(), expected, "{value:?}");
         }

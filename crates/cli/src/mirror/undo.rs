@@ -53,7 +53,8 @@ pub(super) struct Undo {
     /// Repeat a finished --to or an abandoned undo, and leave out open transactions and records
     /// that are unavailable. With --to, a key then gets its last known value. With --to, or with
     /// --since and named topics, data whose deletion was accepted returns too. A compacted topic
-    /// returns even if it was recreated with another partition count.
+    /// returns even if it was recreated with another partition count, or if its loss is older than
+    /// its delete.retention.ms.
     #[arg(long)]
     force: bool,
     /// Give up an unfinished undo. What it has appended stays, and compaction resumes. With

@@ -74,6 +74,61 @@ fn a_table_returns_to_other_partitions_only_by_force() {
     });
 }
 
+/// Each `settle` takes 15 seconds, and the table keeps a tombstone for 50.
+#[test]
+fn a_table_whose_tombstones_may_have_expired_returns_only_by_force() {
+    const RECREATION: &str = "A delete t\nA create-table t\nawait deletion";
+    const RESTART: &str = "kill B1\nstart B1";
+    for (mistake, later) in [
+        ("A delete-records 2\nsettle", ""),
+        ("run pause m t\nA delete-records 2\nsettle", ""),
+        (RECREATION, ""),
+        (RECREATION, RESTART),
+    ] {
+        let script = format!(
+            "{CREATE} {FREQUENT_POINTS}
+            {TABLE}
+            {mistake}
+            A limit-tombstone-age t 50000
+            A write t 0
+            print undo m t --dry-run
+            settle
+            settle
+            {later}
+            settle
+            print undo m t --dry-run
+            print-json undo m t --yes
+            A expect-values 0=3
+            run undo m t --force --yes
+            A expect-values 0=3 1=2"
+        );
+        judge_script(&script, |printed| {
+            let [early, preview, run] = printed else {
+                panic!("{printed:?}");
+            };
+            assert_ends(early, 0, &[]);
+            for rejected in [preview, run] {
+                assert_ends(rejected, 1, &["delete.retention.ms", "--force"]);
+            }
+        });
+    }
+}
+
+#[test]
+fn a_table_that_has_had_no_record_since_its_loss_returns_at_any_time() {
+    let script = format!(
+        "{CREATE}
+        {TABLE}
+        A delete t
+        A create-table t
+        A limit-tombstone-age t 1
+        await deletion
+        run undo m t --yes
+        A expect-values 0=1 1=2"
+    );
+    judge_script(&script, |printed| assert!(printed.is_empty()));
+}
+
 #[test]
 fn a_table_returns_under_short_transactions_and_not_under_long_ones() {
     for (mistake, undo) in [

@@ -7,7 +7,10 @@ use tarn_wire::messages::{ConfigRecord, MirrorMembershipRecord};
 
 use super::ArchiveState::{Borrowed, Closed, Empty, Open};
 use super::*;
-use crate::{ARCHIVE_FORMAT, DesiredState, FORMAT_LATEST, FORMAT_VERSION, Image, ResourceType, feature_records};
+use crate::{
+    ARCHIVE_FORMAT, DesiredState, FORMAT_LATEST, FORMAT_VERSION, Image, ResourceType,
+    feature_records,
+};
 
 const TOPIC: Uuid = Uuid([1; 16]);
 const OTHER: Uuid = Uuid([2; 16]);

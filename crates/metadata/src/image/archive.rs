@@ -9,7 +9,8 @@ use tarn_wire::{Str, Uuid};
 
 use super::{ConfigResource, DesiredState, Image, Membership};
 use crate::archive::{
-    ArchiveChange, DURABLE_ARCHIVE_FORMAT, Identity, PartitionArchive, Purge, RETENTION_CONFIG, Retention, Window,
+    ArchiveChange, DURABLE_ARCHIVE_FORMAT, Identity, PartitionArchive, Purge, RETENTION_CONFIG,
+    Retention, Window,
 };
 use crate::{ARCHIVE_FORMAT, Delta};
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_log::{LogDirState, LogKey, Removal};
-use tarn_metadata::{Image, Record, ResourceType};
 use tarn_metadata::archive::{ArchiveChange, DURABLE_ARCHIVE_FORMAT, RETENTION_CONFIG, Retention};
+use tarn_metadata::{Image, Record, ResourceType};
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::task::{Task, blocking};
 use tarn_tiering::{ExpiryLimit, Holder, is_released};
@@ -80,7 +80,8 @@ fn window_changes(image: &Image, now_ms: i64) -> Vec<Record> {
         if retention.as_ref() == stored {
             continue;
         }
-        records.push(ArchiveChange::Retention(mirror.clone(), retention.unwrap_or_default()).into());
+        records
+            .push(ArchiveChange::Retention(mirror.clone(), retention.unwrap_or_default()).into());
         let window = image.archive_window(mirror);
         if stored.is_none() && window.is_some_and(|window| window.is_default()) {
             records.push(config_reminder(mirror));

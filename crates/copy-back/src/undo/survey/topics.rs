@@ -5,6 +5,7 @@ mod archived;
 mod candidate;
 mod past;
 mod tables;
+mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -183,6 +184,7 @@ impl<'a> Survey<'a> {
             self.add_archived(&mut found, names, time_ms).await?;
         }
         Box::pin(self.settle_policies(&mut found)).await?;
+        Box::pin(self.check_tombstones(&found)).await?;
         self.warn_of_earlier_deletions(&mut found);
         Box::pin(self.warn_of_former_topics(&mut found)).await;
         if !found.left_out.is_empty() {
