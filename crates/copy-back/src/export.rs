@@ -16,7 +16,6 @@ use tarn_admin::cluster_plan::{Append, ClusterPlan};
 use tarn_admin::overlap::{OVERLAP_MAX, overlap};
 use tarn_admin::{Admin, AdminError, Topics, Truncation, Truncations, some_of};
 use tarn_client::Cluster;
-use tarn_mirror_model::words::count;
 use tarn_records::{
     BatchHeader, BatchView, ControlType, DECOMPRESSED_BYTES_MAX_DEFAULT, Record, RecordsError,
     parse_control_record,
@@ -174,8 +173,8 @@ pub async fn check_export_target(
 }
 
 /// What an export to a topic of the cluster at `address` does. `None` if the list has no record.
-/// `cluster` is `None` for the destination. Fails if the export would fill a disk there, or
-/// exceed the size limit of the topic.
+/// `cluster` is `None` for the destination. Fails if the topic is compacted, or if the export would
+/// fill a disk there or exceed the size limit of the topic.
 pub async fn export_plan(
     admin: &Admin,
     list: &Truncations,
@@ -193,13 +192,11 @@ pub async fn export_plan(
         records,
         ..Append::default()
     });
-    let detail = format!(
-        "if the topic is compacted, the values of up to {}, also newer ones",
-        count(records, "key")
-    );
-    plan.replace(topic, records, detail);
     let cluster = cluster.unwrap_or_else(|| admin.cluster().clone());
     let estimate = Sizes::estimate(&mut plan, admin, list, topic.into(), cluster.clone()).await;
+    if let Some(sizes) = &estimate {
+        sizes.check_policy(topic)?;
+    }
     // No option overrides a rejection, so an estimate must not cause one.
     if let Some(mut sizes) = estimate
         && (sizes.may_grow() || sizes.add_to(&mut plan).await.is_err())

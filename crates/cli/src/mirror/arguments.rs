@@ -364,7 +364,8 @@ pub(super) struct Export {
     /// Write to this new file instead of stdout.
     #[arg(short, long, value_name = "FILE", conflicts_with = "to_topic")]
     pub(super) output: Option<PathBuf>,
-    /// Produce the records, except aborted and open transactions, to this existing topic.
+    /// Produce the records, except aborted and open transactions, to this existing topic. It must
+    /// not be compacted.
     #[arg(long, value_name = "TOPIC")]
     pub(super) to_topic: Option<String>,
     /// Produce to this cluster instead of the destination.

@@ -196,6 +196,40 @@ fn a_topic_of_the_mirror_gets_the_records_of_another_topic_only_if_that_is_named
     });
 }
 
+/// A failover loses a value of the key 0, which then gets a newer one on Tarn.
+const TABLE_REPLAY: &str = "
+run create m --config-file mirror.properties
+A set-policy t compact
+run add m t
+settle
+run failover m --all --consistent=false --yes
+A write t 0
+settle
+run salvage m --all
+B write t 0
+print truncated export m t --to-topic t --dry-run
+print truncated export m t --to-topic t
+print truncated export m t --to-topic t --to-bootstrap-server $A
+B set-policy t compact,delete
+print truncated export m t --to-topic t
+B expect-values 0=2
+A expect-distinct t 1
+B create log
+run truncated export m t --to-topic log
+B expect-distinct log 1
+";
+
+#[test]
+fn an_export_produces_nothing_to_a_compacted_topic() {
+    judge_script(TABLE_REPLAY, |printed| {
+        assert_eq!(printed.len(), 4);
+        for Printed { text, .. } in printed {
+            assert!(text.starts_with("exit code 1"), "{text}");
+            assert!(text.contains("because it is compacted"), "{text}");
+        }
+    });
+}
+
 /// The source adds a partition with two records that is never mirrored. Later, Tarn adds it too.
 const UNMIRRORED: &str = "
 run create m --config-file mirror.properties

@@ -54,6 +54,11 @@ impl Sizes {
         None
     }
 
+    /// See [`Room::check_policy`].
+    pub(super) fn check_policy(&self, topic: &str) -> Result<()> {
+        self.room.check_policy(topic)
+    }
+
     /// Whether the codec of a topic with a size limit can make the estimate too low.
     pub(super) fn may_grow(&self) -> bool {
         self.room.limits.size.is_some() && self.room.limits.stored_codec.is_some()

@@ -1,6 +1,6 @@
 //! Produces exported records to a topic in order, one batch at a time, with acks=all.
 //!
-//! 1. Find the leaders of the topic, which must exist.
+//! 1. Find the leaders of the topic, which must exist and must not be compacted.
 //! 2. Collect records of one truncation into a batch.
 //! 3. Stop if the batch could fill a disk of the target, or exceed its size limit (`room.rs`).
 //! 4. Send the batch until it is acknowledged, and continue with step 2.
@@ -52,13 +52,14 @@ pub(super) struct Producer {
 }
 
 impl Producer {
-    /// The topic must exist.
+    /// The topic must exist, and must not be compacted.
     pub(super) async fn open(cluster: Cluster, topic: Str) -> Result<Producer, AdminError> {
         let rejected = |e| AdminError::Failed(format!("Cannot produce to topic {topic}: {e}"));
         let leaders = leaders(&cluster, &topic).await.map_err(rejected)?;
         let keys = Vec::from_iter(leaders.keys().map(|index| (topic.clone(), *index)));
         let disks = DiskGuard::new(cluster.clone(), keys);
         let room = Room::open(cluster.clone(), &topic).await;
+        room.check_policy(&topic)?;
         Ok(Producer {
             cluster,
             topic,

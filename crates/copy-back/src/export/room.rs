@@ -1,5 +1,5 @@
 //! Keeps an export within the `retention.bytes` of its topic. The exported records must stay, and
-//! so must those that a group has not read. Changes nothing.
+//! so must those that a group has not read. So a compacted topic is rejected. Changes nothing.
 //!
 //! Guards M-44.
 
@@ -21,26 +21,46 @@ const RETRY_LIMIT: Duration = Duration::from_secs(5);
 pub(super) struct Room {
     pub(super) target: Brokers,
     pub(super) limits: Limits,
+    /// Why the configs of the topic are unknown.
+    unreadable: Option<String>,
     /// The offsets of the groups, once they are read.
     committed: Option<Vec<(Key, i64)>>,
     meters: BTreeMap<Key, SizeMeter>,
 }
 
 impl Room {
-    /// An export needs no permission to read the configs. Without them, it knows no limit.
+    /// Without the configs of the topic, it knows no limit.
     pub(super) async fn open(cluster: Cluster, topic: &Str) -> Room {
         let target = Brokers::new("the target", cluster, vec![topic.clone()], RETRY_LIMIT);
         // A missing topic is left out, because the request for its configs would be retried.
         let names = target.metadata().await.map(|it| it.into_keys().collect());
         let names = names.unwrap_or_else(|_| vec![topic.clone()]);
-        let configs = configs::read(&target, names).await.ok();
-        let configs = configs.and_then(|mut found| found.remove(topic));
+        let (configs, unreadable) = match configs::read(&target, names).await {
+            Ok(mut found) => (found.remove(topic), None),
+            Err(error) => (None, Some(error.to_string())),
+        };
         Room {
             target,
             limits: Limits::of(&configs.unwrap_or_default()),
+            unreadable,
             committed: None,
             meters: BTreeMap::new(),
         }
+    }
+
+    /// Fails unless the topic is known to keep every record of a key.
+    pub(super) fn check_policy(&self, topic: &str) -> Result<()> {
+        let reason = match &self.unreadable {
+            Some(error) => {
+                format!("its cleanup.policy cannot be read ({error}). If it is compacted,")
+            }
+            None if self.limits.compacts => "it is compacted, so".to_owned(),
+            None => return Ok(()),
+        };
+        Err(AdminError::Precondition(format!(
+            "Nothing was produced to topic {topic}, because {reason} the saved values would \
+             replace newer ones. Export them to a file, or to a topic that is not compacted"
+        )))
     }
 
     /// `None` if the addition fits. It then counts as appended.
