@@ -98,13 +98,35 @@ pub struct ArchiveFailure {
     pub reason: String,
 }
 
+/// What every broker asks of its removals each second.
+#[derive(Debug)]
+struct Totals {
+    oldest_ms: i64,
+    /// By mirror.
+    bytes: BTreeMap<Arc<str>, u64>,
+}
+
+impl Totals {
+    fn of(all: &BTreeMap<LogKey, Vec<Removal>>) -> Totals {
+        let mut totals = Totals {
+            oldest_ms: i64::MAX,
+            bytes: BTreeMap::new(),
+        };
+        for removal in all.values().flatten() {
+            totals.oldest_ms = totals.oldest_ms.min(removal.time_ms);
+            *totals.bytes.entry(removal.mirror.clone()).or_default() += removal.bytes.max(1);
+        }
+        totals
+    }
+}
+
 /// The removals of one log directory, oldest first within each partition.
 #[derive(Debug)]
 pub struct Removals {
     root: PathBuf,
     all: Mutex<BTreeMap<LogKey, Vec<Removal>>>,
-    /// The result of [`Self::oldest_ms`] until the next change. Locked after `all`.
-    oldest_ms: Mutex<Option<i64>>,
+    /// Known until the next change. Locked after `all`.
+    totals: Mutex<Option<Totals>>,
     failure: Mutex<Option<ArchiveFailure>>,
     lost_ms: AtomicI64,
     /// Held while a partition's directory is changed.
@@ -132,7 +154,7 @@ impl Removals {
         Removals {
             root: log_dir.join(FOLDER),
             all: Mutex::default(),
-            oldest_ms: Mutex::default(),
+            totals: Mutex::default(),
             failure: Mutex::default(),
             lost_ms: AtomicI64::new(0),
             changing: Mutex::default(),
@@ -208,18 +230,27 @@ impl Removals {
         self.all.lock().iter().for_each(|(key, it)| read(key, it));
     }
 
-    /// The time of the oldest removal, or `i64::MAX`. It visits the partitions only after a change.
+    /// The time of the oldest removal, or `i64::MAX`.
     pub fn oldest_ms(&self) -> i64 {
+        self.with_totals(|totals| totals.oldest_ms)
+    }
+
+    /// The size of a mirror's removals. One without segments counts as a byte.
+    pub fn bytes_of(&self, mirror: &str) -> u64 {
+        self.with_totals(|totals| totals.bytes.get(mirror).copied().unwrap_or(0))
+    }
+
+    /// It visits the partitions only after a change.
+    fn with_totals<T>(&self, read: impl FnOnce(&Totals) -> T) -> T {
         let all = self.all.lock();
-        let times = all.values().flatten().map(|removal| removal.time_ms);
-        let mut known = self.oldest_ms.lock();
-        *known.get_or_insert_with(|| times.min().unwrap_or(i64::MAX))
+        let mut known = self.totals.lock();
+        read(known.get_or_insert_with(|| Totals::of(&all)))
     }
 
     /// Locks the removals for a change.
     fn edit(&self) -> MutexGuard<'_, BTreeMap<LogKey, Vec<Removal>>> {
         let all = self.all.lock();
-        *self.oldest_ms.lock() = None;
+        *self.totals.lock() = None;
         all
     }
 
@@ -308,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_time_follows_each_change() {
+    fn the_totals_follow_each_change() {
         let dir = tempfile::tempdir().unwrap();
         let removals = Removals::new(dir.path());
         let key = |partition: i32| ("t".to_owned(), partition);
@@ -319,6 +350,7 @@ mod tests {
             removals.add(&key(partition), removal, |_| Ok(())).unwrap();
             assert_eq!(removals.oldest_ms(), expected);
         }
+        assert_eq!(["m", "other"].map(|it| removals.bytes_of(it)), [3, 0]);
         let reopened = Removals::new(dir.path());
         assert_eq!(reopened.oldest_ms(), i64::MAX);
         reopened.load().unwrap();
@@ -327,5 +359,6 @@ mod tests {
             removals.discard(&key(partition), time_ms).unwrap();
             assert_eq!(removals.oldest_ms(), expected);
         }
+        assert_eq!(removals.bytes_of("m"), 0);
     }
 }

@@ -18,10 +18,7 @@ const REPORTED_DELAY_MS_MIN: i64 = 600_000;
 const REPORTED_SHARE_DIVISOR: usize = 10;
 
 fn has_removals(dir: &LogDirState) -> bool {
-    let mut is_found = false;
-    dir.removals()
-        .for_each(|_, all| is_found |= !all.is_empty());
-    is_found
+    dir.removals().oldest_ms() < i64::MAX
 }
 
 impl Archive {

@@ -184,17 +184,13 @@ impl Archive {
 
     /// The disk space of a mirror's segments and points.
     pub(super) fn local_bytes(&self, mirror: &str) -> u64 {
-        let mut bytes = self
+        let points: u64 = self
             .store
             .with(mirror, |it| it.points.values().map(|it| it.1).sum());
-        for dir in self.online_dirs() {
-            dir.removals().for_each(|_, all| {
-                let own = all.iter().filter(|it| *it.mirror == *mirror);
-                // One without segments counts too, so that it is not forgotten.
-                bytes += own.map(|it| it.bytes.max(1)).sum::<u64>();
-            });
-        }
-        bytes
+        let removals = self
+            .online_dirs()
+            .map(|dir| dir.removals().bytes_of(mirror));
+        points + removals.sum::<u64>()
     }
 
     /// Whether a mirror's coordinator takes points.
@@ -231,6 +227,9 @@ impl Archive {
 
     /// The windows without those whose points are purged for every topic.
     pub(super) fn without_purged(&self, image: &Image, mirror: &str, all: &Retention) -> Retention {
+        if image.latest_purged_ms() == 0 {
+            return all.after(0);
+        }
         let purged_ms = self.store.with(mirror, |stored| {
             let ids = stored.summary.topics.keys();
             // A broker that was added later does not know the topics that were deleted before.
@@ -336,8 +335,17 @@ impl Archive {
         let expiry_ms = image.expiry_ms(now_ms);
         let kept_ms = expiry_ms.saturating_sub(retention.horizon_ms(0, TimeMs(expiry_ms)));
         let oldest_ms = expiry_ms.saturating_sub(kept_ms.saturating_mul(2));
+        let newest = retention.newest();
+        let is_current = self.store.with(mirror, |stored| {
+            let known = (stored.summary.retention_ms, stored.summary.window_ms);
+            newest.is_none_or(|window| (window.retention_ms, window.records_ms) == known)
+                && stored.first_gone_ms.is_none_or(|ms| ms >= oldest_ms)
+        });
+        if is_current {
+            return Ok(());
+        }
         self.store.update(mirror, |summary| {
-            if let Some(window) = retention.newest() {
+            if let Some(window) = newest {
                 summary.retention_ms = window.retention_ms;
                 summary.window_ms = window.records_ms;
             }

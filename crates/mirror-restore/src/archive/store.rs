@@ -26,6 +26,15 @@ pub(super) struct Stored {
     /// The file and the size of each point, by its time.
     pub points: BTreeMap<i64, (PathBuf, u64)>,
     pub summary: Summary,
+    /// When the first of the summary's topics was gone. It spares each second a pass over them.
+    pub first_gone_ms: Option<i64>,
+}
+
+impl Stored {
+    fn set_summary(&mut self, summary: Summary) {
+        self.first_gone_ms = summary.topics.values().filter_map(|it| it.gone_ms).min();
+        self.summary = summary;
+    }
 }
 
 /// Only [`PointStore::with`] and [`PointStore::mirrors`] do not block on disk.
@@ -46,7 +55,9 @@ fn load_mirror(folder: &Path, stored: &mut Stored) -> io::Result<()> {
     let path = folder.join(SUMMARY);
     if path.exists() {
         match Summary::decode(&path.to_string_lossy(), &fs::read(&path)?) {
-            Ok(summary) if summary.revision > stored.summary.revision => stored.summary = summary,
+            Ok(summary) if summary.revision > stored.summary.revision => {
+                stored.set_summary(summary)
+            }
             Ok(_) => {}
             Err(error) => warn!(%error, "ignoring the summary of an archive"),
         }
@@ -136,7 +147,7 @@ impl PointStore {
             .lock()
             .entry(mirror.detach())
             .or_default()
-            .summary = summary;
+            .set_summary(summary);
         write_durably(&self.folder(mirror)?.join(SUMMARY), &bytes)
     }
 
