@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use tarn_metadata::ARCHIVE_FORMAT;
-use tarn_metadata::archive::RETENTION_CONFIG;
+use tarn_metadata::archive::{DURABLE_ARCHIVE_FORMAT, RETENTION_CONFIG};
 use tarn_mirror_model::accepted::Acceptances;
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_wire::Str;
@@ -142,7 +142,11 @@ impl Admin {
         let rows = self.config_rows(mirror).await?;
         let row = rows.iter().find(|row| row.key == RETENTION_CONFIG);
         let window_ms = row.and_then(|row| row.value.as_ref()?.trim().parse::<i64>().ok());
-        Ok(format_level >= ARCHIVE_FORMAT && window_ms.is_some_and(|ms| ms > 0))
+        let format = match row {
+            Some(row) if row.is_set => ARCHIVE_FORMAT,
+            _ => DURABLE_ARCHIVE_FORMAT,
+        };
+        Ok(format_level >= format && window_ms.is_some_and(|ms| ms > 0))
     }
 
     /// The archive of a mirror, which may have been deleted or belong to another cluster. `from`

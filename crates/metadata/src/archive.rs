@@ -15,8 +15,8 @@ pub use self::partition::{ArchiveState, Contents, PartitionArchive, Tier, span};
 pub use self::retention::{RETENTION_CONFIG, Retention, Window};
 use crate::Record;
 
-/// The format that stored windows, partial purges, counts of lost objects, a replaced bucket and
-/// moved archives need.
+/// The format that stored windows, partial purges, counts of lost objects, a replaced bucket,
+/// moved archives and the default window need.
 pub const DURABLE_ARCHIVE_FORMAT: i16 = 5;
 
 /// The partition of a record that is about a topic, or about the whole archive.

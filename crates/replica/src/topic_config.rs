@@ -367,7 +367,7 @@ impl<'a> Lookup<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tarn_metadata::{DesiredState, FORMAT_VERSION, Record, feature_records};
+    use tarn_metadata::{DesiredState, FORMAT_LATEST, FORMAT_VERSION, Record, feature_records};
     use tarn_wire::messages::{ConfigRecord, MirrorMembershipRecord};
 
     const NODE: NodeId = NodeId(1);
@@ -453,7 +453,7 @@ mod tests {
 
     #[test]
     fn the_logs_of_a_mirror_keep_what_they_remove_unless_the_broker_has_no_mirroring() {
-        let mut records = feature_records(FORMAT_VERSION, ARCHIVE_FORMAT);
+        let mut records = feature_records(FORMAT_VERSION, FORMAT_LATEST);
         records.push(config(
             ResourceType::MIRROR,
             "m",

@@ -191,8 +191,9 @@ fn a_mirror_has_a_window_of_one_day_unless_its_config_or_the_format_level_says_o
         (FORMAT_LATEST, None, Some(DAY_MS)),
         (FORMAT_LATEST, Some("0"), None),
         (FORMAT_LATEST, Some("5"), Some(5)),
-        (ARCHIVE_FORMAT, None, Some(DAY_MS)),
-        (ARCHIVE_FORMAT - 1, None, None),
+        (DURABLE_ARCHIVE_FORMAT, None, Some(DAY_MS)),
+        (ARCHIVE_FORMAT, None, None),
+        (ARCHIVE_FORMAT, Some("5"), Some(5)),
         (ARCHIVE_FORMAT - 1, Some("5"), None),
     ] {
         let image = mirror_image(level, config);

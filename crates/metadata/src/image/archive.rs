@@ -152,11 +152,12 @@ impl Image {
         let interval_ms = number("mirror.archive.point.interval.ms");
         let interval_ms = interval_ms.unwrap_or(POINT_INTERVAL_MS_MAX).unsigned_abs();
         let interval = Duration::from_millis(interval_ms);
-        let window = match number(RETENTION_CONFIG) {
-            Some(retention_ms) => Window::new(retention_ms, interval),
-            None => Window::by_default(interval),
+        let (window, format) = match number(RETENTION_CONFIG) {
+            Some(retention_ms) => (Window::new(retention_ms, interval), ARCHIVE_FORMAT),
+            // Below this format, an archive allows no undo, and makes a drain fail.
+            None => (Window::by_default(interval), DURABLE_ARCHIVE_FORMAT),
         };
-        (window.retention_ms > 0 && self.allows_format(ARCHIVE_FORMAT)).then_some(window)
+        (window.retention_ms > 0 && self.allows_format(format)).then_some(window)
     }
 
     /// Whether new restore points have a topic of a mirror.

@@ -314,7 +314,7 @@ pub static KEYS: &[ConfigDef] = &[
     key("mirror.archive.retention.ms", Long, Some(text::MIRROR_ARCHIVE_RETENTION_MS), AtLeast(0),
         "How far back a restore or an undo can go. Records that deletion, retention, compaction or \
          truncation removes are kept for this time, unless disk space runs short or they are \
-         purged; 0 disables the archive."),
+         purged; 0 disables the archive. The default needs format level 5."),
     key("mirror.archive.point.interval.ms", Long, Some("60000"), Between(100, 60_000),
         "Interval between restore points."),
     key("mirror.archive.expected.deletions", List, Some(".*-repartition"), REGEXES,
