@@ -125,6 +125,7 @@ fn each_deletion_has_two_answers_and_an_accepted_one_is_not_offered_again() {
 #[test]
 fn without_an_archive_the_plan_says_that_the_last_copy_goes() {
     let script = "
+run config m --set mirror.archive.retention.ms=0 --yes
 run add m t old
 exit 1 config m --set mirror.source.topic.deletion.accept.after.ms=60000 --yes
 settle

@@ -12,6 +12,7 @@ mod archive;
 mod backlogs;
 mod cases;
 mod child;
+mod default_archive;
 mod definitions;
 mod diagnoses;
 mod disk;

@@ -1,0 +1,100 @@
+//! A mirror without any config of its archive can undo a deletion, and returns only what the source
+//! had. `tests/releases/diagnoses.txt` describes the lines of the scripts.
+
+use tarn_model::incident::Shape;
+
+use crate::{judge_script, judge_script_on};
+
+const CREATE: &str = "run create m --config-file mirror.properties \
+    --set mirror.source.topic.deletion.after.ms=0";
+
+#[test]
+fn deleted_records_return_unless_the_archive_is_disabled() {
+    for (config, diagnosis, records) in [
+        ("", "deletion", 3),
+        ("--set mirror.archive.retention.ms=0", "healthy", 1),
+    ] {
+        let script = format!(
+            "{CREATE} {config}
+            A write t 0
+            A write t 1
+            A write t 2
+            run add m t
+            settle
+            A delete-records 2
+            settle
+            await {diagnosis}
+            print-json undo m t --yes
+            A expect-distinct t {records}
+            await healthy"
+        );
+        judge_script(&script, |printed| assert_eq!(printed.len(), 1));
+    }
+}
+
+#[test]
+fn the_default_archive_outlasts_its_topic_and_its_mirror_until_a_purge() {
+    let script = format!(
+        "{CREATE}
+        A write t 0
+        run add m t
+        settle
+        mark
+        run failover m --all --yes
+        B delete t
+        run delete m --yes
+        kill B1
+        start B1
+        settle
+        run restore m t --to $MARK --dry-run
+        run purge m t --yes
+        exit 1 restore m t --to $MARK --dry-run
+        {CREATE}
+        run add m t
+        await healthy"
+    );
+    judge_script(&script, |printed| assert!(printed.is_empty()));
+}
+
+/// The source loses its second record after a replica with that record has left its broker. A
+/// restore point is taken each minute, so there is one after the truncation only in the first case.
+#[test]
+fn an_undo_returns_no_truncated_record_from_a_replica_that_was_moved_away() {
+    for (before, after) in [
+        (String::new(), "settle\n".repeat(5)),
+        ("settle\n".repeat(4), String::new()),
+    ] {
+        let script = format!(
+            "{CREATE}
+            A write t 0
+            run add m t --replication-factor 1
+            B reassign 1
+            settle
+            mark
+            kill A1
+            back-up A1
+            start A1
+            A write t 1
+            {before}
+            settle
+            B expect-distinct t 2
+            B reassign 2
+            settle
+            kill A1
+            restore A1
+            start A1
+            settle
+            B expect-distinct t 1
+            {after}
+            A delete t
+            B delete t
+            settle
+            print-json undo m t --since $MARK --yes
+            A expect-distinct t 1"
+        );
+        judge_script_on([Shape::Single, Shape::Combined], &script, |printed| {
+            let text = &printed[0].text;
+            assert!(text.starts_with("exit code 0"), "{text}");
+        });
+    }
+}
