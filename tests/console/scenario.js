@@ -134,7 +134,7 @@ async function createAndAdd() {
   await click(dialog, 'Back');
   assert.equal(await dialog.getByLabel('Bootstrap servers').inputValue(), world.source);
   assert.equal(await dialog.getByLabel('More configs').inputValue(), credentials('wrong'));
-  await dialog.getByLabel('More configs').fill(`mirror.groups.include=.*\nmirror.failover.consistent=true\n${credentials('source-secret')}`);
+  await dialog.getByLabel('More configs').fill(`mirror.groups.include=.*\nmirror.archive.retention.ms=0\nmirror.failover.consistent=true\n${credentials('source-secret')}`);
   await click(dialog, 'Preview');
   await see(dialog, `tarn mirror create prod --source ${world.source} --config-file`);
   await complete('Create mirror', 'The mirror was created');

@@ -234,7 +234,7 @@ fn an_interrupted_undo_needs_no_archive_and_writes_nothing_twice() {
     let metrics_url = format!("http://127.0.0.1:{metrics_port}");
     let mut tarn = mirror(
         Settings::default().set("metrics.listener", metrics_url),
-        "--set mirror.groups.sync.interval.ms=1000",
+        "--set mirror.groups.sync.interval.ms=1000 --set mirror.archive.retention.ms=0",
         &[topic],
     );
     let at = &tarn.bootstrap();
@@ -342,7 +342,7 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
     commit(50);
     let mut tarn = mirror(
         Settings::default(),
-        "--set mirror.groups.sync.interval.ms=1000",
+        "--set mirror.groups.sync.interval.ms=1000 --set mirror.archive.retention.ms=0",
         &[topic],
     );
     let at = &tarn.bootstrap();

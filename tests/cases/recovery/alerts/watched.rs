@@ -136,6 +136,8 @@ impl Watched {
         ];
         let mut keys = patient.map(|key| (key, "600000")).to_vec();
         keys.push(("mirror.allow.full.truncation", "true"));
+        // The case enables the archive when it comes to the alerts of the archive.
+        keys.push(("mirror.archive.retention.ms", "0"));
         let node = self.nodes.node(1);
         node.create_mirror("m", &source.bootstrap, &keys);
         // With more replicas, a corrupt one would be rebuilt before its alerts fire.

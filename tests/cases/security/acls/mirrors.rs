@@ -389,8 +389,10 @@ fn a_check_needs_describe_and_hides_the_names_that_its_caller_may_not_describe()
     }
     world.grant(&["allow describe mirror m", "allow describe topic team-b"]);
     let report = world.tool("ann", "mirror report m");
+    // The first restore point may not have been taken yet.
+    let read_archive = ["No restore point was found", "Restore points are kept for"];
     assert!(
-        report.stdout.contains("takes no restore points"),
+        read_archive.iter().any(|text| report.stdout.contains(text)),
         "{report:?}"
     );
     let as_broker = json!({"MirrorName": "m", "LocalOnly": true});
