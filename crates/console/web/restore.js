@@ -17,7 +17,7 @@ const pointTime = (ms) => (ms === null ? UNKNOWN : dateTime(ms + 999));
 function points({ points: total, firstMs, lastMs, retentionMs, topics, warnings }) {
   return [
     warnings.map((text) => note('warn', text)),
-    retentionMs === 0 && note('info', 'No restore points are being taken. To survive a deletion at the source, set mirror.archive.retention.ms.'),
+    retentionMs === 0 && note('info', 'No restore points are being taken. To survive a deletion at the source, set mirror.archive.retention.ms above 0.'),
     total === 0 ? empty('No restore points.') : [
       h('p.text', {}, `${count(total, 'point')} from ${pointTime(firstMs)} to ${pointTime(lastMs)}.`,
         retentionMs > 0 && ` They are kept for ${duration(retentionMs)}.`),
