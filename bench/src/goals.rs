@@ -63,6 +63,8 @@ pub mod measure {
     pub const PARTITIONS_HELD: &str = "partitions held";
     /// A mirror's CPU as a multiple of that of a mirror beside it that tracks nothing.
     pub const TIMES_UNTRACKED: &str = "times untracked";
+    /// A mirror's CPU as a multiple of that of a mirror without an archive in the same round.
+    pub const TIMES_UNARCHIVED: &str = "times without an archive";
     /// Transactions committed since the start of the load.
     pub const TRANSACTIONS: &str = "transactions";
     /// Transactions that a failover left committed in part.
@@ -118,6 +120,9 @@ pub const UNEVEN_CASES: [[&str; 3]; 2] = [
 
 /// The cases of A2.
 pub const ARCHIVE_READ_CASES: [&str; 2] = ["8 partitions", "1 partition"];
+
+/// The cases of A3.
+pub const ARCHIVE_COST_CASES: [&str; 2] = ["10,000 idle partitions", "bulk copy"];
 
 /// Which way is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -378,9 +383,15 @@ fn archive_goals() -> Vec<Goal> {
         case("idle", REQUESTS, absolute(0.0), absolute(0.0)),
     ];
     let reads = ARCHIVE_READ_CASES.map(|it| case(it, MB_PER_S, absolute(100.0), absolute(200.0)));
+    let added = |name| case(name, TIMES_UNARCHIVED, absolute(1.15), absolute(1.05));
     vec![
         goal("A1", "Cost of uploads", costs),
         goal("A2", "Reading from a bucket", reads.into()),
+        goal(
+            "A3",
+            "Cost of the default archive",
+            ARCHIVE_COST_CASES.map(added).into(),
+        ),
     ]
 }
 
@@ -557,7 +568,7 @@ mod tests {
     fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P13 P14 X1 X3 X8 W1 X10 X11 X12 C1 C5 K1 K2 K3 K4 K5 F1 F2 F3 F4 \
-                        S1 S3 A1 A2 H1 S4 S5 K6 I1 W2 W3 X9 Z2";
+                        S1 S3 A1 A2 A3 H1 S4 S5 K6 I1 W2 W3 X9 Z2";
         assert_eq!(ids.join(" "), expected);
     }
 }

@@ -30,6 +30,7 @@ const IDLE_SECONDS: u64 = 15;
 const SETTLE: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(20);
 const LIMIT: Duration = Duration::from_secs(900);
+const NO_ARCHIVE: [(&str, &str); 1] = [("mirror.archive.retention.ms", "0")];
 const ARCHIVE: [(&str, &str); 3] = [
     ("mirror.archive.retention.ms", "86400000"),
     ("mirror.archive.point.interval.ms", "1000"),
@@ -176,7 +177,7 @@ impl Archives {
     fn compare(&self, ctx: &Ctx, s3: &S3) -> Result<Vec<Sample>> {
         let (mut samples, relay) = (Vec::new(), Relay::start(s3.port())?);
         ctx.progress("a node without an archive");
-        let mut tarn = start(ctx, &self.source, &Settings::default(), &[]);
+        let mut tarn = start(ctx, &self.source, &Settings::default(), &NO_ARCHIVE);
         let plain = self.measure(ctx, &mut tarn, None, &mut samples)?;
         drop(tarn);
         ctx.progress("a tiered node");

@@ -19,6 +19,7 @@ pub mod stock_clients;
 // Mirrors, alone or beside MirrorMaker 2 and an earlier release.
 pub mod append_cost;
 pub mod archive;
+pub mod archive_cost;
 pub mod consistent_failover;
 pub mod mirror_bystander;
 pub mod mirror_copy;
@@ -49,6 +50,7 @@ pub const ALL: &[&dyn Scenario] = &[
     &mirror_failover::Failover,
     &consistent_failover::ConsistentFailover,
     &archive::Archive,
+    &archive_cost::ArchiveCost,
     &untuned::Untuned,
     &wan::WanLink,
 ];
