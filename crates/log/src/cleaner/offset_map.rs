@@ -46,9 +46,13 @@ impl OffsetMap {
     }
 
     /// Keys that can still be added.
-    #[cfg(test)]
-    fn free(&self) -> usize {
+    pub(crate) fn free(&self) -> usize {
         self.used_max - self.used
+    }
+
+    /// Makes room for `key`, and supersedes no record of it. False when no other key fits.
+    pub(crate) fn reserve(&mut self, key: &[u8]) -> bool {
+        self.get(key).is_some() || self.put(key, 0)
     }
 
     /// Notes `offset` for `key`; later calls win. False when no other key fits.

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use tarn_records::{BatchHeader, BatchView};
+use tarn_records::{BatchHeader, BatchView, OpenedBatch};
 use tarn_types::TimeMs;
 
 use super::PartitionLog;
@@ -584,15 +584,11 @@ fn note_keys(dirty: &[Arc<Segment>], run: &mut Run<'_>) -> Result<bool, LogError
                 continue;
             }
             let skipped = header.is_control() || run.filter.aborted.covers(&header);
-            if !skipped && let Some(opened) = opened(batch.as_ref())? {
-                let mut fits = true;
-                opened.for_each(|r| {
-                    fits &= r.key.is_none_or(|key| run.filter.map.put(key, r.offset));
-                })?;
-                if !fits {
-                    // What is noted of it does no harm: from here on everything stays.
-                    return Ok(run.filter.seen_to > from);
-                }
+            if !skipped
+                && let Some(opened) = opened(batch.as_ref())?
+                && !note_batch(&header, &opened, &mut run.filter.map)?
+            {
+                return Ok(run.filter.seen_to > from);
             }
             run.filter.seen_to = header.next_offset();
             if !(run.moved)(header.size() as u64) {
@@ -601,6 +597,25 @@ fn note_keys(dirty: &[Arc<Segment>], run: &mut Run<'_>) -> Result<bool, LogError
         }
     }
     Ok(run.filter.seen_to > from)
+}
+
+/// Notes the offsets of all keys of a batch, or of none if they do not fit.
+///
+/// Guards L-10. To ignore the offsets of a partly noted batch would not do: they have replaced the
+/// earlier offsets of their keys, so a tombstone would be counted as clean and leave its value.
+fn note_batch(
+    header: &BatchHeader,
+    batch: &OpenedBatch<'_>,
+    map: &mut OffsetMap,
+) -> Result<bool, LogError> {
+    let mut fits = true;
+    if header.record_count.unsigned_abs() as usize > map.free() {
+        batch.for_each(|r| fits &= r.key.is_none_or(|key| map.reserve(key)))?;
+    }
+    if fits {
+        batch.for_each(|r| fits &= r.key.is_none_or(|key| map.put(key, r.offset)))?;
+    }
+    Ok(fits)
 }
 
 /// A batch: its header, itself unless it is too large to be read, and whether it is the last

@@ -11,6 +11,8 @@ use super::cleaning::Dice;
 use super::*;
 
 const RETENTION_MS: i64 = 1_000;
+/// The smallest map has room for 14 keys.
+const SMALL_MAP_BYTES: usize = 0;
 
 fn config() -> LogConfig {
     LogConfig {
@@ -277,6 +279,75 @@ fn a_truncation_during_a_cleaner_run_cancels_it() {
     );
 }
 
+fn with_small_map(now_ms: i64) -> CleanOptions {
+    CleanOptions {
+        map_bytes: SMALL_MAP_BYTES,
+        ..at(now_ms)
+    }
+}
+
+#[test]
+fn a_batch_that_does_not_fit_into_the_map_changes_no_earlier_key() {
+    let (_home, log) = open();
+    write(&log, None, "kept", Some("old"));
+    write(&log, None, "deleted", Some("old"));
+    write(&log, None, "deleted", None);
+    close_segment(&log);
+    let (common, expected) = (log.log_end_offset(), table(&log));
+    let mut batch = BatchBuilder::new();
+    let others = (0..20).map(|key| key.to_string());
+    for key in ["kept".into(), "deleted".into()].into_iter().chain(others) {
+        batch.add(NOW, Some(key.as_bytes()), Some(b"new"), &[]);
+    }
+    coordinator(&log, batch.build().unwrap()).unwrap();
+    close_segment(&log);
+    clean(&log, with_small_map(NOW));
+    assert_eq!(log.compacted_to(), common);
+    log.truncate_to(common).unwrap();
+    assert_eq!(log.integrity(), Integrity::Intact);
+    assert_eq!(table(&log), expected);
+    close_segment(&log);
+    clean(&log, with_small_map(NOW + RETENTION_MS));
+    assert!(!has_record(&log, 2), "the tombstone has not expired");
+    assert_eq!(table(&log), expected);
+}
+
+/// `model` gets the same writes and truncations, and is never cleaned.
+#[test]
+fn a_truncation_of_what_the_cleaner_has_not_reached_restores_the_table() {
+    let mut truncations = 0;
+    for seed in 0..sized(8, 1) as u64 {
+        let ((_a, log), (_b, model)) = (open(), open());
+        let (mut dice, mut now) = (Dice(seed), NOW);
+        for round in 0..20 {
+            for _ in 0..dice.roll(12) {
+                let mut batch = BatchBuilder::new();
+                for _ in 0..=dice.roll(8) {
+                    let (key, value) = (dice.roll(30).to_string(), dice.roll(999).to_string());
+                    let value = (dice.roll(4) > 0).then_some(value.as_bytes());
+                    batch.add(NOW, Some(key.as_bytes()), value, &[]);
+                }
+                let batch = batch.build().unwrap();
+                for log in [&log, &model] {
+                    coordinator(log, batch.clone()).unwrap();
+                    log.set_high_watermark(i64::MAX);
+                }
+            }
+            now += RETENTION_MS;
+            clean(&log, with_small_map(now));
+            let bound = log.compacted_to();
+            if bound < log.log_end_offset() && dice.roll(2) == 0 {
+                truncations += 1;
+                log.truncate_to(bound).unwrap();
+                model.truncate_to(bound).unwrap();
+            }
+            assert_eq!(log.integrity(), Integrity::Intact);
+            assert_eq!(table(&log), table(&model), "seed {seed}, round {round}");
+        }
+    }
+    assert!(truncations >= sized(40, 1), "{truncations}");
+}
+
 /// A transaction that replaces a value, and whose marker will be in a later segment.
 fn with_open_transaction() -> (Home, Arc<PartitionLog>) {
     let (home, log) = open();
@@ -381,16 +452,25 @@ fn readers_and_appends_continue_across_replacements() {
     assert_eq!(std::fs::read_dir(home.root()).unwrap().count(), 1);
 }
 
-/// `model` gets the same writes as `source` and is never cleaned.
 #[test]
 fn a_copy_has_the_table_of_its_source_or_is_suspect_and_repairable() {
+    compare_copies_with_a_model(15, at);
+}
+
+#[test]
+fn a_copy_has_the_table_of_its_source_if_the_keys_do_not_fit_into_the_map() {
+    compare_copies_with_a_model(20, with_small_map);
+}
+
+/// `model` gets the same writes as `source` and is never cleaned.
+fn compare_copies_with_a_model(keys: u64, options: fn(i64) -> CleanOptions) {
     let mut wrong_tables = 0;
     for seed in 0..sized(12, 1) as u64 {
         let ((_a, source), (_b, model), (home, mut copy)) = (open(), open(), open());
         let (mut dice, mut now) = (Dice(seed), NOW);
         for round in 0..25 {
             for _ in 0..dice.roll(25) {
-                let (key, value) = (dice.roll(15).to_string(), dice.roll(999).to_string());
+                let (key, value) = (dice.roll(keys).to_string(), dice.roll(999).to_string());
                 let (step, id) = (dice.roll(8), dice.roll(2) as i64);
                 for log in [&source, &model] {
                     match step {
@@ -417,7 +497,7 @@ fn a_copy_has_the_table_of_its_source_or_is_suspect_and_repairable() {
                     staged.commit(Integrity::Repaired, false).unwrap();
                     assert!(download(&model, &copy).has_same_table().unwrap(), "{case}");
                 }
-                clean(&copy, at(now));
+                clean(&copy, options(now));
                 assert_eq!(table(&copy), expected, "{case}");
                 assert_eq!(
                     copy.last_stable_offset(),
@@ -425,7 +505,7 @@ fn a_copy_has_the_table_of_its_source_or_is_suspect_and_repairable() {
                     "{case}"
                 );
             }
-            clean(&source, at(now));
+            clean(&source, options(now));
             assert_eq!(table(&source), expected, "{case}");
         }
     }
