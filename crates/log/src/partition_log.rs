@@ -156,8 +156,8 @@ pub(crate) struct Writer {
     new_files: bool,
     /// The epoch checkpoint on disk is not synced (or not written).
     epochs_unsynced: bool,
-    /// It lacks epochs that begin in the active segment. A recovery finds them in that segment or
-    /// its checkpoint, so this is no reason to write it: after an election that would cost each
+    /// It may lack epochs that begin in the active segment. A recovery finds them in that segment
+    /// or its checkpoint, so this is no reason to write it: after an election that would cost each
     /// log a new file.
     epochs_behind: bool,
     /// The position in the segment checkpoint; 0 if there is none or it was not read.

@@ -145,10 +145,25 @@ pub(crate) struct Faults {
     pub(crate) frozen: Mutex<()>,
     /// How many bytes of each written file a power cut would leave.
     pub(crate) synced_bytes: Mutex<BTreeMap<PathBuf, u64>>,
+    /// What a power cut would leave of each file that was last replaced without a sync.
+    pub(crate) replaced_contents: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
     /// Syncs do not come back while this is held.
     pub(crate) sync_hangs: Mutex<()>,
     /// The same for syncfs alone.
     pub(crate) syncfs_hangs: Mutex<()>,
+}
+
+#[cfg(test)]
+impl Faults {
+    fn note_replacement(&self, path: &Path, durable: bool) {
+        let mut contents = self.replaced_contents.lock();
+        if durable {
+            contents.remove(path);
+        } else {
+            let before = || std::fs::read(path).unwrap_or_default();
+            contents.entry(path.to_owned()).or_insert_with(before);
+        }
+    }
 }
 
 impl std::fmt::Debug for LogDirState {
@@ -646,6 +661,8 @@ impl LogDirState {
         durable: bool,
     ) -> Result<(), LogError> {
         let _busy = stall::enter(self);
+        #[cfg(test)]
+        self.faults.note_replacement(path, durable);
         let replace = || {
             self.injected_write_fault(content.len())
                 .and_then(|()| self.injected_open_fault())

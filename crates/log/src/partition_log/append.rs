@@ -327,10 +327,7 @@ impl PartitionLog {
         }
         self.write_snapshot(w, base_offset, false)?;
         self.remove_checkpoint(w)?;
-        if std::mem::take(&mut w.epochs_behind) {
-            // Once the segment is there, a recovery may begin behind them.
-            self.write_changed_epochs(w)?;
-        }
+        self.store_epochs_below(w, base_offset)?;
         let segment = Segment::create(&self.dir, base_offset, &self.state, now.0)?;
         w.new_files = true;
         w.mark_dirty(&segment);
@@ -339,6 +336,24 @@ impl PartitionLog {
         self.set_segments(list);
         self.publish_end(&segment, 0, self.log_end_offset());
         Ok(segment)
+    }
+
+    /// Precedes a new segment at `base_offset`, because a recovery that begins there finds the
+    /// earlier epochs only in their file.
+    ///
+    /// Guards L-11.
+    fn store_epochs_below(&self, w: &mut Writer, base_offset: i64) -> Result<(), LogError> {
+        if !w.epochs_behind {
+            return Ok(());
+        }
+        if base_offset <= self.recovery_point().max(self.local_start_offset()) {
+            self.write_epochs(true)?;
+        } else {
+            // The recovery point reaches the segment only after a flush has synced the file.
+            self.write_changed_epochs(w)?;
+        }
+        w.epochs_behind = false;
+        Ok(())
     }
 
     pub(crate) fn write_snapshot(

@@ -83,6 +83,8 @@ impl PartitionLog {
         }
         self.forget_synced_above(&mut w, end)?;
         w.new_files = true;
+        // The segment is active again, and the roll that sealed it may not have synced its epochs.
+        w.epochs_behind |= at + 1 < segments.len();
         self.set_segments(segments[..=at].to_vec());
         // Readers must not follow the old end into bytes that go away.
         self.end.store(LogEnd {

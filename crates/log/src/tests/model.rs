@@ -37,6 +37,8 @@ enum Op {
     },
     Flush,
     Crash,
+    /// A crash that keeps the segments, but not an unsynced replacement of the epoch checkpoint.
+    PowerCut,
     CloseAndOpen,
 }
 
@@ -226,8 +228,23 @@ fn apply(
             }
             reopen(log, dir, home, config);
         }
+        Op::PowerCut => {
+            dir.write_checkpoints().unwrap();
+            if let Some(content) = epochs_after_a_power_cut(log) {
+                std::fs::write(log.dir().join(checkpoint::LEADER_EPOCHS), content).unwrap();
+            }
+            reopen(log, dir, home, config);
+        }
     }
     m.delete_below_start();
+}
+
+/// `None` if the epoch checkpoint is synced.
+fn epochs_after_a_power_cut(log: &PartitionLog) -> Option<Vec<u8>> {
+    let contents = log.dir_state().faults.replaced_contents.lock();
+    contents
+        .get(&log.dir().join(checkpoint::LEADER_EPOCHS))
+        .cloned()
 }
 
 fn reopen(log: &mut Arc<PartitionLog>, dir: &mut Arc<LogDir>, home: &Home, config: &LogConfig) {
@@ -392,6 +409,53 @@ fn an_epoch_that_a_recovery_has_found_survives_a_roll_and_another_crash() {
         Op::Crash,
     ];
     assert_eq!(run(&ops, true), Some(LeaderEpoch(1)));
+}
+
+#[test]
+fn an_epoch_survives_a_roll_at_the_recovery_point_and_a_power_cut() {
+    let mirror = |gap, count, epoch_step| Op::Mirror {
+        gap,
+        count,
+        delta_more: 0,
+        epoch_step,
+        cut: 0,
+        tail: 0,
+    };
+    let small = Op::Leader { count: 1, bytes: 0 };
+    // The epoch is from an append, from a recovery, or in a segment that was sealed for a while.
+    for before_the_roll in [
+        vec![],
+        vec![Op::Crash],
+        vec![small.clone(), mirror(0, 4, 0), Op::Truncate { back: 6 }],
+    ] {
+        let mut ops = vec![small.clone(), Op::CloseAndOpen, mirror(0, 1, 1), Op::Flush];
+        ops.extend(before_the_roll);
+        // The gap hides a lost epoch from the comparison of the checkpoint with the log.
+        ops.extend([mirror(1, 4, 0), Op::PowerCut]);
+        assert_eq!(run(&ops, true), Some(LeaderEpoch(1)));
+    }
+}
+
+#[test]
+fn a_roll_above_the_recovery_point_leaves_the_sync_of_the_epochs_to_the_next_flush() {
+    let home = Home::new();
+    let log = home.open(&LogConfig {
+        segment_bytes: 300,
+        ..LogConfig::default()
+    });
+    let append = |epoch, value_bytes| {
+        let mut bytes = batch(0, 0, 1, value_bytes);
+        log.append_as_leader(&mut bytes, LeaderEpoch(epoch), AppendOrigin::Client, NOW)
+            .unwrap();
+    };
+    append(0, 0);
+    log.flush().unwrap();
+    append(1, 0);
+    append(1, 200);
+    assert_eq!(log.segment_count(), 2);
+    assert_eq!(epochs_after_a_power_cut(&log).unwrap(), b"0\n1\n0 0\n");
+    log.flush().unwrap();
+    assert_eq!(epochs_after_a_power_cut(&log), None);
 }
 
 proptest! {
