@@ -12,6 +12,7 @@ mod rights;
 mod states;
 mod wanted;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use parking_lot::Mutex;
 use tarn_client::ConnectionOptions;
 use tarn_controller::{AlterHook, ConfigChange, ConfigOp, Controller};
 use tarn_coordinator::{NetworkPeers, PeerClient, PeerTransport, TopicCreator};
-use tarn_metadata::{Change, Image};
+use tarn_metadata::{Change, Delta, Image, Membership};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::{self, AlterOp};
 use tarn_mirror_control::cuts::Truncations;
@@ -241,14 +242,9 @@ impl MirrorService {
                 self.recovery.verifier.apply(&image);
                 self.recovery.checks.mirrors_changed();
             }
+            // Before a refresh can discover them again, or forget that the source has lost them.
+            self.exclude_deleted(&before, &image, &delta).await;
             self.refresher.apply(&image);
-            for change in delta
-                .topics
-                .values()
-                .filter(|c| c.change == Change::Deleted)
-            {
-                self.forget_deleted(&before, &image, &change.name).await;
-            }
             let mirrors_gone = delta.mirrors().any(|m| image.mirror(m).is_none());
             if mirrors_gone || delta.topics.values().any(|c| c.change == Change::Deleted) {
                 self.life.sweep_soon();
@@ -283,33 +279,50 @@ impl MirrorService {
         }
     }
 
-    /// A mirror topic was deleted here: an operator wanted that, so patterns must not bring it
-    /// back.
-    async fn forget_deleted(&self, before: &Image, image: &Image, topic: &Str) {
-        let Some(member) = before.membership(topic).filter(|m| !m.is_wanted()) else {
-            return;
-        };
-        // The source has lost that topic, so a later one of its name is new.
+    /// Keeps the patterns from bringing back the mirror topics that an operator has deleted here.
+    /// They cannot bring back one that the source has lost, and a later topic of its name is new.
+    ///
+    /// Guards M-120.
+    async fn exclude_deleted(&self, before: &Image, image: &Image, delta: &Delta) {
+        let mut deleted: BTreeMap<&Str, Vec<Membership>> = BTreeMap::new();
+        for change in delta.topics.values() {
+            if change.change == Change::Deleted
+                && let Some(member) = before.membership(&change.name)
+                && self.could_return(image, member)
+            {
+                let members = deleted.entry(&member.mirror).or_default();
+                members.push(Membership::clone(member));
+            }
+        }
+        for (mirror, members) in deleted {
+            for member in self.refresher.without_lost(mirror, members).await {
+                let decide = move |image: &Image| {
+                    Ok(commands::exclude_topic(
+                        image,
+                        &member.mirror,
+                        &member.topic,
+                    ))
+                };
+                let decided = self.broker.decide_records(durable::EXCLUDE_DELETED, decide);
+                if let Err(error) = decided.await {
+                    warn!(%error, "cannot add a deleted mirror topic to the exclude list");
+                }
+            }
+        }
+    }
+
+    /// Whether the patterns select a deleted topic whose loss at the source nobody has accepted.
+    fn could_return(&self, image: &Image, member: &Membership) -> bool {
+        let topic = &member.topic;
         let acceptance = Acceptance::of(image, &member.mirror, member.topic_id);
-        if acceptance.is_some_and(|accepted| accepted.kind == AcceptedKind::Topic) {
-            return;
+        let is_accepted = acceptance.is_some_and(|accepted| accepted.kind == AcceptedKind::Topic);
+        if member.is_wanted() || is_accepted || image.topic(topic).is_some() {
+            return false;
         }
         let config = MirrorConfig::of(image, &member.mirror, &self.broker.settings);
-        let matches = config
+        config
             .topic_patterns()
-            .is_ok_and(|(include, exclude)| include.matches(topic) && !exclude.matches(topic));
-        if !matches || image.topic(topic).is_some() {
-            return;
-        }
-        let (mirror, topic) = (member.mirror.clone(), topic.clone());
-        let decide = move |image: &Image| Ok(commands::exclude_topic(image, &mirror, &topic));
-        if let Err(error) = self
-            .broker
-            .decide_records(durable::EXCLUDE_DELETED, decide)
-            .await
-        {
-            warn!(%error, "cannot add a deleted mirror topic to the exclude list");
-        }
+            .is_ok_and(|(include, exclude)| include.matches(topic) && !exclude.matches(topic))
     }
 
     /// Serves one request. Never fails: whatever goes wrong is in the answer, in the caller's

@@ -166,14 +166,15 @@ impl Mirrors {
         }
         for mirror in &self.mirrors {
             let name = &mirror.name;
-            let (own, others): (Vec<_>, Vec<_>) = mirror
-                .discovers(topics)
-                .into_iter()
-                .partition(|topic| mirror.topics.contains_key(topic));
+            let (own, others): (Vec<_>, Vec<_>) =
+                mirror.discovers(topics).into_iter().partition(|topic| {
+                    let state = mirror.topics.get(topic);
+                    state.is_some_and(|state| *state != CopyState::LostAtSource)
+                });
             if !own.is_empty() {
                 effects.push(Protection.with(format!(
-                    "Mirror {name} adds {} to mirror.topics.exclude. To mirror such a topic \
-                     again: tarn mirror add {name} TOPIC",
+                    "Mirror {name} adds {} to mirror.topics.exclude, unless the source has deleted \
+                     it too. To mirror such a topic again: tarn mirror add {name} TOPIC",
                     listed(&own)
                 )));
             }
@@ -274,9 +275,7 @@ fn deleted_copy(copy: Option<(&str, CopyState)>, topics: &str) -> Effect {
         )),
         Some((mirror, CopyState::LostAtSource)) => LastCopy.with(format!(
             "This is the last copy of {topics}, which the source has lost. To see what an undo \
-             would return: tarn mirror undo {mirror} TOPIC --dry-run. If the deletion was \
-             intended, run tarn mirror accept {mirror} TOPIC instead of this command, so that the \
-             mirror's patterns still select a later topic of that name"
+             would return: tarn mirror undo {mirror} TOPIC --dry-run"
         )),
         Some((mirror, CopyState::FailedOver)) => LastCopy.with(format!(
             "This may be the last copy of what was written to {topics} since the failover of \
@@ -300,6 +299,7 @@ mod tests {
             (Some(Mirroring), false, ".*", &[Protection, Protection]),
             (Some(Stalled), false, "", &[LastCopy]),
             (Some(LostAtSource), false, "", &[LastCopy]),
+            (Some(LostAtSource), false, ".*", &[LastCopy, UndoneByMirror]),
             (Some(FailedOver), false, "", &[LastCopy]),
         ] {
             let mirror = Mirror {
@@ -316,9 +316,6 @@ mod tests {
             let effects = mirrors.deleting_topics(&["t".into()], &empty);
             let kinds = Vec::from_iter(effects.iter().map(|effect| effect.kind));
             assert_eq!(kinds, expected, "{state:?} {is_empty} {include}");
-            let mut texts = effects.iter().map(|effect| &effect.text);
-            let names_accept = texts.any(|text| text.contains("tarn mirror accept m TOPIC"));
-            assert_eq!(names_accept, state == Some(LostAtSource), "{state:?}");
         }
     }
 }

@@ -150,6 +150,47 @@ print failback m --all --quiet-period 500ms --dry-run
     });
 }
 
+/// The status has reported the loss of `old` and of `offline`, but not yet that of `sudden`. The
+/// source still has `unwanted`.
+const DELETED_ON_BOTH: &str = "
+A create offline
+A create sudden
+A create unwanted
+run config m --set mirror.topics.include=t,old,offline,sudden,unwanted --yes
+settle
+A delete old
+A delete offline
+await deletion
+settle
+B delete old
+kill A1
+settle
+B delete offline
+settle
+start A1
+run config m --set mirror.source.topic.deletion.after.ms=3600000 --yes
+settle
+A delete sudden
+B delete sudden
+B delete unwanted
+settle
+A create old
+A create offline
+A create sudden
+settle
+settle
+settle
+print failover m --all --dry-run
+";
+
+#[test]
+fn deleting_a_copy_excludes_its_name_only_if_the_source_still_has_the_topic() {
+    judge_script(&[CREATE, DELETED_ON_BOTH].concat(), |printed| {
+        let mirrored = json!(["offline", "old", "sudden", "t"]);
+        assert_eq!(document(&printed[0])["topics"], mirrored);
+    });
+}
+
 /// The delay ends while the source is down. Later, two of three topics are deleted.
 const POLICY: &str = "
 A create b

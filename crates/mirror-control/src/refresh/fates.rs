@@ -1,10 +1,12 @@
-//! Asks the source whether it still has topics, just before their deletion is accepted.
+//! Asks the source whether it still has topics, just before their deletion is accepted, or just
+//! after their copies were deleted.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tarn_metadata::{Image, Membership};
 use tarn_mirror_model::accepted::Fate;
-use tarn_mirror_source::seam::{SourceError, TopicAnswer};
+use tarn_mirror_source::seam::{Reachability, SourceError, TopicAnswer};
 use tarn_wire::{Str, Uuid};
 
 use super::Refresher;
@@ -13,6 +15,8 @@ use super::plan::has_shrunk;
 
 /// How long the source may take for each request.
 const WAIT_MS_MAX: u64 = 10_000;
+/// How long the deletion of a copy waits for the source. Later metadata waits behind it.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(2);
 
 fn fate_of(image: &Image, member: &Membership, answer: TopicAnswer) -> Result<Fate, String> {
     let topic = match answer {
@@ -71,6 +75,28 @@ impl Refresher {
             fates.insert(member.topic_id, fate_of(&image, member, answer));
         }
         fates
+    }
+
+    /// The `members` that are not known to be deleted or recreated at the source. It asks the
+    /// source too, because the refresh reports a deletion only after a delay.
+    pub async fn without_lost(
+        &self,
+        mirror: &Str,
+        mut members: Vec<Membership>,
+    ) -> Vec<Membership> {
+        let reported = self.lost_topics(mirror);
+        members.retain(|member| !reported.contains(&member.topic_id));
+        let reachability = self.source(mirror).map(|source| source.reachability());
+        if matches!(reachability, Some(Reachability::Unreachable { .. })) {
+            return members;
+        }
+        let asked = tokio::time::timeout(DELETION_WAIT_MAX, self.fates(mirror, &members));
+        let fates = asked.await.unwrap_or_default();
+        members.retain(|member| {
+            let fate = fates.get(&member.topic_id);
+            !matches!(fate, Some(Ok(Fate::Deleted | Fate::Recreated)))
+        });
+        members
     }
 
     /// The IDs of the mirror topics that the refresh reports as deleted or recreated.
