@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use super::budget::Budget;
 use super::pass::Pass;
-use super::results::{Outcomes, Reach, is_nearly_complete};
+use super::results::{Outcomes, Reach, is_left_out, is_nearly_complete};
 use super::{SIDES, Totals, VerifiedPartition, Verifier, difference_text};
 
 /// How often a broker looks for partitions that it has not verified yet.
@@ -167,7 +167,8 @@ struct Rounds {
 #[derive(Default)]
 struct Round {
     results: BTreeMap<(Str, i32), VerifiedPartition>,
-    /// The partitions whose outcome the readiness check has, and the truncation before it.
+    /// The partitions whose outcome the readiness check has, and the truncation before it. It
+    /// includes those that the budget has left out.
     verified: HashMap<TopicIdPartition, Option<Truncation>>,
     /// Its event, while that waits for partitions that are catching up.
     unrecorded: Option<(String, VerifiedCounts)>,
@@ -350,7 +351,13 @@ impl Rounds {
         for key in self.store(&results, &truncations).await {
             round.verified.insert(key, truncations.get(&key).copied());
         }
+        let image = self.verifier.broker.image();
         for result in results {
+            // It repays a debt, so it waits for the next round unless it was truncated.
+            if let Some(topic) = image.topic(&result.topic).filter(|_| is_left_out(&result)) {
+                let key = TopicIdPartition::new(topic.id, result.partition_index);
+                round.verified.entry(key).or_default();
+            }
             let key = (result.topic.clone(), result.partition_index);
             round.results.insert(key, result);
         }

@@ -104,6 +104,12 @@ fn has_missed_all(result: &VerifiedPartition) -> bool {
     has_records && result.batches == 0 && result.compacted_batches == 0
 }
 
+/// Whether a sample has left out the whole copy, although nothing kept it from reading.
+pub(super) fn is_left_out(result: &VerifiedPartition) -> bool {
+    let could_read = result.error_code == 0 && is_caught_up(result);
+    could_read && result.unsampled_offsets > 0 && has_missed_all(result)
+}
+
 impl Outcomes {
     /// The counts of a pass over this many partitions.
     pub(super) fn counts(&self, partitions: usize) -> VerifiedCounts {
@@ -122,14 +128,16 @@ impl Outcomes {
     }
 
     /// A partition that could not be compared has no outcome, and neither has a match of a copy
-    /// that had not caught up, or of a range without records.
+    /// that had not caught up, or of a range or a sample without records.
+    ///
+    /// Guards M-121.
     pub(super) fn add(&mut self, image: &Image, results: &[VerifiedPartition], reach: Reach) {
         self.0.extend(results.iter().filter_map(|it| {
             let outcome = match it.error_code {
                 _ if !it.differences.is_empty() => Outcome::Different,
                 0 if !is_caught_up(it) => return None,
-                0 if reach == Reach::Range && has_missed_all(it) => return None,
                 0 if reach.is_complete(it) => Outcome::Equal,
+                0 if has_missed_all(it) => return None,
                 0 => Outcome::PartlyEqual,
                 _ => return None,
             };
@@ -309,6 +317,40 @@ mod tests {
             };
             let is_complete = Reach::of(&scope).is_complete(&result);
             assert_eq!(is_complete, expected, "{scope:?} {result:?}");
+        }
+    }
+
+    #[test]
+    fn a_pass_that_has_left_out_every_record_has_no_outcome() {
+        let topic = tarn_wire::messages::TopicRecord {
+            name: "t".into(),
+            topic_id: Uuid([7; 16]),
+            ..Default::default()
+        };
+        let image = Image::default().apply(&[topic.into()], 0, 1).unwrap().0;
+        for (reach, end_offset, unsampled_offsets, batches, expected) in [
+            (Reach::Range, 22, 0, 0, None),
+            (Reach::Sample, 22, 22, 0, None),
+            // A budget has chosen the windows.
+            (Reach::Full, 22, 22, 0, None),
+            (Reach::Full, 22, 21, 1, Some(Outcome::PartlyEqual)),
+            // The copy begins after the source's records, so nothing was left out.
+            (Reach::Full, 22, 0, 0, Some(Outcome::Equal)),
+            (Reach::Sample, 0, 0, 0, Some(Outcome::Equal)),
+            (Reach::Range, 0, 0, 0, Some(Outcome::PartlyEqual)),
+        ] {
+            let result = VerifiedPartition {
+                topic: "t".into(),
+                end_offset,
+                source_end_offset: end_offset,
+                unsampled_offsets,
+                batches,
+                ..Default::default()
+            };
+            let mut outcomes = Outcomes::default();
+            outcomes.add(&image, std::slice::from_ref(&result), reach);
+            let outcome = outcomes.0.into_values().next();
+            assert_eq!(outcome, expected, "{reach:?} {result:?}");
         }
     }
 
