@@ -6,6 +6,7 @@
 
 pub mod elsewhere;
 mod lag;
+pub mod missing_start;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -138,6 +139,7 @@ impl Describer {
             is_current.then(|| Notice::of_topic(Cause::LostTopic, topic, text))
         });
         source
+            .chain(self.missing_starts(&image, mirror))
             .chain(status.problems.notices())
             .chain(unused)
             .chain(durability)

@@ -366,6 +366,17 @@ causes! {
                  list shows the saved records.",
         remedy: Remedy::Wait,
     }
+    MissingStart = "missing-start" {
+        attention: Attention::Problem,
+        check: Some((Item::Partitions, CheckStatus::Fail)),
+        visibility: Visibility::Topic,
+        failover: Some(FindingKind::Other),
+        promote: Promote::Warns,
+        summary: "Partitions that lack their oldest records after a quorum recovery:",
+        advice: "If the topic was tiered, enable tiering again. If the records do not return, \
+                 delete the topic on this cluster and add it again.",
+        remedy: Remedy::Decide,
+    }
     Uncompacted = "uncompacted" {
         kind: "compaction",
         attention: Attention::Problem,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use tarn_log::PartitionLog;
 use tarn_metadata::Image;
+use tarn_mirror_control::describe::missing_start::DoubtfulStart;
 use tarn_mirror_control::store::table::StateKey;
+use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::transition::PartitionRecord;
 use tarn_wire::{ErrorCode, Str, Uuid};
@@ -23,6 +25,7 @@ pub(super) struct Copied {
     pub(super) is_failed_over: bool,
     /// Zero: the source had none.
     pub(super) source_topic_id: Uuid,
+    pub(super) doubtful_start: Option<DoubtfulStart>,
     topic_id: Uuid,
 }
 
@@ -114,7 +117,14 @@ fn led_here(
             "it is waiting for repair; see tarn mirror status, or --describe --notices".into(),
         ));
     }
+    let of_mirror = MirrorPartition {
+        mirror: mirror.clone(),
+        topic: topic.clone(),
+        topic_id: member.topic_id,
+        partition: *index,
+    };
     Ok(Copied {
+        doubtful_start: DoubtfulStart::of(image, &of_mirror, partition.log().log_start_offset()),
         log: partition.log().clone(),
         end_offset: partition.high_watermark(),
         is_failed_over: member.stopped,

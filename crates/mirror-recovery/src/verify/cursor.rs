@@ -26,6 +26,7 @@ use super::compare::{Compaction, Comparison, Side, Stop};
 use super::copied::Copied;
 use super::fetch::{Answer, FETCH_BYTES_MAX, Fetched};
 use super::keys::DroppedKeys;
+use super::results::Reach;
 use super::sample::Sample;
 use super::{ALL_PPM, BatchDifference, VerifiedPartition};
 
@@ -491,7 +492,16 @@ impl Cursor {
         if self.is_sample() {
             self.comparison.discount_empty_offsets();
         }
-        self.comparison.finish(outcome);
+        let shortfall = self.missing_start().map(Stop::Unreadable);
+        self.comparison
+            .finish(outcome.and(shortfall.map_or(Ok(()), Err)));
+    }
+
+    /// Why a pass over the whole log has not compared the source's first offsets.
+    fn missing_start(&self) -> Option<String> {
+        let start = self.copied.as_ref()?.doubtful_start?;
+        let shortfall = start.shortfall(self.comparison.result.source_start_offset);
+        shortfall.filter(|_| Reach::of(&self.scope) != Reach::Range)
     }
 }
 

@@ -84,18 +84,26 @@ impl World<'_> {
     pub(super) fn verify(&mut self) -> Result {
         self.repair()?;
         self.await_table()?;
-        self.catch_up()?;
+        let copied = self.catch_up()?;
+        let at_source = self.available("list offsets", || self.source.offsets(TOPIC))?;
+        let mut pairs = at_source.iter().zip(&copied);
+        let starts_later = pairs.any(|(source, copy)| source.start < copy.start);
         let output = self.available("verify", || {
             let output = self
                 .destination
                 .mirror(&format!("verify {MIRROR} {TOPIC}"))?;
+            // After a quorum recovery, a deletion on the destination looks like a lost tier.
+            let is_doubted = starts_later && output.stdout.contains("the recovery of the quorum");
             require(
-                matches!(output.code, 0 | DIFFERENT),
+                matches!(output.code, 0 | DIFFERENT) || is_doubted,
                 format_args!("{output:?}"),
             )?;
             Ok(output)
         })?;
-        require(output.code == 0, Claim::Records.violated(output.stdout))
+        require(
+            output.code != DIFFERENT,
+            Claim::Records.violated(output.stdout),
+        )
     }
 
     pub(super) fn make_writable(&mut self, command: &str) -> Result {
