@@ -1,6 +1,8 @@
 //! `tarn storage recover-quorum`: its options, the check for running nodes, and its report.
 
+use std::collections::BTreeSet;
 use std::net::{TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tarn_client::HostPort;
@@ -19,6 +21,13 @@ pub(crate) struct Arguments {
     /// The ids of all controllers and brokers that are permanently lost.
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required = true)]
     lost: Vec<i32>,
+    /// A directory with copies of meta.properties and __cluster_metadata-0 from another kept
+    /// node. Repeat it for each broker and controller. The latest metadata is recovered.
+    #[arg(long, value_name = "DIR")]
+    survivor: Vec<PathBuf>,
+    /// The ids of kept nodes whose metadata cannot be copied. It is lost, even if it is later.
+    #[arg(long, value_name = "ID,...", value_delimiter = ',')]
+    discard_metadata: Vec<i32>,
     /// Recover. Without it, the command only reports what may be lost.
     #[arg(long)]
     execute: bool,
@@ -29,8 +38,10 @@ pub(crate) struct Arguments {
 
 /// Returns the report.
 pub(super) fn run(config: &Config, arguments: &Arguments) -> Result<String, CliError> {
-    let lost = arguments.lost.iter().copied().map(NodeId).collect();
-    let (recovery, _lock) = quorum_recovery::plan(config, &lost).map_err(CliError::failed)?;
+    let nodes = |ids: &[i32]| BTreeSet::from_iter(ids.iter().copied().map(NodeId));
+    let (lost, discarded) = (nodes(&arguments.lost), nodes(&arguments.discard_metadata));
+    let planned = quorum_recovery::plan(config, lost.clone(), &arguments.survivor, discarded);
+    let (recovery, _locks) = planned.map_err(CliError::failed)?;
     let kept = recovery.others.keys().filter(|id| !lost.contains(*id));
     let mut lines = vec![
         format!("Node {} becomes the only voter.", config.node_id),
@@ -40,10 +51,9 @@ pub(super) fn run(config: &Config, arguments: &Arguments) -> Result<String, CliE
             list([&config.node_id].into_iter().chain(kept))
         ),
         format!(
-            "\nThe metadata of this node ends at offset {}. Later changes to topics, configs, \
-             ACLs and mirrors are lost. A topic that was first tiered later can lose the records \
-             that have left its disks.",
-            recovery.last_offset
+            "\nThe metadata of node {} ends at offset {}. Later changes to topics, configs, ACLs \
+             and mirrors are lost.",
+            recovery.latest, recovery.last_offset
         ),
     ];
     for (outcome, topics) in &recovery.partitions {
@@ -58,16 +68,32 @@ pub(super) fn run(config: &Config, arguments: &Arguments) -> Result<String, CliE
         if !arguments.force {
             check_stopped(&recovery)?;
         }
+        if !recovery.unread.is_empty() {
+            return Err(CliError::Failed(ask_for_copies(&recovery.unread)));
+        }
         let snapshot = recovery.execute().map_err(CliError::failed)?;
         lines.push(format!(
             "\nWrote {}.\nStart this node, then the other kept nodes. Never start a removed node \
              with its old disks.\n",
             snapshot.display()
         ));
-    } else {
+    } else if recovery.unread.is_empty() {
         lines.push("\nNothing was changed. Add --execute to recover.\n".to_owned());
+    } else {
+        lines.push(format!("\n{}\n", ask_for_copies(&recovery.unread)));
     }
     Ok(lines.join("\n"))
+}
+
+/// Guards C-10.
+fn ask_for_copies(unread: &BTreeSet<NodeId>) -> String {
+    format!(
+        "These kept nodes may have later metadata: {}. Copy meta.properties and \
+         __cluster_metadata-0 from each into its own directory on this machine, and repeat the \
+         command with --survivor DIR for each. If a node cannot be reached, name it with \
+         --discard-metadata. Nothing was changed.",
+        list(unread)
+    )
 }
 
 fn heading(outcome: Outcome) -> &'static str {

@@ -14,7 +14,7 @@ use super::replication::Replication;
 use super::{EventLoop, Standing};
 use crate::quorum::messages::{Outgoing, Piece, PieceBytes};
 use crate::snapshot::{self, Snapshot};
-use crate::{ControllerError, atomic_file};
+use crate::{ControllerError, atomic_file, recovery};
 
 /// Largest snapshot that is taken from a leader.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
@@ -148,6 +148,12 @@ impl EventLoop {
         }
         match snapshot::load(end, &download.path) {
             Ok(Snapshot { image, voters, .. }) => {
+                if let Some(reason) =
+                    recovery::objection(&self.settings, self.core.log_end(), &image)
+                {
+                    self.replication.give_up_download();
+                    return Err(self.journal.bad(reason));
+                }
                 let path = download.path.clone();
                 self.replication.download = None;
                 self.replication.downloaded = Some(Downloaded {
