@@ -6,6 +6,17 @@ use tarn_mirror_model::state::MirrorState;
 
 use crate::topics::Topics;
 
+/// What the operator has said about the consistent point of a failover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PointChoice {
+    /// An option or the mirror's config has switched it off.
+    Declined,
+    /// Nothing. The failover uses it, unless a paused or FAILED topic holds it back.
+    Unasked,
+    /// An option, the mirror's config or the approval of a plan has asked for it.
+    Asked,
+}
+
 /// What to do with topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
@@ -61,10 +72,17 @@ pub struct TopicChange {
     pub store_patterns: bool,
     /// Whether a failover goes back to the consistent point.
     pub consistent: bool,
+    /// What the operator has said about that point.
+    pub point_choice: PointChoice,
+    /// Whether the copy has anything for the point to protect. If not, a missing point blocks
+    /// nothing.
+    pub needs_point: bool,
     /// The offsets that each partition skips in a failover; `None` for the mirror's default.
     pub offset_gap: Option<i32>,
     /// Whether a failover has the source fenced as soon as it responds.
     pub fence: bool,
+    /// The option that has decided `fence`, unless the mirror's config has.
+    pub fence_option: Option<bool>,
     /// Only report what would be done.
     pub dry_run: bool,
 }
@@ -80,8 +98,11 @@ impl TopicChange {
             replication_factor: None,
             store_patterns: false,
             consistent: false,
+            point_choice: PointChoice::Declined,
+            needs_point: false,
             offset_gap: None,
             fence: false,
+            fence_option: None,
             dry_run: false,
         }
     }

@@ -112,6 +112,7 @@ impl Admin {
                 patterns: list(&change.topics.patterns()),
                 all_topics: change.topics == Topics::All,
                 offset_gap: change.offset_gap.unwrap_or(-1),
+                is_plain: true,
             }),
             Action::Pause => send!(PauseMirrorTopicsRequest),
             Action::Resume | Action::Recover => send!(ResumeMirrorTopicsRequest),

@@ -10,6 +10,7 @@ use tarn_wire::messages::consistent_mirror_failover_response as response;
 use tarn_wire::messages::{ConsistentMirrorFailoverRequest, ConsistentMirrorFailoverResponse};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::action::{PointChoice, TopicChange};
 use crate::client::Admin;
 use crate::error::{AdminError, ErrorKind};
 use crate::format::known;
@@ -121,6 +122,9 @@ pub struct Consistency {
     pub available: bool,
     /// Why there is none.
     pub unknown_because: Option<String>,
+    /// Names a paused or FAILED topic that holds the point back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_because: Option<String>,
     /// When the oldest truncated transaction was committed, by the source's clock.
     pub point_time_ms: Option<i64>,
     /// From then to the newest commit that was copied.
@@ -184,6 +188,7 @@ impl Consistency {
         Consistency {
             available: response.unknown_because.is_none(),
             unknown_because: response.unknown_because.map(String::from),
+            held_because: response.held_because.map(String::from),
             point_time_ms: first,
             goes_back_ms: first
                 .zip(last)
@@ -200,21 +205,11 @@ impl Consistency {
             held_groups_complete: response.held_groups_complete,
         }
     }
-
-    /// Fails unless there is a consistent point.
-    pub fn outcome(&self) -> Result<(), AdminError> {
-        self.unknown_because.as_ref().map_or(Ok(()), |reason| {
-            Err(AdminError::Precondition(format!(
-                "The consistent point is unknown: {reason}.\nNothing was changed. A failover \
-                 with --consistent=false is always possible, but can tear transactions."
-            )))
-        })
-    }
 }
 
 impl Admin {
     fn warn_of_boundary(&self, point: &Consistency) {
-        if !point.uncovered_topics.is_empty() {
+        if point.available && !point.uncovered_topics.is_empty() {
             self.events.warn(format!(
                 "The consistent point does not cover these topics, which have transactions in \
                  common with the selected ones: {}",
@@ -234,13 +229,14 @@ impl Admin {
         &self,
         (mirror, topics): (&str, &[String]),
         action: ConsistentAction,
-        offset_gap: Option<i32>,
+        change: Option<&TopicChange>,
     ) -> Result<ConsistentMirrorFailoverResponse, AdminError> {
         let request = ConsistentMirrorFailoverRequest {
             mirror_name: mirror.into(),
             action: action as i8,
             topics: topics.iter().map(Str::from).collect(),
-            offset_gap: offset_gap.unwrap_or(-1),
+            offset_gap: change.and_then(|it| it.offset_gap).unwrap_or(-1),
+            is_unasked: change.is_some_and(|it| it.point_choice == PointChoice::Unasked),
             ..Default::default()
         };
         self.call_coordinator(&request, |response| response.coordinator_id)
@@ -252,13 +248,13 @@ impl Admin {
         &self,
         target: (&str, &[String]),
         action: ConsistentAction,
-        offset_gap: Option<i32>,
+        change: Option<&TopicChange>,
         limit: Duration,
     ) -> Result<Consistency, AdminError> {
         let began = Instant::now();
         loop {
             let late = |_| AdminError::Retriable("the mirror's coordinator did not respond".into());
-            let attempt = self.ask_coordinator(target, action, offset_gap);
+            let attempt = self.ask_coordinator(target, action, change);
             let attempt = timeout(ATTEMPT_LIMIT, attempt).await;
             match attempt.map_err(late).flatten() {
                 Err(e) if e.kind() == ErrorKind::Unavailable && began.elapsed() < limit => {

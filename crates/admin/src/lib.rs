@@ -45,6 +45,7 @@ pub mod overlap;
 mod patterns;
 mod phases;
 mod plan;
+mod point_need;
 mod policy;
 mod problems;
 mod promote;
@@ -65,7 +66,7 @@ mod verify;
 mod verify_report;
 mod wait;
 
-pub use action::{Action, TopicChange};
+pub use action::{Action, PointChoice, TopicChange};
 pub use archive::{Archive, ArchivedTopic, BrokerUsage, BucketUsage};
 pub use client::{Admin, ConfigChange, cluster_client, with_contact_check};
 pub use client_access::ClientAccess;

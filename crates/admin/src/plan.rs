@@ -25,6 +25,7 @@ use crate::truncated::TruncationPreview;
 use crate::verdict::MirrorVerdict;
 
 mod brief;
+mod point;
 mod preview;
 mod run;
 
@@ -289,12 +290,14 @@ impl Admin {
         let mut selected = expected.topics.iter().chain(&expected.unchanged);
         expected.adds_fence = change.fence && selected.any(|topic| !fenced.contains(topic));
         expected.set_verdict(verdict);
-        Ok(ChangePlan {
+        let mut plan = ChangePlan {
             change,
             expected,
             absent,
             fenced,
-        })
+        };
+        self.drop_missing_point(&mut plan).await;
+        Ok(plan)
     }
 
     /// Only a failover has a verdict, and only a failover goes on without a description.

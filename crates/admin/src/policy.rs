@@ -4,7 +4,7 @@ use serde::Serialize;
 use tarn_mirror_model::config::policy;
 use tarn_wire::ErrorCode;
 
-use crate::action::{Action, TopicChange};
+use crate::action::{Action, PointChoice, TopicChange};
 use crate::client::Admin;
 use crate::error::AdminError;
 use crate::topics::Topics;
@@ -15,6 +15,9 @@ use crate::topics::Topics;
 pub struct Policy {
     /// A failover goes back to the consistent point.
     pub consistent: bool,
+    /// The mirror's config says so, and not only its default.
+    #[serde(skip)]
+    pub is_consistency_set: bool,
     /// A failover fences the source.
     pub fence: bool,
     /// A failing readiness check stops a promote.
@@ -51,6 +54,7 @@ impl Admin {
         };
         Ok(Policy {
             consistent: config.flag(policy::CONSISTENT),
+            is_consistency_set: config.consistency_choice().is_some(),
             fence: config.flag(policy::FENCE),
             require_check: config.flag(policy::REQUIRE_CHECK),
         })
@@ -67,9 +71,23 @@ impl Admin {
             (Some(_), Some(_)) => Policy::default(),
             _ => self.policy(mirror).await?,
         };
+        let point_choice = match overrides.consistent.unwrap_or(policy.consistent) {
+            false => PointChoice::Declined,
+            true if overrides.consistent.is_none() && !policy.is_consistency_set => {
+                PointChoice::Unasked
+            }
+            true => PointChoice::Asked,
+        };
+        let needs_point = match point_choice {
+            PointChoice::Declined => false,
+            choice => self.needs_point(mirror, choice).await?,
+        };
         Ok(TopicChange {
-            consistent: overrides.consistent.unwrap_or(policy.consistent),
+            consistent: needs_point || overrides.consistent == Some(true),
+            point_choice,
+            needs_point,
             fence: overrides.fence.unwrap_or(policy.fence),
+            fence_option: overrides.fence,
             offset_gap: overrides.offset_gap,
             ..TopicChange::new(mirror, Action::Failover, topics)
         })

@@ -18,7 +18,7 @@ use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
 use crate::error::ApiError;
 use crate::failback::{FailbackPlan, Failbacks, PREVIEW_TIME_MAX};
-use crate::json::{first, merged, plan_lines};
+use crate::json::{first, plan_lines};
 use crate::undo::UndoPlan;
 use crate::{configure, reports, salvage};
 
@@ -264,9 +264,7 @@ async fn failover(admin: &Admin, request: &ActionRequest) -> Planned {
     let change = admin
         .failover_change(&request.mirror, request.topics()?, overrides)
         .await?;
-    let resolved = json!({"consistent": change.consistent, "fence": change.fence});
-    let (work, preview) = preview_change(admin, change).await?;
-    Ok((work, merged(preview, resolved)))
+    preview_change(admin, change).await
 }
 
 async fn preview_change(admin: &Admin, change: TopicChange) -> Planned {
@@ -283,6 +281,12 @@ async fn preview_change(admin: &Admin, change: TopicChange) -> Planned {
     let mut preview = reports::change(&plan.expected);
     if plan.expected.adds_fence {
         preview["fenceWarning"] = json!(plan.expected.warnings.first());
+    }
+    if plan.change.action == Action::Failover {
+        preview["consistent"] = json!(plan.change.consistent);
+        preview["fence"] = json!(plan.change.fence);
+        // The plan runs only after the user has confirmed this preview.
+        plan.approve();
     }
     Ok((Work::Change(Box::new(plan)), preview))
 }

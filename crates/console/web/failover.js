@@ -23,6 +23,7 @@ function concerns({ failed, fences, consistency, consistent, loss }) {
   return [
     ...failed?.rows.map(({ topic, error }) => `Topic ${topic} cannot fail over: ${error}`) ?? [],
     ...consistency && !consistent ? tornTransactions(consistency) : [],
+    ...consistent && consistency?.heldBecause ? [`The consistent point is held back, because ${consistency.heldBecause}.`] : [],
     ...unfenced ? [`Topic ${unfenced.topic} cannot be fenced: ${unfenced.reason}`] : [],
     ...loss?.warnings.rows.filter((text) => text !== loss.reuseWarning && !loss.notes.rows.includes(text)).map(capitalized) ?? [],
     ...loss?.partial ? ['The loss report is incomplete, because a partition leader has not responded or is still stopping.'] : [],

@@ -162,6 +162,7 @@ interface Loss {
 
 interface Consistency {
   available: boolean;
+  heldBecause?: string;
   pointTimeMs: number | null;
   goesBackMs: number | null;
   truncatedOffsets: number;

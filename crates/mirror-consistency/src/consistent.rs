@@ -10,6 +10,7 @@ mod checkpoint;
 mod cycle;
 mod follower;
 mod requests;
+mod signs;
 mod source_logs;
 mod source_transactions;
 pub mod status;

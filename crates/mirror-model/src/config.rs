@@ -287,6 +287,11 @@ impl MirrorConfig {
         self.value(key).and_then(|v| v.as_bool()).unwrap_or(false)
     }
 
+    /// `mirror.failover.consistent`, if it is set.
+    pub fn consistency_choice(&self) -> Option<bool> {
+        self.explicit(policy::CONSISTENT)?.as_bool()
+    }
+
     /// The value of a string config.
     pub fn text(&self, key: &str) -> Option<String> {
         self.value(key)?.into_text()

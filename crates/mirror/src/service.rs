@@ -2,6 +2,7 @@
 //! handle by which the server holds everything of mirroring.
 
 mod answers;
+mod consistent;
 mod control;
 pub mod metrics;
 pub mod own;

@@ -55,6 +55,17 @@ struct DirJob {
     running: Vec<AtomicBool>,
 }
 
+/// The time by which the producers of a partition are idle. In a copy, it stops at the newest
+/// producer's last write, so that a failover after a long outage still finds the transactions.
+fn producer_time_ms(partition: &Partition, now_ms: i64) -> i64 {
+    if partition.guard() == MirrorGuard::Writable {
+        return now_ms;
+    }
+    let producers = partition.log().active_producers();
+    let newest = producers.iter().map(|it| it.last_timestamp).max();
+    newest.map_or(now_ms, |newest| newest.min(now_ms))
+}
+
 impl ReplicaManager {
     pub(crate) fn start_background(self: &Arc<Self>) {
         self.tasks.spawn(
@@ -216,7 +227,7 @@ impl ReplicaManager {
                 return;
             }
             let log = partition.log();
-            log.expire_producers(now);
+            log.expire_producers(producer_time_ms(&partition, now));
             match log.retention_by(self.retention_rule(&partition), now) {
                 Ok(outcome) if outcome.segments > 0 => {
                     debug!(

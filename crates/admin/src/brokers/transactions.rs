@@ -41,6 +41,36 @@ impl Brokers {
         Ok(producers)
     }
 
+    /// Whether a partition that has a leader has a transactional producer.
+    pub(crate) async fn has_transactional_producer(&self) -> Result<bool> {
+        let mut keys = Vec::new();
+        for (name, topic) in self.topics().await? {
+            keys.extend((0..topic.partitions).map(|index| (name.clone(), index)));
+        }
+        keys.retain(|key| self.leader(key).is_ok());
+        for (leader, keys) in self.by_leader(keys, |key| key)? {
+            let topic = |keys: &[Key]| TopicRequest {
+                name: keys[0].0.clone(),
+                partition_indexes: keys.iter().map(|key| key.1).collect(),
+                ..Default::default()
+            };
+            let request = DescribeProducersRequest {
+                topics: keys.chunk_by(|a, b| a.0 == b.0).map(topic).collect(),
+                ..Default::default()
+            };
+            let response = self.cluster.call_broker(leader, &request).await?;
+            for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+                self.check(partition.error_code, None, || "describe producers".into())?;
+                let mut producers = partition.active_producers.iter();
+                if producers.any(|it| it.coordinator_epoch >= 0 || it.current_txn_start_offset >= 0)
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// `None` if the transactional id has expired, may not be described, or has no coordinator.
     pub async fn transaction_of(&self, producer_id: i64) -> Result<Option<TransactionState>> {
         let request = ListTransactionsRequest {

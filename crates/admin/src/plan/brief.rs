@@ -7,6 +7,7 @@ use tarn_mirror_model::promotion::FenceState;
 use tarn_mirror_model::words::{count, subject};
 
 use super::{ChangePlan, ChangeReport};
+use crate::action::PointChoice;
 use crate::applications::{GAP_POSITION, Stage};
 use crate::consistent::Consistency;
 use crate::format::span;
@@ -62,7 +63,7 @@ impl ChangePlan {
         let mut lines = Vec::new();
         let mut options = Vec::new();
         match &self.expected.consistency {
-            _ if self.change.consistent => {}
+            _ if self.change.point_choice != PointChoice::Declined => {}
             Some(point) if !point.available => lines.push(NO_POINT),
             _ => options.push(ADD_CONSISTENT),
         }
@@ -163,6 +164,10 @@ fn consistent_point(point: &Consistency, stage: Stage) -> String {
     let when = match point.goes_back_ms {
         Some(back_ms) => format!("{} before the newest copied commit", span(back_ms)),
         None => "before the offsets of connectors whose output may not be copied".into(),
+    };
+    let when = match &point.held_because {
+        Some(reason) => format!("{when}, because {reason}"),
+        None => when,
     };
     let rows = point.partitions.iter();
     let lengths = rows.map(|it| (it.topic.as_str(), it.end_offset.saturating_sub(it.offset)));
@@ -388,6 +393,9 @@ mod tests {
         ] {
             let mut change = TopicChange::new("prod", Action::Failover, Topics::All);
             change.consistent = consistent;
+            if consistent {
+                change.point_choice = PointChoice::Unasked;
+            }
             change.offset_gap = Some(gap);
             let mut plan = ordinary_plan(change);
             plan.expected.consistency.as_mut().unwrap().available = has_point;

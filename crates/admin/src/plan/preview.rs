@@ -103,8 +103,10 @@ impl Admin {
             self.preview_harm(&plan.change, &plan.expected.topics),
             self.preview_consistent(&plan.change.mirror, plan.consistent_topics(), limit)
         );
-        let point = plan.expected.consistency.insert(point?);
-        point.outcome()?;
+        let point = point.map_err(|error| plan.with_ways_on(error))?;
+        let known = plan.check_known(&point);
+        let point = plan.expected.consistency.insert(point);
+        known?;
         loss.truncate_to(point);
         plan.expected.set_loss(loss, &plan.change, Stage::Preview);
         self.revise_verdict(&plan.change, &mut plan.expected).await;

@@ -149,11 +149,11 @@ impl Admin {
         let before = self.before_change(change, limits.wait, true).await;
         let target = (change.mirror.as_str(), plan.consistent_topics());
         let action = ConsistentAction::FailOver;
-        let failover = self.consistent(target, action, change.offset_gap, limits.retry);
-        let point = failover.await?;
+        let failover = self.consistent(target, action, Some(change), limits.retry);
+        let point = failover.await.map_err(|error| plan.with_ways_on(error))?;
         let mut report = ChangeReport {
             unchanged: expected.unchanged.clone(),
-            error: point.outcome().err(),
+            error: plan.check_point(&point).err(),
             consistency: Some(point),
             ..ChangeReport::default()
         };

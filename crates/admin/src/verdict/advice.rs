@@ -301,7 +301,9 @@ impl Facts<'_> {
     fn fail_over(&self, recovers: &str) -> Advice {
         let action = self.on_topics(Subcommand::Failover, &self.topics());
         let is_consistent = self.advises_consistent();
+        let is_held = (self.point.as_ref()).is_some_and(|point| point.held_because.is_some());
         let action = match (self.is_consistent_by_default, is_consistent) {
+            (_, true) if is_held => action.with("--consistent"),
             (Some(false) | None, true) => action.with("--consistent"),
             (Some(true), false) => action.with("--consistent=false"),
             _ => action,

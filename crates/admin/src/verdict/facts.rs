@@ -74,7 +74,7 @@ pub(super) struct Facts<'a> {
     pub is_point_unread: bool,
     /// Of the failover that is previewed, or else of the one that is advised.
     pub cost: Option<FailoverCost>,
-    /// `mirror.failover.consistent`, or `None` if reading it has failed.
+    /// Whether a failover without options is consistent; `None` if that could not be read.
     pub is_consistent_by_default: Option<bool>,
     /// Whether a client of the source needs TLS or SASL.
     pub is_source_secured: bool,

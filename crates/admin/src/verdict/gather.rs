@@ -19,7 +19,9 @@ use crate::describe::Description;
 use crate::error::AdminError;
 use crate::failback_state::{checkpoint_group, differing_keys};
 use crate::groups::GroupOffsets;
+use crate::policy::FailoverOverrides;
 use crate::retry::POLL;
+use crate::topics::Topics;
 
 /// How long a verdict waits for one fact.
 const FACT_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -234,8 +236,8 @@ impl Admin {
     }
 
     async fn is_consistent_by_default(&self, mirror: &str) -> Option<bool> {
-        let policy = timeout(FACT_WAIT_MAX, self.policy(mirror)).await;
-        Some(policy.ok()?.ok()?.consistent)
+        let change = self.failover_change(mirror, Topics::All, FailoverOverrides::default());
+        Some(timeout(FACT_WAIT_MAX, change).await.ok()?.ok()?.consistent)
     }
 
     async fn plan_advised_failover(&self, facts: &mut Facts<'_>) {

@@ -138,8 +138,8 @@ pub(super) struct Reversible {
 pub(super) struct Failover {
     #[command(flatten)]
     pub(super) target: Target,
-    /// Go back to a point at which every transaction is whole, with its group offsets. If there is
-    /// no such point, nothing is changed [default: mirror.failover.consistent]
+    /// Go back to a point at which every transaction is whole, with its group offsets. If the copy
+    /// has transactions and no such point, nothing is changed [default: mirror.failover.consistent]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", hide_possible_values = true)]
     pub(super) consistent: Option<bool>,

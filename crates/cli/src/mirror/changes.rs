@@ -77,10 +77,11 @@ impl Session<'_> {
         let run = self.admin.run(plan, Limits { wait, retry });
         let report = within((!change.consistent).then_some(limit), run).await?;
         if change.consistent
-            && let Some(unknown) = report.consistency.as_ref().filter(|it| !it.available)
+            && let Some(point) = &report.consistency
+            && let Err(error) = plan.check_point(point)
         {
             self.console.record(&report);
-            unknown.outcome()?;
+            return Err(error.into());
         }
         self.console
             .report(&report, &self.result_text(plan, &report));
@@ -180,8 +181,8 @@ impl Session<'_> {
         self.begin_change(mirror, it.confirm.dry_run);
         let change = self.admin.failover_change(mirror, topics, overrides);
         let change = self.step(change).await?;
-        let is_consistent = change.consistent;
         let mut plan = self.plan(change, it.confirm.dry_run).await?;
+        let is_consistent = plan.change.consistent;
         let at_source = self.console.record_plan(plan.source_plan());
         // With --yes the preview would only add the wait for a dead source to the RTO.
         let changes_nothing = plan.expected.topics.is_empty() && !plan.change.fence;
@@ -208,6 +209,7 @@ impl Session<'_> {
                 + &at_source
         };
         if self.console.approve(&it.confirm, expected, &text)? {
+            plan.approve();
             return self.run(&plan, it.no_wait).await;
         }
         expected.outcome(Action::Failover)?;

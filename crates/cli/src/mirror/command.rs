@@ -117,7 +117,7 @@ pub(super) enum Command {
     #[command(after_help = "Examples:
   tarn mirror failover prod --all --dry-run
   tarn mirror failover prod orders payments
-  tarn mirror failover prod --all --consistent
+  tarn mirror failover prod --all --offset-gap 1000000
   tarn mirror failover prod --all --fence
   tarn mirror failover prod --all --yes --json")]
     #[command(override_usage = "tarn mirror failover [OPTIONS] <MIRROR> <TOPIC...|--all>")]

@@ -21,8 +21,8 @@ pub(super) async fn run(
     admin: &Admin,
     change: TopicChange,
 ) -> Result<(), CliError> {
-    let is_consistent = change.consistent;
     let mut plan = admin.plan(change).await?;
+    let is_consistent = plan.change.consistent;
     plan.check()?;
     // A dry run has the warning in its preview.
     if plan.expected.adds_fence && (options.json || !options.dry_run) {
@@ -34,15 +34,18 @@ pub(super) async fn run(
     announce(plan.source_plan());
     let retry = options.timeout.unwrap_or(RETRY_LIMIT);
     if options.dry_run {
-        let previewed = admin.preview(&mut plan, retry).await;
+        let mut previewed = admin.preview(&mut plan, retry).await;
         let (topics, expected) = (plan.consistent_topics(), &plan.expected);
+        if is_consistent && let Some(point) = &expected.consistency {
+            previewed = previewed.and(plan.check_point(point));
+        }
         if options.json && (previewed.is_ok() || expected.consistency.is_some()) {
-            let report = json!({
-                "topics": topics,
-                "consistency": expected.consistency,
-                "loss": expected.loss,
-                "verdict": expected.verdict,
-            });
+            // It has the fields of a plain dry run, because the caller may not know which it gets.
+            let mut report = json!(expected.loss);
+            report["topics"] = json!(topics);
+            report["consistency"] = json!(expected.consistency);
+            report["loss"] = json!(expected.loss);
+            report["verdict"] = json!(expected.verdict);
             println!("{report:#}");
         } else if previewed.is_ok() {
             print!("{}", Layout::Script.lines("", topics));
@@ -54,7 +57,10 @@ pub(super) async fn run(
     let wait = options.wait;
     let mut report = admin.run(&plan, Limits { wait, retry }).await?;
     let mirror = &plan.change.mirror;
-    if is_consistent && report.consistency.as_ref().is_some_and(|it| it.available) {
+    if is_consistent && let Some(point) = &report.consistency {
+        plan.check_point(point)?;
+    }
+    if is_consistent || !plan.change.fence {
         let topics = plan.consistent_topics();
         println!("{}", style.done(options.verb, mirror, topics));
     } else if !report.topics.is_empty() {

@@ -21,6 +21,10 @@ pub(crate) fn consistent_point(it: &Consistency, layout: Layout) -> String {
         }
         None => "before the offsets of connectors whose output may not be copied".into(),
     };
+    let when = match &it.held_because {
+        Some(reason) => format!("{when}, because {reason}"),
+        None => when,
+    };
     let length = |it: &&TruncatedPartition| it.end_offset.saturating_sub(it.offset);
     let heads = [
         "TOPIC",

@@ -18,6 +18,7 @@ mod source;
 mod stages;
 mod stored;
 mod switchover;
+mod truncation;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

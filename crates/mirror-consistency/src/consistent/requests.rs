@@ -21,7 +21,8 @@ use tarn_wire::messages::{
 use tokio::sync::oneshot;
 
 use super::ConsistentPoints;
-use super::cycle::failover::PointRequest;
+use super::cycle::failover::{PointRequest, Question};
+use super::signs;
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(25);
 /// How long a description of groups waits for the coordinator's reasons.
@@ -73,7 +74,8 @@ impl ConsistentPoints {
         let action = ConsistentAction::from_code(request.action);
         let action = action.ok_or_else(|| MirrorError::InvalidRequest("unknown action".into()))?;
         let is_peer = caller.is_broker && need_broker::<Request>(caller).is_ok();
-        let rights = match is_peer && action == ConsistentAction::Describe {
+        let is_forwarded = is_peer && request.is_forwarded;
+        let rights = match is_forwarded || (is_peer && action == ConsistentAction::Describe) {
             true => &Rights::ALL,
             false => &caller.rights,
         };
@@ -84,6 +86,12 @@ impl ConsistentPoints {
         let image = self.sync.broker.image();
         if image.mirror(mirror).is_none() {
             return Err(MirrorError::UnknownMirror(mirror.to_string()));
+        }
+        if action == ConsistentAction::Assess {
+            return Ok(Response {
+                needs_point: self.needs_point(mirror, request.is_unasked).await,
+                ..Default::default()
+            });
         }
         let coordinator = self.sync.store.name_coordinator(&image, mirror);
         if let Some(other) = coordinator.filter(|it| *it != self.sync.broker.id()) {
@@ -98,16 +106,55 @@ impl ConsistentPoints {
                 let command = Command::begin(&self.sync.history, caller).doing(Some(Act::FailOver));
                 let topics = self.members(&request, changes.then_some(rights))?;
                 let done = Vec::from_iter(topics.iter().map(TopicResult::done));
-                let requested = Some(request.offset_gap).filter(|gap| *gap != -1);
-                let gap = offset_gap(&image, &self.sync.broker.config(mirror), requested)?;
-                let response = self.in_loop(mirror, topics, action, gap).await?;
-                let verb = (commits && response.committed).then_some("consistent remove");
+                let question = self.question(&request, action, topics)?;
+                let response = self.in_loop(mirror, question).await?;
+                let is_recorded = commits && response.committed && !is_forwarded;
+                let verb = is_recorded.then_some("consistent remove");
                 command.of_topics(mirror, verb, &Ok(done));
                 response
             }
         };
         hide(&mut response, action, rights);
         Ok(response)
+    }
+
+    /// Whether the copy has a sign of transactions or of Kafka Connect that a failover must heed.
+    pub async fn needs_point(&self, mirror: &Str, is_unasked: bool) -> bool {
+        signs::needs_point(&self.sync, mirror, is_unasked).await
+    }
+
+    /// Has the mirror's coordinator perform a failover that this broker has authorized. An error is
+    /// worth a retry.
+    pub async fn forward(&self, request: &Request) -> Result<Response, MirrorError> {
+        let (broker, mirror) = (&self.sync.broker, &request.mirror_name);
+        let response = match self.sync.store.name_coordinator(&broker.image(), mirror) {
+            Some(node) if node != broker.id() => broker.call(node, request).await?,
+            _ => {
+                let topics = self.members(request, None)?;
+                let question = self.question(request, ConsistentAction::FailOver, topics)?;
+                self.in_loop(mirror, question).await?
+            }
+        };
+        match response.coordinator_id {
+            -1 => Ok(response),
+            _ => Err(unavailable("the mirror's coordinator is moving")),
+        }
+    }
+
+    fn question(
+        &self,
+        request: &Request,
+        action: ConsistentAction,
+        topics: BTreeSet<Str>,
+    ) -> Result<Question, MirrorError> {
+        let broker = &self.sync.broker;
+        let config = broker.config(&request.mirror_name);
+        let requested = Some(request.offset_gap).filter(|gap| *gap != -1);
+        Ok(Question {
+            offset_gap: offset_gap(&broker.image(), &config, requested)?,
+            is_unasked: request.is_unasked,
+            ..Question::new(action, topics)
+        })
     }
 
     /// The topics of a request. `rights` are those of a caller who wants to fail them over.
@@ -138,20 +185,9 @@ impl ConsistentPoints {
         Ok(topics)
     }
 
-    async fn in_loop(
-        &self,
-        mirror: &str,
-        topics: BTreeSet<Str>,
-        action: ConsistentAction,
-        offset_gap: i32,
-    ) -> Result<Response, MirrorError> {
+    async fn in_loop(&self, mirror: &str, question: Question) -> Result<Response, MirrorError> {
         let (done, response) = oneshot::channel();
-        let request = PointRequest {
-            topics,
-            action,
-            offset_gap,
-            done,
-        };
+        let request = PointRequest { question, done };
         let requests = self
             .shared(mirror)
             .and_then(|shared| shared.lock().requests.clone());
@@ -193,12 +229,12 @@ impl ConsistentPoints {
             .members_of(mirror)
             .filter(|(_, member)| member.stopped);
         let topics = stopped.map(|(topic, _)| topic.clone()).collect();
-        let preview = self.in_loop(mirror, topics, ConsistentAction::Preview, 0);
+        let preview = self.in_loop(mirror, Question::new(ConsistentAction::Preview, topics));
         let is_scanned = preview.await.is_ok_and(|response| !response.is_stopping);
         match standby::switched_topics(&image, mirror) {
             Some(topics) if is_scanned => {
-                let adopted = self.in_loop(mirror, topics, ConsistentAction::AdoptFinal, 0);
-                adopted.await.is_ok()
+                let question = Question::new(ConsistentAction::AdoptFinal, topics);
+                self.in_loop(mirror, question).await.is_ok()
             }
             _ => is_scanned,
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tarn_log::PartitionLog;
-use tarn_metadata::{DesiredState, Image};
+use tarn_metadata::{DesiredState, Image, TopicImage};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::config::start::start_time_ms;
@@ -204,10 +204,35 @@ fn read_bounds(
 fn writable_bounds(log: &PartitionLog, key: TopicIdPartition) -> MirrorBounds {
     let mut bounds = bounds_of(log, key, None, false);
     bounds.stable_offset = log.last_stable_offset();
-    bounds.has_transactions = log.active_producers().iter().any(|producer| {
-        producer.coordinator_epoch >= 0 || producer.current_txn_start_offset.is_some()
-    });
+    bounds.has_transactions = has_transactional_producer(log);
     bounds
+}
+
+fn has_transactional_producer(log: &PartitionLog) -> bool {
+    let mut producers = log.active_producers().into_iter();
+    producers.any(|it| it.coordinator_epoch >= 0 || it.current_txn_start_offset.is_some())
+}
+
+/// The topics of a mirror that have not failed over, or all of them if none is left.
+pub(crate) fn copied_topics<'a>(image: &'a Image, mirror: &'a str) -> Vec<&'a TopicImage> {
+    let (active, stopped): (Vec<_>, Vec<_>) = image
+        .members_of(mirror)
+        .map(|(_, member)| member)
+        .partition(|member| member.desired != DesiredState::Stopped);
+    let members = if active.is_empty() { stopped } else { active };
+    let ids = members.into_iter().map(|member| &member.topic_id);
+    ids.filter_map(|id| Some(&**image.topic_by_id(id)?))
+        .collect()
+}
+
+/// Whether a replica of the copy on this broker has a transactional producer.
+pub fn has_local_transactions(broker: &Broker, mirror: &str) -> bool {
+    let image = broker.image();
+    copied_topics(&image, mirror).into_iter().any(|topic| {
+        let keys = (0..topic.partition_count()).map(|index| TopicIdPartition::new(topic.id, index));
+        keys.filter_map(|key| local_log(broker, key))
+            .any(|log| has_transactional_producer(&log))
+    })
 }
 
 fn complete_until_ms(image: &Image, data: &dyn DataPlane, key: TopicIdPartition) -> Option<i64> {
@@ -222,10 +247,38 @@ fn complete_until_ms(image: &Image, data: &dyn DataPlane, key: TopicIdPartition)
 }
 
 /// Serves ReadMirrorBounds.
-pub(super) async fn led_here(
+pub(super) async fn respond(
     sync: &GroupSync,
     request: ReadMirrorBoundsRequest,
 ) -> ReadMirrorBoundsResponse {
+    let mirror = &request.mirror_name;
+    let has_transactions = match request.finds_transactions {
+        true => has_local_transactions(&sync.broker, mirror).into(),
+        false => -1,
+    };
+    let ends = request.truncations.iter();
+    let ends = ends.map(|it| (TopicIdPartition::new(it.topic_id, it.partition), it.offset));
+    let room = sync.life.truncations.check_room_for(mirror, ends.collect());
+    ReadMirrorBoundsResponse {
+        has_transactions,
+        lack_of_room: room.await.err().map(Str::from),
+        ..led_here(sync, request).await
+    }
+}
+
+/// Sends ReadMirrorBounds to a broker, which may be this one.
+pub(crate) async fn ask_broker(
+    sync: &GroupSync,
+    node: NodeId,
+    request: ReadMirrorBoundsRequest,
+) -> Result<ReadMirrorBoundsResponse, String> {
+    match node == sync.broker.id() {
+        true => Ok(respond(sync, request).await),
+        false => ask(&sync.broker, node, &request).await,
+    }
+}
+
+async fn led_here(sync: &GroupSync, request: ReadMirrorBoundsRequest) -> ReadMirrorBoundsResponse {
     if request.sets_holds {
         scans::hold(&sync.broker, &request.mirror_name, &request.holds);
     }
@@ -371,11 +424,7 @@ pub async fn with_extras(
 ) -> (Bounds, Vec<ScannedLog>) {
     let image = sync.broker.image();
     let read = |(node, request): (NodeId, ReadMirrorBoundsRequest)| async move {
-        let response = match node == sync.broker.id() {
-            true => led_here(sync, request).await,
-            false => ask(&sync.broker, node, &request).await?,
-        };
-        Ok::<_, String>((node, response))
+        Ok::<_, String>((node, ask_broker(sync, node, request).await?))
     };
     let requests = requests(&image, mirror, topic_ids, extras);
     let (mut bounds, mut scans) = (Vec::new(), Vec::new());

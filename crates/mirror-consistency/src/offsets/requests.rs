@@ -214,6 +214,6 @@ impl GroupSync {
         request: m::ReadMirrorBoundsRequest,
     ) -> Result<m::ReadMirrorBoundsResponse, MirrorError> {
         need_broker::<m::ReadMirrorBoundsRequest>(caller)?;
-        Ok(bounds::led_here(self, request).await)
+        Ok(bounds::respond(self, request).await)
     }
 }

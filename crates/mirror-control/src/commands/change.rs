@@ -69,6 +69,8 @@ pub struct ChangeTopics {
     pub state_validation_offset: Option<i64>,
     /// The offsets that each partition skips in a remove; see [`offset_gap`].
     pub offset_gap: Option<i32>,
+    /// The caller of a remove has chosen not to use the consistent point.
+    pub is_plain: bool,
     /// What a remove is part of.
     pub origin: Move,
 }
@@ -88,6 +90,7 @@ impl ChangeTopics {
             failed: BTreeSet::new(),
             state_validation_offset: None,
             offset_gap: None,
+            is_plain: false,
             origin: Move::Failover,
         }
     }

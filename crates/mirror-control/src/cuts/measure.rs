@@ -1,14 +1,54 @@
 //! The size of the end of a log, and the room to save it. Reads no records, and sends no request to
 //! the source.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use tarn_log::PartitionLog;
+use tarn_records::HEADER_BYTES;
 use tarn_replica::{Partition, ReadError, read_log};
-use tarn_types::TimeMs;
+use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::messages::preview_mirror_cuts_response::CutPreview;
 
-use super::{CUTS_MAX, CutBytesMax, FREE_BYTES_MIN, KeptCuts, free_bytes};
+use super::file::STATUS_BYTES;
+use super::{CUTS_MAX, CutBytesMax, FREE_BYTES_MIN, KeptCuts, Truncations, free_bytes, room};
+
+/// More than the head of a file, which has two names and a reason.
+const FILE_HEAD_BYTES: u64 = 1024;
+
+impl Truncations {
+    /// Fails unless this broker could save the ends of all these logs, each from its offset on.
+    pub async fn check_room_for(
+        &self,
+        mirror: &str,
+        ends: Vec<(TopicIdPartition, i64)>,
+    ) -> Result<(), String> {
+        let bytes_max = CutBytesMax(self.broker.config(mirror).cut_bytes_max());
+        if ends.is_empty() || bytes_max.0 == 0 {
+            return Ok(());
+        }
+        let (cuts, replicas) = (self.kept.clone(), self.broker.replicas.clone());
+        let work = move || -> Result<(), ReadError> {
+            let (mut used, mut taken_by_dir) = (cuts.usage(), HashMap::new());
+            for (key, offset) in &ends {
+                let local = replicas.partition_by_id(&key.topic_id, key.partition);
+                let local = local.map_err(|error| error.to_string())?;
+                let size = size_from(local.log(), *offset)?;
+                let statuses = size / HEADER_BYTES as u64 * STATUS_BYTES as u64;
+                let bytes = FILE_HEAD_BYTES + size + statuses;
+                let dir = local.log().dir_state().path();
+                let taken = taken_by_dir.entry(dir.to_owned()).or_insert(0);
+                let free = free_bytes(dir)?.saturating_sub(*taken);
+                room(used, bytes, bytes_max, free)?;
+                *taken += bytes;
+                used.count += 1;
+                used.bytes += bytes;
+            }
+            Ok(())
+        };
+        read_log(work).await
+    }
+}
 
 /// Sets only the size of the batches from `offset` on, and the room.
 pub(super) async fn measure(
@@ -21,13 +61,13 @@ pub(super) async fn measure(
         let log = local.log();
         let used = cuts.usage();
         let on_disk = free_bytes(log.dir_state().path())?.saturating_sub(FREE_BYTES_MIN);
-        let room = match used.count < CUTS_MAX {
+        let room_bytes = match used.count < CUTS_MAX {
             true => bytes_max.saturating_sub(used.bytes).min(on_disk),
             false => 0,
         };
         Ok(CutPreview {
             size_bytes: size_from(log, offset)? as i64,
-            room_bytes: room as i64,
+            room_bytes: room_bytes as i64,
             ..Default::default()
         })
     };

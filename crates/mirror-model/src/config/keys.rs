@@ -258,9 +258,9 @@ pub static KEYS: &[ConfigDef] = &[
     key("mirror.connect.offsets.topics", List, Some(".*connect.*offset.*"), REGEXES,
         "Compacted topics in which Kafka Connect stores source offsets. A consistent failover \
          truncates them to what the copied output covers."),
-    key("mirror.failover.consistent", Boolean, Some("false"), Any,
-        "Whether Tarn's tools fail over to the consistent point, as with --consistent. \
-         --consistent=false overrides it."),
+    key("mirror.failover.consistent", Boolean, Some("true"), Any,
+        "Whether a failover keeps each transaction whole. --consistent overrides it. If it is set \
+         to true, a failover also accepts a point that a paused or FAILED topic holds back."),
     key("mirror.failover.fence", Boolean, Some("false"), Any,
         "Whether Tarn's tools fence the source in a failover, as with --fence. --fence=false \
          overrides it."),

@@ -1,4 +1,4 @@
-//! The configs that decide how the tools fail over and promote.
+//! The configs that decide how a mirror fails over and is promoted.
 
 /// Whether a failover goes back to the consistent point.
 pub const CONSISTENT: &str = "mirror.failover.consistent";

@@ -11,9 +11,9 @@ use super::report::{Problem, Remedy, Report};
 
 const UNSELECTED: Problem<'_> = Applications.warn(
     "Flink jobs that may have no checkpoint to restore after a failover:",
-    "Add their transactional ids to mirror.transactions.two.phase.ids, retain several \
-     checkpoints, and fail over with --consistent. If the ids belong to another application, add \
-     their prefix to mirror.check.ignore.names instead.",
+    "Add their transactional ids to mirror.transactions.two.phase.ids, and retain several \
+     checkpoints. If the ids belong to another application, add their prefix to \
+     mirror.check.ignore.names instead.",
     Remedy::CorrectMirror,
 );
 const NO_GAP: Problem<'_> = Applications.warn(
@@ -23,8 +23,7 @@ const NO_GAP: Problem<'_> = Applications.warn(
 );
 const NOT_REWOUND: Problem<'_> = Applications.warn(
     "Offsets topics whose source connectors can skip input after a failover:",
-    "Resolve the item consistent-point, and fail over with --consistent. Otherwise rewind the \
-     connectors after the failover.",
+    "Resolve the item consistent-point. Otherwise rewind the connectors after the failover.",
     Remedy::Decide,
 );
 
@@ -48,7 +47,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     for (job, id) in jobs {
         let named = &[Resource::transactional_id(id)];
         if two_phase.matches(id) {
-            let text = format_args!("Flink job {job} needs a failover with --consistent");
+            let text = format_args!("Flink job {job} needs a consistent failover");
             report.add(Applications.note(), named, text);
         } else {
             let text = format_args!(
@@ -95,7 +94,7 @@ fn topics(facts: &Facts, report: &mut Report) {
     for topic in &facts.mirrored {
         let named = &[Resource::topic(topic)];
         if is_connect_offsets(&facts.image, &offsets, topic) {
-            let text = format_args!("Only a failover with --consistent moves {topic} back");
+            let text = format_args!("Only a consistent failover moves {topic} back");
             report.add(problem, named, text);
         } else if SCHEMA_TOPICS.contains(&topic.as_str()) {
             let text = format_args!(

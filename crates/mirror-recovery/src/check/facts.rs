@@ -10,6 +10,7 @@ use tarn_mirror_consistency::offsets::promotion::GroupFinding;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::describe::DescribedTopic;
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::applications::is_connect_offsets;
 use tarn_mirror_model::config::check::CheckSettings;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::notice::Notice;
@@ -76,6 +77,13 @@ impl Facts {
             .as_ref()
             .is_some_and(|it| it.has_transactions)
             || self.measured(Item::ConsistentPoint) > Some(0)
+    }
+
+    /// Whether a mirrored topic has the source offsets of Kafka Connect.
+    pub(super) fn has_connect_offsets(&self) -> bool {
+        let patterns = Patterns::shared(&self.config.connect_offsets_topics()).unwrap_or_default();
+        let mut topics = self.mirrored.iter();
+        topics.any(|topic| is_connect_offsets(&self.image, &patterns, topic))
     }
 }
 

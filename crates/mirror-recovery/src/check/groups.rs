@@ -4,7 +4,6 @@ use tarn_metadata::{APPLICATION_FORMAT, FORMAT_LATEST, FORMAT_VERSION, TRANSACTI
 use tarn_mirror_consistency::consistent::status::NoPoint;
 use tarn_mirror_consistency::offsets::promotion::Risk;
 use tarn_mirror_model::config::patterns::{Patterns, escaped};
-use tarn_mirror_model::config::policy::CONSISTENT;
 use tarn_mirror_model::words::subject;
 use tarn_security::acl::{Operation, Resource};
 use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
@@ -60,14 +59,14 @@ const NOT_TRACKED_YET: Problem<'_> = ConsistentPoint.unknown(
     Remedy::Wait,
 );
 const NO_POINT: Problem<'_> = ConsistentPoint.fail(
-    "The topics have transactions, but a consistent failover is not possible",
-    "Resolve the cause. To accept that a failover can tear transactions, set \
-     mirror.transactions.tracking.enable=false.",
+    "The topics need a consistent failover, which is not possible",
+    "Resolve the cause. Until then, a failover is rejected unless it has --consistent=false. To \
+     accept that a failover can tear transactions, set mirror.failover.consistent=false.",
     Remedy::ResolveError,
 );
-const NO_CONFIGURED_POINT: Problem<'_> = ConsistentPoint.fail(
-    "The mirror is configured for a consistent failover, which is not possible",
-    "Resolve the cause. Until then, a failover needs --consistent=false.",
+const CAN_TEAR: Problem<'_> = ConsistentPoint.warn(
+    "The topics have transactions, and a failover can tear them",
+    "Resolve the cause, and unset mirror.failover.consistent.",
     Remedy::ResolveError,
 );
 const NOT_TRACKED: Problem<'_> = ConsistentPoint.warn(
@@ -193,10 +192,11 @@ pub(super) fn consistent_point(facts: &Facts, report: &mut Report) {
 
 fn no_point(facts: &Facts, reason: &NoPoint, report: &mut Report) {
     report.passing(ConsistentPoint, "No transaction was seen in the topics");
+    let choice = facts.config.consistency_choice();
     let problem = match reason {
-        _ if facts.config.flag(CONSISTENT) && !facts.mirrored.is_empty() => NO_CONFIGURED_POINT,
-        _ if !facts.has_transactions() => ConsistentPoint.note(),
-        NoPoint::Disabled => NOT_TRACKED,
+        _ if !facts.has_transactions() && !facts.has_connect_offsets() => ConsistentPoint.note(),
+        _ if choice == Some(false) => CAN_TEAR,
+        NoPoint::Disabled if choice.is_none() => NOT_TRACKED,
         _ => NO_POINT,
     };
     let remedy = match reason {

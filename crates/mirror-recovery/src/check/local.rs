@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use tarn_metadata::{DesiredState, TopicImage};
+use tarn_metadata::DesiredState;
+use tarn_mirror_consistency::offsets::bounds::has_local_transactions;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::lifecycle::LifeCycle;
-use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::config::check::CheckSettings;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_security::acl::Authorizer;
@@ -155,21 +155,10 @@ pub(super) fn unexported(life: &LifeCycle, mirror: &str) -> Vec<MirrorCheckItem>
     items
 }
 
-/// Measures whether a mirrored partition that this broker leads has a transactional producer.
+/// Measures whether a mirrored partition on this broker has a transactional producer.
 pub(super) fn transactions(broker: &Broker, mirror: &str) -> MirrorCheckItem {
-    let image = broker.image();
-    let has_transactions = |topic: &TopicImage| {
-        let partitions = led_by(topic, broker.id());
-        let mut partitions =
-            partitions.filter_map(|index| broker.replicas.partition_by_id(&topic.id, index).ok());
-        partitions.any(|partition| {
-            let mut producers = partition.log().active_producers().into_iter();
-            producers.any(|it| it.coordinator_epoch >= 0 || it.current_txn_start_offset.is_some())
-        })
-    };
-    let names = mirrored_topics(&image, mirror);
-    let mut topics = names.iter().filter_map(|name| image.topic(name));
-    ConsistentPoint.measurement(topics.any(|it| has_transactions(it)).into())
+    let is_mirroring = !mirrored_topics(&broker.image(), mirror).is_empty();
+    ConsistentPoint.measurement((is_mirroring && has_local_transactions(broker, mirror)).into())
 }
 
 /// What a failover would do to the logs that this broker leads. Blocks on disk.

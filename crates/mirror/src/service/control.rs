@@ -536,7 +536,8 @@ impl MirrorService {
         request.topics.extend(members.await);
         let refused = refuse_members(rights, &image, &mut request);
         let config = MirrorConfig::of(&image, &request.mirror, &self.broker.settings);
-        request.offset_gap = Some(commands::offset_gap(&image, &config, request.offset_gap)?);
+        let requested_gap = request.offset_gap;
+        request.offset_gap = Some(commands::offset_gap(&image, &config, requested_gap)?);
         if let Err(error) = check_stored(config.topic_lists().1, &request.stored_patterns).await {
             if request.topics.is_empty() {
                 return Err(error);
@@ -548,11 +549,15 @@ impl MirrorService {
         if request.validate_only {
             return change_topics(&image, &request).map(|d| with_refused(d.topics));
         }
+        let mut results = Vec::new();
+        if request.change == Change::Remove && !request.is_plain {
+            results = self
+                .fail_over_by_config(&mut request, requested_gap)
+                .await?;
+        }
         let decide = move |image: &Image, _: &mut dyn Planner| change_topics(image, &request);
-        self.broker
-            .decide(durable::CHANGE_TOPICS, decide)
-            .await
-            .map(with_refused)
+        results.extend(self.broker.decide(durable::CHANGE_TOPICS, decide).await?);
+        Ok(with_refused(results))
     }
 }
 

@@ -412,10 +412,13 @@ fn july_start(r: m::StartMirrorTopicsRequest) -> MirrorRequest {
 }
 
 macro_rules! april_change {
-    ($name:ident, $message:ident, $change:expr $(, $gap:ident)?) => {
+    ($name:ident, $message:ident, $change:expr $(, $gap:ident, $is_plain:ident)?) => {
         fn $name(r: m::$message) -> MirrorRequest {
             MirrorRequest::Change(ChangeTopics {
-                $($gap: Some(r.$gap).filter(|gap| *gap != -1),)?
+                $(
+                    $gap: Some(r.$gap).filter(|gap| *gap != -1),
+                    $is_plain: r.$is_plain,
+                )?
                 topics: r
                     .topics
                     .iter()
@@ -434,7 +437,8 @@ april_change!(
     april_remove,
     RemoveTopicsFromMirrorRequest,
     Change::Remove,
-    offset_gap
+    offset_gap,
+    is_plain
 );
 april_change!(april_pause, PauseMirrorTopicsRequest, Change::Pause);
 april_change!(april_resume, ResumeMirrorTopicsRequest, Change::Resume);

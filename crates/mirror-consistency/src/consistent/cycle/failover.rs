@@ -47,11 +47,28 @@ const TORN_MAX: usize = 100;
 const PARTITIONS_NAMED_MAX: usize = 20;
 
 /// An authorized preview or failover.
-pub(in crate::consistent) struct PointRequest {
+pub(in crate::consistent) struct Question {
     /// Members of the mirror.
     pub topics: BTreeSet<Str>,
     pub action: ConsistentAction,
     pub offset_gap: i32,
+    /// A failover must not accept a point that is held back.
+    pub is_unasked: bool,
+}
+
+impl Question {
+    pub(in crate::consistent) fn new(action: ConsistentAction, topics: BTreeSet<Str>) -> Question {
+        Question {
+            topics,
+            action,
+            offset_gap: 0,
+            is_unasked: false,
+        }
+    }
+}
+
+pub(in crate::consistent) struct PointRequest {
+    pub question: Question,
     pub done: oneshot::Sender<Result<ConsistentMirrorFailoverResponse, MirrorError>>,
 }
 
@@ -120,20 +137,21 @@ impl Cycle<'_> {
     pub(super) async fn serve(&mut self, request: PointRequest) {
         // A caller that has given up must not cause a failover later.
         if !request.done.is_closed() {
-            let mut response = self.respond(&request).await;
+            let mut response = self.respond(&request.question).await;
             // The caller may ask next whether the transactions are adopted.
             self.adopt();
             self.publish_adoption();
             if let Ok(response) = &mut response {
-                response.held_groups = self.groups_left_behind(&request.topics).await;
-                response.held_groups_complete = self.knows_held_groups(&request.topics);
+                let topics = &request.question.topics;
+                response.held_groups = self.groups_left_behind(topics).await;
+                response.held_groups_complete = self.knows_held_groups(topics);
             }
             let _ = request.done.send(response);
         }
     }
 
     /// Reads the source for a short time, unless it is down.
-    async fn read_for(&mut self, request: &PointRequest) {
+    async fn read_for(&mut self, request: &Question) {
         self.pace.unread_requests = self.pace.unread_requests.saturating_add(1);
         let mut topics = request.topics.iter();
         let is_over = topics.any(|it| !self.view.active.contains_key(it));
@@ -181,7 +199,7 @@ impl Cycle<'_> {
     }
 
     /// Reads the source and scans the copied logs once more. Returns the failures of the scan.
-    async fn catch_up(&mut self, request: &PointRequest) -> BTreeSet<String> {
+    async fn catch_up(&mut self, request: &Question) -> BTreeSet<String> {
         self.read_for(request).await;
         let (began, mut problems) = (Instant::now(), BTreeSet::new());
         while self.tracker().is_some() {
@@ -196,7 +214,7 @@ impl Cycle<'_> {
 
     async fn respond(
         &mut self,
-        request: &PointRequest,
+        request: &Question,
     ) -> Result<ConsistentMirrorFailoverResponse, MirrorError> {
         let topics = &request.topics;
         let commits = request.action == ConsistentAction::FailOver;
@@ -223,13 +241,23 @@ impl Cycle<'_> {
             .unwrap_or_default();
         let plain = self.handover(topics, false).1;
         (response.effects).push(self.describe_effects(&plain, topics, false));
-        let mut failover = match self.plan(request, &problems, &mut response)? {
+        let mut planned = self.plan(request, &problems, &mut response)?;
+        if planned.is_ok()
+            && let Some(lack) = self.lack_of_room(&response.partitions).await?
+        {
+            planned = Err(NoPoint::Unproven(lack));
+        }
+        let mut failover = match planned {
             Ok(failover) => failover,
             Err(why) => {
                 response.unknown_because = Some(why.to_string().into());
                 return Ok(response);
             }
         };
+        response.held_because = self.held_because(&response.partitions).map(Str::from);
+        if commits && request.is_unasked && response.held_because.is_some() {
+            return Ok(response);
+        }
         let handover = self.handover(topics, true);
         (response.effects).push(self.describe_effects(&handover.1, topics, true));
         if commits {
@@ -289,7 +317,7 @@ impl Cycle<'_> {
     /// The decision, or why there is no point. The outer error is worth a retry.
     fn plan(
         &self,
-        request: &PointRequest,
+        request: &Question,
         problems: &BTreeSet<String>,
         response: &mut ConsistentMirrorFailoverResponse,
     ) -> Result<Result<ConsistentFailover, NoPoint>, MirrorError> {
@@ -305,7 +333,12 @@ impl Cycle<'_> {
         }
         let tracker = match self.check(&selected) {
             Ok(tracker) => tracker,
-            Err(why) => return Ok(Err(why)),
+            Err(why) => {
+                let partners = self.tracker().map(|it| it.unselected_partners(&selected));
+                let partners = partners.into_iter().flatten().map(Str::from);
+                response.uncovered_topics = partners.collect();
+                return Ok(Err(why));
+            }
         };
         let awaited = BTreeSet::from_iter(tracker.awaited_topics());
         for partner in tracker.partners(&selected).into_keys() {

@@ -77,7 +77,7 @@ impl Cycle<'_> {
     }
 
     /// Why the copy of a topic is behind.
-    fn lag_reason(&self, topic: &str) -> &'static str {
+    pub(super) fn lag_reason(&self, topic: &str) -> &'static str {
         let Some(member) = self.view.image.membership(topic) else {
             return match is_internal(topic) {
                 true => "has transactions that are still being matched",

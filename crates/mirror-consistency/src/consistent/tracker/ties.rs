@@ -112,6 +112,45 @@ impl Tracker {
         partners
     }
 
+    /// The topics that are still copied from the source, and have a part in the point.
+    fn live_topics(&self) -> BTreeSet<u32> {
+        let mut topics = BTreeSet::from_iter(self.topics.keys().copied());
+        topics.retain(|topic| !self.stopped.contains(topic) && !self.deleted.contains(topic));
+        topics
+    }
+
+    /// The live topics that are tied to a `selected` one, and the selected ones among them.
+    fn tied_to(&self, selected: &impl Fn(&str) -> bool) -> BTreeSet<&str> {
+        let live = self.live_topics();
+        let sets = self.tied().into_iter().map(|set| {
+            let names = set.intersection(&live).map(|topic| self.topic_name(*topic));
+            Vec::from_iter(names)
+        });
+        let sets = sets.filter(|names| names.iter().any(|name| selected(name)));
+        sets.flatten().collect()
+    }
+
+    /// The topics without which a failover of the `selected` ones would divide transactions.
+    pub(crate) fn unselected_partners(&self, selected: &impl Fn(&str) -> bool) -> BTreeSet<&str> {
+        let mut partners = self.tied_to(selected);
+        partners.retain(|topic| !selected(topic));
+        partners
+    }
+
+    /// The topics whose copies the point of these `topics` can wait for. Two-phase sinks and the
+    /// offsets of connectors wait for all.
+    pub(crate) fn topics_awaited_by(&self, topics: &BTreeSet<&str>) -> BTreeSet<&str> {
+        let coverage = &self.applications.coverage;
+        let mut covered = coverage.covered.keys();
+        let waits_for_all = covered.any(|log| topics.contains(self.topic_of(*log)))
+            || (coverage.has_patterns() && !topics.is_empty());
+        if !waits_for_all {
+            return self.tied_to(&|topic| topics.contains(topic));
+        }
+        let live = self.live_topics().into_iter();
+        live.map(|topic| self.topic_name(topic)).collect()
+    }
+
     /// Makes transactions wait for the untracked topics that are `joining` the mirror.
     pub(crate) fn await_topics(&mut self, joining: impl Fn(&str) -> bool) {
         let listings = self.transactions.values().flat_map(|it| &it.listings);

@@ -1,0 +1,80 @@
+//! Finds out whether a failover needs the consistent point.
+//!
+//! It does if the copy has a sign of transactions or of Kafka Connect. The logs show that without
+//! the source and without the mirror's coordinator, so no other failover depends on those.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tarn_metadata::{Image, TopicImage};
+use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::applications::is_connect_offsets;
+use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::config::policy::POLICY_FORMAT;
+use tarn_types::NodeId;
+use tarn_wire::Str;
+use tarn_wire::messages::ReadMirrorBoundsRequest;
+use tokio::time::timeout;
+
+use crate::offsets::{GroupSync, bounds};
+
+/// How long a failover waits for a broker that has the only in-sync replica of a partition.
+const SILENT_BROKER_WAIT: Duration = Duration::from_secs(2);
+
+/// Whether a failover that nobody has asked to be consistent is so. To disable the tracking accepts
+/// torn transactions, and a cluster below the format could not set the config to false.
+fn is_consistent_by_default(image: &Image, config: &MirrorConfig) -> bool {
+    config.tracks_transactions() && image.allows_format(POLICY_FORMAT)
+}
+
+/// Whether the copy has anything for a point to protect.
+pub(super) async fn needs_point(sync: &GroupSync, mirror: &Str, is_unasked: bool) -> bool {
+    let (image, config) = (sync.broker.image(), sync.broker.config(mirror));
+    if is_unasked && !is_consistent_by_default(&image, &config) {
+        return false;
+    }
+    let topics = bounds::copied_topics(&image, mirror);
+    let connect = Patterns::prepared(config.connect_offsets_topics()).await;
+    let connect = connect.unwrap_or_default();
+    if (topics.iter()).any(|topic| is_connect_offsets(&image, &connect, &topic.name))
+        || bounds::has_local_transactions(&sync.broker, mirror)
+    {
+        return true;
+    }
+    let elsewhere = has_transactions_elsewhere(sync, mirror, &topics);
+    timeout(SILENT_BROKER_WAIT, elsewhere).await == Ok(true)
+}
+
+/// Asks other brokers until an in-sync replica of every partition has been examined.
+async fn has_transactions_elsewhere(
+    sync: &GroupSync,
+    mirror: &Str,
+    topics: &[&TopicImage],
+) -> bool {
+    let mut unexamined = Vec::from_iter(topics.iter().flat_map(|topic| topic.partitions.iter()));
+    unexamined.retain(|it| it.leader.is_known() && !it.isr.contains(&sync.broker.id()));
+    let nodes = BTreeSet::from_iter(unexamined.iter().flat_map(|it| it.isr.iter().copied()));
+    let ask = |node: NodeId| async move {
+        let request = ReadMirrorBoundsRequest {
+            mirror_name: mirror.clone(),
+            has_selection: true,
+            finds_transactions: true,
+            ..Default::default()
+        };
+        let response = bounds::ask_broker(sync, node, request).await;
+        (node, response.map(|it| it.has_transactions))
+    };
+    let mut responses = FuturesUnordered::from_iter(nodes.into_iter().map(ask));
+    while !unexamined.is_empty()
+        && let Some((node, has_transactions)) = responses.next().await
+    {
+        match has_transactions {
+            Ok(1) => return true,
+            Ok(0) => unexamined.retain(|partition| !partition.isr.contains(&node)),
+            _ => {}
+        }
+    }
+    false
+}
