@@ -78,7 +78,7 @@ fn describe_prints_the_exact_table_and_list_the_source() {
 }
 
 #[test(Sensitive)]
-fn with_the_source_dead_the_last_known_offsets_stay_and_stderr_says_why() {
+fn with_the_source_dead_the_offsets_stay_the_lag_is_unknown_and_stderr_says_why() {
     let mut source = Kafka::start();
     let topic = sample_topic(&source, "dead", 1, 7);
     let tarn = mirrored(&source, &[(&topic, 1)]);
@@ -89,6 +89,7 @@ fn with_the_source_dead_the_last_known_offsets_stay_and_stderr_says_why() {
             .ok_or_else(String::new)
     });
     source.kill();
+    let unknown = format!("{HEADER}{}", line(&topic, ["7", "7", "-"], "MIRRORING"));
     let pattern = regex::Regex::new(&format!(
         r"^Mirror m: source unreachable since 20\d\d-\d\d-\d\dT\d\d:\d\d:\d\dZ: .*{}.*\n$",
         source.port()
@@ -96,14 +97,21 @@ fn with_the_source_dead_the_last_known_offsets_stay_and_stderr_says_why() {
     .unwrap();
     wait::until(SOON, "stderr tells of the dead source", || {
         let output = tarn.mirrors(&["--describe", "--mirror", "m"]);
-        assert_eq!(output.stdout, want, "the table stays as it was");
+        assert!([&want, &unknown].contains(&&output.stdout), "{output:?}");
         assert_eq!(output.code, 0);
-        if pattern.is_match(&output.stderr) {
+        if output.stdout == unknown && pattern.is_match(&output.stderr) {
             Ok(())
         } else {
             Err(format!("{output:?}"))
         }
     });
+    let row = &tarn.describe("m")[0];
+    assert!(
+        row["lag"] == -1 && row["lagBytesEstimate"].is_null(),
+        "{row}"
+    );
+    let july = tarn.cluster_mirrors(&["--describe"]).stdout;
+    assert_eq!(july.split_whitespace().nth_back(1), Some("-"), "{july}");
     let started = Instant::now();
     tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", &topic, "--wait"]);
     tarn_tests::timing::report("stopped-dead-source-s", started.elapsed().as_secs_f64());

@@ -28,7 +28,7 @@ pub(crate) use self::contact::contact_check;
 pub(crate) use self::own_requests::call_own_on;
 use crate::describe::{
     ConfigRow, Description, MirrorMemory, MirrorRow, NoticeRow, PartitionRow, TarnFields,
-    parse_state,
+    last_known_lag, parse_state,
 };
 use crate::error::AdminError;
 use crate::error_codes;
@@ -647,7 +647,7 @@ impl Admin {
                     partition: p.partition_index,
                     source_offset: p.source_offset,
                     destination_offset: p.destination_offset,
-                    lag: p.lag,
+                    lag: last_known_lag(&p),
                     state: parse_state(&p.state),
                     last_mirror_epoch: p.last_mirror_epoch,
                     retry_attempt: p.retry_attempt,

@@ -153,7 +153,7 @@ pub struct PartitionRow {
     pub source_offset: i64,
     /// The destination's high watermark.
     pub destination_offset: i64,
-    /// The last known lag in offsets.
+    /// The last known lag in offsets. See [`PartitionRow::current_lag`].
     pub lag: i64,
     /// The actual state.
     pub state: MirrorState,
@@ -236,6 +236,16 @@ impl TarnFields {
     }
 }
 
+/// A broker reports no lag while it is unknown, but the offsets still give a lower bound.
+pub(crate) fn last_known_lag(p: &DescribedMirrorPartition) -> i64 {
+    if p.lag >= 0 || p.source_offset < 0 || p.destination_offset < 0 {
+        return p.lag;
+    }
+    let lag = (p.source_offset - p.destination_offset).max(0);
+    // Without a lag in time, the source has not responded since the broker started.
+    if lag > 0 || p.lag_ms >= 0 { lag } else { -1 }
+}
+
 fn known_time(ms: i64) -> Option<i64> {
     (ms > 0).then_some(ms)
 }
@@ -270,6 +280,11 @@ impl PartitionRow {
             last_fetch_age_ms: -1,
             tarn: TarnFields::default(),
         }
+    }
+
+    /// The lag in offsets, or `None` while the source may have more than it last reported.
+    pub fn current_lag(&self) -> Option<i64> {
+        known(self.lag).filter(|_| self.tarn.lag_unknown_since_ms.is_none())
     }
 
     pub(crate) fn is_failed(&self) -> bool {

@@ -37,8 +37,7 @@ impl Lag {
         let rows = Vec::from_iter(rows.iter().filter(|row| row.state != MirrorState::Stopped));
         let fields = || rows.iter().map(|row| &row.tarn);
         let unknown_since_ms = fields().filter_map(|it| it.lag_unknown_since_ms).min();
-        let is_known =
-            unknown_since_ms.is_none() && !rows.is_empty() && rows.iter().all(|row| row.lag >= 0);
+        let is_known = !rows.is_empty() && rows.iter().all(|row| row.current_lag().is_some());
         let records = rows
             .iter()
             .map(|row| row.lag.max(0))

@@ -304,7 +304,7 @@ fn caught_up(rows: &[PartitionRow], produced: Option<u64>) -> bool {
     !rows.is_empty()
         && rows
             .iter()
-            .all(|r| r.state == MirrorState::Mirroring && r.lag == 0)
+            .all(|r| r.state == MirrorState::Mirroring && r.current_lag() == Some(0))
         && produced.is_none_or(|n| u64::try_from(arrived).is_ok_and(|a| a >= n))
 }
 

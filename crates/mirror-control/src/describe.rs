@@ -1,8 +1,8 @@
 //! What describe and list show (docs/mirroring.md, docs/development/mirror-protocol.md §4.4, §4.5):
 //! here the partitions that this broker leads, in [`elsewhere`] those that others lead.
 //!
-//! Never asks the source: shows the last known values, with their age. Not here: the answer in the
-//! caller's revision (`service`).
+//! Never asks the source: shows the last known offsets, with their age, and a lag only while it is
+//! known. Not here: the answer in the caller's revision (`service`).
 
 pub mod elsewhere;
 mod lag;
@@ -42,7 +42,7 @@ pub struct DescribedPartition {
     pub source_offset: i64,
     /// Local high watermark.
     pub destination_offset: i64,
-    /// max(0, source − destination).
+    /// max(0, source − destination); −1 while the source may have more than it last reported.
     pub lag: i64,
     /// Actual state.
     pub state: MirrorState,
@@ -373,6 +373,7 @@ impl View<'_> {
                 let progress = self.describer.data.progress(&partition).unwrap_or_default();
                 self.source(&mut shown, &progress);
                 (self.complete)(&mut shown, &partition, &progress);
+                lag::measure(&mut shown);
                 let hindrance = match shown.error {
                     Some(_) => None,
                     None if member.desired == DesiredState::Mirroring => {
@@ -423,7 +424,6 @@ impl View<'_> {
         shown.source_fault = self.source_fault();
         if let Some(source) = progress.source_high_watermark {
             shown.source_offset = source;
-            shown.lag = (source - shown.destination_offset).max(0);
             shown.lag_ms = progress.lag_ms.unwrap_or(-1);
         }
         let since = match (&self.reachability, progress.last_fetch_ms) {

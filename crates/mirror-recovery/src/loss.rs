@@ -187,14 +187,6 @@ impl Losses {
         if progress.source_end_ms.is_none() {
             shown.lag_detail.unknown_since_ms = Some(known.source_end_at_ms);
         }
-        let lag = known
-            .source_end
-            .saturating_sub(shown.destination_offset)
-            .max(0);
-        // Who waits for a lag of 0 must not get it from before a restart.
-        if shown.destination_offset >= 0 && (lag > 0 || shown.lag >= 0) {
-            shown.lag = lag;
-        }
         if progress.last_fetch_ms.is_none() {
             shown.last_fetch_age_ms = (self.broker.now_ms() - known.source_end_at_ms).max(0);
         }

@@ -280,7 +280,7 @@ fn the_loss_is_known_after_restarts_and_a_leader_change_and_exact_when_the_sourc
     source.kill();
     cluster.ids().for_each(|id| cluster.node(id).launch_again());
     cluster.await_whole();
-    let described = json!({"sourceOffset": 777, "lag": 764});
+    let described = json!({"sourceOffset": 777, "destinationOffset": 13, "lag": -1});
     await_json(
         || run(&cluster, "--describe --json"),
         |rows| has(&rows[0], &described),

@@ -204,7 +204,7 @@ impl Site {
         commit(&kafka, "reports", 0, 1003);
         wait::until(LIMIT, "the mirror knows the source's end", || {
             let rows = self.dr.describe("prod");
-            let is_known = |it: &Value| it["topic"] == "invoices" && it["lag"] == 6;
+            let is_known = |it: &Value| it["topic"] == "invoices" && it["sourceOffset"] == 26;
             let has_it = rows.iter().any(is_known);
             has_it.then_some(()).ok_or(format!("{rows:?}"))
         });

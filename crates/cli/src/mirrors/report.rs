@@ -132,7 +132,7 @@ pub(crate) fn describe_table(style: ToolStyle, rows: &[PartitionRow]) -> String 
             &row.partition.to_string(),
             &number(row.source_offset),
             &number(row.destination_offset),
-            &number(row.lag),
+            &number(row.current_lag().unwrap_or(-1)),
             style.state(row.state),
         ]));
     }
@@ -200,7 +200,7 @@ pub(crate) fn describe_json(
                 "partition": r.partition,
                 "sourceOffset": r.source_offset,
                 "destinationOffset": r.destination_offset,
-                "lag": r.lag,
+                "lag": r.current_lag().unwrap_or(-1),
                 "state": style.state(r.state),
                 "lastMirrorEpoch": r.last_mirror_epoch,
                 "retryAttempt": r.retry_attempt,
@@ -212,7 +212,7 @@ pub(crate) fn describe_json(
                 "errorSinceMs": r.tarn.error_since_ms,
                 "skippedOffsets": r.tarn.skipped_offsets,
                 "truncatedOffsets": r.tarn.truncated_offsets,
-                "lagBytesEstimate": r.tarn.lag_bytes,
+                "lagBytesEstimate": r.current_lag().and(r.tarn.lag_bytes),
                 "lagUnknownSinceMs": r.tarn.lag_unknown_since_ms,
                 "throttle": r.tarn.throttle,
                 "notices": about(r),

@@ -1,5 +1,5 @@
-//! What describe shows of a lag beyond records and time: bytes, since when it is not known, the
-//! rate and its limit. Pure. The fetchers measure it.
+//! What describe shows of a lag: records, bytes, since when it is not known, the rate and its
+//! limit. Pure. The fetchers measure it.
 
 use tarn_mirror_model::limit::CopyLimit;
 use tarn_mirror_model::rate::RecentCopy;
@@ -72,6 +72,17 @@ impl LagDetail {
     }
 }
 
+/// Sets the lag in records, or else marks the lag as unknown. Scripts wait for a low lag before
+/// they fail over, so the last known value must not pass for the current one.
+pub(super) fn measure(shown: &mut DescribedPartition) {
+    let has_offsets = shown.source_offset >= 0 && shown.destination_offset >= 0;
+    if has_offsets && shown.lag_detail.unknown_since_ms.is_none() {
+        shown.lag = (shown.source_offset - shown.destination_offset).max(0);
+    } else {
+        (shown.lag, shown.lag_detail.bytes) = (-1, None);
+    }
+}
+
 /// Partitions of one topic that have had no records yet take the size of records from the others.
 pub(super) fn estimate_bytes(partitions: &mut [DescribedPartition]) {
     let (mut bytes, mut records) = (0.0, 0.0);
@@ -84,5 +95,40 @@ pub(super) fn estimate_bytes(partitions: &mut [DescribedPartition]) {
     for partition in partitions.iter_mut().filter(|p| p.lag > 0 && records > 0.0) {
         let estimate = (partition.lag as f64 * bytes / records).ceil() as i64;
         partition.lag_detail.bytes.get_or_insert(estimate);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_metadata::DesiredState;
+    use tarn_types::NodeId;
+
+    use super::*;
+    use crate::describe::blank;
+
+    #[test]
+    fn a_lag_is_shown_only_while_the_end_of_the_source_is_known() {
+        for (source_offset, destination_offset, unknown_since_ms, expected) in [
+            (100, 100, None, (0, Some(8))),
+            (150, 100, None, (50, Some(8))),
+            (90, 100, None, (0, Some(8))),
+            (100, 100, Some(5), (-1, None)),
+            (150, 100, Some(5), (-1, None)),
+            (-1, 100, None, (-1, None)),
+            (100, -1, None, (-1, None)),
+        ] {
+            let mut shown = DescribedPartition {
+                source_offset,
+                destination_offset,
+                lag_detail: LagDetail {
+                    bytes: Some(8),
+                    unknown_since_ms,
+                    ..LagDetail::default()
+                },
+                ..blank(0, DesiredState::Mirroring, NodeId(1))
+            };
+            measure(&mut shown);
+            assert_eq!((shown.lag, shown.lag_detail.bytes), expected, "{shown:?}");
+        }
     }
 }

@@ -230,12 +230,12 @@ async fn a_throttled_mirror_tells_its_lag_and_why() {
             .extend((1..30).map(|i| batch(i * 10, 4, 10, "first")));
     });
     let shown = world
-        .until_shown("t", "lag, age and the throttle", |p| {
+        .until_shown("t", "the source's end and the throttle", |p| {
             let text = p.error_message.as_deref().unwrap_or_default();
-            p.lag == 290 && p.source_offset == 300 && text.contains("500 ms")
+            (p.source_offset, p.destination_offset) == (300, 10) && text.contains("500 ms")
         })
         .await;
-    assert_eq!(shown.state, "MIRRORING");
+    assert_eq!((shown.state.as_str(), shown.lag), ("MIRRORING", -1));
     world
         .until_shown("t", "an age and a lag in time that grow", |p| {
             p.lag_ms >= 2_000 && p.last_fetch_age_ms >= 2_000

@@ -261,3 +261,20 @@ fn a_configuration_is_a_table_or_json() {
     );
     assert_eq!(config_table(&[]), "No mirrors found\n");
 }
+
+/// Brokers of earlier releases report the last known lag together with the time since when it is
+/// unknown.
+#[test]
+fn describe_shows_no_lag_that_is_unknown() {
+    for last_known in [0, 3] {
+        let offsets = (66 + last_known, 66, last_known);
+        let mut rows = [row("foo", 0, offsets, MirrorState::Mirroring)];
+        rows[0].tarn.lag_unknown_since_ms = Some(1_000);
+        rows[0].tarn.lag_bytes = Some(10 * last_known);
+        let table = describe_table(STYLE, &rows);
+        assert_eq!(table.split_whitespace().nth_back(1), Some("-"), "{table}");
+        let json: Value = serde_json::from_str(&describe_json(STYLE, &rows, &[])).unwrap();
+        assert_eq!(json[0]["lag"], -1);
+        assert_eq!(json[0]["lagBytesEstimate"], Value::Null);
+    }
+}
