@@ -2,6 +2,7 @@
 //!
 //! An application writes its output before it commits, so that output is below the log ends
 //! that the source reports after the commit. An offset waits until the copy has reached those.
+//! Unless a rule names a group's outputs, any topic can be one, even the offset's own.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
@@ -335,13 +336,10 @@ impl Barrier {
         here: &GroupsHere,
         patience: Duration,
     ) -> Offsets {
-        let topics = self
-            .topics
-            .iter()
-            .map(|(id, it)| (it.reached(), id, &it.name));
-        let topics = topics.chain(self.awaited.iter().map(|name| (0, &Uuid::ZERO, name)));
+        let topics = self.topics.values().map(|it| (it.reached(), &it.name));
+        let topics = topics.chain(self.awaited.iter().map(|name| (0, name)));
         let mut lagging = Vec::from_iter(topics.filter(|it| it.0 < self.needed));
-        lagging.sort_by_key(|it| (it.0, it.2));
+        lagging.sort();
         let mut released = Offsets::new();
         self.held.clear();
         for (group, queues) in self.waiting.iter_mut().filter(|it| here.knows(it.0)) {
@@ -354,14 +352,15 @@ impl Barrier {
             let is_in_use =
                 (here.groups.get(group)).is_some_and(|it| it.has_members || it.has_pending_offsets);
             let outputs = rules.of(group);
-            let ruled = outputs.map(|outputs| {
-                let is_output = |name: &Str| outputs.iter().any(|it| it.matches(name));
-                lagging.iter().find(|it| is_output(it.2))
-            });
+            let slowest = match outputs {
+                Some(outputs) => {
+                    let is_output = |name: &Str| outputs.iter().any(|it| it.matches(name));
+                    lagging.iter().find(|it| is_output(it.1))
+                }
+                None => lagging.first(),
+            };
+            let reached = slowest.map_or(Round::MAX, |it| it.0);
             for (key, queue) in queues {
-                let other = || lagging.iter().find(|it| *it.1 != key.topic_id);
-                let slowest = ruled.unwrap_or_else(other);
-                let reached = slowest.map_or(Round::MAX, |it| it.0);
                 let stored = stored.get(key).copied();
                 if let Some(offset) = take(queue, reached, stored, patience) {
                     if queue.is_empty() && !is_in_use && is_in_force(stored, offset.offset) {
@@ -372,7 +371,7 @@ impl Barrier {
                     offsets.insert(*key, offset);
                 }
                 if let Some((oldest, slowest)) = queue.front().zip(slowest) {
-                    let held = (slowest.2.clone(), oldest.since);
+                    let held = (slowest.1.clone(), oldest.since);
                     let entry = self.held.entry(group.clone()).or_insert(held);
                     entry.1 = entry.1.min(oldest.since);
                 }

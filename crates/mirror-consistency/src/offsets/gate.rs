@@ -45,8 +45,7 @@ impl Gate {
             }
         }
         let client = round.sync.refresher.source(round.mirror);
-        let has_outputs = topics.len() > 1 || !rules.is_empty();
-        if let Some(client) = client.filter(|_| has_outputs && !barrier.is_empty()) {
+        if let Some(client) = client.filter(|_| !barrier.is_empty()) {
             let members = topics.keys().filter_map(|it| image.membership(it));
             let named = members.map(|it| {
                 let id = Some(it.source_topic_id).filter(|id| !id.is_zero());

@@ -243,7 +243,7 @@ pub static KEYS: &[ConfigDef] = &[
          readable."),
     key("mirror.groups.outputs", List, Some(""), OUTPUT_RULES,
         "The topics that groups write to, as rules of the form group;topic. A group's offsets wait \
-         until those topics are copied. Without a rule they wait for all other topics."),
+         until those topics are copied. Without a rule they wait for all topics."),
     key("mirror.transactions.tracking.enable", Boolean, Some("true"), Any,
         "Whether the source's transactions are tracked for a consistent failover, if its internal \
          topics are readable."),

@@ -19,8 +19,14 @@ fn barrier() -> Barrier {
     barrier
 }
 
-/// Group `g` commits `offset`, and then `out` ends at `out_end`.
+/// Group `g` commits `offset`, and then `out` ends at `out_end`. The copy of `in` is complete.
 fn commit(barrier: &mut Barrier, offset: i64, out_end: i64) {
+    commit_before(barrier, offset, [&[Some(1_000)], &[Some(out_end)]]);
+    barrier.copied(IN, 1_000);
+}
+
+/// Group `g` commits `offset`, and then the partitions of `in` and of `out` have these `ends`.
+fn commit_before(barrier: &mut Barrier, offset: i64, ends: [&[Option<i64>]; 2]) {
     let offset = GroupOffset {
         offset,
         leader_epoch: 0,
@@ -28,8 +34,7 @@ fn commit(barrier: &mut Barrier, offset: i64, out_end: i64) {
     };
     barrier.offer(&"g".into(), IN, offset);
     assert!(barrier.needs_source());
-    let ends = [[Some(1_000)], [Some(out_end)]];
-    barrier.observe(|topic| Some(&ends[usize::from(topic == "out")]));
+    barrier.observe(|topic| Some(ends[usize::from(topic == "out")]));
     assert!(!barrier.needs_source());
 }
 
@@ -75,6 +80,7 @@ fn an_offset_stops_waiting_for_output_that_the_source_has_lost() {
     barrier.copied(OUT, 60);
     assert_eq!(release(&mut barrier, &[], Some(0)), None);
     barrier.observe(|_| Some(&[Some(60)]));
+    barrier.copied(IN, 60);
     barrier.copied(OUT, 60);
     assert_eq!(release(&mut barrier, &[], Some(0)), Some(10));
 }
@@ -84,12 +90,44 @@ fn rules_name_the_outputs() {
     for (rule, released) in [
         ("g;", Some(10)),
         ("g;x", Some(10)),
-        ("g;in", None),
+        ("g;in", Some(10)),
+        ("g;out", None),
         ("h;", None),
     ] {
         let mut barrier = barrier();
         commit(&mut barrier, 10, 100);
         assert_eq!(release(&mut barrier, &[rule], Some(0)), released, "{rule}");
+    }
+}
+
+#[test]
+fn an_offset_waits_for_every_partition_of_its_own_topic_unless_a_rule_says_otherwise() {
+    let retries = TopicIdPartition::new(IN.topic_id, 1);
+    for (rules, copied, released) in [
+        (&[][..], [20, 5], Some(10)),
+        (&[], [20, 4], None),
+        (&[], [19, 5], None),
+        (&["g;in"], [20, 4], None),
+        (&["g;"], [19, 4], Some(10)),
+        (&["g;out"], [19, 4], Some(10)),
+    ] {
+        let mut barrier = barrier();
+        commit_before(&mut barrier, 10, [&[Some(20), Some(5)], &[Some(0)]]);
+        barrier.copied(IN, copied[0]);
+        barrier.copied(retries, copied[1]);
+        let found = release(&mut barrier, rules, Some(0));
+        assert_eq!(found, released, "{rules:?} {copied:?}");
+    }
+}
+
+#[test]
+fn offsets_advance_in_a_topic_whose_copy_never_reaches_its_end() {
+    let (mut barrier, mut synced) = (barrier(), 0);
+    for end in 1..1_000 {
+        commit_before(&mut barrier, end, [&[Some(end)], &[Some(0)]]);
+        barrier.copied(IN, end - 3);
+        synced = release(&mut barrier, &[], Some(synced)).unwrap_or(synced);
+        assert_eq!(synced, (end - 3).max(0));
     }
 }
 
@@ -204,6 +242,7 @@ fn an_unchanged_end_is_awaited_again_once_the_copies_are_forgotten() {
         // The copy has a new leader, which lacks records.
         barrier.copied(OUT, 90);
         assert_eq!(release(&mut barrier, &[], Some(10)), None);
+        barrier.copied(IN, 1_000);
         barrier.copied(OUT, 100);
         assert_eq!(release(&mut barrier, &[], Some(10)), Some(20));
     }
@@ -229,7 +268,13 @@ fn a_commit_needs_only_the_partitions_that_have_changed() {
     // One log has grown, and an election has truncated another one.
     ends[7] = Some(101);
     ends[9] = Some(99);
-    barrier.observe(|topic| (topic == "out").then_some(&ends[..]));
+    barrier.observe(|topic| {
+        Some(if topic == "out" {
+            &ends[..]
+        } else {
+            &[Some(0)]
+        })
+    });
     barrier.observe_epochs(|_, partition| Some(LeaderEpoch(i32::from(partition == 9))));
     barrier.pass_unchanged();
     assert_eq!(barrier.partitions_in_use(), [IN, out(7), out(9)].into());
