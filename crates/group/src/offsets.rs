@@ -56,15 +56,6 @@ impl Origin {
         source_leader_epoch: -1,
         mirrored: false,
     };
-
-    /// Of a client's commit that follows `before`. The source's offset stays: the next sync sees by
-    /// it whether the source went back.
-    pub(crate) fn of_commit(before: Option<&CommittedOffset>) -> Origin {
-        Origin {
-            mirrored: false,
-            ..before.map_or(Origin::CLIENT, |before| before.origin)
-        }
-    }
 }
 
 /// An offset of a transaction that has no marker yet.
@@ -81,6 +72,9 @@ pub(crate) struct GroupOffsets {
     topics: BTreeMap<Str, BTreeMap<i32, CommittedOffset>>,
     /// For each partition in record order, at most one for each producer.
     pending: BTreeMap<(Str, i32), Vec<Pending>>,
+    /// What the sync could not write because the group is in use, until the partition's next
+    /// record. It is not stored, and the sync repeats it.
+    refused: BTreeMap<(Str, i32), Origin>,
 }
 
 impl GroupOffsets {
@@ -138,7 +132,32 @@ impl GroupOffsets {
         self.topics.get(topic)?.get(&partition)
     }
 
+    /// Keeps the source's offset of a write that was refused, for [`Self::origin_of_commit`].
+    pub(crate) fn note_refused(&mut self, topic: &Str, partition: i32, origin: Origin) {
+        if origin.source_offset >= 0 && self.get(topic, partition).is_some() {
+            self.refused.insert((topic.clone(), partition), origin);
+        }
+    }
+
+    /// A client's commit keeps the source's latest offset. The next sync sees by it whether the
+    /// source has committed since.
+    pub(crate) fn origin_of_commit(&self, topic: &Str, partition: i32) -> Origin {
+        let refused = self.refused.get(&(topic.clone(), partition)).copied();
+        let latest = refused.or_else(|| Some(self.get(topic, partition)?.origin));
+        Origin {
+            mirrored: false,
+            ..latest.unwrap_or(Origin::CLIENT)
+        }
+    }
+
+    fn forget_refused(&mut self, topic: &str, partition: i32) {
+        if !self.refused.is_empty() {
+            self.refused.remove(&(Str::from(topic), partition));
+        }
+    }
+
     pub(crate) fn set(&mut self, topic: Str, partition: i32, offset: CommittedOffset) {
+        self.forget_refused(&topic, partition);
         if self.has_pending()
             && let Some(earlier) = self.pending.get_mut(&(topic.clone(), partition))
         {
@@ -152,6 +171,7 @@ impl GroupOffsets {
 
     /// Applies a tombstone, which also removes the pending offsets before it.
     pub(crate) fn remove(&mut self, topic: &str, partition: i32) {
+        self.forget_refused(topic, partition);
         if self.has_pending() {
             self.pending.remove(&(Str::from(topic), partition));
         }

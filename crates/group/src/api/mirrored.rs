@@ -150,6 +150,13 @@ impl GroupCoordinator {
             let (image, mut records) = (replicas.image(), Vec::new());
             let code = |(id, offset): &(Str, WrittenOffset)| {
                 let record = record(shard, &image, id, offset, conditions, now_ms);
+                if let Err(ErrorCode::NON_EMPTY_GROUP | ErrorCode::UNSTABLE_OFFSET_COMMIT) = record
+                    && let Some(group) = shard.groups.get_mut(id)
+                    && let Some(topic) = image.topic_by_id(&offset.topic_id)
+                {
+                    let offsets = &mut group.offsets;
+                    offsets.note_refused(&topic.name, offset.partition, origin(offset));
+                }
                 let kept = record.map(|record| records.push(record));
                 kept.err().unwrap_or(ErrorCode::NONE)
             };
@@ -192,6 +199,14 @@ fn stored(id: &Str, group: &Group, topics: &HashMap<Str, Uuid>, due_ms: i64) -> 
         has_pending_offsets: group.offsets.has_pending(),
         offsets,
         ..Default::default()
+    }
+}
+
+fn origin(new: &WrittenOffset) -> Origin {
+    Origin {
+        source_offset: new.source_offset,
+        source_leader_epoch: new.source_leader_epoch,
+        mirrored: new.mirrored,
     }
 }
 
@@ -240,11 +255,7 @@ fn record(
         commit_ms: now_ms,
         expire_ms: None,
         topic_id: topic.id,
-        origin: Origin {
-            source_offset: new.source_offset,
-            source_leader_epoch: new.source_leader_epoch,
-            mirrored: new.mirrored,
-        },
+        origin: origin(new),
     };
     let format = OffsetFormat::of(image);
     records::offset(id, &topic.name, new.partition, Some((&value, format)))

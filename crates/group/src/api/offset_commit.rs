@@ -182,7 +182,7 @@ impl GroupCoordinator {
                 if let Ok(value) = value {
                     let mut value = value.clone();
                     value.commit_ms = now_ms;
-                    value.origin = Origin::of_commit(offsets.get(&item.topic, item.partition));
+                    value.origin = offsets.origin_of_commit(&item.topic, item.partition);
                     value.expire_ms =
                         (retention_ms >= 0).then(|| now_ms.saturating_add(retention_ms));
                     let value = Some((&value, format));

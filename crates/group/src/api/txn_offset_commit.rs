@@ -178,9 +178,10 @@ fn pending_records(
     let format = OffsetFormat::of(&(shard.shared.image)());
     let add = |item: Item| -> Result<(), ErrorCode> {
         let mut value = item.value?;
-        let before = group.and_then(|group| group.offsets.get(&item.topic, item.partition));
         value.commit_ms = now_ms;
-        value.origin = Origin::of_commit(before);
+        value.origin = group.map_or(Origin::CLIENT, |group| {
+            group.offsets.origin_of_commit(&item.topic, item.partition)
+        });
         let record = records::offset(id, &item.topic, item.partition, Some((&value, format)));
         records.push(record.map_err(|_| ErrorCode::INVALID_REQUEST)?);
         Ok(())

@@ -420,9 +420,12 @@ fn take(
     let newest = queue.back_mut()?;
     let is_fresh = std::mem::take(&mut newest.is_fresh);
     let synced = stored.filter(|it| it.mirrored && it.source_offset >= 0);
-    let in_force = stored
-        .map(|it| it.offset)
-        .max(synced.map(|it| it.source_offset));
+    let in_force = stored.map(|it| match it.source_offset {
+        ..0 => it.offset,
+        source_offset if it.mirrored => it.offset.max(source_offset),
+        // A client's commit does not show that any output is copied.
+        source_offset => it.offset.min(source_offset),
+    });
     if is_fresh && Some(newest.offset.offset) <= in_force {
         return queue.drain(..).next_back().map(|it| it.offset);
     }

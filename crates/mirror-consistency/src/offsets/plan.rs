@@ -73,13 +73,19 @@ fn is_superseded(here: &StoredOffset) -> bool {
     here.mirrored && here.source_offset < 0
 }
 
-/// Whether the offset here stays although it is above the source's.
+/// Whether the offset here stays although it is above the source's. A client's commit stays only
+/// while the source's offset is unchanged, as it is for a group that has moved to this cluster. A
+/// group that still advances at the source was only tried here.
 pub(super) fn stays_ahead(source: &GroupOffset, here: &StoredOffset, log: &MirrorBounds) -> bool {
     let went_back = source.offset < here.source_offset;
     // Not the high watermark, which a new leader has too low for a moment. And no client's commit,
     // which is the client's business.
     let is_gone = here.mirrored && here.offset > log.log_end_offset;
-    !went_back && !is_gone && !is_superseded(here) && here.offset > clamped(source, log).offset
+    let was_tried = !here.mirrored
+        && (0..source.offset).contains(&here.source_offset)
+        && source.offset < here.offset;
+    let is_replaced = went_back || is_gone || was_tried || is_superseded(here);
+    !is_replaced && here.offset > clamped(source, log).offset
 }
 
 /// What to write, if anything. Without word from the `source`, an offset that was held back follows
@@ -118,6 +124,21 @@ pub(super) fn sync(
         },
     };
     (is_renewed || new != unchanged(here)).then_some(new)
+}
+
+/// Tells the coordinator of a group that is in use here about a new offset at the source. It stores
+/// that with the group's next commit, so the offset does not look new once the members have left.
+/// The write expects no offset, so it is always refused.
+pub(super) fn report(source: &GroupOffset, here: &StoredOffset) -> Option<WrittenOffset> {
+    (source.offset != here.source_offset).then(|| WrittenOffset {
+        topic_id: here.topic_id,
+        partition: here.partition,
+        offset: here.offset,
+        leader_epoch: here.leader_epoch,
+        source_offset: source.offset,
+        source_leader_epoch: source.leader_epoch,
+        ..Default::default()
+    })
 }
 
 /// What to write at a promote: the source's offset, even if the local one is higher.

@@ -369,7 +369,23 @@ impl<'a> Round<'a> {
         let written = self.coordinators.write(image.offset(), groups).await;
         summary.offsets_written = written.offsets;
         summary.problems.extend(written.problems);
+        let reports = reports_to_groups_in_use(sides);
+        self.coordinators.write(image.offset(), reports).await;
     }
+}
+
+/// See [`plan::report`].
+fn reports_to_groups_in_use(sides: &BothSides) -> Vec<WrittenGroup> {
+    let mut groups = Vec::new();
+    for (id, group) in &sides.here.groups {
+        let is_in_use = group.has_members || group.has_pending_offsets;
+        if is_in_use && !group.is_share && sides.selection.rejects(id).is_none() {
+            let pairs = sides.pairs(id).into_values();
+            let reports = pairs.filter_map(|pair| plan::report(pair.source?, pair.here?));
+            groups.extend(written(id, false, reports));
+        }
+    }
+    groups
 }
 
 fn regular_writes(sides: &BothSides, bounds: &Bounds, summary: &mut Summary) -> Vec<WrittenGroup> {

@@ -141,6 +141,26 @@ fn a_reset_applies_at_once_and_cancels_higher_offsets() {
 }
 
 #[test]
+fn a_higher_commit_of_a_client_lets_no_offset_pass_its_output() {
+    let tried = StoredOffset {
+        offset: 150,
+        source_offset: 100,
+        mirrored: false,
+        ..Default::default()
+    };
+    for (at_source, reached, expected) in [(110, 0, None), (110, 1, Some(110)), (90, 0, Some(90))] {
+        let offset = GroupOffset {
+            offset: at_source,
+            leader_epoch: 0,
+            metadata: Str::EMPTY,
+        };
+        let mut queue = VecDeque::from([Waiting::new(offset, 1, true)]);
+        let taken = take(&mut queue, reached, Some(&tried), Duration::ZERO);
+        assert_eq!(taken.map(|it| it.offset), expected, "{at_source} {reached}");
+    }
+}
+
+#[test]
 fn a_waiting_offset_never_replaces_a_newer_sync() {
     let mut barrier = barrier();
     commit(&mut barrier, 10, 100);

@@ -64,6 +64,34 @@ fn an_offset_goes_back_only_with_the_source_or_with_the_log() {
 }
 
 #[test]
+fn only_a_new_commit_at_the_source_replaces_a_higher_commit_of_a_client() {
+    for (at_source, stored, expected) in [
+        (60, here(80, 50, false), Some((60, true))),
+        (80, here(80, 50, false), Some((80, true))),
+        (110, here(115, 50, false), Some((100, true))),
+        (50, here(80, 50, false), None),
+        // The first sync cannot tell which commit is the later one.
+        (60, here(80, -1, false), Some((80, false))),
+        // The sync has raised this offset to an earlier log start.
+        (60, here(80, 50, true), Some((80, true))),
+    ] {
+        let (at_source, log) = (
+            source(at_source, -1),
+            MirrorBounds {
+                mirroring: true,
+                ..log()
+            },
+        );
+        let regular = sync(Some(&at_source), Some(&stored), &log);
+        let last = last_sync(Some(&at_source), Some(&stored), &log, false);
+        for written in [regular, last] {
+            let found = written.map(|new| (new.offset, new.mirrored));
+            assert_eq!(found, expected, "{at_source:?} {stored:?}");
+        }
+    }
+}
+
+#[test]
 fn what_was_held_back_rises_without_the_source() {
     assert_eq!(synced(None, &here(20, 70, true)), Some(70));
     assert_eq!(synced(None, &here(20, 200, true)), Some(100));
