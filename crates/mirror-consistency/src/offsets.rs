@@ -22,6 +22,7 @@ mod gate;
 pub mod plan;
 pub mod promotion;
 pub mod protocols;
+mod renewals;
 mod requests;
 mod rewinds;
 pub(crate) mod round;
@@ -161,7 +162,8 @@ impl GroupSync {
                 let round = Round::new(&sync, &local, &mirror);
                 let (failovers, truncations) = (&groups.failovers, &groups.truncations);
                 task.idle(async {
-                    tokio::join!(failovers.serve(&round), truncations.serve(&round))
+                    let renewals = renewals::serve(Round::new(&sync, &local, &mirror));
+                    tokio::join!(failovers.serve(&round), truncations.serve(&round), renewals)
                 })
                 .await;
             }

@@ -6,6 +6,7 @@ mod share;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tarn_coordinator::{CoordinatorError, CoordinatorRecord};
 use tarn_metadata::Image;
@@ -43,6 +44,11 @@ impl GroupCoordinator {
         group.len() <= self.config.id_bytes_max.min(ID_BYTES_MAX)
     }
 
+    /// The age at which an offset is due to be written again.
+    pub fn renewal_age(&self) -> Duration {
+        Duration::from_millis((self.config.offsets_retention_ms / RENEWALS).unsigned_abs())
+    }
+
     /// ReadGroupOffsets.
     pub async fn read_offsets(
         self: &Arc<Self>,
@@ -52,7 +58,7 @@ impl GroupCoordinator {
         let named = |id: &Uuid| Some((image.topic_by_id(id)?.name.clone(), *id));
         let topics: HashMap<Str, Uuid> = request.topic_ids.iter().filter_map(named).collect();
         let topics = Arc::new(topics);
-        let renewal_ms = self.config.offsets_retention_ms / RENEWALS;
+        let renewal_ms = self.renewal_age().as_millis() as i64;
         let mut response = ReadGroupOffsetsResponse {
             unavailable_partitions: request.coordinator_partitions,
             ..Default::default()

@@ -433,19 +433,13 @@ fn take(
     let ready = queue.drain(..count).next_back().map(|it| it.offset);
     // A switchover may have synced a newer offset meanwhile.
     let ready = ready.filter(|it| synced.is_none_or(|synced| it.offset >= synced.source_offset));
-    ready.or_else(|| match (stored, synced) {
-        (None, _) => (queue.front()?.since.elapsed() >= patience).then(|| GroupOffset {
+    ready.or_else(|| {
+        let is_overdue = stored.is_none() && queue.front()?.since.elapsed() >= patience;
+        is_overdue.then_some(GroupOffset {
             offset: 0,
             leader_epoch: -1,
             metadata: Str::EMPTY,
-        }),
-        // The previous offset must not expire while the next one waits.
-        (_, Some(it)) if it.renewal_due => Some(GroupOffset {
-            offset: it.source_offset,
-            leader_epoch: it.source_leader_epoch,
-            metadata: it.metadata.clone(),
-        }),
-        _ => None,
+        })
     })
 }
 

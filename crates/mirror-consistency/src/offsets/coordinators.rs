@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tarn_coordinator::partition_for_key;
 use tarn_mirror_control::broker::Broker;
@@ -27,6 +28,8 @@ const NO_COORDINATOR: &str = "some groups currently have no coordinator on the d
 pub trait LocalGroups: Send + Sync + 'static {
     /// Whether a group of this id can exist here.
     fn accepts_id(&self, group: &str) -> bool;
+    /// The age at which an offset must be written again, so that it does not expire.
+    fn renewal_age(&self) -> Duration;
     /// Creates `__consumer_offsets` when it is missing.
     fn ensure_topic(&self) -> BoxFuture<'_, Result<(), String>>;
     /// The offsets of the groups that it coordinates.

@@ -25,7 +25,7 @@ pub fn own_metadata(stored: &StoredOffset) -> Str {
 }
 
 /// The write that changes nothing but the commit time.
-fn unchanged(here: &StoredOffset) -> WrittenOffset {
+pub(super) fn unchanged(here: &StoredOffset) -> WrittenOffset {
     WrittenOffset {
         topic_id: here.topic_id,
         partition: here.partition,
@@ -98,8 +98,6 @@ pub(super) fn sync(
     let Some(here) = here else {
         return Some(clamped(source?, log));
     };
-    // What the source no longer has is not renewed, and expires.
-    let is_renewed = here.renewal_due && source.is_some();
     let is_open = here.offset < here.source_offset || here.offset > log.log_end_offset;
     let last_known = (here.mirrored && is_open && !is_superseded(here)).then(|| GroupOffset {
         offset: here.source_offset,
@@ -123,7 +121,7 @@ pub(super) fn sync(
             ..clamped(source, log)
         },
     };
-    (is_renewed || new != unchanged(here)).then_some(new)
+    (new != unchanged(here)).then_some(new)
 }
 
 /// Tells the coordinator of a group that is in use here about a new offset at the source. It stores

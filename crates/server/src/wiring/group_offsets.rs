@@ -2,6 +2,7 @@
 //! nothing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tarn_group::GroupCoordinator;
 use tarn_mirror::LocalGroups;
@@ -16,6 +17,10 @@ pub(super) struct GroupOffsets(pub(super) Arc<GroupCoordinator>);
 impl LocalGroups for GroupOffsets {
     fn accepts_id(&self, group: &str) -> bool {
         self.0.accepts_id(group)
+    }
+
+    fn renewal_age(&self) -> Duration {
+        self.0.renewal_age()
     }
 
     fn ensure_topic(&self) -> BoxFuture<'_, Result<(), String>> {

@@ -99,15 +99,6 @@ fn what_was_held_back_rises_without_the_source() {
 }
 
 #[test]
-fn only_what_the_source_still_has_is_renewed() {
-    let mut old = here(50, 50, true);
-    assert_eq!(synced(Some(50), &old), None);
-    old.renewal_due = true;
-    assert_eq!(synced(Some(50), &old), Some(50));
-    assert_eq!(synced(None, &old), None);
-}
-
-#[test]
 fn a_late_final_sync_leaves_commits_of_clients_alone() {
     let last = |here, mirroring, is_late| {
         let log = MirrorBounds { mirroring, ..log() };
