@@ -31,7 +31,7 @@ pub(crate) mod schedule;
 mod truncations;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_control::refresh::Refresher;
 use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::config::MirrorConfig;
-use tarn_mirror_model::notice::Notice;
+use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::task::Task;
 use tarn_mirror_source::seam::DataPlane;
 use tarn_types::TopicIdPartition;
@@ -62,6 +62,11 @@ use self::truncations::Truncations;
 
 /// Rounds at a time that callers have asked for; each holds all offsets of a mirror.
 const REQUESTED_ROUNDS_MAX: usize = 2;
+
+/// Describes a source that may be hiding all of its groups.
+const HIDDEN: &str = "the mirror sees no group and lacks DESCRIBE on the source cluster, so groups \
+    may have no offsets after a failover. Grant it DESCRIBE on the cluster and on the groups, or set \
+    mirror.groups.include to an empty list";
 
 /// The sync of group offsets on this broker.
 pub struct GroupSync {
@@ -91,6 +96,8 @@ pub(crate) struct MirrorGroups {
     stats: Mutex<Option<GroupSyncStats>>,
     /// How many groups of each type had offsets at the source.
     types: Mutex<BTreeMap<GroupType, usize>>,
+    /// Whether the source may have hidden all groups when it last responded.
+    are_hidden: AtomicBool,
     failovers: Failovers,
     truncations: Truncations,
     /// Offsets that were written between rounds, and are not counted yet.
@@ -183,11 +190,19 @@ impl GroupSync {
         *self.of(mirror)?.stats.lock()
     }
 
-    /// Warns of disabled group protocols, if this broker runs the rounds.
+    /// Warns of disabled group protocols and of hidden groups, if this broker runs the rounds.
     pub fn notices(&self, mirror: &str) -> Vec<Notice> {
-        let types = self.of(mirror).map(|groups| groups.types.lock().clone());
+        let Some(groups) = self.of(mirror) else {
+            return Vec::new();
+        };
+        let types = groups.types.lock().clone();
         let notice = |(kind, count)| protocols::notice(&self.broker, kind, count);
-        types.into_iter().flatten().filter_map(notice).collect()
+        let mut notices = Vec::from_iter(types.into_iter().filter_map(notice));
+        if groups.are_hidden.load(Ordering::Relaxed) {
+            let subject = Subject::Mirror(Str::from_static("hidden groups"));
+            notices.push(Notice::new(Cause::HiddenGroups, subject, HIDDEN));
+        }
+        notices
     }
 
     /// The groups of this cluster with offsets on these topics, or why some cannot be read.

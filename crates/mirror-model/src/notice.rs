@@ -97,6 +97,7 @@ impl Notice {
             (Cause::HeldGroups | Cause::GroupConfigs | Cause::DisabledProtocol, _) => {
                 format!("Groups ({item})")
             }
+            (Cause::HiddenGroups, _) => "Groups".to_owned(),
             (Cause::SourceUnreachable | Cause::SourceRejects | Cause::SourceUnusable, _) => {
                 "Source".to_owned()
             }

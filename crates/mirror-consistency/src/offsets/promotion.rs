@@ -18,7 +18,7 @@ use super::ahead::{self, AheadOffset, GroupHarm};
 use super::bounds::{Bounds, precedes_copy};
 use super::requests::{in_turn, round};
 use super::round::{BothSides, SOURCE_LIMIT, Summary};
-use super::{GroupSync, plan};
+use super::{GroupSync, HIDDEN, plan};
 
 const NO_GROUPS: &str = "No group with offsets on these topics is visible at the \
     source. If there are any, check mirror.groups.include and the mirror's DESCRIBE permission";
@@ -106,6 +106,8 @@ pub enum Risk {
     MayDiffer,
     /// A group cannot get its offsets.
     NotSynced,
+    /// The source may be hiding all groups.
+    Hidden,
 }
 
 /// One difference.
@@ -121,7 +123,7 @@ pub struct GroupFinding {
 impl From<GroupFinding> for Finding {
     fn from(finding: GroupFinding) -> Finding {
         match finding.risk {
-            Risk::NotSynced => Finding::blocker(FindingKind::Group, finding.text),
+            Risk::NotSynced | Risk::Hidden => Finding::blocker(FindingKind::Group, finding.text),
             Risk::None | Risk::Pending | Risk::MayDiffer => {
                 Finding::warning(FindingKind::Group, finding.text)
             }
@@ -188,7 +190,13 @@ fn findings(
     let mut findings: Vec<_> = selected
         .filter_map(|id| finding(image, sides, bounds, rights, purpose, id))
         .collect();
-    if !sides
+    if sides.source.are_hidden {
+        findings.push(GroupFinding {
+            risk: Risk::Hidden,
+            text: format!("Groups are not synced: {HIDDEN}"),
+            harms: Vec::new(),
+        });
+    } else if !sides
         .source
         .groups
         .values()

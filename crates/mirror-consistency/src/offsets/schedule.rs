@@ -119,7 +119,12 @@ impl Round<'_> {
 }
 
 /// Asks the source for all its groups, and has the loop sync them.
-async fn poll(round: &Round<'_>, limit: Duration, polls: &mpsc::Sender<Poll>) -> Summary {
+async fn poll(
+    round: &Round<'_>,
+    groups: &MirrorGroups,
+    limit: Duration,
+    polls: &mpsc::Sender<Poll>,
+) -> Summary {
     let selection = match round.selection().await {
         Ok(selection) => selection,
         Err(problem) => return Summary::failed(problem),
@@ -130,6 +135,10 @@ async fn poll(round: &Round<'_>, limit: Duration, polls: &mpsc::Sender<Poll>) ->
     let (began, (done, summary)) = (Instant::now(), oneshot::channel());
     let source = round.ask_source(&selection, topics.clone(), Vec::new(), began + limit);
     let source = source.await;
+    if source.problems.is_empty() {
+        let are_hidden = source.are_hidden;
+        groups.are_hidden.store(are_hidden, Ordering::Relaxed);
+    }
     let _ = polls
         .send(Poll {
             began,
@@ -160,7 +169,7 @@ pub(crate) async fn run(
         if is_coordinator {
             let limit = interval.clamp(SOURCE_LIMIT, SOURCE_LIMIT_MAX);
             changes.borrow_and_update();
-            let mut summary = poll(round, limit, &polls).await;
+            let mut summary = poll(round, groups, limit, &polls).await;
             summary.offsets_written += groups.written_between_rounds.swap(0, Ordering::Relaxed);
             let mut stats = groups.stats.lock().unwrap_or_default();
             stats.count(&summary, began.elapsed(), broker.now_ms());
@@ -180,6 +189,7 @@ pub(crate) async fn run(
             *groups.stats.lock() = None;
             groups.written_between_rounds.store(0, Ordering::Relaxed);
             groups.types.lock().clear();
+            groups.are_hidden.store(false, Ordering::Relaxed);
             task.report(None::<&str>);
         }
         let due = async {

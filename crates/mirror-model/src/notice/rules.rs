@@ -335,6 +335,17 @@ causes! {
                  mirror.groups.outputs.",
         remedy: Remedy::Wait,
     }
+    HiddenGroups = "hidden-groups" {
+        kind: "group",
+        attention: Attention::Problem,
+        follows_source_fault: true,
+        failover: Some(FindingKind::Group),
+        promote: Promote::Warns,
+        summary: "The source lists no group, and may be hiding them from the mirror",
+        advice: "Grant the mirror DESCRIBE on the source's cluster and groups. If no group needs \
+                 its offsets, set mirror.groups.include to an empty list.",
+        remedy: Remedy::ConfigureSource,
+    }
     UnknownRetention = "unknown-retention" {
         kind: "retention",
         attention: Attention::Problem,

@@ -4,6 +4,7 @@ use tarn_metadata::{APPLICATION_FORMAT, FORMAT_LATEST, FORMAT_VERSION, TRANSACTI
 use tarn_mirror_consistency::consistent::status::NoPoint;
 use tarn_mirror_consistency::offsets::promotion::Risk;
 use tarn_mirror_model::config::patterns::{Patterns, escaped};
+use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::words::subject;
 use tarn_security::acl::{Operation, Resource};
 use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
@@ -97,6 +98,11 @@ const NO_TRANSACTIONS: Problem<'_> = Features.fail(
     Remedy::EnableFeature(TRANSACTION_VERSION, 2),
 );
 
+fn hidden() -> Problem<'static> {
+    let rule = Cause::HiddenGroups.rule();
+    Groups.fail(rule.summary, rule.advice, rule.remedy)
+}
+
 pub(super) fn groups(facts: &Facts, report: &mut Report) {
     let count = facts.group_stats.map_or(0, |it| it.groups);
     let groups = subject(count, "group", ["is", "are"]);
@@ -111,6 +117,7 @@ pub(super) fn groups(facts: &Facts, report: &mut Report) {
                     Risk::Pending => DIFFERENT.advising("Wait for the next sync.", Remedy::Wait),
                     Risk::MayDiffer => DIFFERENT,
                     Risk::NotSynced => NOT_SYNCED,
+                    Risk::Hidden => hidden(),
                 };
                 report.add(problem, &[], &finding.text);
             }

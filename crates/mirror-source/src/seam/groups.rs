@@ -68,6 +68,9 @@ pub struct SourceGroups {
     pub groups: BTreeMap<Str, SourceGroup>,
     /// The types of the selected groups, except classic ones.
     pub types: BTreeMap<Str, GroupType>,
+    /// The source has listed no group, and may be hiding all of them, because the mirror lacks
+    /// DESCRIBE on the cluster.
+    pub are_hidden: bool,
     /// Why groups or offsets may be missing. Names no group.
     pub problems: BTreeSet<String>,
 }

@@ -9,14 +9,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tarn_client::{ClientError, Cluster, Handle, LeaderView, MetadataTopics, text_cut};
 use tarn_metadata::GroupType;
+use tarn_metadata::acl::{Acl, Operation};
 use tarn_mirror_model::task::join_all;
 use tarn_types::{NodeId, TopicIdPartition};
-use tarn_wire::messages::ListGroupsRequest;
 use tarn_wire::messages::list_groups_response::ListedGroup;
 use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use tarn_wire::{ApiKey, ErrorCode, Str};
+use tarn_wire::messages::{DescribeAclsRequest, ListGroupsRequest};
+use tarn_wire::{ApiKey, ErrorCode, Message, Str};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::inventory::{WITH_OPERATIONS, operations_request};
 use super::{MINORITY, SourceClient, is_denial, source_error};
 use crate::seam::groups::{GroupOffset, GroupQuery, SourceGroup, SourceGroups};
 
@@ -30,11 +32,14 @@ const ANSWER_BYTES_MAX: usize = 128 << 20;
 const ENTRY_BYTES: usize = 128;
 /// With less time, as in the final sync of a failover, a round relies on the last poll.
 const POLL_TIME_MIN: Duration = Duration::from_secs(3);
+/// Keeps the response to DescribeAcls empty.
+const NO_PRINCIPAL: &str = "User:";
 
 /// The answers so far.
 struct Answers {
     found: SourceGroups,
     bytes_left: usize,
+    has_listed_any: bool,
 }
 
 impl Answers {
@@ -67,9 +72,15 @@ impl Answers {
         self.found.problems.insert(text);
     }
 
+    /// Whether every broker has responded, and none has listed a group.
+    fn has_empty_list(&self) -> bool {
+        !self.has_listed_any && self.found.problems.is_empty()
+    }
+
     /// Notes the groups that are not asked for. Returns the share groups, and the others.
     fn listed(&mut self, groups: Vec<ListedGroup>, query: &GroupQuery) -> (Vec<Str>, Vec<Str>) {
         let (mut shared, mut others) = (Vec::new(), Vec::new());
+        self.has_listed_any |= !groups.is_empty();
         for group in groups {
             let (kind, id) = (GroupType::of(&group), group.group_id);
             if !(query.selects)(&id) {
@@ -131,6 +142,7 @@ pub(super) async fn all(source: &SourceClient, query: GroupQuery) -> SourceGroup
     let answers = Mutex::new(Answers {
         found: SourceGroups::default(),
         bytes_left: ANSWER_BYTES_MAX,
+        has_listed_any: false,
     });
     match source.cluster() {
         Ok(cluster) => ask_brokers(cluster, source.leaders(), &query, &answers).await,
@@ -187,6 +199,41 @@ async fn ask_brokers(
         "the source did not respond for unlisted groups",
         probed.ok(),
     );
+    if share >= POLL_TIME_MIN && answers.lock().has_empty_list() {
+        let asked = timeout_at(query.deadline, lacks_describe(cluster)).await;
+        let asked = asked.map(|lacks| lacks.map(|it| answers.lock().found.are_hidden = it));
+        note(
+            "the source did not report the mirror's permissions",
+            asked.ok(),
+        );
+    }
+}
+
+/// Whether the source denies DESCRIBE on the cluster. ListGroups then silently omits each group
+/// that the mirror may not describe.
+async fn lacks_describe(cluster: &Cluster) -> Result<bool, ClientError> {
+    let operations = match cluster
+        .ask_any(&operations_request(), WITH_OPERATIONS)
+        .await
+    {
+        Err(ClientError::Unsupported { .. }) => 0,
+        response => response?.cluster_authorized_operations.max(0),
+    };
+    if operations & (1 << Operation::Describe.code()) != 0 {
+        return Ok(false);
+    }
+    // Not every source reports the operations, so only a denial counts.
+    let request = DescribeAclsRequest {
+        principal_filter: Some(Str::from_static(NO_PRINCIPAL)),
+        ..Acl::describe_all()
+    };
+    match cluster
+        .ask_any(&request, DescribeAclsRequest::VERSIONS)
+        .await
+    {
+        Err(ClientError::Unsupported { .. }) => Ok(false),
+        response => Ok(is_denial(ErrorCode(response?.error_code))),
+    }
 }
 
 /// Any broker can be asked, because it checks permissions before it checks the coordinator.
@@ -293,6 +340,7 @@ mod tests {
         let mut answers = Answers {
             found: SourceGroups::default(),
             bytes_left: 2 * (ENTRY_BYTES + 1),
+            has_listed_any: true,
         };
         for id in ["a", "a", "b", "c", "d"] {
             answers.keep(&Str::from(id), SourceGroup::NotSelected);

@@ -92,15 +92,21 @@ pub(super) async fn broker_configs(client: &SourceClient) -> Result<EffectiveCon
     Ok(configs)
 }
 
-/// Metadata has reported this since Kafka 2.3, and DescribeCluster only since 2.8.
-pub(super) async fn may_alter(client: &SourceClient) -> Result<Option<bool>, SourceError> {
-    let request = MetadataRequest {
+/// The versions of Metadata that report the caller's operations on the cluster. Kafka has had them
+/// since 2.3, and DescribeCluster only since 2.8.
+pub(super) const WITH_OPERATIONS: VersionRange = VersionRange::new(8..=10);
+
+pub(super) fn operations_request() -> MetadataRequest {
+    MetadataRequest {
         topics: Some(Vec::new()),
         include_cluster_authorized_operations: true,
         ..Default::default()
-    };
-    let versions = VersionRange::new(8..=10);
-    let response = client.note(client.cluster()?.ask_any(&request, versions).await)?;
+    }
+}
+
+pub(super) async fn may_alter(client: &SourceClient) -> Result<Option<bool>, SourceError> {
+    let request = operations_request();
+    let response = client.note(client.cluster()?.ask_any(&request, WITH_OPERATIONS).await)?;
     let operations = response.cluster_authorized_operations;
     Ok((operations >= 0).then_some(operations & (1 << Operation::Alter.code()) != 0))
 }
