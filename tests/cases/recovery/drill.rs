@@ -63,7 +63,11 @@ fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
     there.produce_many(&topic, 1, 40, 10_000, json!({}));
     leave_open(&there, &topic, &topic, 3);
     there.call("delete_records", json!({"topic": topic, "before": 1}));
-    let keys = [("mirror.groups.sync.interval.ms", "500")];
+    // Without the rule, the group's offset would wait for the open transaction.
+    let keys = [
+        ("mirror.groups.sync.interval.ms", "500"),
+        ("mirror.groups.outputs", ".*;"),
+    ];
     cluster
         .node(1)
         .create_mirror("m", &source.bootstrap(), &keys);

@@ -142,21 +142,69 @@ fn groups_of_an_emptied_partition_are_at_its_end() {
 }
 
 #[test]
-fn an_offset_goes_back_only_with_the_source_also_after_a_restart() {
+fn the_next_commit_at_the_source_undoes_a_trial_also_after_a_restart() {
     let (topic, mut tarn, mut there, mut here) = mirror_of_100();
     let g = "goes-back";
     there.commit(g, 40);
     here.await_offset(g, 40);
     here.commit(g, 80);
-    there.commit(g, 50);
     here.sync("m");
     let why = "a client has committed a higher offset here";
-    await_row(&tarn, &format!("m {g} {topic} 0 50 80 0 {why}"));
-    here.commit(g, 90);
+    await_row(&tarn, &format!("m {g} {topic} 0 40 80 0 {why}"));
+    there.commit(g, 50);
+    here.await_offset(g, 50);
+    for at_source in [45, 60] {
+        here.commit(g, 90);
+        tarn.kill();
+        there.commit(g, at_source);
+        tarn.restart();
+        here.await_offset(g, at_source);
+    }
+}
+
+#[test]
+fn a_group_that_has_moved_stays_ahead_until_it_commits_at_the_source_again() {
+    let (_, mut tarn, mut there, mut here) = mirror_of_100();
+    let g = "moved-first";
+    there.commit(g, 40);
+    here.await_offset(g, 40);
+    // The members arrive before their last commit at the source does.
+    here.join(g);
+    there.commit(g, 50);
+    here.sync("m");
+    here.commit(g, 80);
+    here.leave(g);
     tarn.kill();
-    there.commit(g, 45);
     tarn.restart();
-    here.await_offset(g, 45);
+    there.commit(g, 50);
+    here.sync("m");
+    assert_eq!(here.offset(g), 80);
+
+    here.join(g);
+    here.commit(g, 90);
+    there.commit(g, 60);
+    here.sync("m");
+    assert_eq!(here.offset(g), 90);
+    here.leave(g);
+    here.await_offset(g, 60);
+}
+
+#[test]
+fn offsets_advance_while_their_topic_is_written_without_a_break() {
+    let (topic, _tarn, mut there, mut here) = mirror_of_100();
+    let (source, g) = (Kafka::shared().cluster(), "steady");
+    std::thread::scope(|scope| {
+        let consumer = scope.spawn(|| {
+            for _ in 0..5 {
+                let end = Kafka::shared().cluster().end_offset(&topic, 0);
+                there.commit(g, end);
+                here.await_offset(g, end);
+            }
+        });
+        while !consumer.is_finished() {
+            source.produce_many(&topic, 1, 100, 10, json!({}));
+        }
+    });
 }
 
 #[test]

@@ -232,7 +232,11 @@ fn pause_behind(source: &Kafka, cluster: &mut TarnCluster) {
             json!({"topic": "t", "group": group, "offset": offset}),
         );
     }
-    let file = cluster.node(1).mirror_config("m", &source.bootstrap(), &[]);
+    // Otherwise the offsets would wait for the open transaction.
+    let no_output = [("mirror.groups.outputs", ".*;")];
+    let file = cluster
+        .node(1)
+        .mirror_config("m", &source.bootstrap(), &no_output);
     cluster.mirrors_ok(&["--create", "--mirror", "m", "--mirror-config", &file]);
     cluster.mirrors_ok(&words(
         "--add --mirror m --topic t --replication-factor 3 --wait",

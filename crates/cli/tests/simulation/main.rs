@@ -24,6 +24,7 @@ mod limits;
 mod mistakes;
 mod network;
 mod offset_barrier;
+mod offset_expiry;
 mod omissions;
 mod plans;
 mod process;

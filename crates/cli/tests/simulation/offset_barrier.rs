@@ -32,3 +32,41 @@ B consumer expect g t 3
 fn a_selective_scan_passes_an_unchanged_output_and_awaits_one_that_has_grown() {
     judge_script(QUICK_COMMITS, |_| {});
 }
+
+/// The group reads `t-0`, and writes its retries to `t-1`, whose copy is throttled.
+const RETRIES: &str = "
+run create m --config-file mirror.properties
+A grow 2
+A write t 0
+A write t 0
+A commit 1
+run add m t
+B consumer expect g t 1
+run config m --set mirror.throttled.rate=1 --yes
+A write-to-partition 1
+settle
+A write-to-partition 1
+settle
+A write-to-partition 1
+A commit 2
+settle
+B consumer expect g t 1
+";
+
+#[test]
+fn a_failover_keeps_no_offset_whose_output_in_the_same_topic_is_lost() {
+    for outage in ["", "kill A1"] {
+        let failover = "run failover m --all --yes\nsettle\nB consumer expect g t 1";
+        judge_script(&format!("{RETRIES}{outage}\n{failover}"), |_| {});
+    }
+}
+
+#[test]
+fn a_switchover_ends_with_the_offset_that_has_waited_for_its_own_topic() {
+    let switchover = "
+        run config m --unset mirror.throttled.rate --yes
+        run promote m --all --quiet-period 1s --force --yes
+        B consumer expect g t 2
+    ";
+    judge_script(&format!("{RETRIES}{switchover}"), |_| {});
+}

@@ -1,6 +1,6 @@
 //! Keeps synced offsets from expiring, by writing them again as they are. Until its topic fails
-//! over, an offset expires only if the source has said that it is gone. A pause, a failed partition,
-//! an outage and a missing permission say nothing about that.
+//! over, an offset expires only if the source has said that it is gone. A pause, a failed
+//! partition, an outage and a missing permission say nothing about that.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

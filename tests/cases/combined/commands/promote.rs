@@ -117,7 +117,7 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
         &tarn,
         "--topic opaque --force",
         0,
-        &[retention, "No group with offsets"],
+        &[retention, "the mirror sees no group"],
     );
 
     Groups::at(source.port(), "t").commit("g", 20);
@@ -137,6 +137,11 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
         0,
         &[],
     );
+    promote(&tarn, "--topic t", 1, &["the mirror sees no group"]);
+    grant(&["allow describe cluster"]);
+    await_output(&tarn, "--describe --notices", |text| {
+        !text.contains("sees no group")
+    });
     promote(&tarn, "--topic t", 0, &[]);
 }
 

@@ -5,14 +5,82 @@ use tarn_tests::jars;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
+use tarn_tests::wait;
 
 use super::{
     CLUSTER_DENIED, PASSWORD, PLAIN_MODULE, call, call_until, create_topic, error, grant, guarded,
     log_in, write_one,
 };
+use crate::fixture::SOON;
 use crate::recovery::groups::client::Groups;
+use crate::subcommands::{shell, text};
 
 const MIRROR_DENIED: i64 = 143;
+const HIDDEN: &str = "the mirror sees no group and lacks DESCRIBE on the source cluster";
+
+/// Mirrors the topic `t` as the user `mirror`.
+fn mirror_as_user(tarn: &Tarn, source: &str) {
+    let jaas = format!("{PLAIN_MODULE} required username=\"mirror\" password=\"{PASSWORD}\";");
+    let login = [
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.jaas.config", &jaas),
+    ];
+    tarn.create_mirror("m", source, &login);
+    tarn.add_topics("m", "t");
+}
+
+/// Waits until the status has this diagnosis, and the item `groups` of the check has this status.
+#[track_caller]
+fn await_verdicts(tarn: &Tarn, expected: [&str; 2]) {
+    wait::until(SOON, &format!("{expected:?}"), || {
+        let [status, check] = ["status", "check"].map(|command| {
+            let output = shell(tarn, &format!("tarn mirror {command} m --json"));
+            serde_json::from_str::<Value>(&output.stdout).expect(&output.stderr)
+        });
+        let mut items = check["items"].as_array().unwrap().iter();
+        let groups = items.find(|item| item["id"] == "groups").unwrap();
+        let found = [
+            &status["mirrors"][0]["verdict"]["diagnosis"],
+            &groups["status"],
+        ];
+        (found == expected)
+            .then_some(())
+            .ok_or(format!("{status} {groups}"))
+    });
+}
+
+#[test]
+fn a_mirror_from_which_kafka_may_hide_every_group_is_neither_healthy_nor_ready() {
+    let theirs = guarded(&["mirror"]);
+    let source = Kafka::start_with(jars::KAFKA_CURRENT, &theirs.pairs());
+    let mut admin = RawClient::connect(source.port()).unwrap();
+    grant(&mut admin, "mirror", &["allow all topic t"]);
+    create_topic(&mut admin, "t");
+    write_one(&mut admin, "t");
+    Groups::at(source.port(), "t").commit("billing", 1);
+    let tarn = Tarn::start();
+    mirror_as_user(&tarn, &theirs.bootstrap("USERS"));
+    text(&tarn, "config m --set mirror.check.interval.ms=0 --yes");
+    tarn.await_caught_up(&source.cluster(), "t", 1, SOON);
+    await_verdicts(&tarn, ["problems", "fail"]);
+    for (command, code) in [("failover", 0), ("promote", 1)] {
+        let plan = shell(&tarn, &format!("tarn mirror {command} m --all --dry-run"));
+        assert!(
+            plan.code == code && format!("{plan:?}").contains(HIDDEN),
+            "{plan:?}"
+        );
+    }
+
+    text(&tarn, "config m --set mirror.groups.include= --yes");
+    await_verdicts(&tarn, ["healthy", "pass"]);
+    text(&tarn, "config m --unset mirror.groups.include --yes");
+    await_verdicts(&tarn, ["problems", "fail"]);
+    let on_groups = ["allow describe group *", "allow describe_configs group *"];
+    grant(&mut admin, "mirror", &on_groups);
+    Groups::at(tarn.port(), "t").await_offset("billing", 1);
+    await_verdicts(&tarn, ["healthy", "pass"]);
+}
 
 #[test]
 fn offsets_are_synced_and_shown_only_of_groups_that_may_be_described() {
@@ -32,14 +100,7 @@ fn offsets_are_synced_and_shown_only_of_groups_that_may_be_described() {
         Groups::at(source.port(), "t").commit(group, 1);
     }
     let tarn = Tarn::start_with(&ours.pairs());
-    let jaas = format!("{PLAIN_MODULE} required username=\"mirror\" password=\"{PASSWORD}\";");
-    let login = [
-        ("security.protocol", "SASL_PLAINTEXT"),
-        ("sasl.mechanism", "PLAIN"),
-        ("sasl.jaas.config", &jaas),
-    ];
-    tarn.create_mirror("m", &theirs.bootstrap("USERS"), &login);
-    tarn.add_topics("m", "t");
+    mirror_as_user(&tarn, &theirs.bootstrap("USERS"));
     let mut here = Groups::at(tarn.port(), "t");
     here.await_offset("team-a", 1);
     assert_eq!(here.sync("m")["SkippedGroups"], 1);

@@ -271,9 +271,10 @@ fn describe_shows_no_lag_that_is_unknown() {
         let mut rows = [row("foo", 0, offsets, MirrorState::Mirroring)];
         rows[0].tarn.lag_unknown_since_ms = Some(1_000);
         rows[0].tarn.lag_bytes = Some(10 * last_known);
-        let table = describe_table(STYLE, &rows);
+        let table = describe_table(ToolStyle::Mirrors, &rows);
         assert_eq!(table.split_whitespace().nth_back(1), Some("-"), "{table}");
-        let json: Value = serde_json::from_str(&describe_json(STYLE, &rows, &[])).unwrap();
+        let json: Value =
+            serde_json::from_str(&describe_json(ToolStyle::Mirrors, &rows, &[])).unwrap();
         assert_eq!(json[0]["lag"], -1);
         assert_eq!(json[0]["lagBytesEstimate"], Value::Null);
     }
