@@ -61,13 +61,14 @@ fn the_default_archive_outlasts_its_topic_and_its_mirror_until_a_purge() {
 #[test]
 fn an_undo_returns_no_truncated_record_from_a_replica_that_was_moved_away() {
     for (before, after) in [
-        (String::new(), "settle\n".repeat(5)),
-        ("settle\n".repeat(4), String::new()),
+        (String::new(), "settle\n".repeat(2)),
+        ("settle\n".repeat(3), String::new()),
     ] {
         let script = format!(
-            "{CREATE}
+            "{CREATE} --set mirror.allow.full.truncation=true
+            A create other
             A write t 0
-            run add m t --replication-factor 1
+            run add m t other --replication-factor 1
             B reassign 1
             settle
             mark
