@@ -9,6 +9,7 @@ mod features;
 pub(crate) mod fixtures;
 mod journal;
 mod mixed_bucket;
+mod nodes;
 mod quorum_recovery;
 mod quotas;
 mod rolling;
@@ -16,6 +17,7 @@ mod source_ends;
 mod standby;
 mod start;
 mod subcommands;
+mod unfinished;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -13,7 +13,9 @@ use tarn_tests::settings::Settings;
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::wait;
 
-use super::fixtures::{self, FIFTH, FOURTH, SIXTH, fill, keep_history, open, start_former, unpack};
+use super::fixtures::{
+    self, FIFTH, FOURTH, SEVENTH, SIXTH, fill, keep_history, open, start_former, unpack,
+};
 use super::subcommands::Tool;
 use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
 use crate::archive::{await_uploaded, next_point, time_text};
@@ -73,6 +75,11 @@ fn an_empty_cluster_restores_from_the_bucket_of_the_sixth_release() {
     restore_from_bucket(SIXTH);
 }
 
+#[test]
+fn an_empty_cluster_restores_from_the_bucket_of_the_seventh_release() {
+    restore_from_bucket(SEVENTH);
+}
+
 fn restore_from_bucket(release: &str) {
     let recorded = fixtures::read_json(release, "bucket");
     let bucket = unpack(release, "bucket");
@@ -96,6 +103,11 @@ fn restore_points_tiers_and_offset_gaps_of_the_fifth_release_keep_working() {
 #[test]
 fn restore_points_tiers_and_offset_gaps_of_the_sixth_release_keep_working() {
     use_standby(SIXTH, 6);
+}
+
+#[test]
+fn restore_points_tiers_and_offset_gaps_of_the_seventh_release_keep_working() {
+    use_standby(SEVENTH, 7);
 }
 
 fn use_standby(release: &str, level: i16) {

@@ -14,7 +14,7 @@ use tarn_tests::process::Scratch;
 use tarn_tests::tarn::{Tarn, program, write_config};
 use tarn_tests::{raw, wait};
 
-use super::fixtures::{FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, recorded};
+use super::fixtures::{FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, recorded};
 use super::{alter_brokers, await_log, call, fails, run, succeeds, text};
 
 #[test]
@@ -27,7 +27,7 @@ fn configs_that_earlier_releases_accepted_are_accepted_unless_they_promise_secur
         "principal.",
         "mirror.describe.configs.sensitive",
     ];
-    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH] {
+    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
         let recorded = recorded(release);
         let settable = recorded["settable"].as_object().unwrap();
         assert!(settable.len() > 40);

@@ -5,7 +5,8 @@
 //!   part of its log. Kafka still has the old log.
 //! * Mirror `keeping` has an offset gap, which `--keep-offsets` has filled on Kafka.
 //! * Mirror `undone` has returned a part of the topics `log` and `table`. An earlier undo of `log`
-//!   has finished, and the compaction of `table` is paused. This mirror has the policies.
+//!   has finished. The undo of `table` is a rollback, which has paused its compaction. This mirror
+//!   has the policies.
 
 use std::process::Command;
 
@@ -22,7 +23,7 @@ use super::failback::{
     self, KAFKA_SETTINGS, TARN_SETTINGS, content_from, failback, finish_and_resume, parse_records,
     read, tool,
 };
-use super::fixtures::{self, FIFTH, SIXTH, fill, keep_history, open, start_former};
+use super::fixtures::{self, FIFTH, SEVENTH, SIXTH, fill, keep_history, open, start_former};
 use super::subcommands::Tool;
 use super::{format_level, former_program, run, succeeds};
 use crate::archive::undo::{await_config, numbered, set, table, values, write};
@@ -30,28 +31,29 @@ use crate::archive::{delete_records, time_text};
 use crate::fixture::{leave_open, three_transactions};
 
 const MIRRORS: [&str; 4] = ["plain", "replacing", "keeping", "undone"];
-const SETTINGS: [(&str, &str); 2] = [TARN_SETTINGS, ("archive.local.min.free.percent", "0")];
+pub(super) const SETTINGS: [(&str, &str); 2] =
+    [TARN_SETTINGS, ("archive.local.min.free.percent", "0")];
 /// The archive is kept for 100 years.
-const UNDONE_CONFIGS: &str = "--set mirror.archive.retention.ms=3153600000000 \
+pub(super) const UNDONE_CONFIGS: &str = "--set mirror.archive.retention.ms=3153600000000 \
     --set mirror.archive.point.interval.ms=1000 --set mirror.failover.consistent=true \
     --set mirror.failover.fence=true --set mirror.promote.require.check=true";
 /// In `replacing` and `keeping`, the offsets of the records that only Kafka had.
 const LOST_OFFSETS: [i64; 2] = [4, 5];
 const OFFSET_GAP: i64 = 100;
 /// An undo stops at the record with this key, which exceeds `max.message.bytes`.
-const LARGE_KEY: u32 = 6;
+pub(super) const LARGE_KEY: u32 = 6;
 /// The plan of an undo does not read the records for a limit of about the default size.
 const STOPPING_LIMIT: i64 = 1 << 20;
-const SUFFICIENT_LIMIT: i64 = 2 << 20;
-const LARGE_BYTES: usize = 1_100_000;
+pub(super) const SUFFICIENT_LIMIT: i64 = 2 << 20;
+pub(super) const LARGE_BYTES: usize = 1_100_000;
 const LARGE_BYTES_OF_FIFTH: usize = 400;
-const MIN_LAG: &str = "min.compaction.lag.ms";
+pub(super) const MIN_LAG: &str = "min.compaction.lag.ms";
 
 fn large_value(bytes: usize) -> String {
     format!("old {}", "x".repeat(bytes))
 }
 
-fn old_values(large_bytes: usize) -> Vec<String> {
+pub(super) fn old_values(large_bytes: usize) -> Vec<String> {
     let mut values = numbered("old", 0..10);
     values[LARGE_KEY as usize] = large_value(large_bytes);
     values
@@ -140,6 +142,12 @@ fn failbacks_and_undos_that_the_sixth_release_began_end_with_the_right_records()
     finish(SIXTH, &fixtures::read_json(SIXTH, "copies"), LARGE_BYTES);
 }
 
+#[test]
+fn failbacks_and_undos_that_the_seventh_release_began_end_with_the_right_records() {
+    let recorded = fixtures::read_json(SEVENTH, "copies");
+    finish(SEVENTH, &recorded, LARGE_BYTES);
+}
+
 fn finish(release: &str, recorded: &Value, large_bytes: usize) {
     let kafka = Kafka::start_on(fixtures::unpack(release, "copies-kafka"), &KAFKA_SETTINGS);
     let address = kafka.bootstrap();
@@ -225,7 +233,7 @@ fn populate_keeping(tool: &Tool<'_>, source: &Cluster) -> Value {
 }
 
 /// The time of a restore point that was begun after now.
-fn next_point(tool: &Tool<'_>) -> String {
+pub(super) fn next_point(tool: &Tool<'_>) -> String {
     let now_ms = jiff::Timestamp::now().as_millisecond();
     wait::until(SETTLE_LIMIT, "two more restore points", || {
         let list = tool.json("restore undone --list");
@@ -236,12 +244,20 @@ fn next_point(tool: &Tool<'_>) -> String {
 }
 
 /// Runs an undo that Kafka stops at the large record.
-fn interrupt_undo(tool: &Tool<'_>, source: &Cluster, topic: &str, undo: &str) {
+pub(super) fn interrupt_undo(tool: &Tool<'_>, source: &Cluster, topic: &str, undo: &str) {
     set(source, topic, "max.message.bytes", STOPPING_LIMIT);
     let output = tool.run(undo);
     assert!(output.stdout.contains("max.message.bytes"), "{output:?}");
     assert_eq!(output.code, 1);
     set(source, topic, "max.message.bytes", SUFFICIENT_LIMIT);
+}
+
+pub(super) fn write_old_values(source: &Cluster, topic: &str) {
+    write(source, topic, "old", 0..LARGE_KEY);
+    let large = json!([{"key": LARGE_KEY.to_string(), "value": large_value(LARGE_BYTES)}]);
+    let limit = json!({"max.request.size": SUFFICIENT_LIMIT.to_string()});
+    source.produce(topic, large, limit);
+    write(source, topic, "old", LARGE_KEY + 1..10);
 }
 
 fn populate_undone(tool: &Tool<'_>, source: &Cluster) -> Value {
@@ -252,10 +268,7 @@ fn populate_undone(tool: &Tool<'_>, source: &Cluster) -> Value {
         "max.message.bytes": limit});
     source.create_topic("table", 1, compacted);
     for topic in ["log", "table"] {
-        write(source, topic, "old", 0..LARGE_KEY);
-        let large = json!([{"key": LARGE_KEY.to_string(), "value": large_value(LARGE_BYTES)}]);
-        source.produce(topic, large, json!({"max.request.size": limit}));
-        write(source, topic, "old", LARGE_KEY + 1..10);
+        write_old_values(source, topic);
     }
     let address = &tool.source;
     tool.json(&format!(

@@ -3,7 +3,8 @@
 //! Each release has a source, a destination that mirrors it, and `recorded.json` with what that
 //! release returned. [`record`] writes all three. From the third release on, the modules
 //! `standby` and `failback` add their own, and from the fourth on, `bucket` does. From the fifth
-//! on, `copies` takes the place of `failback`.
+//! on, `copies` takes the place of `failback`, and the seventh adds `unfinished`. The module `nodes`
+//! has three nodes of the second and of the sixth release.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,6 +32,7 @@ pub(super) const THIRD: &str = "c2014736";
 pub(crate) const FOURTH: &str = "2c6efc13";
 pub(super) const FIFTH: &str = "fa04d19e";
 pub(super) const SIXTH: &str = "7c0e33cb";
+pub(super) const SEVENTH: &str = "89414a92";
 
 const MIRRORED: [&str; 3] = ["a-live", "b-paused", "stopped"];
 /// Commands that change nothing.
@@ -47,27 +49,6 @@ const QUERIES: [&str; 12] = [
     "mirrors --remove --mirror dr",
     "mirrors --verify --mirror dr --topic a-live --json",
     "mirror-acls --list",
-];
-/// The lag of the paused topic is as old as the archives.
-const CHECK: &str = "check dr --max-rpo 36500d";
-const CONSISTENT: &str = "failover dr a-live --consistent --dry-run";
-/// Queries of `tarn mirror`, from the third release on.
-const SUBCOMMANDS: [&str; 15] = [
-    "list",
-    "status",
-    "status dr a-live",
-    "status dr --groups",
-    "status missing",
-    CHECK,
-    "check dr --max-rpo 36500d --strict",
-    "history dr --kind command,failover",
-    "failover dr a-live --dry-run",
-    CONSISTENT,
-    "failover dr a-live",
-    "failover dr",
-    "failback dr a-live --dry-run",
-    "failback dr stopped --dry-run",
-    "verify dr a-live",
 ];
 /// Commands that run in this order once the directories are archived.
 const CHANGES: [&str; 5] = [
@@ -115,14 +96,17 @@ pub(super) fn archive(release: &str, side: &str, dir: &Path) {
     fs::copy(dir.join(&archive), folder(release).join(&archive)).unwrap();
 }
 
+/// They keep an archive small, and its group offsets from expiring.
+pub(super) const ARCHIVED_SETTINGS: [(&str, &str); 3] = [
+    ("offsets.topic.num.partitions", "2"),
+    ("mirror.state.topic.num.partitions", "2"),
+    ("offsets.retention.minutes", "2147483647"),
+];
+
 fn start(scratch: Scratch, settings: &[(&str, &str)]) -> Tarn {
-    let small = [
-        ("offsets.topic.num.partitions", "2"),
-        ("mirror.state.topic.num.partitions", "2"),
-        ("offsets.retention.minutes", "2147483647"),
-    ];
+    let settings = [&ARCHIVED_SETTINGS, settings].concat();
     let placement = placements(1).remove(0);
-    write_config(scratch.path(), &placement, &[&small, settings].concat());
+    write_config(scratch.path(), &placement, &settings);
     let mut node = Tarn::launch_in(scratch, &placement);
     node.await_ready();
     node
@@ -365,6 +349,11 @@ fn data_and_subcommands_of_the_sixth_release_keep_working() {
     upgrade(SIXTH, 6);
 }
 
+#[test]
+fn data_and_commands_of_the_seventh_release_keep_working() {
+    upgrade(SEVENTH, 7);
+}
+
 /// The broker configs that can be set at run time, each with a value that was accepted.
 fn settable_configs(node: &Tarn) -> Value {
     let broker = DescribeConfigsResource::default()
@@ -425,7 +414,7 @@ fn populate(pair: &Pair, is_first: bool) {
 #[ignore = "rewrites tests/releases/$TARN_TEST_RELEASE with TARN_TEST_FORMER_BIN"]
 fn record() {
     let release = release_to_record();
-    let (is_first, has_subcommands) = (release == FIRST, former_has_format_3());
+    let (is_first, has_format_3) = (release == FIRST, former_has_format_3());
     let former = |settings: &[(&str, &str)]| start_former(Scratch::new("former"), settings);
     let mut pair = Pair {
         source: former(&[]),
@@ -433,7 +422,7 @@ fn record() {
         program: former_program(),
     };
     populate(&pair, is_first);
-    if has_subcommands {
+    if has_format_3 {
         keep_history(&pair.destination);
         let offset = json!({"group": "synced", "topic": "a-live", "offset": 2});
         pair.source.cluster().call("commit_offset", offset.clone());
@@ -466,15 +455,6 @@ fn record() {
     let queries = &QUERIES[..QUERIES.len() - if is_first { 2 } else { 0 }];
     let outputs = |commands: &[&str]| commands.iter().map(|c| pair.output(c)).collect::<Value>();
     let mut recorded = json!({"content": pair.content(), "queries": outputs(queries)});
-    if has_subcommands {
-        let tool = pair.subcommands();
-        wait::until(SETTLE_LIMIT, "the mirror is ready", || {
-            let outputs = [CHECK, CONSISTENT].map(|command| tool.run(command));
-            let is_ready = outputs.iter().all(|output| output.code == 0);
-            is_ready.then_some(()).ok_or(format!("{outputs:?}"))
-        });
-        recorded["subcommands"] = tool.record(&SUBCOMMANDS);
-    }
     recorded["changes"] = outputs(&CHANGES);
     recorded["settable"] = settable_configs(&pair.source);
     write_json(&release, "recorded", &recorded);

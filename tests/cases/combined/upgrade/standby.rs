@@ -10,7 +10,9 @@ use tarn_tests::raw::{self, Topic};
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::wait;
 
-use super::fixtures::{self, FIFTH, FOURTH, SIXTH, THIRD, fill, keep_history, open, start_former};
+use super::fixtures::{
+    self, FIFTH, FOURTH, SEVENTH, SIXTH, THIRD, fill, keep_history, open, start_former,
+};
 use super::subcommands::Tool;
 use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
 use crate::fixture::{leave_open, open_transactional, three_transactions};
@@ -107,6 +109,11 @@ fn a_killed_standby_of_the_fifth_release_keeps_its_state_and_fails_over_consiste
 #[test]
 fn a_killed_standby_of_the_sixth_release_keeps_its_state_and_fails_over_consistently() {
     fail_over(SIXTH, 6, &fixtures::read_json(SIXTH, "standby"));
+}
+
+#[test]
+fn a_killed_standby_of_the_seventh_release_keeps_its_state_and_fails_over_consistently() {
+    fail_over(SEVENTH, 7, &fixtures::read_json(SEVENTH, "standby"));
 }
 
 fn fail_over(release: &str, level: i16, recorded: &Value) {
