@@ -4,7 +4,10 @@
 
 mod applications;
 mod mistakes;
+mod page;
+mod readme;
 mod refunds;
+mod terminal;
 mod transcript;
 pub(crate) mod tutorial;
 

@@ -4,9 +4,7 @@
 //! Between the steps, the user tries the other guides on the same cluster.
 
 mod guides;
-mod page;
 mod removal;
-mod terminal;
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -21,8 +19,8 @@ use tarn_tests::process::{Scratch, defect_in};
 use tarn_tests::tarn::program;
 
 use self::guides::{VISITS, Visit};
-use self::page::Step;
-use self::terminal::{Outcome, QUESTION, Terminal};
+use super::page::{self, Step};
+use super::terminal::{Outcome, QUESTION, Terminal};
 use super::{CONSOLE_CONSUMER, LIMIT, steady};
 
 const PAGE: &str = "tutorial.md";
@@ -71,7 +69,7 @@ const SCREEN_LINES_MAX: usize = 25;
 const SCREEN_COLUMNS: usize = 80;
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
-fn repository() -> PathBuf {
+pub(super) fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
