@@ -32,6 +32,7 @@ fn check(seed: u64, outage: Outage, features: &[Feature], ctrl_c: &[(usize, u64)
     });
     let plan = Plan {
         brokers: 1,
+        has_default_mirror: false,
         outage,
         second_failure: None,
         ctrl_c: Vec::from_iter(presses.map(|ctrl_c| (Phase::Resume, ctrl_c))),

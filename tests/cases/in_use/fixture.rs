@@ -154,6 +154,25 @@ impl Fixture {
 
     /// Creates the mirror `prod` as docs/setup.md does. `configs` are the operator's own lines.
     pub(super) fn set_up_mirror(&self, configs: &str) {
+        let source = self.prepare_mirror(configs);
+        self.shell.run_ok(&format!(
+            "tarn mirror setup prod --source {source} --config-file mirror.properties"
+        ));
+        self.shell.run_ok("tarn mirror apply prod.yaml");
+        self.tarn.await_acls_of(PRODUCER);
+    }
+
+    /// Creates the mirror `prod` of all topics, with its login, these `configs` and no others.
+    pub(super) fn create_default_mirror(&self, configs: &str) {
+        let source = self.prepare_mirror(&format!("mirror.topics.include=.*\n{configs}"));
+        self.shell.run_ok(&format!(
+            "tarn mirror create prod --source {source} --config-file mirror.properties"
+        ));
+        self.tarn.await_acls_of(PRODUCER);
+    }
+
+    /// Writes the client properties, grants the mirror's permissions, and returns Kafka's address.
+    fn prepare_mirror(&self, configs: &str) -> String {
         let shell = &self.shell;
         shell.write(SOURCE_ADMIN_FILE, &login("super"));
         shell.write("mirror.properties", &(login(MIRROR_USER) + configs));
@@ -163,11 +182,7 @@ impl Fixture {
              --command-config {SOURCE_ADMIN_FILE}"
         ));
         self.kafka.await_acls_of(MIRROR_USER);
-        shell.run_ok(&format!(
-            "tarn mirror setup prod --source {source} --config-file mirror.properties"
-        ));
-        shell.run_ok("tarn mirror apply prod.yaml");
-        self.tarn.await_acls_of(PRODUCER);
+        source
     }
 
     /// Waits until Tarn has these topics, the offsets of these groups, and a consistent point.

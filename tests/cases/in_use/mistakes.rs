@@ -10,7 +10,7 @@ use tarn_model::in_use::Result;
 use tarn_model::in_use::mistakes::{Damage, Event, Operator};
 
 pub(super) use self::plan::plan_of;
-use self::plan::{Plan, Topics};
+use self::plan::{Plan, Setting};
 use self::scene::Scene;
 use super::fixture::passed;
 
@@ -35,7 +35,7 @@ pub(super) fn run(plan: &Plan) {
 /// Causes the events of one stage, and returns once the status shows what they have done.
 fn cause_all(
     scene: &mut Scene,
-    operator: &mut Operator<'_, Topics>,
+    operator: &mut Operator<'_, Setting>,
     events: &[Event],
 ) -> Result<Vec<Damage>> {
     let has_lag = events.iter().any(|event| event.has_lag);

@@ -153,6 +153,8 @@ const OPTIONAL_INPUTS: [(Feature, Topic); 6] = [
 pub(super) struct Plan {
     /// Of Kafka.
     pub(super) brokers: usize,
+    /// The mirror has default configs instead of the file of `setup`, so it sets no fence.
+    pub(super) has_default_mirror: bool,
     pub(super) outage: Outage,
     pub(super) second_failure: Option<Moment>,
     /// Each interrupts one command of its kind, in this order. The requests for the plan of a
@@ -167,6 +169,7 @@ impl Plan {
         let has_second_failure = seed % CYCLE >= CYCLE / 2;
         let mut plan = Plan {
             brokers: if turn % 7 == 6 { 3 } else { 1 },
+            has_default_mirror: (turn / OUTAGES.len()).is_multiple_of(2),
             outage: OUTAGES[turn % OUTAGES.len()],
             second_failure: has_second_failure.then_some(MOMENTS[turn % MOMENTS.len()]),
             ctrl_c: Vec::new(),
@@ -193,7 +196,7 @@ impl Plan {
         let repeats = self.second_failure == Some(Moment::Resumed);
         let fits = match feature {
             Feature::Crash => is_real && self.brokers == 1,
-            Feature::MovingStoredOffsets => is_real && !repeats,
+            Feature::MovingStoredOffsets => is_real && !repeats && !self.has_default_mirror,
             Feature::NewTopic => !repeats,
             Feature::ExcludedTopic => self.moves_producer() && !repeats,
             Feature::IdleTopic => self.moves_producer(),
@@ -267,6 +270,8 @@ fn any_thirty_consecutive_seeds_have_every_shape_and_incident() {
                 .any(|plan| plan.outage == Outage::Real && plan.second_failure == Some(moment));
             assert!(is_covered, "no failure {moment:?} from seed {first}");
         }
+        let defaults = plans.iter().filter(|plan| plan.has_default_mirror);
+        assert!(2 * defaults.count() >= plans.len(), "from seed {first}");
         let sizes = BTreeSet::from_iter(plans.iter().map(|plan| plan.brokers));
         assert_eq!(sizes, BTreeSet::from([1, 3]), "from seed {first}");
     }

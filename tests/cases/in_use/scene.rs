@@ -26,11 +26,13 @@ const SLOW_ROUND_PAUSE: Duration = Duration::from_secs(8);
 
 /// The lines of the mirror's file that the operator has written.
 fn mirror_configs(plan: &Plan) -> String {
-    let lines = [
+    let mut lines = vec![
         (Feature::MovingStoredOffsets, OFFSET_GAP),
         (Feature::ExcludedTopic, "mirror.topics.exclude=__.*,logs\n"),
-        (Feature::IdleTopic, "mirror.failover.fence=false\n"),
     ];
+    if !plan.has_default_mirror {
+        lines.push((Feature::IdleTopic, "mirror.failover.fence=false\n"));
+    }
     let chosen = lines.into_iter().filter(|(feature, _)| plan.has(*feature));
     chosen.map(|(_, line)| line).collect()
 }
@@ -84,7 +86,10 @@ impl Scene {
         if plan.has(Feature::ExcludedTopic) {
             write_log(&scene.fixture.kafka);
         }
-        scene.fixture.set_up_mirror(&mirror_configs(plan));
+        match plan.has_default_mirror {
+            true => scene.fixture.create_default_mirror(&mirror_configs(plan)),
+            false => scene.fixture.set_up_mirror(&mirror_configs(plan)),
+        }
         scene
     }
 

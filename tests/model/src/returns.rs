@@ -1,9 +1,9 @@
 //! Follows the status's advice from an outage back to Kafka, and judges what Kafka has afterwards.
 //!
 //! Cluster A has mirroring disabled and stands in for a Kafka that has been in use. Cluster B
-//! mirrors it with the file that `tarn mirror setup` writes. A [`Plan`] says what goes wrong, but
-//! names no command: the operator takes those from the status. [`mistakes`] has the same clusters,
-//! applications and oracle, and deletes data instead.
+//! mirrors it with the default configs, or with the file that `tarn mirror setup` writes. A
+//! [`Plan`] says what goes wrong, but names no command: the operator takes those from the
+//! status. [`mistakes`] has the same clusters, applications and oracle, and deletes data instead.
 
 mod applications;
 pub mod mistakes;
@@ -40,7 +40,7 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     if plan.is_distant {
         world.make_kafka_distant();
     }
-    shell::set_up_mirror(&world, "")?;
+    shell::start_mirror(&world, "")?;
     applications.run_rounds(PROTECTED_ROUNDS)?;
 
     world.break_link();

@@ -26,9 +26,15 @@ const FIXED_SCENARIOS: usize = 3;
 const ALL_RECORDS: Change = Change::DeleteRecords(100);
 const OLDER_HALF: Change = Change::DeleteRecords(50);
 
-/// The topics of an incident, with those to which nothing happens.
-pub(super) type Topics = BTreeSet<Topic>;
-pub(in crate::in_use) type Plan = mistakes::Plan<Topics>;
+#[derive(Clone, Debug)]
+pub(in crate::in_use) struct Setting {
+    /// The topics of an incident, with those to which nothing happens.
+    pub(super) topics: BTreeSet<Topic>,
+    /// The mirror has default configs instead of the file of `setup`.
+    pub(super) has_default_mirror: bool,
+}
+
+pub(in crate::in_use) type Plan = mistakes::Plan<Setting>;
 /// The stages, and the features that a seed with them always has.
 type Scenario = (&'static [&'static [Event]], &'static [Feature]);
 
@@ -104,7 +110,11 @@ pub(in crate::in_use) fn plan_of(seed: u64) -> Plan {
     let mut random = Random(seed);
     let pause_ms = random.below(POINT_INTERVAL_MS) as u64;
     let mut plan = Plan {
-        setting: Topics::from([Mails]),
+        setting: Setting {
+            topics: BTreeSet::from([Mails]),
+            // Each scenario gets both kinds of mirror in two cycles.
+            has_default_mirror: (seed + seed / CYCLE).is_multiple_of(2),
+        },
         stages: Vec::from_iter(stages.iter().map(|events| events.to_vec())),
         features: BTreeSet::from_iter(features.iter().copied()),
         interruption: None,
@@ -118,7 +128,7 @@ pub(in crate::in_use) fn plan_of(seed: u64) -> Plan {
     }
     for event in plan.stages.iter_mut().flatten() {
         event.pause_ms = pause_ms;
-        plan.setting.insert(event.topic);
+        plan.setting.topics.insert(event.topic);
         match event.change {
             // Otherwise the cleaner merges the old segments with a new one, and nothing expires.
             LoseCleanupPolicy => _ = plan.features.insert(CompactionLag),
@@ -149,6 +159,7 @@ fn vary(plan: &mut Plan, random: &mut Random) {
         plan.stages.last_mut().expect("a stage").push(extra);
     }
     plan.setting
+        .topics
         .insert(random.pick([Readings, Metrics, Profiles]));
     // The mirror would see only the second event in a topic.
     let repeats_topic = |pair: &[Event]| pair[0].topic == pair[1].topic;

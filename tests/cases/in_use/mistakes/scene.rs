@@ -62,7 +62,7 @@ impl Scene {
         let has_dedicated_controller = false;
         let fixture = Fixture::start(brokers, has_dedicated_controller);
         let define = |&topic: &Topic| (topic, create_topic(plan, &fixture, topic));
-        let definitions = plan.setting.iter().map(define).collect();
+        let definitions = plan.setting.topics.iter().map(define).collect();
         let mut users = Users::start(plan, &fixture.kafka);
         users.applications.ledger.definitions = definitions;
         let mut scene = Scene {
@@ -73,7 +73,11 @@ impl Scene {
         };
         scene.run_all();
         let points = format!("mirror.archive.point.interval.ms={POINT_INTERVAL_MS}\n");
-        scene.fixture.set_up_mirror(&(points + QUICK_MIRROR));
+        let periods = points + QUICK_MIRROR;
+        match plan.setting.has_default_mirror {
+            true => scene.fixture.create_default_mirror(&periods),
+            false => scene.fixture.set_up_mirror(&periods),
+        }
         scene
     }
 
@@ -190,7 +194,7 @@ impl Scene {
     pub(super) fn judge(&mut self, bounds: &Bounds) -> Result {
         // This comes first, because the producer creates a missing topic, and a wrong config can
         // prevent the compaction.
-        for topic in self.plan.setting.clone() {
+        for topic in self.plan.setting.topics.clone() {
             self.judge_definition(topic)?;
         }
         self.run_all();

@@ -45,13 +45,13 @@ impl Users {
             member: plan.has(Feature::RunningGroup).then(|| kafka.join(MAILER)),
             updated_accounts: 0,
         };
-        if plan.setting.contains(&Topic::Profiles) {
+        if plan.setting.topics.contains(&Topic::Profiles) {
             let timestamp_ms = now_ms() - ACCOUNT_AGE_MS;
             let accounts = (0..ACCOUNTS).map(|index| users.account(index, timestamp_ms));
             let accounts = Vec::from_iter(accounts);
             users.write(kafka, Topic::Profiles, accounts);
         }
-        let topics = Vec::from_iter(plan.setting.iter().copied());
+        let topics = Vec::from_iter(plan.setting.topics.iter().copied());
         let applications = &mut users.applications;
         applications.write_history(kafka, &topics, &HISTORY_AGES_MS);
         users

@@ -37,6 +37,17 @@ pub(super) fn rows(list: &Value) -> &[Value] {
 }
 
 impl World<'_> {
+    /// The option of a failover, unless the default must give the same result. By default, a
+    /// failover keeps transactions whole, and keeps all records if there are no transactions.
+    fn choice_of(&self, failover: Command) -> &'static str {
+        let has_transactions = !self.transactions.is_empty();
+        match failover {
+            Command::Failover if has_transactions => "--consistent=false ",
+            Command::ConsistentFailover if !has_transactions => "--consistent ",
+            _ => "",
+        }
+    }
+
     pub(super) fn command_line(&self, command: Command) -> String {
         let dir = self.dir.display();
         let target = format!("{MIRROR} {TOPIC}");
@@ -60,8 +71,9 @@ impl World<'_> {
             Command::Pause => format!("pause {target}"),
             Command::Resume => format!("resume {target}"),
             Command::PreviewFailover => format!("failover {target} --dry-run"),
-            Command::Failover => format!("failover {target} --yes"),
-            Command::ConsistentFailover => format!("failover {target} --consistent --yes"),
+            Command::Failover | Command::ConsistentFailover => {
+                format!("failover {target} {}--yes", self.choice_of(command))
+            }
             Command::Promote => format!("promote {target} {quiet} --lease 5s"),
             Command::Unfence => format!("unfence {MIRROR} --all"),
             Command::Failback => format!("failback {target} {quiet} --deadline 20s"),

@@ -117,6 +117,9 @@ fn broker_configs(plan: &Plan, side: Side) -> String {
         "mirror.state.topic.num.partitions=3".into(),
         "mirror.metadata.refresh.interval.ms=3000".into(),
         "log.retention.ms=-1".into(),
+        // Neither the archive nor the check may depend on how full the machine's disk is.
+        "archive.local.min.free.percent=0".into(),
+        "mirror.check.min.disk.free.percent=0".into(),
         // Idle traffic is most of the cost of a run.
         "replica.fetch.wait.max.ms=1500".into(),
         "broker.heartbeat.interval.ms=800".into(),

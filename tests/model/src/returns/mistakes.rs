@@ -45,7 +45,7 @@ fn play(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     let world = World::start(plan.setting.site, plan, host, dir)?;
     let mut scene = Scene::start(&world, plan)?;
     let mut operator = Operator::new(plan);
-    shell::set_up_mirror(&world, MIRROR_CONFIGS)?;
+    shell::start_mirror(&world, MIRROR_CONFIGS)?;
     scene.applications.run_rounds(PROTECTED_ROUNDS)?;
     set_point_interval(&world, plan.setting.point_interval_ms)?;
 

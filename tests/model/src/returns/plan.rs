@@ -18,6 +18,8 @@ pub struct Plan {
     pub seed: u64,
     /// Kafka and Tarn.
     pub shapes: [Shape; 2],
+    /// The mirror has default configs instead of the file of `setup`, so it sets no fence.
+    pub has_default_mirror: bool,
     /// Kafka's topics have an ACL, so `setup` enables the fence.
     pub has_acls: bool,
     /// Another tenant always has an offset pending on Kafka, and a client has a small quota.
@@ -118,6 +120,7 @@ impl Plan {
         Self {
             seed: 0,
             shapes: [Shape::Single; 2],
+            has_default_mirror: false,
             has_acls: false,
             has_tenants: false,
             is_distant: false,
@@ -140,7 +143,8 @@ impl Plan {
         }
     }
 
-    /// Any four consecutive seeds have two real outages, a false alarm and a partial move.
+    /// Any four consecutive seeds have two real outages, a false alarm and a partial move. Four
+    /// seeds with a default mirror take turns with four that use `setup`.
     pub fn generate(seed: u64) -> Self {
         let mut plan = Self::generate_outage(seed);
         plan.draw_habits(&mut Random(!seed.rotate_left(32)));
@@ -159,6 +163,7 @@ impl Plan {
                 [Combined, Single],
                 [Single, Combined],
             ]),
+            has_default_mirror: (seed / 4).is_multiple_of(2),
             has_acls: random.percent(60),
             has_tenants: random.percent(40),
             records_per_round: 1 + random.below(4),
@@ -219,6 +224,10 @@ impl Plan {
         }
     }
 
+    fn is_fenced(&self) -> bool {
+        self.has_acls && !self.has_default_mirror
+    }
+
     pub(super) fn habits(&self) -> Habits {
         let mut staying_topics = Vec::from(INPUTS);
         staying_topics.retain(|topic| self.mirrors_staying_topics && !self.moved.contains(topic));
@@ -230,7 +239,7 @@ impl Plan {
             // A failback can be killed, and then prints no plan.
             reads_every_plan: true,
             staying_topics,
-            is_fenced: self.has_acls,
+            is_fenced: self.is_fenced(),
             extra_option: self.extra_option.clone(),
         }
     }
@@ -239,6 +248,7 @@ impl Plan {
         Site {
             seed: self.seed,
             shapes: self.shapes,
+            has_default_mirror: self.has_default_mirror,
             has_acls: self.has_acls,
             has_tenants: self.has_tenants,
             records_per_round: self.records_per_round,
@@ -257,7 +267,7 @@ impl Plan {
     /// One of the phases that this outage is likely to have.
     fn draw_phase(&self, random: &mut Random) -> Phase {
         let mut phases = vec![Phase::Failover];
-        if self.has_acls {
+        if self.is_fenced() {
             phases.push(Phase::Unfence);
         }
         if self.moved.len() < INPUTS.len() {

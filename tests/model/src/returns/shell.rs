@@ -12,14 +12,14 @@ use crate::requests::{MIRROR, Result};
 
 const COMMAND_LIMIT: Duration = Duration::from_secs(300);
 
-/// The timeouts of an incident, which keep the simulated outages short. `setup` chooses the rest.
-/// The user in Kafka's ACL never connects.
-const MIRROR_CONFIGS: &str = "\
+/// The timeouts of an incident, which keep the simulated outages short.
+const TIMEOUTS: &str = "\
 request.timeout.ms=4000
 mirror.socket.timeout.ms=4000
 socket.connection.setup.timeout.ms=4000
-mirror.check.ignore.names=User:reader-0
 ";
+/// The user in Kafka's ACL never connects.
+const IGNORED_USER: &str = "mirror.check.ignore.names=User:reader-0\n";
 
 fn show(world: &World<'_>, outcome: Outcome) -> Outcome {
     let Outcome {
@@ -78,14 +78,36 @@ pub(super) fn run_beside<'a, S: AsMut<Applications<'a>>>(
     Err(format!("`{line}` does not end"))
 }
 
-/// Applies the file of `setup`, and waits until the mirror has a consistent point. `setup` also
-/// gets the lines of `properties`.
-pub(super) fn set_up_mirror(world: &World<'_>, properties: &str) -> Result {
-    let configs = world.dir.join("mirror.properties");
-    let file = world.dir.join("mirror.yaml");
+/// Creates the mirror, and waits until it has a consistent point. The lines of `periods` shorten
+/// its periods.
+pub(super) fn start_mirror(world: &World<'_>, periods: &str) -> Result {
     let logs = Topic::Logs.name();
     let exclusion = format!("mirror.topics.exclude=__.*,{TENANT_TOPIC},{logs}\n");
-    fs::write(&configs, exclusion + MIRROR_CONFIGS + properties).map_err(text)?;
+    let properties = exclusion + TIMEOUTS + periods;
+    match world.site.has_default_mirror {
+        true => create_with_defaults(world, &properties)?,
+        false => set_up(world, &properties)?,
+    }
+    await_protection(world)
+}
+
+fn create_with_defaults(world: &World<'_>, properties: &str) -> Result {
+    let configs = world.dir.join("mirror.properties");
+    fs::write(&configs, format!("mirror.topics.include=.*\n{properties}")).map_err(text)?;
+    let (source, configs) = (world.bootstrap(KAFKA), configs.display());
+    let line = format!("tarn mirror create {MIRROR} --source {source} --config-file {configs}");
+    let created = run(world, &line)?;
+    match created.code {
+        0 => Ok(()),
+        _ => Err(format!("create failed: {}", created.error())),
+    }
+}
+
+/// Applies the file that `setup` writes.
+fn set_up(world: &World<'_>, properties: &str) -> Result {
+    let configs = world.dir.join("mirror.properties");
+    let file = world.dir.join("mirror.yaml");
+    fs::write(&configs, format!("{properties}{IGNORED_USER}")).map_err(text)?;
     run(
         world,
         &format!(
@@ -105,6 +127,10 @@ pub(super) fn set_up_mirror(world: &World<'_>, properties: &str) -> Result {
     if applied.code != 0 {
         return Err(format!("apply failed: {}", applied.error()));
     }
+    Ok(())
+}
+
+fn await_protection(world: &World<'_>) -> Result {
     let preview = format!("tarn mirror failover {MIRROR} --all {DRY_RUN}");
     let mut status = Status::default();
     world.retry(TARN, "protect Kafka", |_| {

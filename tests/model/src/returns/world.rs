@@ -73,6 +73,7 @@ pub struct Site {
     /// Seeds the scheduler, the nodes and the choices of the applications.
     pub seed: u64,
     pub(super) shapes: [Shape; 2],
+    pub(super) has_default_mirror: bool,
     pub(super) has_acls: bool,
     pub(super) has_tenants: bool,
     pub(super) records_per_round: usize,

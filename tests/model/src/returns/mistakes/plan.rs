@@ -125,6 +125,7 @@ impl Plan {
         let site = Site {
             seed: 0,
             shapes: [Single; 2],
+            has_default_mirror: false,
             has_acls: false,
             has_tenants: false,
             records_per_round: 4,
@@ -142,10 +143,12 @@ impl Plan {
         }
     }
 
-    /// Any eight consecutive seeds begin with every change.
+    /// Any eight consecutive seeds begin with every change. Eight seeds with a default mirror
+    /// take turns with eight that use `setup`.
     pub fn generate(seed: u64) -> Self {
         let mut random = Random(seed);
-        let change = Change::ALL[(seed % Change::ALL.len() as u64) as usize];
+        let changes = Change::ALL.len() as u64;
+        let change = Change::ALL[(seed % changes) as usize];
         let stages = draw_stages(&mut random, change);
         let site = Site {
             seed,
@@ -155,6 +158,7 @@ impl Plan {
                 [Combined, Single],
                 [Single, Combined],
             ]),
+            has_default_mirror: (seed / changes).is_multiple_of(2),
             has_acls: random.percent(30),
             has_tenants: random.percent(30),
             records_per_round: 1 + random.below(4),
