@@ -203,16 +203,16 @@ fn is_excerpt(excerpt: &Value, whole: &Value) -> bool {
     }
 }
 
-/// What a command has printed with `--json`. The `diagnoses` simulations compare these recordings
+/// What a command has printed with `--json`. The `diagnoses` simulations compare these snapshots
 /// with today's output.
 fn recorded(script: &str, scene: &str, command: &str) -> Value {
-    let file = format!("tests/releases/7c0e33cb/diagnoses-{script}.json.gz");
-    let mut gzip = Command::new("gzip");
-    gzip.arg("-dc").arg(repository().join(file));
-    let outputs: Vec<Value> = serde_json::from_slice(&gzip.output().unwrap().stdout).unwrap();
-    let mut outputs = outputs.iter();
-    let output = outputs.find(|output| output["scene"] == scene && output["command"] == command);
-    let run: Value = serde_json::from_str(output.unwrap()["json"].as_str().unwrap()).unwrap();
+    let file = format!("crates/cli/tests/diagnoses/{script}.snapshot");
+    let snapshot = fs::read_to_string(repository().join(file)).unwrap();
+    let heading = format!("{scene} {command}\n");
+    let mut entries = snapshot.split("\n=== ");
+    let entry = entries.find(|entry| entry.starts_with(&heading));
+    let (_, json) = entry.expect(&heading).split_once("--- json\n").unwrap();
+    let run: Value = serde_json::from_str(json).unwrap();
     run["stdout"].clone()
 }
 

@@ -1,5 +1,5 @@
 //! A deletion that was intended is accepted by a command or by the mirror's policy.
-//! `tests/releases/diagnoses.txt` describes the lines of the scripts.
+//! `tests/diagnoses/scripts.txt` describes the lines of the scripts.
 
 use std::fs;
 

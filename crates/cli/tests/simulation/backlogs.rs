@@ -1,4 +1,4 @@
-//! Tracking and a salvage read megabytes from a distant source. `tests/releases/diagnoses.txt`
+//! Tracking and a salvage read megabytes from a distant source. `tests/diagnoses/scripts.txt`
 //! describes the lines, except for those in `tests/model/src/incident/backlogs.rs`.
 
 use serde_json::Value;

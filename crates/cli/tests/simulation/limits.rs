@@ -3,7 +3,7 @@
 
 use crate::judge_script;
 
-/// Both clusters write key 0. `tests/releases/diagnoses.txt` describes the lines.
+/// Both clusters write key 0. `tests/diagnoses/scripts.txt` describes the lines.
 const SCRIPT: &str = "
 run create m --config-file mirror.properties
 A create-table table

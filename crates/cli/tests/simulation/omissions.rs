@@ -1,5 +1,5 @@
 //! Topics that a user has excluded, that the source has lost, or that no pattern can select.
-//! `tests/releases/diagnoses.txt` describes the lines of the scripts.
+//! `tests/diagnoses/scripts.txt` describes the lines of the scripts.
 
 use serde_json::{Value, json};
 use tarn_model::incident::Printed;

@@ -6,7 +6,7 @@ use tarn_model::incident::Printed;
 use crate::judge_script;
 
 /// The failover is at offset 2, and loses two records. The group `g` is at offset 1, until it reads
-/// the new record after the gap. `tests/releases/diagnoses.txt` describes the lines.
+/// the new record after the gap. `tests/diagnoses/scripts.txt` describes the lines.
 const SCRIPT: &str = "
 run create m --config-file mirror.properties
 A grant

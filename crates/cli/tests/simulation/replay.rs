@@ -1,5 +1,5 @@
 //! An undo states what consumers will read again, and other tenants of the source do not hinder it.
-//! `tests/releases/diagnoses.txt` and `tests/model/src/incident/consumers.rs` describe the lines.
+//! `tests/diagnoses/scripts.txt` and `tests/model/src/incident/consumers.rs` describe the lines.
 
 use serde_json::{Value, json};
 use tarn_model::incident::Printed;

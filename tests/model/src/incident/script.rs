@@ -1,7 +1,7 @@
 //! Runs a script that leads a mirror through diagnoses, and keeps what commands print in each.
 //!
 //! A script names every command, so its states do not depend on what a release advises.
-//! `tests/releases/diagnoses.txt` describes the lines.
+//! `crates/cli/tests/diagnoses/scripts.txt` describes the lines.
 
 use std::collections::BTreeMap;
 use std::fs;
