@@ -330,6 +330,11 @@ impl Providers {
     }
 }
 
+/// Whether a value holds a reference on a broker that declares the provider which it names.
+pub(crate) fn has_reference_form(value: &str) -> bool {
+    candidates(value).next().is_some()
+}
+
 /// What has the form of a reference. Most values have none, and cost no compiled expression.
 fn candidates(value: &str) -> impl Iterator<Item = Captures<'_>> {
     let pattern = value.contains("${").then(|| REFERENCE.as_ref()).flatten();

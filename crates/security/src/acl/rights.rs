@@ -154,6 +154,11 @@ impl Authorizer {
         })
     }
 
+    /// `allow.everyone.if.no.acl.found`.
+    pub fn allows_without_acl(&self) -> bool {
+        self.allows_without_acl
+    }
+
     /// The rights of one request. `acls` is `None` while the node lacks metadata that the quorum
     /// has committed: a DENY may be among it, so only super users pass. `audit` hears of denials.
     pub fn rights(
