@@ -186,9 +186,7 @@ async function aWrongPasswordIsNoDisaster() {
   await choose(page, 'Edit mirror');
   await page.getByLabel('Bootstrap servers').fill(`${world.source},${alias}`);
   await click(page, 'Preview');
-  await see(page.getByRole('alert'), 'Enter the user and the password again');
-  const plan = await api(page, 'plans', { action: 'configure', mirror: 'prod', source: alias });
-  assert.match(plan.warnings.join(), /stored credentials/);
+  await see(page.getByRole('alert'), 'Give sasl.jaas.config again');
   await setPassword('wr"ong');
   await see(page, 'The source of mirror prod is up, but the mirror cannot authenticate');
   await look(page, 'rejected');

@@ -1,9 +1,7 @@
 //! The plans that create a mirror and change its configs.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
-use tarn_admin::{Admin, ConfigChange, ErrorKind, comma_list};
+use tarn_admin::{Admin, ConfigChange, ErrorKind};
 use tarn_mirror_model::config::BOOTSTRAP_SERVERS;
 use tarn_mirror_model::config::unknown::is_harmless;
 use tarn_security::sasl::{Mechanism, jaas_with_password};
@@ -79,17 +77,9 @@ pub(crate) async fn alter(
     admin
         .check_altered_patterns(mirror, &configs, &request.unset)
         .await?;
-    let moves_login = moves_login(admin, request, &configs).await?;
-    if moves_login {
-        admin.events().warn(
-            "The mirror will log in at the new address with its stored credentials. With PLAIN, \
-             that sends the password there.",
-        );
-    }
     let preview = json!({
         "configs": names(&configs),
         "unset": first(&request.unset),
-        "movesLogin": moves_login,
     });
     let set = (configs.iter().cloned()).map(|(key, value)| ConfigChange::Set(key, value));
     let unset = request.unset.iter().cloned().map(ConfigChange::Unset);
@@ -119,33 +109,6 @@ pub(crate) async fn run(
         admin.warn_of_wrong_address(mirror).await;
     }
     Ok(())
-}
-
-/// Whether the change adds an address of the source, and keeps a stored login.
-async fn moves_login(
-    admin: &Admin,
-    request: &ActionRequest,
-    configs: &Configs,
-) -> Result<bool, ApiError> {
-    let mut changed = configs.iter().map(|(key, _)| key).chain(&request.unset);
-    if changed.any(|key| key == LOGIN) {
-        return Ok(false);
-    }
-    let Some((_, servers)) = configs.iter().find(|(key, _)| key == BOOTSTRAP_SERVERS) else {
-        return Ok(false);
-    };
-    let rows = match admin.config_rows(&request.mirror).await {
-        // A user may be allowed to alter configs but not to read them.
-        Err(error) if error.is_denial() => return Ok(true),
-        rows => rows?,
-    };
-    let stored = |key: &str| rows.iter().find(|row| row.key == key && row.is_set);
-    let known = stored(BOOTSTRAP_SERVERS).and_then(|row| row.value.as_deref());
-    let known = BTreeSet::from_iter(comma_list(known.unwrap_or_default()));
-    let is_new = comma_list(servers)
-        .iter()
-        .any(|server| !known.contains(server));
-    Ok(is_new && stored(LOGIN).is_some())
 }
 
 /// The mechanism that the mirror has once `configs` are set.

@@ -12,7 +12,6 @@ import { button, commandLine, note, warnings } from './widgets.js';
 
 /** @type {Verb[]} When advised, these begin with their preview. The others may need input. */
 const WITHOUT_INPUT = ['failover', 'resume', 'salvage', 'unfence'];
-const LOGIN_AGAIN = 'The stored credentials would be sent to the new address. Enter the user and the password again, or set sasl.jaas.config.';
 
 class ActionDialog {
   /** @type {Plan | undefined} */
@@ -48,7 +47,6 @@ class ActionDialog {
     const { all, topics, regex, ...rest } = this.request;
     const selection = !this.options.hasTopics ? {} : all ? { all } : { topics, regex };
     this.plan = await this.post('plans', { ...rest, ...selection });
-    if (this.plan?.report.movesLogin) Object.assign(this, { plan: undefined, problem: LOGIN_AGAIN });
     this.typed = '';
     redraw();
   }

@@ -213,7 +213,6 @@ interface ActionReport {
   fence?: boolean;
   fenceWarning?: string | null;
   fences?: Rows<{ topic: string; state: 'pending' | 'set' | 'impossible'; reason: string | null }>;
-  movesLogin?: boolean;
   salvage?: { records: number; newRecords: number };
   failback?: Failback;
   restore?: Restore;

@@ -11,17 +11,19 @@ use regex_syntax::hir::literal::{Extractor, Literal};
 use tarn_controller::{ApiError, ConfigChange, ConfigOp};
 use tarn_metadata::config::split_list;
 use tarn_metadata::{Configs, Image};
+use tarn_mirror_model::config::acl_rules::{ACL_INCLUDE, ACL_SYNC};
 use tarn_mirror_model::config::patterns::{EXPRESSIONS_LEN_MAX, LIST_LEN_MAX, Patterns};
-use tarn_mirror_model::config::{self, TOPICS_EXCLUDE, TOPICS_INCLUDE};
+use tarn_mirror_model::config::{self, MirrorConfig, TOPICS_EXCLUDE, TOPICS_INCLUDE};
 use tarn_security::acl::Operation::{self, Alter, AlterConfigs};
 use tarn_security::acl::{AclResourceType, Resource, Rights};
 use tarn_wire::{ErrorCode, Request};
 
-use crate::error::MirrorError;
+use crate::commands::merged;
+use crate::error::{MirrorError, api_error};
 use crate::revision::Caller;
 
-/// How the keys of the sync of ACLs begin, in their stored spelling.
-const ACL_KEYS: &str = "mirror.acl.";
+/// It decides how long a revoked permission lasts.
+const REFRESH_INTERVAL: &str = "mirror.metadata.refresh.interval.ms";
 /// Most prefixes that are told apart in one expression; beyond it they get shorter.
 const PREFIXES_MAX: usize = 16;
 
@@ -116,6 +118,42 @@ fn beginnings(expression: &str) -> Option<Vec<Literal>> {
     found.literals().map(<[_]>::to_vec)
 }
 
+/// The definition without its hidden keys, and what `ops` would make of it. Validates nothing.
+fn before_and_after(stored: Option<&Configs>, ops: &[ConfigOp]) -> (MirrorConfig, MirrorConfig) {
+    let keys = stored.into_iter().flatten();
+    let keys = keys.filter(|(key, _)| !key.starts_with('.'));
+    let before = MirrorConfig::new(keys.map(|(key, value)| (key.as_str(), value.as_str())));
+    let mut after = before.clone();
+    for ConfigOp { key, change } in ops {
+        let default = config::definition(key).and_then(|def| def.default);
+        let list = before.get(key).or(default).unwrap_or_default();
+        match change {
+            ConfigChange::Set(value) => after.set(key, value),
+            ConfigChange::Delete => after.remove(key),
+            ConfigChange::Append(more) => after.set(key, &merged(list, &split_list(more), &[])),
+            ConfigChange::Subtract(less) => after.set(key, &merged(list, &[], &split_list(less))),
+        }
+    }
+    (before, after)
+}
+
+/// Whether a change decides which ACLs this cluster gets. Whoever chooses the source chooses them.
+fn changes_acl_sync(before: &MirrorConfig, after: &MirrorConfig) -> bool {
+    let differs = |key| before.get(key) != after.get(key);
+    let syncs = before.acl_rules().is_some() || after.acl_rules().is_some();
+    let is_steered =
+        differs(ACL_SYNC) || differs(REFRESH_INTERVAL) || before.redirected_by(after).is_some();
+    differs(ACL_INCLUDE) || (syncs && is_steered)
+}
+
+/// The config by which a change lends credentials of the broker to a receiver of the caller's
+/// choice. The address can come first and the credentials second, so both count.
+fn lent_by(before: &MirrorConfig, after: &MirrorConfig) -> Option<&'static str> {
+    let is_redirected = before.redirected_by(after).is_some();
+    let mut borrowed = after.login_secrets().borrowed.into_iter();
+    borrowed.find(|key| is_redirected || before.get(key) != after.get(key))
+}
+
 /// The rights for the keys of a definition, beyond CREATE or ALTER_CONFIGS on the mirror. `stored`
 /// is `None` for a new one.
 pub fn need_keys(
@@ -129,17 +167,13 @@ pub fn need_keys(
         .iter()
         .map(|op| (config::canonical(&op.key), &op.change))
         .collect();
-    // Any key, because another address or trust store is another source of ACLs and quotas.
-    let present = stored
-        .into_iter()
-        .flat_map(Configs::keys)
-        .map(|key| key.as_str());
-    for key in changes.keys().copied().chain(present) {
-        if key.starts_with(ACL_KEYS) {
-            need(rights, Alter, Resource::CLUSTER)?;
-        } else if key == config::QUOTAS_SYNC {
-            need(rights, AlterConfigs, Resource::CLUSTER)?;
-        }
+    let (before, after) = before_and_after(stored, ops);
+    if changes_acl_sync(&before, &after) {
+        need(rights, Alter, Resource::CLUSTER)?;
+    }
+    // Any key, because another address or trust store is another source of quotas.
+    if changes.contains_key(config::QUOTAS_SYNC) || before.get(config::QUOTAS_SYNC).is_some() {
+        need(rights, AlterConfigs, Resource::CLUSTER)?;
     }
     for key in [TOPICS_INCLUDE, TOPICS_EXCLUDE] {
         // A new mirror has no topic that an exclusion could fail over.
@@ -168,19 +202,29 @@ pub fn need_keys(
 }
 
 /// The rights that these operations of AlterConfigs need, beyond ALTER_CONFIGS on the mirror.
+/// `allowed_addresses` is `mirror.source.allowed.addresses`.
 pub fn check_alteration(
     rights: &Rights,
     image: &Image,
     mirror: &str,
     ops: &[ConfigOp],
+    allowed_addresses: &[String],
 ) -> Result<(), ApiError> {
     // Refused here: the controller may know the mirror a moment later, with keys that need more.
-    let unknown = || MirrorError::UnknownMirror(mirror.to_owned());
-    image
-        .mirror(mirror)
-        .ok_or_else(unknown)
-        .and_then(|stored| need_keys(rights, mirror, Some(stored), ops))
-        .map_err(crate::error::api_error)
+    let unknown = || api_error(MirrorError::UnknownMirror(mirror.to_owned()));
+    let stored = image.mirror(mirror).ok_or_else(unknown)?;
+    need_keys(rights, mirror, Some(stored), ops).map_err(api_error)?;
+    let (before, after) = before_and_after(Some(stored), ops);
+    match lent_by(&before, &after) {
+        Some(key) if allowed_addresses.is_empty() && !rights.check(Alter, Resource::CLUSTER) => {
+            let text = format!(
+                "not authorized: {key} uses credentials that the brokers keep, so this change \
+                 needs ALTER on the cluster, or mirror.source.allowed.addresses on every node"
+            );
+            Err(ApiError::new(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, text))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Rejects a request that only brokers of this cluster may send.
@@ -192,5 +236,83 @@ pub fn need_broker<R: Request>(caller: &Caller) -> Result<(), MirrorError> {
     {
         true => Ok(()),
         false => Err(MirrorError::BrokersOnly(R::KEY.name())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ADDRESS: &str = "bootstrap.servers=a:1";
+    const SYNC: &str = "mirror.acl.sync.enable=true";
+    const NO_SYNC: &str = "mirror.acl.sync.enable=false";
+    const SASL: &str = "security.protocol=SASL_SSL";
+    const INLINE: &str = "sasl.jaas.config=secret";
+    const REFERENCE: &str = "sasl.jaas.config=${file:/p:k}";
+
+    /// A change without a value is a deletion.
+    fn altered(stored: &[&str], change: &str) -> (MirrorConfig, MirrorConfig) {
+        let stored = stored.iter().chain([&ADDRESS]);
+        let before = MirrorConfig::new(stored.map(|it| it.split_once('=').unwrap()));
+        let mut after = before.clone();
+        match change.split_once('=') {
+            Some((key, value)) => after.set(key, value),
+            None => after.remove(change),
+        }
+        (before, after)
+    }
+
+    #[test]
+    fn only_a_change_that_steers_the_acl_sync_needs_the_permission_to_alter_acls() {
+        let rows: &[(&[&str], &str, bool)] = &[
+            (&[], SYNC, true),
+            (&[], "acls.include=*", true),
+            (&[], NO_SYNC, false),
+            (&[], "bootstrap.servers=b:1", false),
+            (&[SYNC], "bootstrap.servers=a:1,b:1", true),
+            (&[SYNC], "security.protocol=SSL", true),
+            (&[SYNC], "ssl.truststore.certificates=other", true),
+            (&[SYNC], "ssl.endpoint.identification.algorithm=", true),
+            (
+                &[SYNC],
+                "mirror.metadata.refresh.interval.ms=999999999",
+                true,
+            ),
+            (&[SYNC], "mirror.acl.include=CLUSTER", true),
+            (&[SYNC], "mirror.acl.sync.enable", true),
+            (&[SYNC], NO_SYNC, true),
+            (&[SYNC], ADDRESS, false),
+            (&[SYNC], "mirror.throttled.rate=1", false),
+            (&[SYNC, SASL], INLINE, false),
+            (&[NO_SYNC], "mirror.acl.include=CLUSTER", true),
+            (&[NO_SYNC], "mirror.acl.sync.enable", false),
+            (&[NO_SYNC, "acls.include=*"], "mirror.acl.sync.enable", true),
+            (&["acls.include=*"], "bootstrap.servers=b:1", true),
+        ];
+        for (stored, change, expected) in rows {
+            let (before, after) = altered(stored, change);
+            let found = changes_acl_sync(&before, &after);
+            assert_eq!(found, *expected, "{stored:?} {change}");
+        }
+    }
+
+    #[test]
+    fn credentials_of_the_broker_are_lent_by_a_new_receiver_or_a_new_reference() {
+        let rows: &[(&[&str], &str, bool)] = &[
+            (&[SASL, REFERENCE], "bootstrap.servers=b:1", true),
+            (&[SASL, REFERENCE], "sasl.mechanism=SCRAM-SHA-512", true),
+            (&[SASL, REFERENCE], REFERENCE, false),
+            (&[SASL, REFERENCE], "mirror.throttled.rate=1", false),
+            (&[SASL, REFERENCE], "security.protocol=PLAINTEXT", false),
+            (&[REFERENCE], SASL, true),
+            (&[SASL, INLINE], REFERENCE, true),
+            (&[SASL, INLINE], "ssl.keystore.location=/k", true),
+            (&[SASL, INLINE], "bootstrap.servers=b:1", false),
+        ];
+        for (stored, change, expected) in rows {
+            let (before, after) = altered(stored, change);
+            let found = lent_by(&before, &after).is_some();
+            assert_eq!(found, *expected, "{stored:?} {change}");
+        }
     }
 }

@@ -35,9 +35,9 @@ pub use self::carried::carried_configs;
 pub use self::change::{Change, ChangeTopics, change_topics, choose, offset_gap};
 pub use self::definition::check_create;
 pub use self::definition::created_ms;
-pub(crate) use self::definition::set_cluster_id;
 pub use self::definition::synced_keys;
 pub use self::definition::{AlterOp, CreateMirror, alter_mirror, create_mirror, creators_revision};
+pub(crate) use self::definition::{merged, set_cluster_id};
 pub use self::growth::exclude_topic;
 pub(crate) use self::growth::{
     ConfigChanges, adopt_source_id, grow_topic, set_stopped, sync_configs,

@@ -40,6 +40,7 @@ use tarn_metadata::{ConfigResource, Image, ResourceType};
 use tarn_security::properties_file::shown_key;
 use tarn_wire::Str;
 
+use self::acl_rules::{ACL_INCLUDE, ACL_SYNC};
 pub use self::broker::BrokerSettings;
 pub use self::keys::{ALIASES, CARRIED, KEYS};
 use self::patterns::{PatternError, Patterns};
@@ -439,16 +440,20 @@ impl MirrorConfig {
         (self.list(TOPICS_INCLUDE), self.list(TOPICS_EXCLUDE))
     }
 
-    /// The rules by which ACLs are copied; `None` unless this mirror's own keys ask for that.
+    /// The rules by which ACLs are copied; `None` unless this mirror's own keys ask for that. The
+    /// default of a new mirror is stored when it is created, because it needs a permission.
     pub fn acl_rules(&self) -> Option<Vec<String>> {
-        const INCLUDE: &str = acl_rules::ACL_INCLUDE;
-        const ENABLE: &str = "mirror.acl.sync.enable";
-        let is_on = match self.get(ENABLE) {
-            Some(_) => self.flag(ENABLE),
-            None => self.get(INCLUDE).is_some(),
+        let is_on = match self.get(ACL_SYNC) {
+            Some(_) => self.flag(ACL_SYNC),
+            None => self.get(ACL_INCLUDE).is_some(),
         };
         // Not through the table of keys, which would compile them here.
-        is_on.then(|| self.list(INCLUDE))
+        is_on.then(|| self.list(ACL_INCLUDE))
+    }
+
+    /// Whether ACLs are not synced, although nobody has switched the sync off.
+    pub fn is_acl_sync_undecided(&self) -> bool {
+        self.get(ACL_SYNC).is_none() && self.get(ACL_INCLUDE).is_none()
     }
 
     /// Whether the source's client quotas are copied. Only the mirror's own key counts, because

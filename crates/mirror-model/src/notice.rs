@@ -106,7 +106,8 @@ impl Notice {
             (Cause::RefreshStep | Cause::AclSync, _) => format!("Refresh of {item}"),
             (Cause::InvalidConfig | Cause::UnusedConfig, _) => format!("Config {item}"),
             (Cause::Quota, _) => format!("Quota {item}"),
-            (Cause::Acl | Cause::ClusterAcl, _) => format!("ACL {item}"),
+            (Cause::Acl | Cause::AclRevocation | Cause::ClusterAcl, _) => format!("ACL {item}"),
+            (Cause::AclUndecided, _) => item.to_string(),
             (Cause::ListenerClosed | Cause::ListenerBlocked, _)
             | (Cause::ListenerOpen | Cause::ListenerOpenEarly, _) => format!("Listener {item}"),
             (Cause::RejectedRequests, _) => format!("Clients of {item}"),

@@ -95,6 +95,7 @@ impl World {
             ("security.protocol", "SASL_PLAINTEXT"),
             ("sasl.mechanism", "SCRAM-SHA-512"),
             ("sasl.jaas.config", &jaas),
+            ("mirror.acl.sync.enable", "false"),
             ANY_DISK,
         ];
         let bootstrap = of_source.bootstrap("USERS");
@@ -143,6 +144,7 @@ fn each_planted_fault_changes_its_item_and_a_healthy_mirror_has_no_warning() {
     healthy(&world);
     missing_topics(&world);
     groups(&mut world);
+    a_super_user_of_the_source(&mut world);
     principals(&mut world);
     configs_disk_and_certificates(&world);
     a_difference(&world);
@@ -273,6 +275,18 @@ fn groups(world: &mut World) {
     tool.expect("");
 }
 
+/// `root` has no ACL on either cluster. `admin` has none either, but is a super user on Tarn.
+fn a_super_user_of_the_source(world: &mut World) {
+    for port in [world.kafka.port(), world.tarn.port()] {
+        set_scram_user(port, "root", PASSWORD);
+    }
+    let details = [("credentials", "User:root has no ACL")];
+    let report = world.tool.expect_details("credentials=warn", &details);
+    assert!(!report.has("credentials", "User:admin"));
+    grant(&mut world.here, "root", &["allow all topic orders"]);
+    world.tool.expect("");
+}
+
 fn principals(world: &mut World) {
     let tool = &world.tool;
     set_scram_user(world.kafka.port(), "bob", PASSWORD);
@@ -303,7 +317,6 @@ fn principals(world: &mut World) {
     tool.follow("delete-acl", "fences");
     tool.expect("");
     revoke(&mut world.here, "bob");
-    tool.set("mirror.acl.sync.enable=false");
     tool.follow("create-acl", "acls");
     tool.expect("");
     let mut of_cluster = acls_of("mirror");

@@ -137,8 +137,10 @@ fn the_remedies_lead_from_missing_permissions_to_a_fenced_consistent_failover() 
     let tool = Tool(tarn.bootstrap());
     let admin = &login("PLAIN", PLAIN_MODULE, "super");
 
-    let status = tool.expect_problems([1, 10], "retention at the source is unknown: 5.");
-    assert_eq!(status["remedies"][0]["cluster"], "source");
+    let status = tool.expect_problems([2, 11], "retention at the source is unknown: 5.");
+    let remedies = status["remedies"].as_array().unwrap();
+    let clusters = Vec::from_iter(remedies.iter().map(|remedy| &remedy["cluster"]));
+    assert_eq!(clusters, ["destination", "source"]);
     tool.follow_as("grant-at-source", "configs", admin);
     tool.follow("sync-acls", "acls");
     tool.expect_problems([0, 0], "cluster-acl");
@@ -206,5 +208,7 @@ fn mirror_with_few_permissions(source: &Tarn, bootstrap: &str, tarn: &Tarn, job:
     let mut configs = Vec::from_iter(login.iter().map(|(key, value)| (*key, value.as_str())));
     configs.extend([ANY_DISK, ("mirror.check.ignore.items", "verify")]);
     tarn.create_mirror("m", bootstrap, &configs);
+    // As a mirror of an earlier release.
+    Tool(tarn.bootstrap()).ok("config m --unset mirror.acl.sync.enable --yes");
     tarn.add_topics("m", "t.");
 }

@@ -3,6 +3,7 @@
 mod brokers;
 mod drills;
 mod options;
+mod permissions;
 mod promote;
 mod reports;
 
@@ -140,6 +141,17 @@ impl Secured {
             acls::acls_of(user),
         )
         .to_string()
+    }
+
+    fn await_fetch_error(&self, user: &str, topic: &str, expected: i64) {
+        wait::until(
+            LIMIT,
+            &format!("{user} gets {expected} for {topic}"),
+            || {
+                let code = self.fetch_error(user, topic);
+                (code == expected).then_some(()).ok_or(code.to_string())
+            },
+        );
     }
 
     fn fetch_error(&self, user: &str, topic: &str) -> i64 {

@@ -67,14 +67,6 @@ pub(super) fn await_acls(tarn: &Tarn, names: &[&str]) {
     });
 }
 
-fn await_told(tarn: &Tarn, mirror: &str, words: [&str; 2]) {
-    wait::until(LIMIT, &format!("describe says {words:?}"), || {
-        let said = tarn.mirrors(&["--describe", "--mirror", mirror]).stderr;
-        let is_it = |line: &str| words.iter().all(|word| line.contains(word));
-        said.lines().any(is_it).then_some(()).ok_or(said)
-    });
-}
-
 /// Every secured source has cluster ACLs, so only `--notices` lists them.
 fn await_cluster_acl_notice(tarn: &Tarn, mirror: &str) {
     let words = ["kafka-cluster", "add a rule for its resource type"];
@@ -88,7 +80,7 @@ fn await_cluster_acl_notice(tarn: &Tarn, mirror: &str) {
 }
 
 #[test]
-fn acls_follow_the_source_until_a_topic_fails_over() {
+fn acls_follow_the_source_except_for_those_of_a_moved_topic() {
     let rights = [
         ("authorizer.class.name", AUTHORIZER),
         ("super.users", "User:ANONYMOUS"),
@@ -110,7 +102,8 @@ fn acls_follow_the_source_until_a_topic_fails_over() {
         tarn.create_mirror(name, &from.bootstrap(), &keys);
         tarn.add_topics(name, topics);
     };
-    mirror("unasked", &source, "unasked", &[]);
+    let off = [("mirror.acl.sync.enable", "false")];
+    mirror("unasked", &source, "unasked", &off);
     mirror(
         "groups",
         &source,
@@ -119,8 +112,7 @@ fn acls_follow_the_source_until_a_topic_fails_over() {
     );
     await_acls(&tarn, &["local", "readers"]);
 
-    let all = [("mirror.acl.sync.enable", "true")];
-    mirror("all", &source, "orders", &all);
+    mirror("all", &source, "orders", &[]);
     await_acls(&tarn, &["both", "local", "moved", "orders", "readers"]);
     await_cluster_acl_notice(&tarn, "all");
 
@@ -143,16 +135,21 @@ fn acls_follow_the_source_until_a_topic_fails_over() {
 
     let open = crate::fixture::unique("open");
     Kafka::shared().cluster().create_topic(&open, 1, json!({}));
-    mirror("open", Kafka::shared(), &open, &all);
-    await_told(&tarn, "open", ["ACLs", "no authorizer"]);
+    mirror("open", Kafka::shared(), &open, &[]);
+    // A promote waits for a refresh, and reports whatever the sync has found.
+    let line = "tarn mirror promote open --all --quiet-period 100ms --force --yes --json";
+    let promoted = crate::subcommands::shell(&tarn, line);
+    assert_eq!(promoted.code, 0, "{promoted:?}");
+    let history = tarn.mirrors_ok(&["--history", "--mirror", "open", "--kind", "refresh"]);
+    let printed = format!("{promoted:?}{history}");
+    assert!(!printed.contains("ACLs are not synced") && !printed.contains("ACLs: the source"));
 
-    // An operator keeps one ACL, and a mirror with a topic that failed over keeps another.
+    // An operator keeps one ACL, and the user of a topic that has failed over keeps two others.
     allow(tarn.port(), TOPIC, "both");
     tarn.mirrors_ok(&["--remove", "--mirror", "groups", "--topic", "moved"]);
     tarn.kill();
     delete_all(source.port());
     tarn.restart();
-    await_acls(&tarn, &["both", "local", "readers"]);
-    await_told(&tarn, "groups", ["ACLs", "have failed over"]);
+    await_acls(&tarn, &["both", "local", "moved", "readers"]);
     tarn.check_healthy();
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use tarn_metadata::check_topic_name;
+use tarn_mirror_model::config::acl_rules::ACL_SYNC;
 use tarn_mirror_model::config::patterns::exactly;
 use tarn_mirror_model::config::{self, MirrorConfig, SOURCE_CLUSTER_ID, TOPICS_EXCLUDE};
 
@@ -136,14 +137,17 @@ impl MirrorDiff {
         let sensitive = definition.is_none_or(|it| it.sensitive);
         let (from, to) = (current.map(|it| it.value.as_deref()), self.wanted.get(key));
         let parse = |value| definition.and_then(|it| it.parse(value).ok());
+        let flag = from.flatten().and_then(parse).and_then(|it| it.as_bool());
         let change = match (from, to) {
             (None, _) => Edit::Add,
             (Some(None), Some(_)) => Edit::Rewrite,
             (Some(Some(from)), Some(to)) if parse(from) == parse(to) => return,
             (Some(_), Some(_)) => Edit::Alter,
             (Some(_), None) if key == SOURCE_CLUSTER_ID => return,
-            (Some(from), None) if CONSENTS.contains(&key) => {
-                if from.and_then(parse).and_then(|it| it.as_bool()) != Some(false) {
+            // A broker stores this default when it creates a mirror.
+            (Some(_), None) if key == ACL_SYNC && flag == Some(true) => return,
+            (Some(_), None) if CONSENTS.contains(&key) => {
+                if flag != Some(false) {
                     self.skip(SkipReason::Consent, key);
                 }
                 return;
@@ -181,7 +185,15 @@ impl MirrorDiff {
             Some(value) => ConfigChange::Set(it.key.clone(), value.into()),
             None => ConfigChange::Unset(it.key.clone()),
         };
-        self.configs.iter().map(change).collect()
+        let mut changes = Vec::from_iter(self.configs.iter().map(change));
+        // A new address needs the secrets again, also those that a broker has disclosed as equal.
+        for (key, value) in self.wanted.iter() {
+            let is_secret = config::definition(key).is_some_and(|it| it.sensitive);
+            if is_secret && self.configs.iter().all(|it| it.key != key) {
+                changes.push(ConfigChange::Set(key.into(), value.into()));
+            }
+        }
+        changes
     }
 }
 
@@ -231,6 +243,25 @@ mod tests {
         assert!(!format!("{diff:?}{}", json!(diff)).contains("s3cret"));
         let set = ConfigChange::Set("ssl.key.password".into(), "new-s3cret".into());
         assert!(diff.has_changes() && diff.config_changes() == [set]);
+    }
+
+    #[test]
+    fn a_new_address_is_sent_with_a_secret_that_has_not_changed() {
+        let (address, login) = ("bootstrap.servers", "sasl.jaas.config");
+        let current = [(address, Some("a:1")), (login, Some("s3cret"))];
+        let diff = diff(&current, &[(address, "b:1"), (login, "s3cret")], "t");
+        let set = |key: &str, value: &str| ConfigChange::Set(key.into(), value.into());
+        assert!(diff.config_changes() == [set(address, "b:1"), set(login, "s3cret")]);
+    }
+
+    #[test]
+    fn a_file_that_does_not_name_the_acl_sync_neither_starts_nor_stops_it() {
+        assert!(diff(&[], &[], "t").configs.is_empty());
+        let running = [(ACL_SYNC, Some("true"))];
+        assert!(diff(&running, &[], "t").configs.is_empty());
+        assert!(diff(&running, &[(ACL_SYNC, "false")], "t").has_changes());
+        let unset = ConfigChange::Unset(ACL_SYNC.into());
+        assert!(diff(&[(ACL_SYNC, Some("false"))], &[], "t").config_changes() == [unset]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tarn_mirror_model::config;
+use tarn_mirror_model::config::acl_rules::{ACL_INCLUDE, ACL_SYNC};
 use tarn_mirror_model::words::count;
 
 use self::Weakening::{Becomes, GainsEntry, LosesEntry, Lowered};
@@ -11,8 +12,6 @@ use crate::client::Admin;
 use crate::patterns::comma_list;
 use crate::units::without_unit;
 
-const ACL_INCLUDE: &str = "mirror.acl.include";
-const ACL_SYNC: &str = "mirror.acl.sync.enable";
 const SAVED_BYTES_MAX: &str = "mirror.cut.max.bytes";
 
 /// The change of a value that removes a protection.
@@ -84,8 +83,11 @@ impl Effect {
     ) -> Option<Effect> {
         let definition = config::definition(config::canonical(key))?;
         let key = definition.name;
-        // The defaults of the ACL sync apply only once one of its configs is set.
-        let default = definition.default.filter(|_| key != ACL_INCLUDE);
+        // The default of the ACL sync applies only when a mirror is created.
+        let default = match key {
+            ACL_SYNC => Some("false"),
+            _ => definition.default,
+        };
         let from = from
             .or(default.filter(|_| key != ACL_SYNC || to.is_none()))
             .unwrap_or_default();

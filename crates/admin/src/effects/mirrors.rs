@@ -242,10 +242,12 @@ impl Mirrors {
     pub fn deleting_acls(&self, acls: &[Acl]) -> Vec<Effect> {
         self.effects(|mirror| {
             let rules = AclRules::new(&mirror.config.acl_rules()?).ok()?;
-            let mut topics = mirror.topics.keys();
-            let is_syncing =
-                topics.all(|topic| mirror.copies(topic) || mirror.excluded.contains(topic));
-            let is_synced = |acl| rules.select(acl) == Selection::Included;
+            let is_syncing = !mirror.has_taken_over();
+            let topics = mirror.topics.keys();
+            let moved = topics.filter(|it| !mirror.copies(it) && !mirror.excluded.contains(*it));
+            let moved = moved.map(|topic| topic.clone().into()).collect();
+            let is_synced =
+                |acl: &Acl| rules.select(acl) == Selection::Included && !acl.concerns(&moved);
             let text = format!(
                 "Mirror {} copies such an ACL again while the source has it",
                 mirror.name

@@ -291,7 +291,11 @@ impl Facts<'_> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".,:-_/[]".contains(&byte);
         let former = self.memory.former_bootstrap.as_deref();
         let former = former.filter(|address| address.bytes().all(is_plain));
-        let configure = self.on_mirror(Subcommand::Configure);
+        // The stored credentials do not follow a new address.
+        let configure = match self.is_source_secured {
+            true => self.replace_credentials(),
+            false => self.on_mirror(Subcommand::Configure),
+        };
         Advice::run(
             "That is no reason to fail over. Correct the address, or restore the former one:",
             configure.set("bootstrap.servers", former.unwrap_or("HOST:PORT")),

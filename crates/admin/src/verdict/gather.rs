@@ -104,6 +104,7 @@ impl Admin {
         } else if facts.undo().is_some()
             || facts.has_notice(Cause::NewTopic)
             || facts.leads_with_unfinished_undo()
+            || facts.memory.former_bootstrap.is_some()
         {
             facts.is_source_secured = self.is_source_secured(mirror).await;
         }

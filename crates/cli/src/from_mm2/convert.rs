@@ -199,12 +199,9 @@ impl Mirror {
         if switch("sync.group.offsets.enabled") != Some(true) {
             remark("group offsets are copied instead of checkpoints");
         }
-        match self.keys.get("mirror.acl.sync.enable").map(|it| it.trim()) {
-            Some(off) if off.eq_ignore_ascii_case("false") => {}
-            Some(_) => {
-                remark("group ACLs and WRITE permissions are copied, too (docs/security.md)")
-            }
-            None => remark("ACLs are not copied unless you add mirror.acl.sync.enable=true"),
+        let syncs_acls = self.keys.get("mirror.acl.sync.enable");
+        if !syncs_acls.is_some_and(|it| it.trim().eq_ignore_ascii_case("false")) {
+            remark("group ACLs and WRITE permissions are copied, too (docs/security.md)");
         }
     }
 

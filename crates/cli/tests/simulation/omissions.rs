@@ -81,7 +81,7 @@ fn an_excluded_topic_takes_no_part_in_the_verdict_the_acl_sync_or_the_way_back()
         assert_prints(check, "1 source topic is excluded by the prefix __");
         assert_prints(check, "__beat matches mirror.topics.exclude");
         assert_prints(check, "tmp-1 is excluded, and is no longer mirrored");
-        // A stopped ACL sync and a split brain would be problems.
+        // A split brain would be a problem.
         for status in [before, after] {
             let mirror = &document(status)["mirrors"][0];
             assert_eq!(mirror["problems"], json!([]), "{}", status.text);
@@ -127,7 +127,6 @@ fn the_advice_to_start_on_kafka_names_an_excluded_topic_with_new_records() {
 }
 
 const EXCLUSION_AFTER_FAILOVER: &str = "
-run config m --set mirror.acl.sync.enable=true --yes
 run failover m tmp-1 --yes
 B write tmp-1 1
 run config m --set mirror.topics.exclude=tmp-.* --yes
@@ -140,7 +139,7 @@ A expect-distinct tmp-1 2
 #[test]
 fn a_topic_that_an_operator_has_failed_over_returns_although_it_is_excluded() {
     judge_script(&[CREATE, EXCLUSION_AFTER_FAILOVER].concat(), |printed| {
-        assert_prints(&printed[0], "ACLs are left unchanged");
+        assert_prints(&printed[0], "tarn mirror failback m");
     });
 }
 

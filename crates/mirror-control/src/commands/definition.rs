@@ -7,6 +7,7 @@ use std::ops::Bound;
 use tarn_metadata::config::{ConfigType, split_list};
 use tarn_metadata::{DesiredState, Image, Record, WAY_BACK_FORMAT};
 use tarn_mirror_model::accepted::ACCEPT_AFTER;
+use tarn_mirror_model::config::acl_rules::ACL_SYNC;
 use tarn_mirror_model::config::policy::{self, POLICY_FORMAT};
 use tarn_mirror_model::config::start::{self, LATEST_SET_AT, START_POSITION, StartPosition};
 use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, MirrorConfig, SOURCE_CLUSTER_ID};
@@ -45,6 +46,8 @@ pub struct CreateMirror {
     pub own_cluster_id: Str,
     /// The revision of the tool that asks, when it is not the default one.
     pub creator: Option<ProtocolRevision>,
+    /// Whether this cluster has an authorizer, and the caller may alter its ACLs.
+    pub may_sync_acls: bool,
     /// The time of the request.
     pub now_ms: i64,
 }
@@ -121,6 +124,9 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
     }
     if let Some(time) = latest_set_at(definition.get(START_POSITION), request.now_ms)? {
         definition.set(LATEST_SET_AT, &time);
+    }
+    if request.may_sync_acls && definition.get(ACL_SYNC).is_none() {
+        definition.set(ACL_SYNC, "true");
     }
     let mut records = Vec::new();
     // Written at the first mirror and not before: until then a stock controller can read this log.
@@ -241,20 +247,42 @@ pub fn alter_mirror(
         }
         changes.insert(def.name, value);
     }
-    if changes.contains_key(ACCEPT_AFTER) {
-        let mut after = before;
-        for (key, value) in &changes {
-            match value {
-                Some(value) => after.set(key, value),
-                None => after.remove(key),
-            }
+    let mut after = before.clone();
+    for (key, value) in &changes {
+        match value {
+            Some(value) => after.set(key, value),
+            None => after.remove(key),
         }
+    }
+    if changes.contains_key(ACCEPT_AFTER) {
         check_acceptance(&after)?;
     }
+    check_secrets_given(&before, &after, |key| changes.contains_key(key))?;
     Ok(changes
         .into_iter()
         .map(|(k, v)| (Str::from(k), v.map(Str::from)))
         .collect())
+}
+
+/// A stored secret goes only where someone who knew it has sent it.
+fn check_secrets_given(
+    before: &MirrorConfig,
+    after: &MirrorConfig,
+    is_given: impl Fn(&str) -> bool,
+) -> Result<(), MirrorError> {
+    let Some(changed) = before.redirected_by(after) else {
+        return Ok(());
+    };
+    let mut kept = after.login_secrets().inline;
+    kept.retain(|key| !is_given(key));
+    if kept.is_empty() {
+        return Ok(());
+    }
+    Err(MirrorError::InvalidConfig(format!(
+        "The new {changed} changes where or how the mirror sends its stored credentials. Give {} \
+         again in the same change",
+        kept.join(" and ")
+    )))
 }
 
 /// Without an archive, an acceptance deletes the last copy of a topic.
@@ -304,7 +332,7 @@ fn check_immutable(
 }
 
 /// A list value with entries added (once) and taken away.
-pub(super) fn merged(current: &str, add: &[String], remove: &[String]) -> String {
+pub(crate) fn merged(current: &str, add: &[String], remove: &[String]) -> String {
     let remove = BTreeSet::from_iter(remove);
     let mut list = split_list(current);
     list.retain(|entry| !remove.contains(entry));
@@ -395,4 +423,68 @@ pub fn synced_keys(image: &Image, mirror: &str, topic: &str) -> Vec<String> {
 
 pub(super) fn synced_key(topic: &str) -> String {
     format!("{SYNCED_PREFIX}{topic}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const JAAS: &str = "sasl.jaas.config";
+    const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
+    const KEY: &str = "ssl.keystore.key";
+    const ADDRESS: (&str, &str) = (BOOTSTRAP_SERVERS, "other:1");
+    const PASSWORD: &[(&str, &str)] = &[("security.protocol", "SASL_SSL"), (JAAS, "stored")];
+    const CERTIFICATE: &[(&str, &str)] = &[("security.protocol", "SSL"), (KEY, "stored")];
+    const OAUTH: &[(&str, &str)] = &[
+        ("security.protocol", "SASL_SSL"),
+        ("sasl.mechanism", "OAUTHBEARER"),
+        (CLIENT_SECRET, "stored"),
+    ];
+
+    #[test]
+    fn a_change_of_where_or_how_a_mirror_logs_in_needs_its_secrets_again() {
+        type Pairs = &'static [(&'static str, &'static str)];
+        let rows: &[(Pairs, Pairs, bool)] = &[
+            (&[], &[ADDRESS], true),
+            (PASSWORD, &[ADDRESS], false),
+            (PASSWORD, &[ADDRESS, (JAAS, "given")], true),
+            (PASSWORD, &[(BOOTSTRAP_SERVERS, "b:1")], true),
+            (PASSWORD, &[("security.protocol", "SASL_PLAINTEXT")], false),
+            (PASSWORD, &[ADDRESS, ("security.protocol", "SSL")], true),
+            (PASSWORD, &[("sasl.mechanism", "SCRAM-SHA-256")], false),
+            (PASSWORD, &[("ssl.truststore.location", "/other")], false),
+            (PASSWORD, &[("ssl.truststore.certificates", "other")], false),
+            (
+                PASSWORD,
+                &[("ssl.endpoint.identification.algorithm", "")],
+                false,
+            ),
+            (PASSWORD, &[(KEY, "renewed")], true),
+            (PASSWORD, &[("sasl.login.read.timeout.ms", "1")], true),
+            (PASSWORD, &[("mirror.throttled.rate", "1")], true),
+            (
+                &[(JAAS, "stored")],
+                &[("security.protocol", "SASL_SSL")],
+                false,
+            ),
+            (CERTIFICATE, &[ADDRESS], false),
+            (CERTIFICATE, &[ADDRESS, (KEY, "given")], true),
+            (OAUTH, &[ADDRESS, (JAAS, "given")], false),
+            (OAUTH, &[(JAAS, "with another truststore")], false),
+            (
+                OAUTH,
+                &[("sasl.oauthbearer.token.endpoint.url", "https://other")],
+                false,
+            ),
+            (OAUTH, &[ADDRESS, (CLIENT_SECRET, "given")], true),
+        ];
+        for (stored, given, is_accepted) in rows {
+            let stored = [&[(BOOTSTRAP_SERVERS, "a:1,b:1")], *stored].concat();
+            let before = MirrorConfig::new(stored.iter().copied());
+            let after = MirrorConfig::new(stored.iter().chain(*given).copied());
+            let is_given = |key: &str| given.iter().any(|it| it.0 == key);
+            let outcome = check_secrets_given(&before, &after, is_given);
+            assert_eq!(outcome.is_ok(), *is_accepted, "{stored:?} {given:?}");
+        }
+    }
 }

@@ -1,13 +1,15 @@
 //! The step of a refresh that makes ACLs follow the source (docs/security.md). What changes
-//! is decided in [`plan`].
+//! is decided in [`plan`], and what must stay in [`withheld`].
 
 mod failback;
 mod final_sync;
 mod plan;
+mod withheld;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tarn_metadata::acl::{Acl, AclResourceType};
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::acl_rules::{AclRules, joined_rules_warning};
@@ -18,10 +20,11 @@ use tarn_mirror_source::seam::{Source, SourceError};
 use tarn_wire::{Str, Uuid};
 
 use self::plan::{AclChange, AclSync};
+use self::withheld::{Scope, is_copying, moved_from_source};
 use super::Refresher;
+use super::counting::ACLS_STEP;
 use super::problems::Found;
 use crate::commands::fence::own_denials;
-use crate::commands::omissions::moved_topics;
 use crate::commands::{Decision, Planner};
 use crate::durable;
 
@@ -46,13 +49,13 @@ impl Refresher {
         let (Some(rules), Some(source_cluster_id)) =
             (config.acl_rules(), config.source_cluster_id())
         else {
-            return Ok(());
+            return self.note_undecided(mirror, source, config, found).await;
         };
         if !self.broker.settings.has_authorizer {
             let text = "no ACLs are copied, because this broker has no authorizer.class.name";
             return Err(SourceError::Other(text.into()));
         }
-        if !follows_source(&self.broker.image(), mirror)? {
+        if !is_copying(&self.broker.image(), mirror) {
             return Ok(());
         }
         for rule in &rules {
@@ -60,28 +63,79 @@ impl Refresher {
                 found.note(Cause::Acl, &format!("rule {rule}"), &warning);
             }
         }
-        let mut acls = source.acls().await?;
+        let mut acls = match source.acls().await {
+            // The source has no authorizer.
+            Err(SourceError::Unsupported(_)) => return Ok(()),
+            response => response?,
+        };
         drop_fences(&mut acls.valid, &own_denials(&self.broker.image(), mirror));
         self.adopt_acls(mirror, source, config, &acls.valid).await?;
         for (acl, why) in &acls.invalid {
             found.note(Cause::Acl, acl, &format!("not copied: {why}"));
         }
+        let settings = self.broker.settings.clone();
+        let reverse = source.mirrors_from(settings.cluster_id.clone()).await?;
         let (image, name) = (self.broker.image(), mirror.clone());
-        let plan = blocking(move || {
+        let planned = blocking(move || {
             let sync = AclSync {
                 mirror: &name,
                 source_cluster_id: &source_cluster_id,
                 rules: &AclRules::new(&rules)?,
             };
-            Ok(sync.plan(image.acls().iter(), acls.valid, &missed_before))
+            let mut plan = sync.plan(image.acls().iter(), acls.valid, &missed_before);
+            let following = unmoved_topics(&image, &name);
+            let scope = Scope::new(&image, &settings, &name, following, reverse);
+            let withheld = scope.withhold(&mut plan.changes);
+            Ok((plan, withheld, scope.moved))
         });
-        let plan = plan.await.map_err(SourceError::Other)?;
+        let (plan, withheld, moved) = planned.await.map_err(SourceError::Other)?;
+        note_withheld(&withheld, found);
         for acl in &plan.skipped {
             found.note(Cause::ClusterAcl, &acl.to_string(), NEEDS_OWN_RULE);
         }
         *missing = plan.missing;
-        let holds = |image: &Image, mirror: &str| follows_source(image, mirror) == Ok(true);
+        missing.extend(withheld.iter().filter(|it| !it.is_added).map(|it| it.id));
+        let holds = move |image: &Image, mirror: &str| {
+            is_copying(image, mirror) && moved_from_source(image, mirror) == moved
+        };
         self.change_acls(mirror, config, &plan.changes, holds).await
+    }
+
+    /// Reports a mirror that has no sync although nobody has switched it off, unless this cluster
+    /// has every ACL that the source has on the mirrored topics.
+    async fn note_undecided(
+        &self,
+        mirror: &Str,
+        source: &Arc<dyn Source>,
+        config: &MirrorConfig,
+        found: &mut Found,
+    ) -> Result<(), SourceError> {
+        let topics = unmoved_topics(&self.broker.image(), mirror);
+        let is_needed = self.broker.settings.has_authorizer && !topics.is_empty();
+        if !is_needed || !config.is_acl_sync_undecided() {
+            return Ok(());
+        }
+        let reason = match source.acls().await {
+            Ok(mut acls) => {
+                let image = self.broker.image();
+                drop_fences(&mut acls.valid, &own_denials(&image, mirror));
+                let is_lacking = |acl: &Acl| {
+                    acl.resource_type == AclResourceType::Topic
+                        && acl.concerns(&topics)
+                        && image.acls().ids_of(acl).next().is_none()
+                };
+                if !acls.valid.iter().any(is_lacking) {
+                    return Ok(());
+                }
+                "this cluster lacks ACLs that the source has on mirrored topics"
+            }
+            Err(SourceError::Unsupported(_)) => return Ok(()),
+            Err(SourceError::Denied(_)) => "the mirror may not read the ACLs of the source",
+            Err(error) => return Err(error),
+        };
+        let text = format!("mirror.acl.sync.enable is not set, and {reason}");
+        found.note(Cause::AclUndecided, ACLS_STEP, &text);
+        Ok(())
     }
 
     /// Applies `changes` while the rules are those of `config` and the condition `holds`.
@@ -117,19 +171,23 @@ fn members(image: &Image, mirror: &str, desired: DesiredState) -> BTreeSet<Str> 
     members.map(|(topic, _)| topic.clone()).collect()
 }
 
-/// From the first failover on, nothing that happens at the source changes a right: who locks
-/// writers out there, or tidies up, must not reach applications that moved. That holds for all
-/// ACLs, since a part of them could allow what the rest denies. The error is for describe.
-fn follows_source(image: &Image, mirror: &str) -> Result<bool, SourceError> {
-    let mut members = image.members_of(mirror).map(|(_, member)| member);
-    let is_copying =
-        members.any(|member| member.desired == DesiredState::Mirroring && !member.is_wanted());
-    match (is_copying, !moved_topics(image, mirror).is_empty()) {
-        (true, true) => Err(SourceError::Other(
-            "ACLs are left unchanged, because topics of this mirror have failed over; the sync \
-             resumes when those topics are deleted or mirrored again"
-                .into(),
-        )),
-        (is_copying, _) => Ok(is_copying),
+/// The topics that are mirrored or paused.
+fn unmoved_topics(image: &Image, mirror: &str) -> BTreeSet<Str> {
+    let members = image.members_of(mirror);
+    let unmoved = members.filter(|(_, member)| member.desired != DesiredState::Stopped);
+    unmoved.map(|(topic, _)| topic.clone()).collect()
+}
+
+/// A DENY that only this cluster still has is left to the readiness check.
+fn note_withheld(changes: &[AclChange], found: &mut Found) {
+    for change in changes {
+        let (cause, state) = match (change.restricts(), change.is_added) {
+            (true, false) => (Cause::AclRevocation, "deleted only on the source"),
+            (true, true) => (Cause::AclRevocation, "not copied"),
+            (false, true) => (Cause::Acl, "not copied"),
+            (false, false) => continue,
+        };
+        let text = format!("{state}, because that may affect topics that are writable here");
+        found.note(cause, &change.acl.to_string(), &text);
     }
 }

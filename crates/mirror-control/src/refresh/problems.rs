@@ -23,6 +23,14 @@ const LOG_LINES_MAX: usize = 20;
 /// Shortest time between two log lines about the same problem when only its text changes.
 const LOG_AGAIN_MS: i64 = 60_000;
 
+/// What the ACL sync finds, apart from its own failure.
+pub(super) const ACL_CAUSES: [Cause; 4] = [
+    Cause::Acl,
+    Cause::AclRevocation,
+    Cause::AclUndecided,
+    Cause::ClusterAcl,
+];
+
 /// One problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
@@ -165,7 +173,7 @@ fn event(mirror: &str, key: &ProblemKey, text: &str) -> Event {
         return Event::of_topic(mirror, &topic, EventKind::Refresh, text);
     }
     let kind = match cause {
-        Cause::Acl | Cause::ClusterAcl => EventKind::Acl,
+        cause if ACL_CAUSES.contains(cause) => EventKind::Acl,
         _ => EventKind::Refresh,
     };
     Event::of_mirror(mirror, kind, format!("{item}: {text}"))

@@ -24,7 +24,7 @@ use super::ask::{self, NAMES_PER_REQUEST_MAX};
 use super::counting::{ACLS_STEP, CONFIGS_STEP, TOPICS_STEP, step_cause};
 use super::group_configs;
 use super::plan::{Absence, DeletionRule, RefreshPlan, plan};
-use super::problems::Found;
+use super::problems::{ACL_CAUSES, Found};
 use super::{MirrorStatus, RefreshFailure, Refresher, Running, wrong_cluster_text};
 use crate::commands::{Decision, Planner, TopicResult, set_cluster_id};
 use crate::durable;
@@ -279,8 +279,7 @@ impl Refresher {
         let synced = self.sync_acls(mirror, source, config, missing, found);
         let synced = ask::within(STEP_MS_MAX, synced).await;
         if step(found, ACLS_STEP, synced) {
-            found.complete(Cause::Acl);
-            found.complete(Cause::ClusterAcl);
+            ACL_CAUSES.into_iter().for_each(|it| found.complete(it));
         }
         let synced = self.sync_quotas(mirror, source, config, found);
         let synced = ask::within(STEP_MS_MAX, synced).await;
@@ -507,8 +506,7 @@ async fn note_wrong_address(source: &Arc<dyn Source>, found: &mut Found) {
 fn leave_to_coordinator(found: &mut Found) {
     found.complete(Cause::Quota);
     found.complete(Cause::GroupConfigs);
-    found.complete(Cause::Acl);
-    found.complete(Cause::ClusterAcl);
+    ACL_CAUSES.into_iter().for_each(|it| found.complete(it));
     found.complete(Cause::Unjoined);
     found.complete(Cause::TopicConfigs);
     found.complete(Cause::OldFormat);

@@ -9,6 +9,8 @@ use super::patterns::Patterns;
 
 /// The config that has the rules.
 pub const ACL_INCLUDE: &str = "mirror.acl.include";
+/// The config that switches the sync on and off.
+pub const ACL_SYNC: &str = "mirror.acl.sync.enable";
 
 /// Most rules of one mirror; each may have two expressions to compile.
 const RULES_MAX: usize = 64;

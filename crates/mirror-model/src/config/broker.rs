@@ -37,6 +37,8 @@ pub struct BrokerSettings {
     pub product: Str,
     /// Whether this broker checks rights.
     pub has_authorizer: bool,
+    /// `allow.everyone.if.no.acl.found`.
+    pub allows_without_acl: bool,
     /// The limits of group configs, and the enabled group protocols.
     pub group_defaults: GroupDefaults,
     /// `mirror.enable`.
@@ -74,6 +76,7 @@ impl BrokerSettings {
             allowed_addresses: Vec::new(),
             product: Str::from(concat!("tarn ", env!("CARGO_PKG_VERSION"))),
             has_authorizer: true,
+            allows_without_acl: false,
             group_defaults: GroupDefaults::default(),
             enabled: true,
             state_topic_partitions: defaults::MIRROR_STATE_TOPIC_NUM_PARTITIONS,

@@ -275,9 +275,10 @@ pub static KEYS: &[ConfigDef] = &[
          idle. List the inputs of Spark queries, which fail if they have stored a higher offset."),
     key("mirror.acl.include", List, Some("*"), ACL_RULES,
         "ACLs to sync, as rules of the form resourceType;name;operation;permissionType;principal."),
-    key("mirror.acl.sync.enable", Boolean, Some("false"), Any,
-        "Whether ACLs are synced from the source. If not set, they are synced if \
-         mirror.acl.include is set."),
+    key("mirror.acl.sync.enable", Boolean, None, Any,
+        "Whether ACLs are synced, if both clusters have an authorizer. A new mirror gets true if \
+         this cluster has one and the mirror's creator has ALTER on the cluster. If not set, ACLs \
+         are synced only if mirror.acl.include is set."),
     key("mirror.quotas.sync.enable", Boolean, Some("false"), Any,
         "Whether client quotas are synced from the source. Brokers enforce the copies only with \
          mirror.quotas.enforce=true."),

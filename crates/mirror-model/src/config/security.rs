@@ -1,11 +1,12 @@
 //! The keys by which a mirror secures the connections to its source. Not here: what they mean, and
 //! which files they may name (`tarn_security`).
 
-use tarn_security::{Credentials, SecurityProtocol};
+use tarn_security::{Credentials, LoginSecrets, SecurityProtocol};
 
-use super::{BrokerSettings, InvalidConfig, MirrorConfig};
+use super::{BOOTSTRAP_SERVERS, BrokerSettings, InvalidConfig, KEYS, MirrorConfig};
 
 const PROTOCOL: &str = "security.protocol";
+const JAAS: &str = "sasl.jaas.config";
 const STORES: [&str; 4] = [
     "ssl.keystore.key",
     "ssl.keystore.location",
@@ -19,7 +20,46 @@ pub(super) fn is_security_key(key: &str) -> bool {
     families.iter().any(|family| key.starts_with(family))
 }
 
+/// How the security keys begin that decide neither who receives a login nor how it is protected:
+/// the mirror's own credentials, the passwords of files, and times.
+const KEEP_THE_RECEIVER: [&str; 10] = [
+    JAAS,
+    "sasl.login.connect.",
+    "sasl.login.read.",
+    "sasl.login.refresh.",
+    "sasl.login.retry.",
+    "sasl.oauthbearer.client.credentials.",
+    "ssl.key.password",
+    "ssl.keystore.",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
 impl MirrorConfig {
+    /// A config by which `after` logs in elsewhere, or in another way, than this definition.
+    pub fn redirected_by(&self, after: &MirrorConfig) -> Option<&'static str> {
+        let known = self.bootstrap_servers();
+        if (after.bootstrap_servers().iter()).any(|address| !known.contains(address)) {
+            return Some(BOOTSTRAP_SERVERS);
+        }
+        // The entry for OAuth also has the truststore for the token endpoint.
+        let mechanism = after.get("sasl.mechanism").unwrap_or_default();
+        let is_oauth = mechanism.trim().eq_ignore_ascii_case("OAUTHBEARER");
+        let redirects = |key: &&str| {
+            let keeps = KEEP_THE_RECEIVER.iter().any(|it| key.starts_with(it));
+            is_security_key(key) && (!keeps || (*key == JAAS && is_oauth))
+        };
+        let mut keys = KEYS.iter().map(|def| def.name).filter(redirects);
+        keys.find(|key| self.get(key) != after.get(key))
+    }
+
+    /// The configs behind the mirror's login.
+    pub fn login_secrets(&self) -> LoginSecrets {
+        let written = self.iter().filter(|(key, _)| is_security_key(key));
+        let protocol = self.protocol().unwrap_or(SecurityProtocol::SaslSsl);
+        LoginSecrets::of(protocol, &written.collect())
+    }
+
     /// Unlike other keys, one that does not parse is not read as its default, which is plain text.
     fn protocol(&self) -> Option<SecurityProtocol> {
         let written = self.get(PROTOCOL);
@@ -66,7 +106,7 @@ impl MirrorConfig {
                  security.protocol to SSL or SASL_SSL",
             ),
             (
-                !protocol.has_sasl() && is_set("sasl.jaas.config"),
+                !protocol.has_sasl() && is_set(JAAS),
                 "its sasl.jaas.config is not used: set security.protocol to SASL_SSL",
             ),
         ];

@@ -291,6 +291,24 @@ causes! {
         advice: "Create them on the destination if applications need them.",
         remedy: Remedy::Decide,
     }
+    AclRevocation = "acl-revocation" {
+        kind: "acl",
+        attention: Attention::Problem,
+        check: Some((Item::Acls, CheckStatus::Fail)),
+        summary: "Revocations that are not copied, because they also concern writable topics:",
+        advice: "Make each change on this cluster with tarn acl. To keep an ACL that the source \
+                 has deleted, create it on this cluster.",
+        remedy: Remedy::Decide,
+    }
+    AclUndecided = "acl-undecided" {
+        kind: "acl",
+        attention: Attention::Problem,
+        follows_source_fault: true,
+        summary: "The source restricts the mirrored topics, but its ACLs are not synced",
+        advice: "Set mirror.acl.sync.enable=true. If you manage the ACLs of this cluster yourself, \
+                 set it to false.",
+        remedy: Remedy::CorrectMirror,
+    }
     ClusterAcl = "cluster-acl" {
         kind: "acl",
         attention: Attention::Fact,

@@ -7,9 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use tarn_metadata::acl::WILDCARD;
+use tarn_metadata::acl::{EVERYBODY, WILDCARD};
 use tarn_metadata::{DesiredState, PatternAcls};
-use tarn_mirror_control::commands::omissions::moved_topics;
 use tarn_mirror_model::config::acl_rules::{AclRules, Selection};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_source::seam::SourceError;
@@ -43,9 +42,13 @@ const NOT_ALLOWED: Problem<'_> = Acls.fail(
     CREATE_ACLS,
     Remedy::Decide,
 );
-const NOT_DENIED: Problem<'_> = Acls.warn(
-    "Operations that only the source denies:",
-    CREATE_ACLS,
+const NOT_DENIED_SUMMARY: &str = "Operations that only the source denies:";
+const NOT_DENIED: Problem<'_> = Acls.warn(NOT_DENIED_SUMMARY, CREATE_ACLS, Remedy::Decide);
+const NEVER_DENIED: Problem<'_> = Acls.fail(NOT_DENIED_SUMMARY, CREATE_ACLS, Remedy::Decide);
+const OPEN: Problem<'_> = Acls.fail(
+    "Topics that every user can read only on this cluster:",
+    "Restrict them with tarn acl. If a topic may be public, list it in \
+     mirror.check.ignore.names.",
     Remedy::Decide,
 );
 const ONLY_DENIED_HERE: Problem<'_> = Acls.warn(
@@ -132,9 +135,9 @@ fn narrowed(acl: &Acl) -> Vec<Acl> {
 
 /// What the ACL sync can do about a missing ACL.
 enum AclSync {
-    /// It is running with these rules.
-    Running(AclRules),
-    /// The operator has yet to decide about it, and no failover has suspended it.
+    /// It is running with these rules, and has reported the ACLs that it does not copy.
+    Running(AclRules, HashSet<Str>),
+    /// The operator has yet to decide about it.
     Undecided,
     /// It copies nothing now.
     Inactive,
@@ -144,13 +147,15 @@ impl AclSync {
     fn of(facts: &Facts) -> AclSync {
         let mut members = facts.image.members_of(&facts.mirror);
         let is_copying = members.any(|(_, member)| member.desired == DesiredState::Mirroring);
-        let has_moved = !moved_topics(&facts.image, &facts.mirror).is_empty();
+        let has_topics = !facts.mirrored.is_empty();
         let is_failing = facts.survey.acls.error.is_some()
             || facts.notices.iter().any(|it| it.cause == Cause::AclSync);
-        let is_unset = facts.config.get("mirror.acl.sync.enable").is_none();
+        let uncopied = facts.notices.iter();
+        let uncopied = uncopied.filter(|it| matches!(it.cause, Cause::Acl | Cause::AclRevocation));
+        let uncopied = uncopied.map(|it| it.item.clone()).collect();
         match facts.config.acl_rules().map(|list| AclRules::new(&list)) {
-            Some(Ok(rules)) if is_copying && !is_failing => Self::Running(rules),
-            None if is_unset && !has_moved => Self::Undecided,
+            Some(Ok(rules)) if is_copying && !is_failing => Self::Running(rules, uncopied),
+            None if facts.config.is_acl_sync_undecided() && has_topics => Self::Undecided,
             _ => Self::Inactive,
         }
     }
@@ -158,7 +163,10 @@ impl AclSync {
     /// The `problem` with the remedy of the sync, if the sync can copy `acl`.
     fn remedied(&self, problem: Problem<'static>, acl: &Acl) -> Option<Problem<'static>> {
         match self {
-            Self::Running(rules) if rules.select(acl) == Selection::Included => {
+            Self::Running(rules, uncopied)
+                if rules.select(acl) == Selection::Included
+                    && !uncopied.contains(acl.to_string().as_str()) =>
+            {
                 Some(problem.advising(AWAIT_SYNC, Remedy::Wait))
             }
             Self::Undecided if acl.resource_type != Cluster => {
@@ -230,6 +238,7 @@ pub(super) fn check(
         }
         let problem = match acl.permission {
             Permission::Allow => NOT_ALLOWED,
+            Permission::Deny if matches!(sync, AclSync::Undecided) => NEVER_DENIED,
             Permission::Deny => NOT_DENIED,
         };
         let created = problem.with(Remedy::CreateAcl(&acl));
@@ -243,7 +252,52 @@ pub(super) fn check(
             report.add(ONLY_DENIED_HERE.with(Remedy::DeleteAcl(acl)), CLUSTER, acl);
         }
     }
+    open(facts, authorizer, &sync, report);
     locked(facts, authorizer, &sync, report);
+}
+
+/// Finds the topics that only the source restricts. An operator who has switched the sync off has
+/// chosen that.
+fn open(facts: &Facts, authorizer: &Authorizer, sync: &AclSync, report: &mut Report) {
+    if facts.config.acl_rules().is_none() && !facts.config.is_acl_sync_undecided() {
+        return;
+    }
+    let everybody = rights_of(facts, authorizer, WILDCARD, WILDCARD);
+    let is_public = |acl: &Acl| {
+        acl.principal == EVERYBODY
+            && acl.permission == Permission::Allow
+            && matches!(acl.operation, Read | All)
+    };
+    for topic in facts.mirrored.iter().map(|it| Resource::topic(it)) {
+        if !everybody.may(Read, topic) || facts.ignored.matches(topic.name) {
+            continue;
+        }
+        let at_source = Vec::from_iter(grants::covering(facts, topic));
+        if at_source.is_empty() || at_source.iter().any(|acl| is_public(acl)) {
+            continue;
+        }
+        // A copy cannot close a topic that an ACL of this cluster opens.
+        let problem = match facts.image.acls().covering(Topic, topic.name).next() {
+            Some(_) => None,
+            None => at_source.iter().find_map(|acl| sync.remedied(OPEN, acl)),
+        };
+        let text = format_args!("Only the source restricts {topic}");
+        report.add(problem.unwrap_or(OPEN), &[Resource::CLUSTER, topic], text);
+    }
+}
+
+/// Whether `user` is not among those that an ACL here has `granted` something, and cannot use the
+/// mirrored topics without one either.
+pub(super) fn permits_nothing(facts: &Facts, user: &str, granted: &HashSet<&str>) -> bool {
+    let Some(authorizer) = facts.node.as_ref().and_then(|it| it.authorizer()) else {
+        return false;
+    };
+    let rights = rights_of(facts, authorizer, user, WILDCARD);
+    let may_use = |topic: &Str| {
+        let topic = Resource::topic(topic);
+        uses(topic).iter().all(|it| rights.may(*it, topic))
+    };
+    !granted.contains(user) && !facts.mirrored.iter().all(may_use)
 }
 
 /// The groups that read mirrored topics, and the source's transactional ids.

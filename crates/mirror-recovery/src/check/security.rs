@@ -1,6 +1,6 @@
 //! The items about access after a failover: `credentials`, `acls` and `fences`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use tarn_metadata::acl::WILDCARD;
 use tarn_mirror_control::commands::fence::own_denials;
@@ -28,6 +28,12 @@ const OTHER_NO_CREDENTIALS: Problem<'_> = Credentials.warn(
     "SCRAM users of the source without credentials on this cluster:",
     CREATE_USER,
     Remedy::ConfigureBrokers,
+);
+const NO_PERMISSIONS: Problem<'_> = Credentials.warn(
+    "SCRAM users of the source without permissions on this cluster:",
+    "A super user of the source needs no ACL there. Give it ACLs with tarn acl create, or add it \
+     to super.users. List those that are not needed in mirror.check.ignore.names.",
+    Remedy::Decide,
 );
 
 /// The users that the source's ACLs name, and whether each is allowed to use a mirrored topic.
@@ -86,9 +92,21 @@ fn credentials(
         let stored = facts.image.scram_users().of(user).map(|it| it.0);
         BTreeSet::from_iter(stored.filter(|it| scram_mechanisms.contains(it)))
     };
+    let here = facts.image.acls().iter().map(|(_, acl)| acl);
+    let grants = here.filter(|acl| acl.permission == Permission::Allow);
+    let granted: HashSet<&str> = grants
+        .filter_map(|acl| acl.principal.strip_prefix(USER_PREFIX))
+        .collect();
     for (user, mechanisms) in scram.into_iter().flatten() {
+        let can_log_in = !usable(user).is_disjoint(mechanisms);
         let problem = match users.get(user.as_str()) {
-            _ if is_ignored(user) || !usable(user).is_disjoint(mechanisms) => continue,
+            _ if is_ignored(user) => continue,
+            None if can_log_in && permissions::permits_nothing(facts, user, &granted) => {
+                let text = format_args!("User:{user} has no ACL, and is no super user here");
+                report.add(NO_PERMISSIONS, CLUSTER, text);
+                continue;
+            }
+            _ if can_log_in => continue,
             Some(true) => NO_CREDENTIALS,
             Some(false) => continue,
             None => OTHER_NO_CREDENTIALS,

@@ -399,9 +399,8 @@ impl MirrorService {
 fn hide_acls(rights: &Rights, mirrors: &mut [Described]) {
     if !rights.may(Operation::Describe, Resource::CLUSTER) {
         for mirror in mirrors {
-            mirror
-                .notices
-                .retain(|notice| !matches!(notice.cause, Cause::Acl | Cause::ClusterAcl));
+            let quoting = [Cause::Acl, Cause::AclRevocation, Cause::ClusterAcl];
+            mirror.notices.retain(|it| !quoting.contains(&it.cause));
         }
     }
 }

@@ -23,7 +23,7 @@ use tarn_mirror_model::config::patterns::{PatternError, Patterns};
 use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError, SourceTopic, TopicAnswer};
-use tarn_security::acl::Rights;
+use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::messages::BumpLeaderEpochsRequest;
 use tarn_wire::{ApiKey, ProtocolRevision, Str, Uuid};
@@ -87,6 +87,8 @@ impl MirrorService {
                     found_cluster_id: None,
                     own_cluster_id: self.broker.settings.cluster_id.clone(),
                     creator: revision.is_july_or_later().then_some(revision),
+                    may_sync_acls: self.broker.settings.has_authorizer
+                        && rights.may(Operation::Alter, Resource::CLUSTER),
                 };
                 let result = self
                     .create_or_validate(rights, request, allow_unreachable, validation, command)

@@ -58,7 +58,9 @@ fn authorize_update(
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     let image = access.node.image();
-    tarn_mirror::check_alteration(access.rights, &image, name, &update.effective_ops(&image))
+    let ops = update.effective_ops(&image);
+    let addresses = access.node.config.source_addresses();
+    tarn_mirror::check_alteration(access.rights, &image, name, &ops, &addresses)
 }
 
 /// A failover reads the configs that it obeys, and the include list from which it removes patterns.

@@ -86,6 +86,7 @@ pub(crate) fn mirror(
     let settings = BrokerSettings {
         inter_broker_security: between_brokers.clone(),
         has_authorizer: config.authorizer.is_some(),
+        allows_without_acl: (config.authorizer.as_ref()).is_some_and(|it| it.allows_without_acl()),
         ..broker_settings(config, cluster_id)
     };
     let seams = Seams {

@@ -25,17 +25,6 @@ fn dry_run_rejects(tarn: &Tarn, arguments: &str, reason: &str) {
     crate::subcommands::text(tarn, &format!("{line} --force"));
 }
 
-fn await_fetch_error(node: &Secured, user: &str, topic: &str, expected: i64) {
-    wait::until(
-        LIMIT,
-        &format!("{user} gets {expected} for {topic}"),
-        || {
-            let code = node.fetch_error(user, topic);
-            (code == expected).then_some(()).ok_or(code.to_string())
-        },
-    );
-}
-
 #[test]
 fn each_promote_syncs_the_acls_of_its_topics() {
     let (source, node) = (Secured::start(&[]), Secured::start(&[]));
@@ -47,7 +36,7 @@ fn each_promote_syncs_the_acls_of_its_topics() {
         &["first", "second", "bare"],
         &[SYNC_ACLS, NO_REFRESH],
     );
-    await_fetch_error(&node, "alice", "first", 0);
+    node.await_fetch_error("alice", "first", 0);
     for (topic, old, new) in [("first", "alice", "bob"), ("second", "bob", "alice")] {
         source.revoke_all(old);
         source.grant(new, &rules);
@@ -59,7 +48,7 @@ fn each_promote_syncs_the_acls_of_its_topics() {
     }
     // The source no longer decides about a topic that has moved, or an ACL that it may share.
     assert_eq!(node.fetch_error("bob", "first"), 0);
-    source.grant("bob", &["deny read group shared"]);
+    source.grant("*", &["deny read group shared"]);
     promote(&node.tarn, "--topic bare", 1, &["GROUP:LITERAL:shared"]);
     promote(
         &node.tarn,
@@ -67,7 +56,7 @@ fn each_promote_syncs_the_acls_of_its_topics() {
         0,
         &["GROUP:LITERAL:shared", "No ACL covers topic bare"],
     );
-    assert!(!node.acls_of("bob").contains("shared"));
+    assert!(!node.acls_of("*").contains("shared"));
 }
 
 #[test]
@@ -167,7 +156,7 @@ fn a_failback_brings_back_revoked_acls_and_reset_offsets() {
     let (a, b) = failing_back(&[SYNC_ACLS]);
     // Already before the switch, so that it also holds if the other side dies.
     Groups::at(a.tarn.port(), "t").await_offset("g", 10);
-    await_fetch_error(&a, "alice", "t", DENIED);
+    a.await_fetch_error("alice", "t", DENIED);
     await_output(&a.tarn, "--history --kind acl", |text| {
         text.contains("User:alice")
     });
@@ -191,7 +180,7 @@ fn a_failback_brings_back_revoked_acls_and_reset_offsets() {
 
 #[test]
 fn a_failback_keeps_and_names_acls_that_the_other_side_never_copied() {
-    let (a, _b) = failing_back(&[]);
+    let (a, _b) = failing_back(&[("mirror.acl.sync.enable", "false")]);
     promote(
         &a.tarn,
         "--topic t",

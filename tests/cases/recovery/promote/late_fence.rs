@@ -255,7 +255,8 @@ fn a_fence_is_known_after_another_program_has_deleted_its_acls() {
     }
     let mut tarn = Tarn::start_with(&RIGHTS);
     let refresh = ("mirror.metadata.refresh.interval.ms", "500");
-    tarn.create_mirror("m", &kafka.bootstrap(), &[refresh]);
+    let no_acl_sync = ("mirror.acl.sync.enable", "false");
+    tarn.create_mirror("m", &kafka.bootstrap(), &[refresh, no_acl_sync]);
     tarn.add_topics("m", "unmarked|promoted|vanished|foreign");
     text(&tarn, "promote m promoted --quiet-period 100ms --yes");
     create_acl(port, TOPIC, "foreign", DENY_WRITE);
@@ -281,19 +282,19 @@ fn a_fence_is_known_after_another_program_has_deleted_its_acls() {
     });
     assert!(write(port, "vanished").is_some());
 
-    an_unmarked_denial_is_not_synced(&kafka, &tarn);
+    no_denial_of_a_moved_topic_is_synced(&kafka, &tarn);
     unfence_lifts_only_own_denials(&kafka, &tarn);
     tarn.check_healthy();
 }
 
-fn an_unmarked_denial_is_not_synced(kafka: &Kafka, tarn: &Tarn) {
-    let acl_sync = [("mirror.acl.sync.enable", "true")];
-    tarn.create_mirror("acls", &kafka.bootstrap(), &acl_sync);
+fn no_denial_of_a_moved_topic_is_synced(kafka: &Kafka, tarn: &Tarn) {
+    create_acl(kafka.port(), TOPIC, "stays", DENY_WRITE);
+    tarn.create_mirror("acls", &kafka.bootstrap(), &[]);
     tarn.add_topics("acls", "stays");
     // The sync creates denials first, and the operator's own denial is an ordinary ACL.
-    await_acls(tarn.port(), "foreign", 2);
-    for topic in ["unmarked", "promoted"] {
-        await_acls(tarn.port(), topic, 1);
+    await_acls(tarn.port(), "stays", 2);
+    for topic in ["unmarked", "promoted", "foreign"] {
+        assert_eq!(acls(tarn.port(), topic), 0);
         assert!(write(tarn.port(), topic).is_some());
     }
 }

@@ -35,7 +35,8 @@ impl World {
         }
         let tarn = Tarn::start_with(&settings.pairs());
         for mirror in ["m", "hidden"] {
-            tarn.create_mirror(mirror, &source.bootstrap(), &[]);
+            let no_acl_sync = [("mirror.acl.sync.enable", "false")];
+            tarn.create_mirror(mirror, &source.bootstrap(), &no_acl_sync);
         }
         let admin = RawClient::connect(tarn.port()).unwrap();
         World {
@@ -331,11 +332,10 @@ fn no_side_door_lets_a_mirror_do_what_its_user_may_not() {
 
     // Who chooses the source of a mirror that syncs ACLs chooses ACLs.
     let source = world.source.bootstrap();
-    world
-        .tarn
-        .create_mirror("syncs", &source, &[("mirror.acl.sync.enable", "true")]);
+    world.tarn.create_mirror("syncs", &source, &[]);
+    let other = format!("{source},{}", world.tarn.bootstrap());
     for code in [CLUSTER_DENIED, 0] {
-        assert_eq!(world.set("syncs", "bootstrap.servers", &source), code);
+        assert_eq!(world.set("syncs", "bootstrap.servers", &other), code);
         assert_eq!(world.set("m", "acls.include", "*"), code);
         assert_eq!(world.create("n", "mirror.acl.sync.enable", "true"), code);
         world.grant(&["allow alter cluster"]);

@@ -1,11 +1,10 @@
-//! The ACL sync of a promote. It also runs after other topics of the mirror have failed over, but
-//! changes nothing that their users may depend on.
+//! The ACL sync of a promote. It removes copies at once, and reports each difference that remains.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use tarn_metadata::Image;
-use tarn_metadata::acl::{Acl, Permission};
+use tarn_metadata::acl::Acl;
 use tarn_mirror_model::config::acl_rules::AclRules;
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::fence::drop_fences;
@@ -15,8 +14,8 @@ use tarn_wire::Str;
 
 use super::failback::{ReverseRules, local_acls};
 use super::plan::{AclChange, AclSync};
+use super::withheld::{Scope, moved_from_source};
 use crate::commands::fence::own_denials;
-use crate::commands::omissions::moved_topics;
 use crate::commands::rejoin::has_rejoined;
 use crate::refresh::Refresher;
 
@@ -36,7 +35,8 @@ impl Refresher {
             return Ok(Vec::new());
         };
         let mut first = match source.acls().await {
-            Err(error @ SourceError::Unsupported(_)) => return unsynced(false, &error.to_string()),
+            // The source has no authorizer.
+            Err(SourceError::Unsupported(_)) => return Ok(Vec::new()),
             Err(error @ SourceError::Denied(_)) => return unsynced(true, &error.to_string()),
             response => response?.valid,
         };
@@ -52,7 +52,7 @@ impl Refresher {
         self.adopt_acls(mirror, source, &config, &first).await?;
         let mut second = source.acls().await?;
         let (image, name, topics) = (self.broker.image(), mirror.clone(), topics.clone());
-        let stopped = moved_topics(&image, mirror);
+        let settings = self.broker.settings.clone();
         let planned = blocking(move || {
             let sync = AclSync {
                 mirror: &name,
@@ -77,11 +77,13 @@ impl Refresher {
                 return Err("its ACLs are changing".to_owned());
             }
             plan.changes.retain(|it| it.acl.concerns(&topics));
-            findings.extend(withhold(&mut plan.changes, &image, &name));
-            Ok((plan.changes, findings))
+            // The applications need every ACL now, even one that the source has copied from here.
+            let scope = Scope::new(&image, &settings, &name, topics, Vec::new());
+            findings.extend(scope.withhold(&mut plan.changes).iter().map(withheld));
+            Ok((plan.changes, findings, scope.moved))
         });
-        let (changes, findings) = planned.await.map_err(SourceError::Other)?;
-        let holds = move |image: &Image, mirror: &str| moved_topics(image, mirror) == stopped;
+        let (changes, findings, moved) = planned.await.map_err(SourceError::Other)?;
+        let holds = move |image: &Image, mirror: &str| moved_from_source(image, mirror) == moved;
         self.change_acls(mirror, &config, &changes, holds).await?;
         let image = self.broker.image();
         match changes.iter().any(|it| it.record(&image).is_some()) {
@@ -104,32 +106,17 @@ fn unsynced(blocking: bool, reason: &str) -> Result<Vec<Finding>, SourceError> {
     }])
 }
 
-/// Removes the changes that would affect topics which have failed over, and reports them.
-fn withhold(changes: &mut Vec<AclChange>, image: &Image, mirror: &str) -> Vec<Finding> {
-    let stopped = moved_topics(image, mirror);
-    let withheld: Vec<AclChange> = changes
-        .extract_if(.., |it| it.acl.concerns(&stopped))
-        .filter(|it| !it.is_added || image.acls().ids_of(&it.acl).next().is_none())
-        .collect();
-    // A grant may rely on a restriction that was withheld.
-    let restricts = |it: &AclChange| it.is_added == (it.acl.permission == Permission::Deny);
-    if withheld.iter().any(|it| it.is_added && restricts(it)) {
-        changes.retain(restricts);
-    }
-    let finding = |change: &AclChange| {
-        let side = if change.is_added {
-            "source"
-        } else {
-            "destination"
-        };
-        let text = format!(
-            "ACL {} exists only on the {side}. Change it yourself, because it may affect topics \
-             that have already failed over",
-            change.acl
-        );
-        Finding::blocker(FindingKind::Acl, text)
+fn withheld(change: &AclChange) -> Finding {
+    let side = match change.is_added {
+        true => "source",
+        false => "destination",
     };
-    withheld.iter().map(finding).collect()
+    let text = format!(
+        "ACL {} exists only on the {side}. Change it yourself, because it may affect topics that \
+         have already failed over",
+        change.acl
+    );
+    Finding::blocker(FindingKind::Acl, text)
 }
 
 /// After a failback: the local ACLs that the source lacks. If the source copies such ACLs from this

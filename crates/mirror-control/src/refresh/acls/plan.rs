@@ -22,7 +22,7 @@ pub(super) struct AclSync<'a> {
 /// One ACL that comes or goes.
 #[derive(Clone, Debug)]
 pub(super) struct AclChange {
-    id: Uuid,
+    pub id: Uuid,
     pub acl: Acl,
     pub is_added: bool,
 }
@@ -35,6 +35,11 @@ impl AclChange {
             (false, Some(_)) => Some(Acl::removal(self.id)),
             _ => None,
         }
+    }
+
+    /// Whether it takes a permission away.
+    pub(super) fn restricts(&self) -> bool {
+        self.is_added == (self.acl.permission == Permission::Deny)
     }
 
     /// What denies comes first and goes last, and a right that is replaced is never missing.
@@ -102,24 +107,28 @@ impl AclSync<'_> {
         })
     }
 
-    /// Stored in the metadata log: it must never be computed in another way.
     pub(super) fn id(&self, acl: &Acl) -> Uuid {
-        let mut hash = Context::new(&SHA256);
-        let (name, principal, host) = (&*acl.resource_name, &*acl.principal, &*acl.host);
-        for text in [self.mirror, self.source_cluster_id, name, principal, host] {
-            hash.update(&(text.len() as u64).to_be_bytes());
-            hash.update(text.as_bytes());
-        }
-        let codes = [
-            acl.resource_type.code(),
-            acl.pattern_type.code(),
-            acl.operation.code(),
-            acl.permission.code(),
-        ];
-        hash.update(&codes.map(i8::cast_unsigned));
-        let hash = hash.finish();
-        acl::synced_id(std::array::from_fn(|at| hash.as_ref()[at]))
+        copy_id(self.mirror, self.source_cluster_id, acl)
     }
+}
+
+/// Stored in the metadata log: it must never be computed in another way.
+pub(super) fn copy_id(mirror: &str, source_cluster_id: &str, acl: &Acl) -> Uuid {
+    let mut hash = Context::new(&SHA256);
+    let (name, principal, host) = (&*acl.resource_name, &*acl.principal, &*acl.host);
+    for text in [mirror, source_cluster_id, name, principal, host] {
+        hash.update(&(text.len() as u64).to_be_bytes());
+        hash.update(text.as_bytes());
+    }
+    let codes = [
+        acl.resource_type.code(),
+        acl.pattern_type.code(),
+        acl.operation.code(),
+        acl.permission.code(),
+    ];
+    hash.update(&codes.map(i8::cast_unsigned));
+    let hash = hash.finish();
+    acl::synced_id(std::array::from_fn(|at| hash.as_ref()[at]))
 }
 
 #[cfg(test)]
