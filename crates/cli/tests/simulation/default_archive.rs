@@ -1,5 +1,5 @@
 //! A mirror without any config of its archive can undo a deletion, and returns only what the source
-//! had. `tests/releases/diagnoses.txt` describes the lines of the scripts.
+//! had. `tests/diagnoses/scripts.txt` describes the lines of the scripts.
 
 use tarn_model::incident::Shape;
 
