@@ -16,7 +16,7 @@ use tarn_tests::wait;
 use super::fixtures::{
     self, FIFTH, FOURTH, SEVENTH, SIXTH, fill, keep_history, open, start_former, unpack,
 };
-use super::subcommands::Tool;
+use super::subcommands::{Tool, ask_for_plain_failovers};
 use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
 use crate::archive::{await_uploaded, next_point, time_text};
 use crate::fixture::three_transactions;
@@ -111,7 +111,8 @@ fn restore_points_tiers_and_offset_gaps_of_the_seventh_release_keep_working() {
 }
 
 fn use_standby(release: &str, level: i16) {
-    let recorded = fixtures::read_json(release, "bucket");
+    let mut recorded = fixtures::read_json(release, "bucket");
+    ask_for_plain_failovers(&mut recorded["changes"]);
     let bucket = unpack(release, "bucket");
     let mut node = open(release, "bucket-standby", &without_source(&bucket).pairs());
     let cluster = node.cluster();

@@ -13,7 +13,7 @@ use tarn_tests::wait;
 use super::fixtures::{
     self, FIFTH, FOURTH, SEVENTH, SIXTH, THIRD, fill, keep_history, open, start_former,
 };
-use super::subcommands::Tool;
+use super::subcommands::{Tool, ask_for_plain_failovers};
 use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
 use crate::fixture::{leave_open, open_transactional, three_transactions};
 use crate::quotas::{self, connect};
@@ -125,9 +125,11 @@ fn fail_over(release: &str, level: i16, recorded: &Value) {
             source: recorded["source"].as_str().unwrap().to_owned(),
         }
     }
+    let mut queries = recorded["queries"].clone();
+    ask_for_plain_failovers(&mut queries);
     let check = |node: &Tarn, level| {
         let tool = tool(node, recorded);
-        tool.await_queries(&recorded["queries"]);
+        tool.await_queries(&queries);
         assert_eq!(content(node), recorded["content"]);
         assert_eq!(format_level(node), level);
     };

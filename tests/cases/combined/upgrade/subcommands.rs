@@ -101,6 +101,17 @@ impl Tool<'_> {
     }
 }
 
+/// Up to 0.5.0, a failover without an option left transactions as they were. On a copy that has
+/// transactions, the recorded result of such a command now needs `--consistent=false`.
+pub(super) fn ask_for_plain_failovers(recorded: &mut Value) {
+    for output in recorded.as_array_mut().unwrap() {
+        let command = output["command"].as_str().unwrap();
+        if command.starts_with("failover ") && !command.contains("--consistent") {
+            output["command"] = format!("{command} --consistent=false").into();
+        }
+    }
+}
+
 fn mask_varying(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(mask_varying),

@@ -16,6 +16,8 @@ const SESSION: &str = include_str!("session.sh");
 /// What the shell prints when it waits for more commands.
 const PROMPT: &str = "@prompt@";
 pub(super) const QUESTION: &str = "[y/N]";
+/// The end of each kind of question, and its answer. The second kind asks about the applications.
+const ANSWERS: [(&str, &str); 2] = [(QUESTION, "y"), ("[y/n]", "n")];
 /// The width that `session.sh` sets.
 const COLUMNS: usize = 100;
 
@@ -60,12 +62,12 @@ impl Terminal {
         }
     }
 
-    /// Runs the commands up to the first that fails, and answers each question with `y`.
+    /// Runs the commands up to the first that fails, and gives the [`ANSWERS`].
     pub(super) fn run(&mut self, commands: &str) -> Outcome {
         fs::write(&self.input, commands).unwrap();
         self.script.write_line("");
         self.runs += 1;
-        let mut answers = 0;
+        let mut answered = [0; ANSWERS.len()];
         let what = format!("these commands end:\n{commands}");
         wait::until(LIMIT, &what, || {
             let has_failed = self.script.check_running().is_err();
@@ -79,9 +81,11 @@ impl Terminal {
             if has_failed {
                 return Ok(Err(shown));
             }
-            if output.matches(QUESTION).count() > answers {
-                self.script.write_line("y");
-                answers += 1;
+            for ((question, answer), count) in ANSWERS.into_iter().zip(&mut answered) {
+                if output.matches(question).count() > *count {
+                    self.script.write_line(answer);
+                    *count += 1;
+                }
             }
             Err(format!("\n{shown}"))
         })
