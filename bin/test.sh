@@ -315,6 +315,10 @@ rolling_upgrades() {
   TARN_TEST_FORMER_BIN=$target/released/2c6efc13/target/debug/tarn \
     phase "a broken link and a bucket at level 4" \
     cases --include-ignored cluster::links::before_the_upgrade upgrade::mixed_bucket
+  tree=$target/released/89414a92
+  phase "build 89414a92" build_former 89414a92 "$tree" &&
+    TARN_TEST_FORMER_BIN=$tree/target/debug/tarn \
+      phase "tools and brokers of 0.5.0" cases --ignored transactions::defaults
 }
 
 long_form() ( # test target, name filter, setting…

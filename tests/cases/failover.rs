@@ -41,7 +41,14 @@ fn failover_works_with_the_source_dead_and_a_transaction_open() {
     let at_source: Vec<Vec<Batch>> = ["data", "open"].map(|t| batches(&source, t, 0)).to_vec();
     source.kill();
     let started = Instant::now();
-    let said = tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", ".*"]);
+    let said = tarn.mirrors_ok(&[
+        "--remove",
+        "--consistent=false",
+        "--mirror",
+        "m",
+        "--topic",
+        ".*",
+    ]);
     tarn_tests::timing::report("remove-dead-source-s", started.elapsed().as_secs_f64());
     assert_eq!(
         said,
@@ -187,7 +194,13 @@ fn fifty_races_of_stop_and_produce_lose_no_record() {
         }
         scope.spawn(|| {
             std::thread::sleep(Duration::from_millis(100));
-            tarn.mirrors_ok(&["--remove", "--mirror", "m", "--all-topics"]);
+            tarn.mirrors_ok(&[
+                "--remove",
+                "--consistent=false",
+                "--mirror",
+                "m",
+                "--all-topics",
+            ]);
         });
     });
     for topic in &topics {

@@ -101,7 +101,10 @@ fn start_failback(tarn: &Tarn, arguments: &str) -> Process {
 fn mirror_and_fail_over(source: &Cluster, tarn: &Tarn, topic: &str, partitions: i32) {
     tarn.add_topics("m", topic);
     tarn.await_caught_up(source, topic, partitions, SOON);
-    run(tarn, &format!("failover m {topic} --yes"));
+    run(
+        tarn,
+        &format!("failover m {topic} --consistent=false --yes"),
+    );
 }
 
 /// The offsets of a partition's records, and their timestamps, keys, values and headers.

@@ -6,6 +6,7 @@ mod bank;
 mod boundary;
 mod clients;
 mod cuts;
+mod defaults;
 mod failover;
 mod mirroring;
 mod producer;

@@ -259,7 +259,7 @@ fn offset_ages(ctx: &Ctx, load: &mut JavaClient, tarn: &Tarn) -> Result<[Sample;
 /// The seconds from the start of the command until every partition has accepted a write.
 fn fail_over(tarn: &Tarn, topics: &[Topic], mode: Mode) -> Result<f64> {
     let mut failover = command(tarn, &["failover", MIRROR, "--all", "--yes"]);
-    failover.args((mode == Mode::Consistent).then_some("--consistent"));
+    failover.arg(format!("--consistent={}", mode == Mode::Consistent));
     let topics = Vec::from_iter(topics.iter().map(|it| Wanted {
         name: it.name.clone(),
         partitions: it.partitions,

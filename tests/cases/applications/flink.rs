@@ -68,7 +68,7 @@ fn flink_fails_to_restore_a_checkpoint_whose_transaction_was_aborted() {
         standby.await_copy(&site.kafka, &job.input);
         standby.await_copy(&site.kafka, &job.output);
         site.cut_off();
-        standby.run_ok("failover m --all --yes");
+        standby.run_ok("failover m --all --consistent=false --yes");
 
         job.restore(&standby.bootstrap(), &job.newest_checkpoint().path);
         let status = job.await_end();
@@ -95,7 +95,9 @@ fn flink_reads_every_new_record_after_an_offset_gap() {
     let savepoint = job.stop_with_savepoint();
     standby.await_copy(&site.kafka, &job.output);
     site.cut_off();
-    standby.run_ok(&format!("failover m --all --yes --offset-gap {GAP}"));
+    standby.run_ok(&format!(
+        "failover m --all --consistent=false --yes --offset-gap {GAP}"
+    ));
 
     let tarn = standby.bootstrap();
     let copied = numbers::read(&tarn, &job.input);

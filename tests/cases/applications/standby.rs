@@ -69,7 +69,8 @@ impl Standby {
     pub(super) fn await_point(&self, what: &str, accepts: impl Fn(&Value) -> bool) {
         wait::until(LIMIT, what, || {
             let (output, report) = self.run("failover m --all --consistent --dry-run");
-            if output.code == 0 && accepts(&report["consistency"]) {
+            let point = &report["consistency"];
+            if output.code == 0 && point["available"] == true && accepts(point) {
                 return Ok(());
             }
             thread::sleep(PROBE_PAUSE);

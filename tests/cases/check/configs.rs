@@ -155,6 +155,17 @@ fn compaction_that_only_the_destination_has_fails_the_check() {
     assert_eq!(tarn.cluster().consume("t", 0, false).len(), 11);
 }
 
+fn commit_transaction(source: &Cluster, name: &str) {
+    open_transactional(source, name);
+    source.call("txn_begin", json!({"name": name}));
+    source.call(
+        "produce",
+        json!({"topic": "t", "name": name, "count": 2, "size": 9}),
+    );
+    source.call("txn_commit", json!({"name": name}));
+    source.call("producer_close", json!({"name": name}));
+}
+
 #[test]
 fn a_configured_failover_that_cannot_work_fails_the_check() {
     let source = Tarn::start_with(&SMALL);
@@ -171,13 +182,15 @@ fn a_configured_failover_that_cannot_work_fails_the_check() {
     tool.expect("");
     tool.set("mirror.failover.consistent=true");
     tool.set("mirror.failover.fence=true");
+    tool.expect("fences=fail");
+    commit_transaction(&source.cluster(), &unique("untracked"));
     let report = tool.expect("consistent-point=fail fences=fail");
     assert!(report.item("fences").to_string().contains("no authorizer"));
     assert_ne!(tool.run("failover m --all --yes").code, 0);
     tool.follow("track-transactions", "consistent-point");
     tool.expect("fences=fail");
     tool.ok("failover m --all --fence=false --yes");
-    assert_eq!(tarn.cluster().consume("t", 0, true).len(), 10);
+    assert_eq!(tarn.cluster().consume("t", 0, true).len(), 12);
 }
 
 #[test]
@@ -189,14 +202,7 @@ fn a_consistent_failover_needs_room_for_what_it_truncates() {
     let tarn = mirror(&at_source, &source.bootstrap(), &["t"], &no_room);
     let tool = Tool(tarn.bootstrap());
     tool.expect("");
-    open_transactional(&at_source, name);
-    at_source.call("txn_begin", json!({"name": name}));
-    at_source.call(
-        "produce",
-        json!({"topic": "t", "name": name, "count": 2, "size": 9}),
-    );
-    at_source.call("txn_commit", json!({"name": name}));
-    at_source.call("producer_close", json!({"name": name}));
+    commit_transaction(&at_source, name);
     let remedy = "raise mirror.cut.max.bytes";
     tool.expect_details("consistent-point=fail", &[("consistent-point", remedy)]);
     expect_output(

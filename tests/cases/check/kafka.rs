@@ -153,7 +153,7 @@ fn each_planted_fault_changes_its_item_and_a_healthy_mirror_has_no_warning() {
     a_dead_source(&mut world);
 
     // Bob has only the user and the ACLs that the remedies have created.
-    world.tool.ok("failover m orders --yes");
+    world.tool.ok("failover m orders --consistent=false --yes");
     let users = Cluster {
         bootstrap: world.users.clone(),
     };

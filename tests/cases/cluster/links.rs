@@ -146,7 +146,10 @@ fn mirror_and_lose_source(network: &Network, cluster: &mut TarnCluster) {
 
 /// Both kinds of failover complete, and applications carry on.
 fn fail_over_both_ways(cluster: &TarnCluster) {
-    tarn_ok(&cluster.bootstrap(), "mirror failover m plain --yes");
+    tarn_ok(
+        &cluster.bootstrap(),
+        "mirror failover m plain --consistent=false --yes",
+    );
     tarn_ok(
         &cluster.bootstrap(),
         "mirror failover m exact --consistent --yes",
@@ -212,7 +215,7 @@ fn neither_a_broken_link_nor_a_node_without_a_quorum_blocks_a_failover() {
     }
     // Node 1 is the only address, and has not noticed anything yet.
     let cut_off = cluster.node(1).bootstrap();
-    tarn_ok(&cut_off, "mirror failover m late --yes");
+    tarn_ok(&cut_off, "mirror failover m late --consistent=false --yes");
     assert_eq!(brokers(address).unwrap(), 2);
     assert_eq!(stopped(cluster.node(1), "late"), PARTITIONS);
     tarn_ok(&cluster.bootstrap(), "topic delete plain --yes");
@@ -244,7 +247,12 @@ fn a_separate_controller_relays_around_a_one_way_loss_and_its_restart_is_ridden_
         warns.then_some(()).ok_or(listed.stderr)
     });
     thread::scope(|scope| {
-        scope.spawn(|| tarn_ok(&bootstrap, "mirror failover m late --yes"));
+        scope.spawn(|| {
+            tarn_ok(
+                &bootstrap,
+                "mirror failover m late --consistent=false --yes",
+            )
+        });
         cluster.node(3).launch_again();
     });
     assert_eq!(stopped(cluster.node(1), "late"), PARTITIONS);
@@ -269,8 +277,8 @@ fn before_the_upgrade_is_finalized_a_failover_names_the_link_and_the_remedy() {
     });
     mirror_and_lose_source(&network, &mut cluster);
     network.lose(1, 2);
-    let failovers =
-        ["plain", "exact --consistent"].map(|what| format!("mirror failover m {what} --yes"));
+    let failovers = ["plain --consistent=false", "exact --consistent"]
+        .map(|what| format!("mirror failover m {what} --yes"));
     for failover in &failovers {
         let output = tarn(&cluster.bootstrap(), &format!("{failover} --timeout 15s"));
         assert_ne!(output.code, 0, "{output:?}");

@@ -116,7 +116,9 @@ fn mirror(source: &Cluster, topic: &str, properties: &[(&str, &str)]) -> Tarn {
 }
 
 fn change(tarn: &Tarn, verb: &str) {
-    tarn.mirrors_ok(&[verb, "--mirror", "m", "--all-topics", "--wait"]);
+    let mut words = vec![verb, "--mirror", "m", "--all-topics", "--wait"];
+    words.extend((verb == "--remove").then_some("--consistent=false"));
+    tarn.mirrors_ok(&words);
 }
 
 fn alter(tarn: &Tarn, config: &str) {

@@ -186,7 +186,8 @@ impl Round<'_> {
                 0,
                 "records were removed"
             );
-            self.standby.run_ok("mirror failover m --all --yes");
+            self.standby
+                .run_ok("mirror failover m --all --consistent=false --yes");
             return None;
         }
         assert_eq!(output.code, 0, "{output:?}");
@@ -315,7 +316,7 @@ fn resume_applications(standby: &Standby) {
 /// The checker must catch a plain failover with `credits` paused. Whenever it finds a torn
 /// transfer, the failover must have named the teller, or have said that its list is incomplete.
 fn check_control(control: &Standby, plan: Plan, tally: &mut Tally) {
-    let report = json(&control.run_ok("mirror failover m --all --yes --json"));
+    let report = json(&control.run_ok("mirror failover m --all --consistent=false --yes --json"));
     let (consistency, findings) = (&report["consistency"], checker::check(&control.snapshot()));
     let faults = Vec::from_iter(findings.faults.keys().copied());
     println!("  plain failover: {faults:?}, {}", summary(consistency));

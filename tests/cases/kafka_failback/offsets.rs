@@ -55,7 +55,10 @@ fn two_round_trips(kafka: &Kafka) {
     leave_open(&target, &topic, &topic, 3);
     let tarn = mirrored(kafka, &[(&topic, 2)]);
     let dr = tarn.cluster();
-    run(&tarn, "failover m --all --yes --offset-gap 100");
+    run(
+        &tarn,
+        "failover m --all --consistent=false --yes --offset-gap 100",
+    );
     target.call("txn_commit", json!({"name": topic}));
     target.call("producer_close", json!({"name": topic}));
     await_end(&target, &topic, 14);
@@ -103,7 +106,7 @@ fn two_round_trips(kafka: &Kafka) {
     tarn.await_caught_up(&target, &topic, 4, SOON);
     assert_same_bytes(kafka, &tarn, &topic, 0);
 
-    run(&tarn, "failover m --all --yes");
+    run(&tarn, "failover m --all --consistent=false --yes");
     three_transactions(&dr, &topic, &topic);
     assert_eq!(failback(&tarn, "--all --dry-run")["padding"], Value::Null);
     failback(&tarn, "--all --keep-offsets");

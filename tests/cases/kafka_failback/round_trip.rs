@@ -18,7 +18,10 @@ fn fail_over_with_loss(kafka: &Kafka) -> (Tarn, String) {
     let torn = unique("torn");
     leave_open(&source, &topic, &torn, 3);
     let tarn = mirrored(kafka, &[(&topic, 2)]);
-    run(&tarn, &format!("failover m {topic} --yes"));
+    run(
+        &tarn,
+        &format!("failover m {topic} --consistent=false --yes"),
+    );
     source.call("txn_commit", json!({"name": torn}));
     source.call("producer_close", json!({"name": torn}));
     await_end(&source, &topic, 14);
@@ -149,7 +152,10 @@ fn resume_with_applications_on_kafka(kafka: &Kafka, tarn: &Tarn, topic: &str, gr
     );
 
     // The next failover starts afresh.
-    run(tarn, &format!("failover m {topic} --yes"));
+    run(
+        tarn,
+        &format!("failover m {topic} --consistent=false --yes"),
+    );
     let end = target.end_offset(topic, 1);
     let record = json!([{"value": "second", "partition": 1}]);
     tarn.cluster().produce(topic, record, json!({}));

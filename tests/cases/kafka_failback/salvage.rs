@@ -86,7 +86,7 @@ fn lose_and_salvage(kafka: &Cluster, tarn: &Cluster, disturb: impl FnOnce(&str))
     run(&format!("add m {topic}"));
     await_end(tarn, &topic, 16);
     incomplete(tarn, SALVAGE, 1, "No selected topic is failed over");
-    run("failover m --all --offset-gap 1000 --yes");
+    run("failover m --all --offset-gap 1000 --consistent=false --yes");
 
     end_transaction(kafka, &topic, &torn, "txn_commit");
     end_transaction(kafka, &topic, &aborted, "txn_abort");
@@ -197,7 +197,7 @@ fn removed_records_and_a_lack_of_room_are_reported() {
         &[(expired, 1), (purged, 1), (recreated, 1)],
     );
     let dr = tarn.cluster();
-    run(&tarn, "failover m --all --yes");
+    run(&tarn, "failover m --all --consistent=false --yes");
     let delete = |cluster: &Cluster, topic: &str, offset: i64| {
         cluster.call("delete_records", json!({"topic": topic, "before": offset}));
     };

@@ -51,7 +51,10 @@ fn assert_undrained(tarn: &Tarn, topic: &str, isr: &str) {
     let rpo = items.find(|item| item["id"] == "rpo").unwrap();
     assert!(code != 0 && rpo["status"] == "fail", "{rpo}");
     assert_named(rpo);
-    let (_, preview) = run(tarn, &format!("failover m {topic} --dry-run"));
+    let (_, preview) = run(
+        tarn,
+        &format!("failover m {topic} --consistent=false --dry-run"),
+    );
     assert_eq!(preview["loss"]["lostAtLeast"], 100, "{preview}");
     assert_named(&preview["loss"]["warnings"]);
 }
@@ -84,7 +87,10 @@ fn write_unacknowledged(hosts: &KafkaHosts, tarn: &Tarn) -> JoinHandle<Value> {
 
 fn await_preview(tarn: &Tarn, topic: &str, is_done: impl Fn(&Value) -> bool) {
     wait::until(LIMIT, &format!("the preview of {topic}"), || {
-        let (_, preview) = run(tarn, &format!("failover m {topic} --dry-run"));
+        let (_, preview) = run(
+            tarn,
+            &format!("failover m {topic} --consistent=false --dry-run"),
+        );
         is_done(&preview["loss"])
             .then_some(())
             .ok_or(preview.to_string())
@@ -164,7 +170,7 @@ fn commands_see_what_a_half_alive_kafka_holds_back() {
             && status.contains(r#""command":"tarn mirror failover m --all""#);
         is_offered.then_some(()).ok_or(status)
     });
-    let (code, report) = run(&tarn, "failover m --all --yes");
+    let (code, report) = run(&tarn, "failover m --all --consistent=false --yes");
     assert_eq!(
         (code, &report["loss"]["lostAtLeast"]),
         (0, &json!(100)),
@@ -197,7 +203,7 @@ fn a_late_marker_is_a_difference_only_if_it_ends_a_transaction() {
         assert_eq!(code, expected, "{line}: {report}");
     };
 
-    assert_exit(&format!("failover m {open} --yes"), 0);
+    assert_exit(&format!("failover m {open} --consistent=false --yes"), 0);
     source.call("txn_commit", json!({"name": open}));
     source.call("producer_close", json!({"name": open}));
     wait::until(LIMIT, "the commit marker", || {

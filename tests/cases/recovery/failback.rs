@@ -118,7 +118,7 @@ fn follow(copy: &Tarn, mirror: &str, source: &Tarn) {
 fn fail_over(tarn: &Tarn, mirror: &str) {
     run(
         tarn,
-        &format!("--remove --mirror {mirror} --all-topics --wait"),
+        &format!("--remove --consistent=false --mirror {mirror} --all-topics --wait"),
     );
 }
 

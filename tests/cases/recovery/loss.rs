@@ -270,7 +270,12 @@ fn has(row: &Value, fields: &Value) -> bool {
 }
 
 fn await_row(cluster: &TarnCluster, fields: Value) -> Value {
-    let preview = || run(cluster, "--remove --topic t --dry-run --json");
+    let preview = || {
+        run(
+            cluster,
+            "--remove --consistent=false --topic t --dry-run --json",
+        )
+    };
     await_json(preview, |loss| has(&loss["partitions"][0], &fields))["partitions"][0].take()
 }
 
@@ -307,7 +312,7 @@ fn the_loss_is_known_after_restarts_and_a_leader_change_and_exact_when_the_sourc
         figure(&row, "sourceEndAtMs") <= blind_from_ms && figure(&row, "lostMs") > 0,
         "{row}"
     );
-    let preview = run(&cluster, "--remove --topic t --dry-run");
+    let preview = run(&cluster, "--remove --consistent=false --topic t --dry-run");
     assert_eq!(preview.stdout, "t\n");
     assert!(
         preview.stderr.contains("now loses at least 764 offsets"),
@@ -315,7 +320,7 @@ fn the_loss_is_known_after_restarts_and_a_leader_change_and_exact_when_the_sourc
     );
     // The table waits only briefly; a remove can be repeated.
     wait::until(SETTLE_LIMIT, "the table follows the failover", || {
-        let said = run(&cluster, "--remove --topic t --wait").stderr;
+        let said = run(&cluster, "--remove --consistent=false --topic t --wait").stderr;
         said.contains("The failover lost at least 764 offsets")
             .then_some(())
             .ok_or(said)

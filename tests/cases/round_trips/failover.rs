@@ -67,7 +67,7 @@ fn checkpoint(scene: &mut Scene<'_>) -> Sink {
     let sink = Sink::commit(&scene.kafka, &id, &topic, &number.to_string());
     scene.standby.await_copy(&scene.kafka, &scene.tarn);
     let line = format!(
-        "failover {} {topic} --dry-run",
+        "failover {} {topic} --consistent=false --dry-run",
         scene.standby.mirror_of(&topic)
     );
     wait::until(LIMIT, "the commit is matched", || {
@@ -216,7 +216,7 @@ fn fail_over(
     trip: &Trip,
     is_consistent: bool,
 ) -> Result<Value, String> {
-    let flag = if is_consistent { "--consistent" } else { "" };
+    let flag = format!("--consistent={is_consistent}");
     let line = format!(
         "failover {mirror} --all {flag} --offset-gap {}",
         trip.offset_gap

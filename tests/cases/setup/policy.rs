@@ -31,7 +31,7 @@ fn a_setup_reports_what_is_missing_and_the_commands_obey_its_configs() {
     standby.write_login("mirror.properties", "it's $HOME");
     set_up(&standby, &settings.bootstrap("USERS"));
     promote_without_a_user(&standby);
-    fail_over_without_a_point(&standby);
+    fail_over_without_a_point(&standby, &source);
     fail_back_as_a_reader(&standby);
 }
 
@@ -130,7 +130,10 @@ fn add_user(standby: &Standby, user: &str, acls: &[&str]) -> String {
     format!("--command-config {user}")
 }
 
-fn fail_over_without_a_point(standby: &Standby) {
+fn fail_over_without_a_point(standby: &Standby, source: &Tarn) {
+    let create = "$TARN topic create connect-offsets --config cleanup.policy=compact";
+    assert_eq!(shell(source, create).code, 0);
+    standby.exits(0, "tarn mirror add prod connect-offsets");
     let configs = "--set mirror.failover.consistent=true \
                    --set mirror.transactions.tracking.enable=false";
     standby.exits(0, &format!("tarn mirror config prod {configs}"));

@@ -22,7 +22,7 @@ use crate::subcommands::{fails, json, shell, text};
 const STOPS_THE_JOB: i64 = 49;
 /// The versions of EndTxn without and with KIP-890.
 const VERSIONS: [i16; 2] = [3, 5];
-pub(crate) const PLAIN: &str = "failover m --all";
+pub(crate) const PLAIN: &str = "failover m --all --consistent=false";
 pub(super) const CONSISTENT: &str = "failover m --all --consistent";
 
 /// A mirror of `topics` that has a consistent point. The ids of `job` are two-phase.

@@ -14,7 +14,8 @@ use crate::recovery::groups::client::Groups;
 
 /// Only following `__consumer_offsets` can sync an offset within a test.
 const RARE_POLLS: (&str, &str) = ("mirror.groups.sync.interval.ms", "3600000");
-const NOT_FOLLOWING: [(&str, &str); 2] = [
+const PLAIN: [&str; 2] = ["--consistent=false", "--all-topics"];
+pub(super) const NOT_FOLLOWING: [(&str, &str); 2] = [
     ("mirror.groups.follow.enable", "false"),
     ("mirror.transactions.tracking.enable", "false"),
 ];
@@ -29,7 +30,11 @@ pub(super) struct App {
 
 impl App {
     pub(super) fn mirrored(configs: &[(&str, &str)]) -> App {
-        let (source, tarn) = (Kafka::shared(), Tarn::start());
+        App::mirrored_by(Tarn::start(), configs)
+    }
+
+    pub(super) fn mirrored_by(tarn: Tarn, configs: &[(&str, &str)]) -> App {
+        let source = Kafka::shared();
         let input = sample_topic(source, "held-in", 1, 100);
         let outputs = ["debit", "credit"].map(|stem| sample_topic(source, stem, 1, 0));
         tarn.create_mirror("m", &source.bootstrap(), configs);
@@ -53,6 +58,7 @@ impl App {
         wait::until(SOON, "the consistent point", || {
             let words = [
                 "--remove",
+                "--consistent=false",
                 "--mirror",
                 "m",
                 "--all-topics",
@@ -150,7 +156,7 @@ fn a_failover_never_skips_input_whose_output_is_paused() {
         app.await_held(&app.group, &output[0]);
         app.await_held(&plain, &output[0]);
         here.sync("m");
-        assert_eq!(app.fail_over(&["--all-topics"]).0, 0);
+        assert_eq!(app.fail_over(&PLAIN).0, 0);
         assert_eq!(
             [&app.group, &plain, &late].map(|it| here.offset(it)),
             [5, 5, 0]
@@ -206,7 +212,10 @@ fn a_paused_topic_holds_back_only_the_groups_that_may_write_to_it() {
 
 /// Transfer 1 is copied, transfer 2 lacks its credit, and between them lies a deposit.
 pub(super) fn with_torn_transfer(client: Client) -> App {
-    let app = App::tracked();
+    tear_transfer(App::tracked(), client)
+}
+
+pub(super) fn tear_transfer(app: App, client: Client) -> App {
     let (transfers, deposits) = (
         app.producer(client, "transfers"),
         app.producer(client, "deposits"),
@@ -265,10 +274,7 @@ fn a_consistent_failover_keeps_whole_transactions_and_saves_the_rest() {
         app.outputs.iter().for_each(|it| app.await_copy(it));
         app.groups()[1].await_offset(&app.group, 2);
         app.await_point(|it| it["available"] == true);
-        assert_eq!(
-            (app.fail_over(&["--all-topics"]).0, app.visible()),
-            (0, [3, 2])
-        );
+        assert_eq!((app.fail_over(&PLAIN).0, app.visible()), (0, [3, 2]));
         app.tarn.check_healthy();
     }
 }
@@ -276,7 +282,7 @@ fn a_consistent_failover_keeps_whole_transactions_and_saves_the_rest() {
 #[test]
 fn a_plain_failover_names_what_it_tears() {
     let app = with_torn_transfer(Client::Librdkafka);
-    let (code, text) = app.fail_over(&["--all-topics"]);
+    let (code, text) = app.fail_over(&PLAIN);
     let [debit, credit] = &app.outputs;
     let partitions = format!("committed in {debit}-0; missing in {credit}-0");
     let is_named = text.contains(&format!("{}-transfers", app.group)) && text.contains(&partitions);
@@ -301,6 +307,13 @@ fn a_plain_failover_names_what_it_tears() {
 #[test]
 fn without_tracking_a_consistent_failover_changes_nothing() {
     let app = App::mirrored(&NOT_FOLLOWING);
+    app.process(
+        &app.producer(Client::Java, "a"),
+        &app.outputs,
+        &app.group,
+        1,
+    );
+    app.await_copy(&app.outputs[0]);
     let (code, text) = app.fail_over(&["--consistent", "--all-topics"]);
     assert!(
         code == 1 && text.contains("tracking.enable is false"),

@@ -16,7 +16,14 @@ const POLICY_VIOLATION: i64 = 44;
 const QUICK_SYNC: [(&str, &str); 1] = [("mirror.groups.sync.interval.ms", "250")];
 
 fn fail_over(tarn: &Tarn, mirror: &str) {
-    tarn.mirrors_ok(&["--remove", "--mirror", mirror, "--topic", ".*"]);
+    tarn.mirrors_ok(&[
+        "--remove",
+        "--consistent=false",
+        "--mirror",
+        mirror,
+        "--topic",
+        ".*",
+    ]);
     tarn.await_state(mirror, "STOPPED", SOON, |_| true);
 }
 

@@ -297,7 +297,7 @@ fn a_coordinator_that_restarts_without_the_source_says_that_held_groups_are_unkn
     commit_offset(source.port(), ("held", "input"), 1, "");
     let await_held = |tarn: &Tarn, groups: Value, is_complete: bool| {
         wait::until(SOON, "the coordinator's held groups", || {
-            let loss = json(tarn, "failover m input --dry-run")["loss"].take();
+            let loss = json(tarn, "failover m input --consistent=false --dry-run")["loss"].take();
             (loss["heldGroups"] == groups && loss["heldGroupsComplete"] == is_complete)
                 .then_some(())
                 .ok_or(loss.to_string())

@@ -308,7 +308,7 @@ impl<'a> Cluster<'a> {
             Command::Add => "--add",
             Command::Pause => "--pause",
             Command::Resume => "--resume",
-            Command::Remove => "--remove --no-table",
+            Command::Remove => "--remove --consistent=false --no-table",
             Command::RemoveConsistent => "--remove --consistent --no-table",
             Command::Promote => "--promote --quiet-period 100ms --deadline 20s",
         };
@@ -638,7 +638,9 @@ impl<'a> Cluster<'a> {
 
     /// The first lost offset of each partition, where the report of the last failover has one.
     pub(crate) fn reported_loss(&self) -> Result<Vec<Option<i64>>> {
-        let report = self.json(&format!("--remove --topic {TOPIC} --dry-run --json"))?;
+        let report = self.json(&format!(
+            "--remove --consistent=false --topic {TOPIC} --dry-run --json"
+        ))?;
         let rows = report["partitions"].as_array().into_iter().flatten();
         Ok(rows.map(|row| row["localEnd"].as_i64()).collect())
     }

@@ -203,6 +203,7 @@ impl Broker {
         let request = m::RemoveTopicsFromMirrorRequest {
             mirror_name: Str::from(MIRROR),
             patterns: strs(patterns),
+            is_plain: true,
             ..Default::default()
         };
         let key = ApiKey::REMOVE_TOPICS_FROM_MIRROR;

@@ -17,7 +17,9 @@ use crate::fixture::{SOON, leave_open, mirrored, sample_topic, three_transaction
 use crate::quotas::metric;
 
 fn change(tarn: &Tarn, verb: &str) {
-    tarn.mirrors_ok(&[verb, "--mirror", "m", "--all-topics", "--wait"]);
+    let mut words = vec![verb, "--mirror", "m", "--all-topics", "--wait"];
+    words.extend((verb == "--remove").then_some("--consistent=false"));
+    tarn.mirrors_ok(&words);
 }
 
 #[test]

@@ -195,7 +195,7 @@ impl Incident<'_, '_> {
             self.world.disconnect(nodes, Nodes::All, Direction::Both);
         }
         self.write(20)?;
-        let point = self.random.pick(["", " --consistent"]);
+        let point = self.random.pick([" --consistent=false", ""]);
         let gap = self.random.pick(["", " --offset-gap 1000"]);
         self.expect(&format!("failover {MIRROR} --all --yes{point}{gap}"), 0)?;
         self.world.phase = Phase::FailedOver;

@@ -133,7 +133,7 @@ impl Run<'_> {
     ) -> Result<bool> {
         let command = format!("--remove --consistent --no-table --topic {topics}");
         let attempt = |cluster: &Cluster<'_>| match cluster.tool_for(mirror, &command) {
-            Err(error) if error.contains("point is unknown") => Ok(Some(error)),
+            Err(error) if error.contains("failover is not possible") => Ok(Some(error)),
             result => result.map(|_| None),
         };
         let Some(unknown) = self.eventually(side, "decide on a consistent point", attempt)? else {

@@ -98,8 +98,11 @@ impl Run<'_> {
             let copy = cluster.consume(&input.topic)?.remove(0);
             let is_copied = (copy.end == INPUTS).then_some(());
             is_copied.ok_or(format!("the input ends at {}", copy.end))?;
-            let preview = format!("--remove --consistent --dry-run --topic {}", model.topics());
-            cluster.tool_for(TRANSFERS, &preview).map(drop)
+            let topics = model.topics();
+            let preview = format!("--remove --consistent --dry-run --json --topic {topics}");
+            let plan = cluster.tool_for(TRANSFERS, &preview)?;
+            let has_point = plan.contains(r#""available": true"#);
+            has_point.then_some(()).ok_or(plan)
         })?;
         Ok(model)
     }
@@ -197,7 +200,8 @@ impl Run<'_> {
             self.host.sleep(POLL_MAX);
         }
         if !consistent {
-            self.move_topics(side, "--remove --no-table", &topics, "STOPPED")?;
+            let command = "--remove --consistent=false --no-table";
+            self.move_topics(side, command, &topics, "STOPPED")?;
         }
         if let Some(node) = crash {
             self.inject(side, node, Fault::Down(Outage::Kill))?;
