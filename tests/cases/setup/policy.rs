@@ -131,7 +131,7 @@ fn add_user(standby: &Standby, user: &str, acls: &[&str]) -> String {
 }
 
 fn fail_over_without_a_point(standby: &Standby, source: &Tarn) {
-    let create = "$TARN topic create connect-offsets --config cleanup.policy=compact";
+    let create = "$TARN topic create connect-offsets --set cleanup.policy=compact";
     assert_eq!(shell(source, create).code, 0);
     standby.exits(0, "tarn mirror add prod connect-offsets");
     let configs = "--set mirror.failover.consistent=true \

@@ -175,7 +175,6 @@ fn the_transactions_of_a_copy_are_not_forgotten_during_a_long_outage() {
     let tarn = Tarn::start_with(&[
         ("producer.id.expiration.ms", "500"),
         ("log.retention.check.interval.ms", "100"),
-        ("log.initial.task.delay.ms", "0"),
     ]);
     let app = App::mirrored_by(tarn, &[]);
     app.await_point(|it| it["available"] == true);
