@@ -49,7 +49,12 @@ impl Admin {
                     | ErrorCode::RESOURCE_NOT_FOUND
                     | ErrorCode::UNSUPPORTED_VERSION,
                 ..
-            }) => return Ok(Policy::default()),
+            }) => {
+                return Ok(Policy {
+                    require_check: true,
+                    ..Policy::default()
+                });
+            }
             config => config?,
         };
         Ok(Policy {

@@ -131,10 +131,10 @@ impl PromotePlan {
 
     /// A line for each failing item. [`Admin::promote`] repeats them as warnings.
     pub fn warnings(&self) -> Vec<String> {
-        self.gate.objections.clone()
+        self.gate.warnings.clone()
     }
 
-    /// Fails if the brokers would reject the promotion, or a required check does not pass.
+    /// Fails if the brokers or a required check would reject the promotion.
     pub fn check(&self) -> Result<(), AdminError> {
         let Some(topic) = &self.paused else {
             return self.gate.check(&self.mirror);
@@ -204,8 +204,6 @@ impl Admin {
             Ok(items) if !is_committed => self.checked_verdict(mirror, items, false).await?,
             _ => self.verdict_of(mirror, &description, None).await,
         };
-        let mut failing = checked.unwrap_or_default();
-        failing.retain(|item| gate::objects(item, is_required));
         rows.retain(|row| is_committed || !row.is_removed());
         let paused = rows
             .iter()
@@ -215,7 +213,7 @@ impl Admin {
                 .records
                 .filter(|_| !verdict.situation.lacks_source()),
             verdict: Some(verdict),
-            failing,
+            failing: gate.failing.clone(),
             brief_warnings: None,
             gate,
             paused: paused.map(|row| row.topic.clone()),
@@ -451,6 +449,7 @@ impl<'a> Promotion<'a> {
             error = self.source_stays_down() => error,
             done = self.approach() => match done {
                 Ok(()) => return Ok(()),
+                Err(rejection @ AdminError::NotReady(_)) => rejection,
                 Err(reason) => AdminError::Precondition(format!("Not promoted: {reason}")),
             },
         };

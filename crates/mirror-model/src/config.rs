@@ -249,6 +249,11 @@ impl MirrorConfig {
         written.or_else(|| self.defaults.get(def.name).and_then(|raw| parse(raw)))
     }
 
+    /// Whether the config is set for this mirror, or for all mirrors of the broker.
+    pub fn is_set(&self, key: &str) -> bool {
+        self.get(key).is_some() || self.defaults.contains_key(key)
+    }
+
     /// A configured number of fetchers is all the connections, unless this is configured too.
     fn extra_connections_max(&self, fetchers: Option<i32>) -> usize {
         let key = "mirror.max.extra.connections";

@@ -53,6 +53,7 @@ impl Promotion<'_> {
     async fn phases_to_commit(&self) -> Result<(), AdminError> {
         // Whatever can be checked is checked before producers are fenced.
         self.require(|| self.findings(PromoteAction::Check)).await?;
+        self.await_readiness().await?;
         self.catch_up().await?;
         self.require(|| self.tail_findings()).await?;
         self.fence().await?;

@@ -1,22 +1,60 @@
 //! What the readiness check means for a promotion. Pure.
+//!
+//! The check asks whether a failover of the whole mirror would work without the source. A promotion
+//! has the source and waits for it, so not everything that harms a failover harms a promotion.
 
-use crate::check::{CheckItem, CheckStatus};
+use tarn_mirror_model::remedy::Remedy;
+
+use crate::check::{CheckItem, CheckStatus, Item};
 use crate::error::AdminError;
 
 /// The details of one item that a line names.
 const DETAILS_MAX: usize = 5;
+/// A promotion establishes these itself for its own topics: it refreshes them, waits until they are
+/// drained and copied, and syncs their groups.
+const ESTABLISHED: [Item; 5] = [
+    Item::Partitions,
+    Item::Rpo,
+    Item::Topics,
+    Item::Groups,
+    Item::ConsistentPoint,
+];
+/// The remedies of problems that can end without a change, as after a restart or an election.
+const TEMPORARY: [Remedy<'static>; 3] = [Remedy::Wait, Remedy::StartNodes, Remedy::RestoreSource];
+
+/// What a promotion does about the check, from the mildest to the strictest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Reaction {
+    #[default]
+    Proceed,
+    /// It repeats the check before it fences the source.
+    Wait,
+    Reject,
+}
 
 /// What the readiness check has found against a promotion.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
-    pub(super) objections: Vec<String>,
-    /// Whether an objection stops the promotion.
-    is_binding: bool,
+    /// The items that speak against the promotion.
+    pub(super) failing: Vec<CheckItem>,
+    /// A line for each of them, or the reason why the check did not run.
+    pub(super) warnings: Vec<String>,
+    reaction: Reaction,
+    /// The lines that cause the reaction.
+    reasons: Vec<String>,
 }
 
-/// Whether an item speaks against a promotion. An unknown one does only if the check is required.
-pub(super) fn objects(item: &CheckItem, is_required: bool) -> bool {
-    item.status == CheckStatus::Fail || (is_required && item.status == CheckStatus::Unknown)
+/// The reaction to an item of a required check.
+fn reaction(item: &CheckItem) -> Reaction {
+    let is_established = ESTABLISHED.iter().any(|it| it.id() == item.id);
+    if item.status <= CheckStatus::Warn || is_established {
+        return Reaction::Proceed;
+    }
+    // The first remedy is that of the worst problem. Any other shows when the check is repeated.
+    match item.remedies.first() {
+        Some(first) if TEMPORARY.iter().any(|it| it.kind() == first.kind) => Reaction::Wait,
+        _ => Reaction::Reject,
+    }
 }
 
 fn line(item: &CheckItem) -> String {
@@ -38,60 +76,121 @@ impl Gate {
         is_required: bool,
         force: bool,
     ) -> Gate {
-        let objections = match checked {
-            Ok(items) => {
-                let failing = items.iter().filter(|item| objects(item, is_required));
-                failing.map(line).collect()
-            }
-            Err(AdminError::Unsupported(_)) if !is_required => Vec::new(),
-            Err(error) => vec![format!("The readiness check did not run: {error}")],
+        let mut gate = Gate::default();
+        match checked {
+            Ok(items) => items.iter().for_each(|it| gate.add_item(it, is_required)),
+            Err(error) => gate.add_error(error, is_required),
+        }
+        if force || !is_required {
+            gate.reaction = Reaction::Proceed;
+        }
+        gate
+    }
+
+    fn add_item(&mut self, item: &CheckItem, is_required: bool) {
+        let reaction = reaction(item);
+        if item.status == CheckStatus::Fail || (is_required && reaction == Reaction::Reject) {
+            self.failing.push(item.clone());
+            self.warnings.push(line(item));
+        }
+        self.add_reason(reaction, line(item));
+    }
+
+    fn add_error(&mut self, error: &AdminError, is_required: bool) {
+        let line = format!("The readiness check did not run: {error}");
+        if is_required || !matches!(error, AdminError::Unsupported(_)) {
+            self.warnings.push(line.clone());
+        }
+        let reaction = match error.is_retriable() {
+            true => Reaction::Wait,
+            false => Reaction::Reject,
         };
-        Gate {
-            objections,
-            is_binding: is_required && !force,
+        self.add_reason(reaction, line);
+    }
+
+    fn add_reason(&mut self, reaction: Reaction, line: String) {
+        if reaction > self.reaction {
+            self.reaction = reaction;
+            self.reasons.clear();
+        }
+        if reaction == self.reaction {
+            self.reasons.push(line);
         }
     }
 
+    /// What a promotion must wait for, if anything.
+    pub(super) fn awaited(&self) -> Option<String> {
+        let reason = self.reasons.first()?;
+        (self.reaction == Reaction::Wait)
+            .then(|| format!("{reason}. To promote without a passing check, add --force"))
+    }
+
+    /// Fails if the check rejects the promotion.
     pub(super) fn check(&self, mirror: &str) -> Result<(), AdminError> {
-        if !self.is_binding || self.objections.is_empty() {
+        if self.reaction != Reaction::Reject {
             return Ok(());
         }
         Err(AdminError::NotReady(format!(
-            "Not promoted: mirror {mirror} is not ready, and mirror.promote.require.check is \
-             set.\n  {}\nNothing was changed. tarn mirror check {mirror} shows the remedies. To \
-             promote anyway, add --force.",
-            self.objections.join("\n  ")
+            "Not promoted: mirror {mirror} is not ready.\n  {}\nNothing was changed. tarn mirror \
+             check {mirror} shows the remedies. To promote anyway, add --force.",
+            self.reasons.join("\n  ")
         )))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
+    use CheckStatus::{Fail, Pass, Unknown, Warn};
+    use Reaction::{Proceed, Reject, Wait};
 
     use super::*;
 
+    fn item(item: Item, status: CheckStatus, remedy: Remedy<'static>) -> CheckItem {
+        let problem = item.problem(status, "Summary", "Advice", remedy);
+        CheckItem::from(problem.to_wire(None, "detail".into()))
+    }
+
     #[test]
     fn only_a_required_check_stops_a_promote_and_force_overrides_it() {
-        let checked = |status| {
-            let mut item = CheckItem::from(MirrorCheckItem::default());
-            item.status = status;
-            Ok(vec![item])
-        };
-        for (checked, warns, stops) in [
-            (checked(CheckStatus::Pass), false, false),
-            (checked(CheckStatus::Warn), false, false),
-            (checked(CheckStatus::Unknown), false, true),
-            (checked(CheckStatus::Fail), true, true),
-            (Err(AdminError::Unsupported("CheckMirror")), false, true),
-            (Err(AdminError::failed("timed out")), true, true),
+        use Item::{Acls, Applications, Brokers, ConsistentPoint, Groups, Rpo, Verify};
+        use Remedy::{ConfigureSource, Decide, RestoreSource, StartNodes};
+        let checked = |id, status, remedy| Ok(vec![item(id, status, remedy)]);
+        for (checked, warns, expected) in [
+            (checked(Acls, Pass, Decide), false, Proceed),
+            (checked(Applications, Warn, Decide), false, Proceed),
+            (checked(Acls, Fail, Decide), true, Reject),
+            (checked(Acls, Unknown, ConfigureSource), false, Reject),
+            (checked(Acls, Fail, Remedy::Wait), true, Wait),
+            (checked(Acls, Unknown, RestoreSource), false, Wait),
+            (checked(Brokers, Fail, StartNodes), true, Wait),
+            (checked(Verify, Unknown, StartNodes), false, Wait),
+            (checked(Rpo, Unknown, Remedy::Wait), false, Proceed),
+            (checked(Groups, Fail, Decide), true, Proceed),
+            (checked(ConsistentPoint, Fail, Decide), true, Proceed),
+            (Err(AdminError::Unsupported("CheckMirror")), false, Reject),
+            (Err(AdminError::Retriable("timed out".into())), true, Wait),
+            (Err(AdminError::failed("no items")), true, Reject),
         ] {
             let optional = Gate::new(&checked, false, false);
-            assert_eq!(!optional.objections.is_empty(), warns, "{checked:?}");
-            assert!(optional.check("m").is_ok());
+            assert_eq!(!optional.warnings.is_empty(), warns, "{checked:?}");
+            assert_eq!(optional.reaction, Proceed);
             let required = Gate::new(&checked, true, false);
-            assert_eq!(required.check("m").is_err(), stops, "{checked:?}");
-            assert!(Gate::new(&checked, true, true).check("m").is_ok());
+            assert_eq!(required.check("m").is_err(), expected == Reject);
+            assert_eq!(required.awaited().is_some(), expected == Wait, "{checked:?}");
+            assert_eq!(Gate::new(&checked, true, true).reaction, Proceed);
         }
+    }
+
+    #[test]
+    fn a_rejection_names_only_the_items_that_cause_it() {
+        let items = vec![
+            item(Item::Rpo, Fail, Remedy::Wait),
+            item(Item::Credentials, Fail, Remedy::ConfigureBrokers),
+            item(Item::Brokers, Fail, Remedy::StartNodes),
+        ];
+        let gate = Gate::new(&Ok(items), true, false);
+        let reason = "Check item credentials fails. Summary (detail)";
+        assert_eq!((gate.reaction, gate.warnings.len()), (Reject, 3));
+        assert_eq!(gate.reasons, [reason]);
     }
 }

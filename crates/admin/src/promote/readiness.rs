@@ -7,6 +7,7 @@ use tarn_mirror_model::check::{CheckStatus, Item};
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::PromoteAction;
 
+use super::gate::Gate;
 use super::{CHECK_LIMIT, Promotion, without_source};
 use crate::error::AdminError;
 use crate::findings::{self, brief_finding_lines, finding_lines};
@@ -23,6 +24,8 @@ const BEGIN_WAIT: Duration = Duration::from_secs(2);
 /// How long a dry run waits for a refresh, which by default runs every 30 s.
 const REFRESH_WAIT: Duration = Duration::from_secs(35);
 const REFRESH_POLL: Duration = Duration::from_secs(1);
+/// The pause before a readiness check is repeated. Each one lists the source's groups and ACLs.
+const CHECK_PAUSE: Duration = Duration::from_secs(1);
 
 type Findings = BTreeSet<Finding>;
 
@@ -151,6 +154,24 @@ impl Promotion<'_> {
         match judge(found, self.plan.options.force) {
             Verdict::Proceed | Verdict::Wait(_) => Ok(()),
             Verdict::Reject(blockers) => Err(self.rejection(blockers)),
+        }
+    }
+
+    /// Repeats a required readiness check that had a temporary problem when the plan was made.
+    pub(super) async fn await_readiness(&self) -> Result<(), AdminError> {
+        let (mirror, options) = (&self.plan.mirror, &self.plan.options);
+        if self.plan.gate.awaited().is_none() {
+            return Ok(());
+        }
+        loop {
+            let checked = self.admin.check_before_promote(mirror, options).await;
+            let gate = Gate::new(&checked, true, options.force);
+            let Some(reason) = gate.awaited() else {
+                return gate.check(mirror);
+            };
+            self.progress.detail(reason.clone());
+            *self.waits_for.lock() = reason;
+            tokio::time::sleep(CHECK_PAUSE).await;
         }
     }
 

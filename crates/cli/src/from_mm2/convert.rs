@@ -23,8 +23,8 @@ const DEFAULTS: [(&str, &str); 4] = [
 
 /// Topic configs that decide which records a topic keeps.
 const RETENTION_CONFIGS: [&str; 3] = ["retention.ms", "retention.bytes", "cleanup.policy"];
-/// Topic configs that MirrorMaker 2 copies as soon as its exclude list omits them.
-const DURABILITY_CONFIGS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
+/// A topic config that MirrorMaker 2 copies as soon as its exclude list omits it.
+const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// Keys of a flow that only change their names. Of two spellings the later one wins.
 const RENAMED: [(&str, &str); 9] = [
@@ -228,9 +228,9 @@ impl Mirror {
              deletes, and after a failover the destination's values apply at once",
         );
         remark(
-            &DURABILITY_CONFIGS,
+            &[UNCLEAN_ELECTION],
             false,
-            "not copied unless you add them to mirror.topic.properties.include",
+            "not copied unless you add it to mirror.topic.properties.include",
         );
     }
 

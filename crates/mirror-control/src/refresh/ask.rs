@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::config::{ConfigValue, topic as topic_keys};
-use tarn_mirror_model::config::exclusions::{Exclusions, MIN_ISR, MIN_ISR_SYNC};
+use tarn_mirror_model::config::exclusions::{Exclusions, MIN_ISR, MinIsrSync};
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{CARRIED, MirrorConfig};
 use tarn_mirror_model::task::blocking;
@@ -55,16 +55,34 @@ pub(crate) struct UsableConfigs {
     pub unreadable: bool,
 }
 
+impl UsableConfigs {
+    /// Lowers a `min.insync.replicas` with which a copy that has this many `replicas` would reject
+    /// writes while a broker is down. The lower value is carried, so it replaces neither a higher
+    /// default nor a value of the operator.
+    pub(crate) fn leave_spare_replica(&mut self, replicas: usize, here: &InheritedConfigs) {
+        let highest = replicas.saturating_sub(1) as i64;
+        let is_too_high = |(key, value): &mut (Str, Str)| {
+            *key == *MIN_ISR && value.trim().parse().is_ok_and(|count: i64| count > highest)
+        };
+        let removed = self.own.extract_if(.., is_too_high).count()
+            + self.carried.extract_if(.., is_too_high).count();
+        if removed > 0 && replaces_default(MIN_ISR, &ConfigValue::Integer(highest), here) {
+            let value = highest.to_string();
+            self.carried.push((MIN_ISR.into(), value.into()));
+        }
+    }
+}
+
 /// The keys that a mirror carries, with the values that a topic here has when none is set on it.
 pub(crate) type InheritedConfigs = BTreeMap<&'static str, ConfigValue>;
 
 /// What a topic inherits from this broker.
 pub(crate) fn inherited_configs(
     replicas: &ReplicaManager,
-    config: &MirrorConfig,
+    excluded: &Exclusions,
 ) -> InheritedConfigs {
     let value = |key: &&'static str| Some((*key, replicas.inherited_topic_config(key)?));
-    let min_isr = config.flag(MIN_ISR_SYNC).then_some(&MIN_ISR);
+    let min_isr = (excluded.min_isr() != MinIsrSync::Off).then_some(&MIN_ISR);
     CARRIED.iter().chain(min_isr).filter_map(value).collect()
 }
 
@@ -123,7 +141,7 @@ pub async fn joining(
     topics: &[SourceTopic],
 ) -> Result<(BTreeMap<Str, TopicAtSource>, BTreeMap<Str, String>), SourceError> {
     let excluded = Exclusions::of(config).map_err(|e| SourceError::Other(e.to_string()))?;
-    let here = inherited_configs(&broker.replicas, config);
+    let here = inherited_configs(&broker.replicas, &excluded);
     let found = at_source(source, topics, &excluded, &here).await?;
     let cluster_id = broker.settings.cluster_id.clone();
     let names: Vec<Str> = found.keys().cloned().collect();
@@ -154,7 +172,11 @@ async fn at_source(
     let one = |topic: &SourceTopic| {
         let is_excluded = |key: &str| excluded.reason(key, &[]).is_some();
         let entries = configs.get(&topic.name);
-        let usable = usable_configs(entries, is_excluded, here);
+        let mut usable = usable_configs(entries, is_excluded, here);
+        if excluded.min_isr() == MinIsrSync::WithSpareReplica {
+            // The controller has yet to choose the replicas, so the next refresh sets the config.
+            usable.leave_spare_replica(1, here);
+        }
         let found = TopicAtSource {
             topic_id: topic.id.filter(|id| !id.is_zero()),
             partitions: topic.partitions.len() as i32,
@@ -259,6 +281,38 @@ mod tests {
             let here = local.map(|count| (MIN_ISR, ConfigValue::Integer(count)));
             let usable = usable_configs(Some(&entries), |_| false, &here.into_iter().collect());
             assert_eq!(usable.carried.len(), carried, "{local:?}");
+        }
+    }
+
+    #[test]
+    fn a_min_isr_leaves_the_copy_a_replica_to_spare() {
+        // The source's value, whether its topic sets it, the default here, the replicas here, and
+        // the values that are synced and carried.
+        for (at_source, is_own, local, replicas, synced, carried) in [
+            ("2", true, 1, 3, Some("2"), None),
+            ("1", true, 2, 3, Some("1"), None),
+            ("2", false, 1, 3, None, Some("2")),
+            ("3", true, 1, 3, None, Some("2")),
+            ("3", false, 1, 3, None, Some("2")),
+            ("3", true, 2, 3, None, None),
+            ("2", true, 1, 2, None, None),
+            ("2", false, 1, 2, None, None),
+            ("2", true, 1, 1, None, None),
+        ] {
+            let mut entries = SourceEntries::default();
+            match is_own {
+                true => entries.own = pairs(&[(MIN_ISR, at_source)]),
+                false => entries.inherited = pairs(&[(MIN_ISR, at_source)]),
+            }
+            let here = InheritedConfigs::from([(MIN_ISR, ConfigValue::Integer(local))]);
+            let mut usable = usable_configs(Some(&entries), |_| false, &here);
+            usable.leave_spare_replica(replicas, &here);
+            let expected = [synced, carried].map(|value| match value {
+                Some(value) => pairs(&[(MIN_ISR, value)]),
+                None => Vec::new(),
+            });
+            let case = format!("{at_source} {is_own} {local} {replicas}");
+            assert_eq!([usable.own, usable.carried], expected, "{case}");
         }
     }
 }

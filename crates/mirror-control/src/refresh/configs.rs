@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tarn_client::text_cut;
 use tarn_metadata::Image;
 use tarn_mirror_model::config::MirrorConfig;
-use tarn_mirror_model::config::exclusions::Exclusions;
+use tarn_mirror_model::config::exclusions::{Exclusions, MinIsrSync};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_source::seam::{Source, SourceError, SourceTopicConfigs};
 use tarn_wire::Str;
@@ -33,7 +33,8 @@ impl Refresher {
         found: &mut Found,
     ) -> Result<(), SourceError> {
         let excluded = Exclusions::of(config).map_err(|e| SourceError::Other(e.to_string()))?;
-        let here = ask::inherited_configs(&self.broker.replicas, config);
+        let here = ask::inherited_configs(&self.broker.replicas, &excluded);
+        let needs_spare = excluded.min_isr() == MinIsrSync::WithSpareReplica;
         for names in plan.healthy.chunks(NAMES_PER_REQUEST_MAX) {
             let described = match source.topic_configs(names.to_vec()).await {
                 Err(error @ (SourceError::Unsupported(_) | SourceError::Denied(_))) => {
@@ -51,7 +52,8 @@ impl Refresher {
             for topic in &described {
                 let synced = synced_keys(&image, mirror, &topic.name);
                 let exclusion = |key: &str| excluded.reason(key, &synced);
-                changes.push(changes_of(topic, exclusion, &here, found));
+                let replicas = needs_spare.then(|| fewest_replicas(&image, &topic.name));
+                changes.push(changes_of(topic, exclusion, &here, replicas, found));
             }
             // Most refreshes change nothing; then nothing is put before the controller.
             changes.retain(|c| !sync_configs(&image, mirror, c).is_empty());
@@ -75,12 +77,24 @@ impl Refresher {
     }
 }
 
-/// The configs to set on one topic. Notes those that are not copied; an excluded key is noted once
-/// for all topics.
+/// The lowest replication factor of a topic's partitions, both before and after a reassignment.
+fn fewest_replicas(image: &Image, topic: &str) -> usize {
+    let partitions = image.topic(topic).into_iter();
+    let partitions = partitions.flat_map(|topic| topic.partitions.iter());
+    let counts = partitions.map(|partition| {
+        let moving = partition.adding.len().max(partition.removing.len());
+        partition.replicas.len().saturating_sub(moving)
+    });
+    counts.min().unwrap_or(0)
+}
+
+/// The configs to set on one topic, which keeps one of its `replicas` to spare if they are given.
+/// Notes those that are not copied; an excluded key is noted once for all topics.
 fn changes_of(
     topic: &SourceTopicConfigs,
     exclusion: impl Fn(&str) -> Option<&'static str>,
     here: &InheritedConfigs,
+    replicas: Option<usize>,
     found: &mut Found,
 ) -> ConfigChanges {
     let (name, entries) = (&topic.name, topic.entries.as_ref());
@@ -99,7 +113,10 @@ fn changes_of(
                     that format cannot be mirrored";
         found.note(Cause::OldFormat, name, text);
     }
-    let usable = ask::usable_configs(entries.ok(), |key| exclusion(key).is_some(), here);
+    let mut usable = ask::usable_configs(entries.ok(), |key| exclusion(key).is_some(), here);
+    if let Some(replicas) = replicas {
+        usable.leave_spare_replica(replicas, here);
+    }
     if let Err(reason) = entries {
         let text = format!("the topic's configs cannot be read at the source ({reason})");
         found.note(Cause::TopicConfigs, name, &text);

@@ -220,9 +220,10 @@ pub static KEYS: &[ConfigDef] = &[
          the default list."),
     key("mirror.topic.properties.include", List, Some(""), TOPIC_CONFIG_NAMES,
         "Topic configs that are synced even if they are excluded."),
-    key("mirror.min.isr.sync.enable", Boolean, Some("false"), Any,
+    key("mirror.min.isr.sync.enable", Boolean, Some("true"), Any,
         "Whether min.insync.replicas is synced. A topic that does not set it gets the default of \
-         the source's brokers, if that is higher than the default here."),
+         the source's brokers, if that is higher than the default here. If not set, the synced \
+         value stays below the replication factor, so that writes succeed with a broker down."),
     key("mirror.topics.include", List, Some(""), REGEXES,
         "Source topics that are added to the mirror automatically."),
     key("mirror.topics.exclude", List, Some("__.*"), REGEXES,
@@ -264,9 +265,9 @@ pub static KEYS: &[ConfigDef] = &[
     key("mirror.failover.fence", Boolean, Some("false"), Any,
         "Whether Tarn's tools fence the source in a failover, as with --fence. --fence=false \
          overrides it."),
-    key("mirror.promote.require.check", Boolean, Some("false"), Any,
-        "Whether a promote is rejected if an item of the readiness check fails or is unknown. \
-         --force overrides it. If false, failing items are warnings."),
+    key("mirror.promote.require.check", Boolean, Some("true"), Any,
+        "Whether a promote needs a passing readiness check, apart from the items that it \
+         establishes itself. --force overrides it. If false, failing items are warnings."),
     key("mirror.failover.offset.gap", Int, Some("0"), Between(0, OFFSET_GAP_MAX as i64),
         "Offsets that each partition skips at a failover, so that new records do not get offsets \
          that applications have stored. A switchover skips none."),

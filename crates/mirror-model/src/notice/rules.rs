@@ -567,7 +567,7 @@ causes! {
         check: Some((Item::Partitions, CheckStatus::Fail)),
         visibility: Visibility::Topic,
         failover: Some(FindingKind::Other),
-        promote: Promote::Warns,
+        promote: Promote::Stops,
         summary: "Topics whose undo has not finished:",
         advice: "If the undo is no longer running, tarn mirror undo --dry-run shows what remains. \
                  To give it up, use tarn mirror undo --abandon.",
