@@ -118,6 +118,9 @@ async fn show(
         // This covers a partition that the producer has outrun during the first verification.
         let continuous = ["config", MIRROR, "--set", "mirror.verify.continuous=true"];
         run_tool(&view.mirror_address, &continuous).await?;
+        // The sample application keeps its offsets in its group.
+        let no_gap = ["config", MIRROR, "--set", "mirror.failover.offset.gap=0"];
+        run_tool(&view.mirror_address, &no_gap).await?;
         view.catch_up(None).await?;
         run_tool(&view.mirror_address, &["verify", MIRROR]).await?;
     }

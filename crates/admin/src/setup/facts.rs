@@ -26,6 +26,8 @@ pub struct SetupRequest {
     pub security: ClientSecurity,
     /// The user that they log in as, if they name one.
     pub user: Option<String>,
+    /// The offset gap, if the operator has decided it.
+    pub offset_gap: Option<i32>,
 }
 
 /// Something that could not be inspected.
@@ -80,6 +82,12 @@ pub(super) struct FlinkJobs<'a> {
 }
 
 impl Source {
+    /// Whether Flink or Spark may be in use. Most applications that store offsets leave no sign.
+    pub(super) fn shows_stored_offsets(&self) -> bool {
+        let has_spark = self.spark_inputs.iter().flatten().next().is_some();
+        has_spark || !self.flink_jobs().possible.is_empty()
+    }
+
     /// A Flink subtask initializes an id for each transaction, and has initialized its next id
     /// before it commits. Any producer does the former for its first transaction.
     pub(super) fn flink_jobs(&self) -> FlinkJobs<'_> {
@@ -152,19 +160,6 @@ impl Facts {
         let topics = self.selected().map(|(_, topic)| topic);
         let weaker = topics.filter(|topic| self.destination.replicas_of(topic) < topic.replicas);
         weaker.map(|topic| topic.replicas).max()
-    }
-
-    /// Whether the source's `min.insync.replicas` leaves the copies writable with a broker down, or
-    /// at least as often as at the source.
-    pub(super) fn affords_min_isr(&self) -> bool {
-        let destination = &self.destination;
-        let replicas = destination.replicas.unwrap_or(usize::MAX);
-        let replicas = replicas.min(destination.brokers);
-        // Topics often set 2 themselves where the brokers' default is 1.
-        let needed = self.source.min_isr.map(|default| default.max(2));
-        let has_spare = needed.is_some_and(|needed| needed < replicas);
-        let is_as_large = self.selected().next().is_some() && self.unmatched_replicas().is_none();
-        has_spare || (replicas > 1 && is_as_large)
     }
 
     /// The source topics that the file selects.

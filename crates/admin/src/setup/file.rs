@@ -1,23 +1,26 @@
 //! Chooses the configs of a mirror, and writes them as a commented file. Pure.
 //!
+//! The file has only what describes the site. The protections are defaults of every mirror.
+//!
 //! Comments are fixed texts. Names from a cluster appear only in quoted values.
 
 use std::collections::BTreeSet;
 
-use tarn_metadata::{ARCHIVE_FORMAT, WAY_BACK_FORMAT};
+use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_model::accepted::ACCEPT_AFTER;
-use tarn_mirror_model::config::exclusions::MIN_ISR_SYNC;
+use tarn_mirror_model::config::applications::OFFSET_GAP;
 use tarn_mirror_model::config::patterns::{Patterns, escaped, exactly};
 use tarn_mirror_model::config::policy::{self, POLICY_FORMAT};
 use tarn_mirror_model::config::{BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_EXCLUDE, TOPICS_INCLUDE};
 use tarn_mirror_model::promotion::fence::SourceFences;
 use tarn_mirror_model::verify::BUDGET_PERCENT;
-use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tarn_wire::Str;
 
 use super::facts::{Authorizer, Facts, SetupRequest};
-use super::permissions::{FENCE, GROUPS, TOPICS, TRANSACTIONS};
+use super::permissions::FENCE;
 
+/// The offset gap for a site whose applications store their own offsets.
+pub const USUAL_OFFSET_GAP: i32 = 1_000_000;
 /// More prefixes than this are not those of Flink jobs, and would make the file unreadable.
 const FLINK_JOBS_MAX: usize = 100;
 const NOT_FINALIZED: &str = "the destination's upgrade is not finalized";
@@ -74,42 +77,6 @@ fn finalized(facts: &Facts) -> Decision {
     )
 }
 
-fn acl_sync(facts: &Facts) -> Decision {
-    match (&facts.source.authorizer, &facts.destination.authorizer) {
-        (Some(Authorizer::Disabled), _) => Err("the source has no authorizer"),
-        (_, Some(Authorizer::Disabled)) => Err("the destination has no authorizer"),
-        (None, _) | (_, None) => Err("the ACLs could not be inspected"),
-        (Some(_), Some(_)) => Ok(()),
-    }
-}
-
-fn consistent_failover(facts: &Facts) -> Decision {
-    let source = &facts.source;
-    let connect = Patterns::new(&MirrorConfig::default().connect_offsets_topics());
-    let connect = connect.unwrap_or_default();
-    let has_state = source.topics.contains_key(TRANSACTION_STATE);
-    let has_ids = source.transactional_ids.iter().flatten().next().is_some();
-    let has_connect = facts.selected().any(|(name, _)| connect.matches(name));
-    let sees_all_topics = !source.denied.contains(&TOPICS);
-    if !has_state && !has_ids && !has_connect {
-        let is_certain = sees_all_topics && source.transactional_ids.is_some();
-        require(
-            is_certain,
-            "the source's transactions could not be inspected",
-        )?;
-        return Err("the source has no transactions");
-    }
-    // A topic that is missing although it is in use is hidden, as by some hosted services.
-    let is_readable = |name: &str, is_in_use: bool| match source.topics.get(name) {
-        Some(topic) => topic.is_readable == Some(true),
-        None => sees_all_topics && !is_in_use,
-    };
-    require(
-        is_readable(TRANSACTION_STATE, has_ids) && is_readable(CONSUMER_OFFSETS, has_connect),
-        "the mirror needs READ on __transaction_state and __consumer_offsets",
-    )
-}
-
 fn fence(facts: &Facts) -> Decision {
     let acls = match &facts.source.authorizer {
         Some(Authorizer::Enabled(acls)) => acls.clone(),
@@ -132,65 +99,37 @@ fn what_to_copy(facts: &Facts) -> Vec<Choice> {
         let purpose = "Except those that the destination already has.";
         choices.push(choice(TOPICS_EXCLUDE, &excluded, Ok(()), purpose));
     }
-    let too_few = "the destination has too few replicas to accept writes with a broker down";
-    choices.push(choice(
-        MIN_ISR_SYNC,
-        "true",
-        require(facts.affords_min_isr(), too_few).and(finalized(facts)),
-        "Require as many in-sync replicas as each source topic does.",
-    ));
-    let purpose = "Copy the ACLs, so that applications keep their permissions.";
-    choices.push(choice(
-        "mirror.acl.sync.enable",
-        "true",
-        acl_sync(facts),
-        purpose,
-    ));
     choices
 }
 
-fn how_to_fail_over(facts: &Facts) -> [Choice; 3] {
-    let finalized = finalized(facts);
-    [
-        choice(
-            policy::CONSISTENT,
-            "true",
-            consistent_failover(facts).and(finalized),
-            "Fail over to a point at which every transaction is whole.",
-        ),
-        choice(
-            policy::FENCE,
-            "true",
-            fence(facts).and(finalized),
-            "After a failover, deny writes at the source as soon as it responds.",
-        ),
-        choice(
-            policy::REQUIRE_CHECK,
-            "true",
-            finalized,
-            "Reject a planned switchover while tarn mirror check fails.",
-        ),
-    ]
+fn how_to_fail_over(facts: &Facts) -> Choice {
+    choice(
+        policy::FENCE,
+        "true",
+        fence(facts).and(finalized(facts)),
+        "After a failover, deny writes at the source as soon as it responds.",
+    )
 }
 
-fn for_applications(facts: &Facts) -> Vec<Choice> {
+pub(super) fn knows_offset_gap(request: &SetupRequest, facts: &Facts) -> bool {
+    request.offset_gap.is_some()
+        || request.configs.iter().any(|(key, _)| key == OFFSET_GAP)
+        || facts.source.shows_stored_offsets()
+}
+
+fn for_applications(request: &SetupRequest, facts: &Facts) -> Vec<Choice> {
     let source = &facts.source;
     let jobs = source.flink_jobs();
     let has_jobs = !jobs.possible.is_empty();
     let spark_inputs = Vec::from_iter(source.spark_inputs.iter().flatten());
-    let is_certain = source.transactional_ids.is_some()
-        && source.spark_inputs.is_some()
-        && !source.denied.contains(&TRANSACTIONS)
-        && !source.denied.contains(&GROUPS);
-    let not_found = match is_certain {
-        true => "none was recognized, but most cannot be",
-        false => "the applications could not be inspected",
-    };
+    let undecided = "only you know the applications, so check --strict fails until you set it";
     let mut choices = vec![choice(
-        "mirror.failover.offset.gap",
-        "1000000",
-        require(has_jobs || !spark_inputs.is_empty(), not_found),
-        "Never reuse lost offsets, for applications that store their own (Flink, Spark).",
+        OFFSET_GAP,
+        &request.offset_gap.unwrap_or(USUAL_OFFSET_GAP).to_string(),
+        require(knows_offset_gap(request, facts), undecided),
+        "Skip this many offsets at a failover. Applications that store their own offsets need\n\
+         a gap: Flink, Spark, Quix Streams, and sinks that deduplicate by offset. Without\n\
+         them, 0 makes the return to Kafka simpler.",
     )];
     if !spark_inputs.is_empty() {
         choices.push(choice(
@@ -258,12 +197,6 @@ fn safeguards(facts: &Facts) -> Vec<Choice> {
     let destination = &facts.destination;
     let mut choices = vec![
         choice(
-            "mirror.archive.retention.ms",
-            "1d",
-            require(destination.format_level >= ARCHIVE_FORMAT, NOT_FINALIZED),
-            "Keep what the source deletes for this long, so that a mistake can be undone.",
-        ),
-        choice(
             ACCEPT_AFTER,
             "7d",
             Err("only you know whether a deletion was intended"),
@@ -272,7 +205,7 @@ fn safeguards(facts: &Facts) -> Vec<Choice> {
         choice(
             "mirror.check.max.rpo.ms",
             "60s",
-            Ok(()),
+            Err("this is the default"),
             "The RPO target. The check fails if a failover could lose older records.",
         ),
     ];
@@ -310,8 +243,8 @@ pub(super) fn yaml(request: &SetupRequest, facts: &Facts) -> String {
     }
     text += "    configs:\n";
     let mut choices = what_to_copy(facts);
-    choices.extend(how_to_fail_over(facts));
-    choices.extend(for_applications(facts));
+    choices.push(how_to_fail_over(facts));
+    choices.extend(for_applications(request, facts));
     choices.extend(load_on_the_source(facts));
     choices.extend(safeguards(facts));
     for choice in choices {

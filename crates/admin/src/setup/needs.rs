@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use tarn_mirror_model::config::TOPICS_EXCLUDE;
-use tarn_mirror_model::config::exclusions::{MIN_ISR_SYNC, is_excluded_by_default};
+use tarn_mirror_model::config::applications::OFFSET_GAP;
+use tarn_mirror_model::config::exclusions::{MIN_ISR, is_excluded_by_default};
+use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::policy::POLICY_FORMAT;
+use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE};
 use tarn_mirror_model::remedy::quoted;
 use tarn_security::acl::{self, AclResourceType};
+use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 use super::facts::{Authorizer, Facts, SetupRequest};
-use super::file::exclusions;
+use super::file::{USUAL_OFFSET_GAP, exclusions, knows_offset_gap};
 use super::permissions::{Permission, TOPICS};
 use super::references;
 
@@ -133,19 +136,56 @@ fn fewer_replicas(facts: &Facts) -> Option<String> {
     ))
 }
 
-/// On a smaller destination, the operator must choose between durability and availability.
+/// New topics get the destination's default. Without a replica to spare, so do the mirrored ones,
+/// and the operator must choose between durability and availability.
 fn lower_min_isr(facts: &Facts) -> Option<String> {
     let wanted = facts.source.min_isr?;
     let destination = &facts.destination;
-    let is_possible = facts
-        .selected()
-        .any(|(_, topic)| destination.replicas_of(topic) >= wanted);
-    (is_possible && !facts.affords_min_isr() && destination.min_isr? < wanted).then(|| {
+    if destination.min_isr? >= wanted || destination.brokers < wanted {
+        return None;
+    }
+    let mut text = format!(
+        "The source's brokers have a higher {MIN_ISR}, so check --strict will fail. To give the \
+         destination the same, run tarn cluster config --set {MIN_ISR}={wanted}."
+    );
+    let mut topics = facts.selected();
+    if topics.any(|(_, topic)| destination.replicas_of(topic) == wanted) {
+        text += &format!(
+            " It can then reject writes while one broker is down. To keep the lower value, add \
+             {MIN_ISR} to mirror.check.ignore.names."
+        );
+    }
+    Some(text)
+}
+
+fn no_consistent_point(facts: &Facts) -> Option<String> {
+    let source = &facts.source;
+    let connect = Patterns::new(&MirrorConfig::default().connect_offsets_topics());
+    let connect = connect.unwrap_or_default();
+    let has_ids = source.transactional_ids.iter().flatten().next().is_some();
+    let has_connect = facts.selected().any(|(name, _)| connect.matches(name));
+    // A topic that is missing although it is in use is hidden, as by some hosted services.
+    let is_unreadable = |name: &str, is_in_use: bool| match source.topics.get(name) {
+        Some(topic) => topic.is_readable == Some(false),
+        None => is_in_use,
+    };
+    let is_impossible =
+        is_unreadable(TRANSACTION_STATE, has_ids) || is_unreadable(CONSUMER_OFFSETS, has_connect);
+    ((has_ids || has_connect) && is_impossible).then(|| {
         format!(
-            "The source's brokers have a higher min.insync.replicas, so check --strict will fail. \
-             With {wanted}, the destination can reject writes while one broker is down. To accept \
-             that, uncomment {MIN_ISR_SYNC} in the file. Otherwise add min.insync.replicas to \
-             mirror.check.ignore.names."
+            "The source has transactions or Kafka Connect, so a consistent failover needs READ on \
+             {TRANSACTION_STATE} and {CONSUMER_OFFSETS}. The mirror cannot read both."
+        )
+    })
+}
+
+fn undecided_gap(request: &SetupRequest, facts: &Facts) -> Option<String> {
+    (!knows_offset_gap(request, facts)).then(|| {
+        format!(
+            "The offset gap is not decided, so check --strict will fail. In the file, set \
+             {OFFSET_GAP} to {USUAL_OFFSET_GAP} if an application stores its own offsets, as \
+             Flink, Spark, Quix Streams and sinks that deduplicate by offset do. Otherwise set it \
+             to 0."
         )
     })
 }
@@ -218,5 +258,7 @@ pub(super) fn warnings(request: &SetupRequest, facts: &Facts) -> Vec<String> {
     warnings.extend(old_formats(facts));
     warnings.extend(fewer_replicas(facts));
     warnings.extend(lower_min_isr(facts));
+    warnings.extend(no_consistent_point(facts));
+    warnings.extend(undecided_gap(request, facts));
     warnings
 }

@@ -1,6 +1,6 @@
 //! The file that a setup writes, as `apply` reads it.
 
-use tarn_mirror_model::config::exclusions::MIN_ISR_SYNC;
+use tarn_mirror_model::config::applications::OFFSET_GAP;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{MirrorConfig, policy};
 use tarn_mirror_model::remedy::allow;
@@ -11,8 +11,6 @@ use yaml_rust2::{Yaml, YamlLoader};
 use super::facts::{Authorizer, Facts, SetupRequest, SourceTopic};
 use super::{MIRROR_PERMISSIONS, file, needs};
 use crate::administration::EpochUse::{self, Continues, InitializesEach};
-
-const ACL_SYNC: &str = "mirror.acl.sync.enable";
 
 fn secured() -> Facts {
     let mut facts = Facts::default();
@@ -36,6 +34,10 @@ fn secured() -> Facts {
 }
 
 fn configs(facts: &Facts) -> MirrorConfig {
+    configs_for(&SetupRequest::default(), facts)
+}
+
+fn configs_for(request: &SetupRequest, facts: &Facts) -> MirrorConfig {
     fn text(node: &Yaml) -> String {
         match node {
             Yaml::Array(items) => Vec::from_iter(items.iter().map(text)).join(","),
@@ -44,62 +46,93 @@ fn configs(facts: &Facts) -> MirrorConfig {
             _ => node.as_str().unwrap().to_owned(),
         }
     }
-    let file = YamlLoader::load_from_str(&file::yaml(&SetupRequest::default(), facts)).unwrap();
+    let file = YamlLoader::load_from_str(&file::yaml(request, facts)).unwrap();
     let entries = file[0]["mirrors"][""]["configs"].as_hash().unwrap().iter();
     MirrorConfig::new(entries.map(|(key, value)| (text(key), text(value))))
 }
 
+type Change = fn(&mut Facts);
+
 #[test]
-fn a_config_is_set_only_if_it_is_known_to_work() {
-    type Change = fn(&mut Facts);
-    let cases: [(Change, &[&str]); 9] = [
-        (|_| {}, &[]),
-        (
-            |facts| facts.source.authorizer = None,
-            &[ACL_SYNC, policy::FENCE],
-        ),
-        (
-            |facts| facts.source.authorizer = Some(Authorizer::Disabled),
-            &[ACL_SYNC, policy::FENCE],
-        ),
+fn the_file_sets_only_what_describes_the_site() {
+    let configs = configs(&secured());
+    let keys = Vec::from_iter(configs.iter().map(|(key, _)| key));
+    let expected = [
+        policy::FENCE,
+        "mirror.topics.include",
+        "mirror.verify.continuous",
+    ];
+    assert_eq!(keys, expected);
+}
+
+#[test]
+fn the_fence_is_set_only_if_it_is_known_to_work() {
+    let changes: [Change; 5] = [
+        |facts| facts.source.authorizer = None,
+        |facts| facts.source.authorizer = Some(Authorizer::Disabled),
+        |facts| facts.source.granted.clear(),
+        |facts| {
+            let topics = &mut facts.source.topics;
+            topics.insert("no-acl".into(), SourceTopic::default());
+        },
+        |facts| facts.destination.format_level = 4,
+    ];
+    for (index, change) in changes.into_iter().enumerate() {
+        let mut facts = secured();
+        change(&mut facts);
+        assert!(!configs(&facts).flag(policy::FENCE), "case {index}");
+    }
+}
+
+#[test]
+fn a_warning_names_what_the_defaults_need_and_the_site_lacks() {
+    const READ: &str = "needs READ on __transaction_state";
+    let cases: [(Change, &str); 3] = [
         (
             |facts| facts.destination.authorizer = Some(Authorizer::Disabled),
-            &[ACL_SYNC],
-        ),
-        (|facts| facts.source.granted.clear(), &[policy::FENCE]),
-        (
-            |facts| {
-                _ = facts
-                    .source
-                    .topics
-                    .insert("no-acl".into(), SourceTopic::default())
-            },
-            &[policy::FENCE],
+            "authorizer.class.name",
         ),
         (
             |facts| _ = facts.source.topics.remove(TRANSACTION_STATE),
-            &[policy::CONSISTENT],
+            READ,
         ),
         (
             |facts| {
-                facts
-                    .source
-                    .topics
-                    .get_mut(TRANSACTION_STATE)
-                    .unwrap()
-                    .is_readable = None
+                let topic = facts.source.topics.get_mut(TRANSACTION_STATE);
+                topic.unwrap().is_readable = Some(false);
             },
-            &[policy::CONSISTENT],
+            READ,
         ),
-        (|facts| facts.destination.format_level = 4, &policy::KEYS),
     ];
-    for (index, (change, expected)) in cases.into_iter().enumerate() {
+    for (change, text) in cases {
+        let warnings = |facts: &Facts| needs::warnings(&SetupRequest::default(), facts).concat();
         let mut facts = secured();
+        assert!(!warnings(&facts).contains(text), "{text}");
         change(&mut facts);
-        let configs = configs(&facts);
-        let keys = [ACL_SYNC].into_iter().chain(policy::KEYS);
-        let unset = Vec::from_iter(keys.filter(|key| !configs.flag(key)));
-        assert_eq!(unset, expected, "case {index}");
+        assert!(warnings(&facts).contains(text), "{text}");
+    }
+}
+
+#[test]
+fn the_offset_gap_is_undecided_unless_the_operator_or_an_application_decides_it() {
+    for (option, is_in_config_file, has_spark, written, warns) in [
+        (None, false, false, None, true),
+        (Some(0), false, false, Some("0"), false),
+        (Some(50), false, true, Some("50"), false),
+        (None, false, true, Some("1000000"), false),
+        (None, true, true, None, false),
+    ] {
+        let mut facts = secured();
+        facts.source.spark_inputs = has_spark.then(|| ["orders".into()].into());
+        let config = (OFFSET_GAP.to_owned(), "7".to_owned());
+        let request = SetupRequest {
+            offset_gap: option,
+            configs: Vec::from_iter(is_in_config_file.then_some(config)),
+            ..SetupRequest::default()
+        };
+        assert_eq!(configs_for(&request, &facts).get(OFFSET_GAP), written);
+        let warnings = needs::warnings(&request, &facts).concat();
+        assert_eq!(warnings.contains(OFFSET_GAP), warns, "{warnings}");
     }
 }
 
@@ -119,28 +152,24 @@ fn the_file_offers_a_linger_and_from_level_6_sets_a_budget_with_their_costs() {
 }
 
 #[test]
-fn min_isr_is_synced_unless_a_smaller_destination_would_need_every_replica() {
-    for (source_replicas, min_isr, brokers, replicas, is_synced, warns) in [
-        (3, Some(2), 3, None, true, false),
-        (3, None, 3, None, true, false),
-        (5, Some(2), 3, None, true, false),
-        (2, Some(2), 2, None, true, false),
-        (5, None, 3, None, false, false),
-        (3, Some(1), 2, None, false, false),
-        (3, Some(2), 2, None, false, true),
-        (3, Some(2), 3, Some(2), false, true),
-        (3, Some(2), 1, None, false, false),
+fn a_lower_default_of_min_isr_is_named_with_the_cost_of_raising_it() {
+    for (min_isr, brokers, replicas, warns, has_cost) in [
+        (None, 3, None, false, false),
+        (Some(1), 3, None, false, false),
+        (Some(2), 3, None, true, false),
+        (Some(2), 2, None, true, true),
+        (Some(2), 3, Some(2), true, true),
+        (Some(2), 1, None, false, false),
     ] {
         let mut facts = secured();
-        facts.source.topics.get_mut("orders").unwrap().replicas = source_replicas;
         facts.source.min_isr = min_isr;
         facts.destination.brokers = brokers;
         facts.destination.replicas = replicas;
         facts.destination.min_isr = Some(1);
         let warnings = needs::warnings(&SetupRequest::default(), &facts).concat();
-        let case = format!("{source_replicas} {min_isr:?} {brokers} {replicas:?}");
-        assert_eq!(configs(&facts).flag(MIN_ISR_SYNC), is_synced, "{case}");
-        assert_eq!(warnings.contains(MIN_ISR_SYNC), warns, "{case}");
+        let found = ["--set min.insync.replicas=2", "reject writes"];
+        let found = found.map(|text| warnings.contains(text));
+        assert_eq!(found, [warns, has_cost], "{min_isr:?} {brokers} {replicas:?}");
     }
 }
 

@@ -5,6 +5,8 @@ use tarn_metadata::{APPLICATION_FORMAT, Image};
 use super::MirrorConfig;
 use super::patterns::Patterns;
 
+/// The offsets that a failover skips. The strict check passes only once it is set, even to 0.
+pub const OFFSET_GAP: &str = "mirror.failover.offset.gap";
 /// The largest offset gap. One batch covers it.
 pub const OFFSET_GAP_MAX: i32 = 1_000_000_000;
 
@@ -54,7 +56,7 @@ impl MirrorConfig {
 
     /// `mirror.failover.offset.gap`; `None` until the upgrade is finalized.
     pub fn offset_gap(&self, image: &Image) -> Option<i32> {
-        let gap = self.number("mirror.failover.offset.gap");
+        let gap = self.number(OFFSET_GAP);
         let gap = gap.clamp(0, OFFSET_GAP_MAX.into()) as i32;
         image.allows_format(APPLICATION_FORMAT).then_some(gap)
     }

@@ -270,7 +270,8 @@ pub static KEYS: &[ConfigDef] = &[
          establishes itself. --force overrides it. If false, failing items are warnings."),
     key("mirror.failover.offset.gap", Int, Some("0"), Between(0, OFFSET_GAP_MAX as i64),
         "Offsets that each partition skips at a failover, so that new records do not get offsets \
-         that applications have stored. A switchover skips none."),
+         that applications have stored. A switchover skips none. The readiness check warns until \
+         this config is set, even if only to 0."),
     key("mirror.failover.offset.gap.immediate.topics", List, Some(""), REGEXES,
         "Topics whose end offsets include the offset gap from the failover on, even if they are \
          idle. List the inputs of Spark queries, which fail if they have stored a higher offset."),

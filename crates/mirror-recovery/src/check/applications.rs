@@ -1,7 +1,7 @@
 //! The item `applications`: software that keeps its position outside a consumer group.
 
 use tarn_mirror_consistency::consistent::status::NoPoint;
-use tarn_mirror_model::config::applications::{SCHEMA_TOPICS, SPARK_GROUPS, is_connect_offsets};
+use tarn_mirror_model::config::applications::{OFFSET_GAP, SCHEMA_TOPICS, SPARK_GROUPS, is_connect_offsets};
 use tarn_mirror_model::config::patterns::{Patterns, escaped};
 use tarn_security::acl::Resource;
 
@@ -20,6 +20,13 @@ const NO_GAP: Problem<'_> = Applications.warn(
     "Applications that can skip new records after a failover:",
     "Set mirror.failover.offset.gap to more offsets than a partition can lose.",
     Remedy::SetOffsetGap,
+);
+/// No command resolves it, because only the operator knows the applications.
+const UNDECIDED_GAP: Problem<'_> = Applications.warn(
+    "The offset gap is not decided",
+    "Set mirror.failover.offset.gap to 1000000 if an application stores its own offsets, as Flink, \
+     Spark, Quix Streams and sinks that deduplicate by offset do. Otherwise set it to 0.",
+    Remedy::Decide,
 );
 const NOT_REWOUND: Problem<'_> = Applications.warn(
     "Offsets topics whose source connectors can skip input after a failover:",
@@ -79,7 +86,16 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             report.add(Applications.note(), &[Resource::group(group)], text);
         }
     }
+    undecided_gap(facts, report);
     topics(facts, report);
+}
+
+fn undecided_gap(facts: &Facts, report: &mut Report) {
+    let is_possible = facts.config.offset_gap(&facts.image).is_some();
+    if is_possible && !facts.mirrored.is_empty() && !facts.config.is_set(OFFSET_GAP) {
+        let text = format_args!("{OFFSET_GAP} is not set, so a failover reuses lost offsets");
+        report.add(UNDECIDED_GAP, &[], text);
+    }
 }
 
 fn topics(facts: &Facts, report: &mut Report) {
