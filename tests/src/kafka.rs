@@ -685,7 +685,6 @@ fn common_config(dir: &Path, port: u16, jvm: Jvm) -> String {
         "{single_node}{LESS_IDLE_WORK}offsets.topic.num.partitions=3\n\
          share.coordinator.state.topic.num.partitions=3\n\
          transaction.state.log.num.partitions=3\n\
-         message.max.bytes=33554432\n\
          log.cleaner.backoff.ms=200\n\
          log.cleaner.dedupe.buffer.size=8388608\n\
          log.retention.check.interval.ms=500\n\

@@ -10,11 +10,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_control::broker::Broker;
-use tarn_mirror_control::commands::carried_configs;
 use tarn_mirror_control::commands::retention::has_local_retention;
 use tarn_mirror_control::refresh::ask::within;
 use tarn_mirror_model::config::comparison::{
-    Difference, Effect, EffectiveConfigs, compare_broker, compare_topic,
+    Difference, Effect, EffectiveConfigs, broker_synonyms, compare_broker, compare_defaults,
+    compare_topic, topic_defaults,
 };
 use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::task::blocking;
@@ -32,6 +32,8 @@ const FINDINGS_MAX: usize = 1_000;
 pub(crate) struct ConfigDifference {
     /// `None` for a broker config.
     pub topic: Option<Str>,
+    /// If this is the default of a topic config, the broker config that sets it.
+    pub default_from: Option<&'static str>,
     pub difference: Difference,
     /// The operator has accepted it, or it is a difference between the defaults of two releases.
     pub is_expected: bool,
@@ -48,15 +50,17 @@ impl ConfigDifference {
     /// the topics that have records beyond their local retention.
     pub(crate) fn loses_records(&self, expiring: &BTreeSet<Str>) -> bool {
         let is_expiring = self.topic.as_ref().is_some_and(|t| expiring.contains(t));
-        let is_compacted = !self.is_expected && self.difference.effect == Effect::Compacts;
+        let is_compacted =
+            self.topic.is_some() && !self.is_expected && self.difference.effect == Effect::Compacts;
         self.difference.is_known() && (is_compacted || self.shortens_retention() && is_expiring)
     }
 
     pub(crate) fn text(&self) -> String {
         let sentence = self.difference.display("the source", "the destination");
-        match &self.topic {
-            Some(topic) => format!("Topic {topic}: {sentence}"),
-            None => format!("The broker config {sentence}"),
+        match (&self.topic, self.default_from) {
+            (Some(topic), _) => format!("Topic {topic}: {sentence}"),
+            (None, Some(name)) => format!("New topics (broker config {name}): {sentence}"),
+            (None, None) => format!("The broker config {sentence}"),
         }
     }
 
@@ -81,8 +85,6 @@ impl ConfigDifference {
 #[derive(Default)]
 pub(crate) struct Comparison {
     pub differences: Vec<ConfigDifference>,
-    /// What would change if the carried defaults were removed, with the number of topics.
-    pub without_carried: BTreeMap<Difference, usize>,
 }
 
 impl Comparison {
@@ -111,6 +113,8 @@ struct SourceConfigs {
     /// Topics with equal configs share them.
     topics: BTreeMap<Str, Arc<EffectiveConfigs>>,
     broker: EffectiveConfigs,
+    /// What a new topic gets. If the broker does not report it, the topics that inherit it do.
+    topic_defaults: EffectiveConfigs,
 }
 
 /// Reads the configs of sources, and compares them with the current ones of this cluster.
@@ -157,8 +161,10 @@ impl ConfigComparer {
             broker: broker.as_ref().err().cloned(),
         };
         let (mut distinct, mut read) = (BTreeSet::new(), Vec::new());
+        let mut inherited = BTreeMap::new();
         for topic in described.unwrap_or_default() {
             let Ok(entries) = topic.entries else { continue };
+            inherited.extend(entries.inherited.iter().cloned());
             let entries = entries.inherited.iter().chain(&entries.own);
             let entries = entries.map(|(name, value)| (name.as_str(), value.as_str()));
             let configs = Arc::new(EffectiveConfigs::from_iter(entries));
@@ -176,6 +182,12 @@ impl ConfigComparer {
         if let Ok(broker) = broker {
             known.broker = broker;
         }
+        for (name, value) in &inherited {
+            known.topic_defaults.set(name, value);
+        }
+        for (name, value) in topic_defaults(&known.broker) {
+            known.topic_defaults.set(name, &value);
+        }
         errors
     }
 
@@ -191,10 +203,12 @@ impl ConfigComparer {
             for topic in topics.iter().filter(|topic| is_active(&local.image, topic)) {
                 comparison.add_topic(&local, topic, &source, &accepted);
             }
+            comparison.add_defaults(&source.topic_defaults, &local.topic_defaults, &accepted);
             let here = local.of_broker(static_configs);
             for difference in compare_broker(&source.broker, &here) {
                 comparison.differences.push(ConfigDifference {
                     topic: None,
+                    default_from: None,
                     is_expected: accepted.iter().any(|name| name == difference.name),
                     difference,
                 });
@@ -213,7 +227,7 @@ impl Comparison {
         source: &SourceConfigs,
         accepted: &[String],
     ) {
-        let here = local.of_topic(topic, |_| true);
+        let here = local.of_topic(topic);
         let at_source = source.topics.get(topic);
         let differences = match at_source {
             Some(at_source) => compare_topic(at_source, &here),
@@ -227,6 +241,7 @@ impl Comparison {
         for difference in differences {
             let mut found = ConfigDifference {
                 topic: Some(topic.clone()),
+                default_from: None,
                 is_expected: accepted.iter().any(|name| name == difference.name)
                     || at_source.is_some_and(|configs| configs.has_older_default(difference.name)),
                 difference,
@@ -234,13 +249,26 @@ impl Comparison {
             found.is_expected |= has_local_retention && found.shortens_retention();
             self.differences.push(found);
         }
-        let carried = carried_configs(&local.image, &local.mirror, topic);
-        // While the source's configs are unknown, the carried values are placeholders.
-        if at_source.is_some() && !carried.is_empty() {
-            let stripped = local.of_topic(topic, |name| !carried.contains_key(name));
-            for difference in compare_topic(&here, &stripped) {
-                *self.without_carried.entry(difference).or_default() += 1;
-            }
+    }
+
+    fn add_defaults(
+        &mut self,
+        at_source: &EffectiveConfigs,
+        here: &EffectiveConfigs,
+        accepted: &[String],
+    ) {
+        for difference in compare_defaults(at_source, here) {
+            let synonyms = broker_synonyms(difference.name);
+            let is_accepted = |name: &String| {
+                name == difference.name || synonyms.iter().any(|synonym| name == synonym.name)
+            };
+            self.differences.push(ConfigDifference {
+                topic: None,
+                default_from: synonyms.first().map(|synonym| synonym.name),
+                is_expected: accepted.iter().any(is_accepted)
+                    || at_source.has_older_default(difference.name),
+                difference,
+            });
         }
     }
 }

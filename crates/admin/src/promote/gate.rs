@@ -176,7 +176,11 @@ mod tests {
             assert_eq!(optional.reaction, Proceed);
             let required = Gate::new(&checked, true, false);
             assert_eq!(required.check("m").is_err(), expected == Reject);
-            assert_eq!(required.awaited().is_some(), expected == Wait, "{checked:?}");
+            assert_eq!(
+                required.awaited().is_some(),
+                expected == Wait,
+                "{checked:?}"
+            );
             assert_eq!(Gate::new(&checked, true, true).reaction, Proceed);
         }
     }

@@ -169,7 +169,11 @@ fn a_lower_default_of_min_isr_is_named_with_the_cost_of_raising_it() {
         let warnings = needs::warnings(&SetupRequest::default(), &facts).concat();
         let found = ["--set min.insync.replicas=2", "reject writes"];
         let found = found.map(|text| warnings.contains(text));
-        assert_eq!(found, [warns, has_cost], "{min_isr:?} {brokers} {replicas:?}");
+        assert_eq!(
+            found,
+            [warns, has_cost],
+            "{min_isr:?} {brokers} {replicas:?}"
+        );
     }
 }
 

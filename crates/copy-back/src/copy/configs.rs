@@ -14,7 +14,9 @@ use tarn_client::operations::{
     ConfigQuery, ResourceError, alter_configs, describe_configs, set_or_delete,
 };
 use tarn_metadata::ResourceType;
-use tarn_mirror_model::config::comparison::{Difference, Effect, EffectiveConfigs, compare_topic};
+use tarn_mirror_model::config::comparison::{
+    Difference, Effect, EffectiveConfigs, compare_topic, translated,
+};
 use tarn_mirror_model::config::exclusions::{Exclusions, is_tiering_config};
 use tarn_mirror_model::undo::Keeping;
 use tarn_wire::Str;
@@ -154,7 +156,7 @@ pub(crate) fn differences(
             || (kafka.set_on_topic.contains(name) && exclusions.reason(name, &[]).is_none())
             || effect.is_some_and(|difference| is_loss(difference.effect));
         let other = on_kafka.get(name);
-        if !matters || other.is_some_and(|other| is_same_value(value, other)) {
+        if !matters || other.is_some_and(|other| is_same_value(value, translated(name, other))) {
             continue;
         }
         let sentence = match (effect, other) {

@@ -7,15 +7,12 @@
 use std::collections::BTreeMap;
 
 use tarn_admin::brokers::Brokers;
-use tarn_metadata::config::find;
-use tarn_metadata::config::topic::{TIMESTAMP_DIFFERENCE, TOPIC_CONFIGS};
-use tarn_mirror_model::config::comparison::COMPARED_TOPIC_CONFIGS;
+use tarn_mirror_model::config::comparison::{
+    COMPARED_TOPIC_CONFIGS, EffectiveConfigs, topic_defaults,
+};
 use tarn_wire::Str;
 
 use super::configs::TopicConfigs;
-
-/// Kafka 4.0 has removed it, so Tarn's table of topic configs does not have it.
-const BROKER_TIMESTAMP_DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
 
 #[derive(Default)]
 pub(super) struct BrokerDefaults {
@@ -44,15 +41,11 @@ impl BrokerDefaults {
     }
 
     fn of_broker(configs: &BTreeMap<&str, &str>) -> BrokerDefaults {
-        let mut values = BTreeMap::new();
-        for &name in COMPARED_TOPIC_CONFIGS {
-            if let Some(value) = topic_default(name, configs) {
-                values.insert(name, value);
-            }
-        }
+        let effective = EffectiveConfigs::from_iter(configs);
+        let values = topic_defaults(&effective).map(|(name, value)| (name, Str::from(value)));
         let replication_factor = configs.get("default.replication.factor");
         BrokerDefaults {
-            values,
+            values: values.collect(),
             replication_factor: replication_factor.and_then(|text| text.trim().parse().ok()),
         }
     }
@@ -77,20 +70,6 @@ impl BrokerDefaults {
         }
         reported
     }
-}
-
-/// The value that a broker with these `configs` gives to a topic config that is not set.
-fn topic_default(name: &str, configs: &BTreeMap<&str, &str>) -> Option<Str> {
-    if name == TIMESTAMP_DIFFERENCE {
-        let value = configs.get(BROKER_TIMESTAMP_DIFFERENCE)?;
-        return Some(Str::from(*value));
-    }
-    for synonym in find(TOPIC_CONFIGS, name)?.synonyms {
-        if let Some(value) = configs.get(synonym.name) {
-            return Some(synonym.to_topic_value(value).into());
-        }
-    }
-    None
 }
 
 /// The replication factor to send in CreateTopics, or -1 for the controller's default.

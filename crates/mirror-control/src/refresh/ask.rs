@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::config::{ConfigValue, topic as topic_keys};
+use tarn_mirror_model::config::comparison::translated;
 use tarn_mirror_model::config::exclusions::{Exclusions, MIN_ISR, MinIsrSync};
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{CARRIED, MirrorConfig};
@@ -120,10 +121,11 @@ pub(crate) fn usable_configs(
             usable.skipped.push(text);
             continue;
         };
+        let value = translated(key, value);
         match def.parse(value) {
-            Ok(_) if is_own => usable.own.push((key.detach(), value.detach())),
+            Ok(_) if is_own => usable.own.push((key.detach(), Str::from(value))),
             Ok(parsed) if replaces_default(key, &parsed, here) => {
-                usable.carried.push((key.detach(), value.detach()));
+                usable.carried.push((key.detach(), Str::from(value)));
             }
             Ok(_) => {}
             Err(error) => usable.skipped.push(format!("{key}: {error}")),
@@ -282,6 +284,25 @@ mod tests {
             let usable = usable_configs(Some(&entries), |_| false, &here.into_iter().collect());
             assert_eq!(usable.carried.len(), carried, "{local:?}");
         }
+    }
+
+    #[test]
+    fn tombstones_that_the_source_keeps_for_ever_are_kept_here() {
+        let (key, max) = ("delete.retention.ms", i64::MAX.to_string());
+        let here = InheritedConfigs::from([(key, ConfigValue::Integer(86_400_000))]);
+        let entries = SourceEntries {
+            inherited: pairs(&[(key, "-1")]),
+            ..SourceEntries::default()
+        };
+        let usable = usable_configs(Some(&entries), |_| false, &here);
+        assert_eq!(usable.carried, pairs(&[(key, &max)]));
+        assert!(usable.skipped.is_empty());
+        let entries = SourceEntries {
+            own: entries.inherited,
+            ..SourceEntries::default()
+        };
+        let usable = usable_configs(Some(&entries), |_| false, &here);
+        assert_eq!(usable.own, pairs(&[(key, &max)]));
     }
 
     #[test]

@@ -2,12 +2,16 @@
 //! *from*, and the one that they move *to*. The same rules serve a failover and a failback.
 
 mod broker;
+mod defaults;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 
 pub use self::broker::{compare_broker, compared_broker_configs};
+pub use self::defaults::{
+    broker_synonyms, compare_defaults, default_broker_configs, topic_defaults,
+};
 
 const POLICY: &str = "cleanup.policy";
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
@@ -37,6 +41,16 @@ pub const COMPARED_TOPIC_CONFIGS: &[&str] = &[
     SEGMENT_BYTES,
     "unclean.leader.election.enable",
 ];
+
+/// A value of the source as Tarn writes it. Redpanda keeps tombstones for ever with -1, which is
+/// outside Kafka's range for that config.
+pub fn translated<'a>(name: &str, value: &'a str) -> &'a str {
+    let is_negative = value.trim().parse().is_ok_and(|number: i64| number < 0);
+    match name {
+        "delete.retention.ms" if is_negative => "9223372036854775807",
+        _ => value,
+    }
+}
 
 /// The configs of one resource as DescribeConfigs reports them, defaults included. A config that
 /// is missing or cannot be parsed is unknown.

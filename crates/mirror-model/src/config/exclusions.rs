@@ -153,7 +153,11 @@ mod tests {
         ] {
             let exclusions = Exclusions::of(&MirrorConfig::new(configs.clone())).unwrap();
             let found = (exclusions.min_isr(), exclusions.reason(MIN_ISR, &[]));
-            assert_eq!((found.0, found.1.is_none()), (sync, is_copied), "{configs:?}");
+            assert_eq!(
+                (found.0, found.1.is_none()),
+                (sync, is_copied),
+                "{configs:?}"
+            );
         }
     }
 }

@@ -1,7 +1,9 @@
 //! The item `applications`: software that keeps its position outside a consumer group.
 
 use tarn_mirror_consistency::consistent::status::NoPoint;
-use tarn_mirror_model::config::applications::{OFFSET_GAP, SCHEMA_TOPICS, SPARK_GROUPS, is_connect_offsets};
+use tarn_mirror_model::config::applications::{
+    OFFSET_GAP, SCHEMA_TOPICS, SPARK_GROUPS, is_connect_offsets,
+};
 use tarn_mirror_model::config::patterns::{Patterns, escaped};
 use tarn_security::acl::Resource;
 

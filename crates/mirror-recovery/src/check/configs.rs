@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use tarn_metadata::config::topic;
-use tarn_mirror_model::config::comparison::Effect;
-use tarn_mirror_model::words::subject;
+use tarn_mirror_model::config::comparison::{Effect, translated};
 use tarn_mirror_source::seam::SourceError;
 use tarn_security::acl::Resource;
 use tarn_wire::Str;
@@ -45,13 +44,6 @@ const WEAKER: Problem<'_> = Configs.warn(
     ALIGN,
     Remedy::ConfigureBrokers,
 );
-const CARRIED: Problem<'_> = Configs.warn(
-    "Defaults of the source that only topic configs preserve:",
-    "Set the broker configs in the details on this cluster, or add their names to \
-     mirror.check.ignore.names. Tools that manage topics declaratively remove topic configs that \
-     they did not set.",
-    Remedy::ConfigureBrokers,
-);
 const UNREAD: Problem<'_> = Configs.unknown(
     "The source did not report its current state",
     "Check again when the source responds.",
@@ -87,34 +79,36 @@ fn problem(found: &ConfigDifference, expiring: &BTreeSet<Str>) -> Problem<'stati
     }
 }
 
-/// A feature that this cluster lacks needs more than a topic config.
-fn topic_remedy(found: &ConfigDifference) -> Option<Remedy<'_>> {
+/// The command that sets the source's value, if this cluster accepts it. A feature that this
+/// cluster lacks needs more than a config.
+fn aligning_remedy(found: &ConfigDifference) -> Option<Remedy<'_>> {
     let difference = &found.difference;
-    let is_settable = found.topic.is_some()
-        && topic::find(difference.name).is_some()
-        && difference.effect != Effect::LacksFeature;
-    let value = difference.from.as_deref().filter(|_| is_settable)?;
-    Some(Remedy::SetTopicConfig(difference.name, value))
+    let value = translated(difference.name, difference.from.as_deref()?);
+    topic::find(difference.name)?.parse(value).ok()?;
+    match (&found.topic, found.default_from) {
+        _ if difference.effect == Effect::LacksFeature => None,
+        (Some(_), _) => Some(Remedy::SetTopicConfig(difference.name, value)),
+        (None, name) => Some(Remedy::SetBrokerConfig(name?, value)),
+    }
 }
 
-/// Whether the topic has too few replicas for the source's `min.insync.replicas`. No config
-/// resolves that, and the `replication` item reports the missing replicas.
+/// Whether a topic has, or a new one gets, too few replicas for the source's `min.insync.replicas`.
+/// No config resolves that, and the `replication` item reports the missing replicas.
 fn lacks_replicas(facts: &Facts, found: &ConfigDifference) -> bool {
     let difference = &found.difference;
     let value = difference
         .from
         .as_ref()
         .filter(|_| difference.name == MIN_ISR);
-    let wanted = value.and_then(|value| value.parse::<usize>().ok());
-    let topic = found
-        .topic
-        .as_ref()
-        .and_then(|name| facts.image.topic(name));
-    topic.zip(wanted).is_some_and(|(topic, wanted)| {
-        topic
-            .partitions
-            .iter()
-            .any(|partition| partition.replicas.len() < wanted)
+    let Some(wanted) = value.and_then(|value| value.parse::<usize>().ok()) else {
+        return false;
+    };
+    let Some(name) = &found.topic else {
+        return facts.image.brokers().len() < wanted;
+    };
+    facts.image.topic(name).is_some_and(|topic| {
+        let mut partitions = topic.partitions.iter();
+        partitions.any(|partition| partition.replicas.len() < wanted)
     })
 }
 
@@ -136,7 +130,6 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
         );
         report.add(Configs.note(), &[], text);
     }
-    carried_defaults(facts, report);
     let reported = facts.brokers.values().flatten().flatten();
     let expiring = local::expiring_findings(reported).filter_map(|finding| finding.topic);
     let expiring = BTreeSet::from_iter(expiring);
@@ -149,31 +142,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             true => Configs.note(),
             false => problem(found, &expiring),
         };
-        let remedy = topic_remedy(found).unwrap_or(problem.remedy);
+        let remedy = aligning_remedy(found).unwrap_or(problem.remedy);
         report.add(problem.with(remedy), &[named], found.text());
-    }
-}
-
-fn carried_defaults(facts: &Facts, report: &mut Report) {
-    for (difference, topics) in &facts.comparison.without_carried {
-        let synonym = topic::find(difference.name).and_then(|def| def.synonyms.first());
-        let (Some(synonym), Some(value)) = (synonym, &difference.from) else {
-            continue;
-        };
-        let removes_data = difference.effect.removes_records()
-            || difference.effect == Effect::DropsTombstonesEarlier;
-        let mut accepted = facts.settings.ignored_names.iter();
-        let problem = if removes_data && !accepted.any(|name| name == synonym.name) {
-            CARRIED.with(Remedy::SetBrokerConfig(synonym.name, value))
-        } else {
-            Configs.note()
-        };
-        let topics = subject(*topics, "topic", ["has", "have"]);
-        let text = format!(
-            "{topics} {}={value} only because the mirror set it. If it is removed, \
-             the destination will {}. Set {}={value} on the brokers",
-            difference.name, difference.effect, synonym.name
-        );
-        report.add(problem, &[Resource::CLUSTER], text);
     }
 }

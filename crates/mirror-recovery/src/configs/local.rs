@@ -20,7 +20,7 @@ pub(super) struct LocalConfigs {
     pub mirror: Str,
     pub config: MirrorConfig,
     node: NodeId,
-    topic_defaults: EffectiveConfigs,
+    pub topic_defaults: EffectiveConfigs,
     exclusions: Option<Exclusions>,
 }
 
@@ -52,21 +52,18 @@ impl LocalConfigs {
         }
     }
 
-    /// The defaults, and over them those configs of the topic that `keeps` selects.
-    pub(super) fn of_topic(&self, topic: &str, keeps: impl Fn(&str) -> bool) -> EffectiveConfigs {
+    /// The defaults, and over them the configs of the topic.
+    pub(super) fn of_topic(&self, topic: &str) -> EffectiveConfigs {
         let mut configs = self.topic_defaults.clone();
         let own = self.image.topic_configs(topic);
         if let Some(def) = topic::find(topic::TIMESTAMP_AFTER)
             && configs.get(def.name) == def.default
-            && keeps(topic::TIMESTAMP_DIFFERENCE)
             && let Some(default) = topic::default_for(def, own)
         {
             configs.set(def.name, default);
         }
         for (name, value) in own.into_iter().flat_map(|own| own.iter()) {
-            if keeps(name) {
-                configs.set(name, value);
-            }
+            configs.set(name, value);
         }
         configs
     }

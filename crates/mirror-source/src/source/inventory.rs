@@ -7,7 +7,9 @@ use tarn_client::operations::{ConfigQuery, ResourceError, describe_resource};
 use tarn_client::{HostPort, MetadataTopics, Versions, text_cut};
 use tarn_metadata::ResourceType;
 use tarn_metadata::acl::Operation;
-use tarn_mirror_model::config::comparison::{EffectiveConfigs, compared_broker_configs};
+use tarn_mirror_model::config::comparison::{
+    EffectiveConfigs, compared_broker_configs, default_broker_configs,
+};
 use tarn_mirror_model::task::join_all;
 use tarn_types::NodeId;
 use tarn_wire::messages::{
@@ -66,7 +68,7 @@ pub(super) async fn broker_configs(client: &SourceClient) -> Result<EffectiveCon
     let node = broker_ids(client).await?.pop_first();
     let node = node.ok_or_else(|| SourceError::Other("the source lists no broker".into()))?;
     let no_configs = || SourceError::Other("the response has no configs".into());
-    let keys = Vec::from_iter(compared_broker_configs());
+    let keys = Vec::from_iter(compared_broker_configs().chain(default_broker_configs()));
     let query = ConfigQuery::of_keys(ResourceType::BROKER, &keys);
     let broker = client.cluster()?.broker(node).await;
     let broker = broker.map_err(|error| source_error(&error))?;

@@ -1,5 +1,5 @@
 //! Compares the broker configs that applications depend on. Defaults of topic configs are not among
-//! them: they are compared on each topic.
+//! them: they are compared as those of a new topic.
 
 use tarn_metadata::config::split_list;
 use tarn_security::sasl::KERBEROS_RULES;
