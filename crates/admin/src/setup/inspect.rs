@@ -7,6 +7,7 @@ use tarn_client::operations::{ConfigQuery, ResourceError, describe_configs, desc
 use tarn_client::{ClientError, MetadataTopics};
 use tarn_metadata::ResourceType;
 use tarn_metadata::config::split_list;
+use tarn_mirror_model::brief;
 use tarn_mirror_model::config::applications::{SPARK_GROUPS, flink_job};
 use tarn_mirror_model::config::exclusions::MIN_ISR;
 use tarn_mirror_model::config::message_format::{MESSAGE_FORMAT, is_old_format};
@@ -32,6 +33,12 @@ use crate::overlap::overlap;
 const ANY_NAME: &str = "_tarn-setup-probe";
 /// The versions of Metadata with the authorized operations of both topics and the cluster.
 const WITH_OPERATIONS: VersionRange = VersionRange::new(8..=10);
+/// The topic configs with which Kafka, Confluent and Redpanda move segments off their disks.
+const TIERING: [&str; 3] = [
+    "remote.storage.enable",
+    "confluent.tier.enable",
+    "redpanda.remote.write",
+];
 /// `config_source` of a default.
 const DEFAULT_CONFIG: i8 = 5;
 
@@ -127,12 +134,11 @@ async fn inspect_source(admin: &ClusterAdmin, unknowns: &mut Unknowns) -> Result
     // The file says so if no job could be confirmed, whatever the reason.
     source.epoch_uses = admin.epoch_uses(&flink_ids).await.unwrap_or_default();
     source.spark_inputs = unknowns.known("the source's groups", spark_inputs(brokers).await);
-    let old = old_format_topics(brokers, &metadata).await;
-    source.old_format_topics = unknowns
-        .known("the message formats", old)
-        .unwrap_or_default();
+    let notable = unknowns.known("the message formats", notable(brokers, &metadata).await);
     let sizes = topic_sizes(brokers, &metadata).await;
+    let sizes = sizes.and_then(|sizes| whole_sizes(sizes, notable.as_ref(), unknowns));
     let sizes = unknowns.known("the size of the topics", sizes);
+    source.old_format_topics = notable.unwrap_or_default().old_format;
     for topic in metadata.topics {
         let name = topic.name.unwrap_or_default();
         let operations = topic.topic_authorized_operations;
@@ -309,24 +315,57 @@ async fn spark_inputs(brokers: &Brokers) -> Result<BTreeSet<String>> {
     Ok(offsets.map(|((topic, _), _)| topic.into()).collect())
 }
 
-/// A topic whose configs are denied is left out, because the missing permission is reported.
-async fn old_format_topics(
-    brokers: &Brokers,
-    metadata: &m::MetadataResponse,
-) -> Result<BTreeSet<String>> {
+/// The topics whose configs matter to a setup.
+#[derive(Default)]
+struct Notable {
+    old_format: BTreeSet<String>,
+    /// Those that are tiered, or whose configs are denied.
+    may_be_tiered: BTreeSet<Str>,
+}
+
+/// A topic whose configs are denied is not named for its format: the missing permission is.
+async fn notable(brokers: &Brokers, metadata: &m::MetadataResponse) -> Result<Notable> {
     let topics = metadata.topics.iter().filter(|topic| !topic.is_internal);
     let names = Vec::from_iter(topics.filter_map(|topic| topic.name.clone()));
-    let query = ConfigQuery::of_keys(ResourceType::TOPIC, &[MESSAGE_FORMAT]);
-    let mut old = BTreeSet::new();
+    let keys = [&TIERING[..], &[MESSAGE_FORMAT]].concat();
+    let query = ConfigQuery::of_keys(ResourceType::TOPIC, &keys);
+    let mut notable = Notable::default();
     for (topic, configs) in describe_configs(&brokers.cluster, &query, &names).await? {
-        let mut configs = configs.into_iter().flatten();
-        let format = configs.find(|config| config.name == MESSAGE_FORMAT);
-        let version = format.and_then(|config| config.value);
-        if version.is_some_and(|version| is_old_format(&version)) {
-            old.insert(String::from(topic));
+        let Ok(configs) = configs else {
+            notable.may_be_tiered.insert(topic);
+            continue;
+        };
+        for config in configs {
+            let (name, value) = (config.name.as_str(), config.value.as_deref());
+            if name == MESSAGE_FORMAT && value.is_some_and(is_old_format) {
+                notable.old_format.insert(topic.to_string());
+            }
+            if TIERING.contains(&name) && value.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+                notable.may_be_tiered.insert(topic.clone());
+            }
         }
     }
-    Ok(old)
+    Ok(notable)
+}
+
+/// Leaves out the topics that may be tiered, because brokers report only their local segments.
+fn whole_sizes(
+    mut sizes: BTreeMap<Str, i64>,
+    notable: Option<&Notable>,
+    unknowns: &mut Unknowns,
+) -> Result<BTreeMap<Str, i64>> {
+    let unread = || AdminError::failed("the source did not report which topics are tiered");
+    let tiered = &notable.ok_or_else(unread)?.may_be_tiered;
+    sizes.retain(|topic, _| !tiered.contains(topic));
+    if !tiered.is_empty() {
+        let names = brief::names(tiered.iter().map(Str::as_str));
+        let reason = format!(
+            "the source reports only the segments on its disks, and these topics are or may be \
+             tiered: {names}"
+        );
+        unknowns.add("the size of tiered topics", reason);
+    }
+    Ok(sizes)
 }
 
 /// The log directories of each running broker.
