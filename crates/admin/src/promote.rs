@@ -245,7 +245,10 @@ impl Admin {
     pub async fn preview_promote(&self, plan: &PromotePlan) -> Loss {
         let change = TopicChange::new(&plan.mirror, Action::Failover, plan.requested.clone());
         let topics = Vec::from_iter(plan.topics.iter().cloned());
-        self.preview_loss(&change, &topics).await
+        let mut loss = self.preview_loss(&change, &topics).await;
+        let divided = Promotion::new(self, plan).divided_groups(&loss).await;
+        loss.findings.extend(divided);
+        loss
     }
 
     /// Fails if the brokers would reject the promotion. What a run would wait for is no rejection.

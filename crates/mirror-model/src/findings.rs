@@ -31,6 +31,8 @@ pub enum FindingKind {
     Access,
     /// Group offsets and configs.
     Group,
+    /// A group also reads topics that a promote leaves on the source.
+    DividedGroup,
     /// The caller lacks a permission that the change needs.
     Permission,
     /// Applications that store their position outside a consumer group.
@@ -41,7 +43,7 @@ pub enum FindingKind {
 
 impl FindingKind {
     /// The names on the wire. Where a notice has the same subject, it has the same name.
-    const NAMES: [(FindingKind, &str); 12] = [
+    const NAMES: [(FindingKind, &str); 13] = [
         (FindingKind::Offsets, "offsets"),
         (FindingKind::Check, "check"),
         (FindingKind::Join, "join"),
@@ -52,6 +54,7 @@ impl FindingKind {
         (FindingKind::Acl, "acl"),
         (FindingKind::Access, "access"),
         (FindingKind::Group, "group"),
+        (FindingKind::DividedGroup, "divided-group"),
         (FindingKind::Permission, "permission"),
         (FindingKind::Application, "application"),
     ];

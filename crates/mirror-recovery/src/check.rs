@@ -10,6 +10,7 @@ mod clients;
 mod cluster;
 mod configs;
 mod copy;
+mod divided_groups;
 mod facts;
 mod failover;
 mod fences;

@@ -321,6 +321,13 @@ pub trait Source: Send + Sync + 'static {
     fn api_versions(&self) -> BoxFuture<'_, Result<Versions, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("ApiVersions".into())) })
     }
+    /// Those of these groups that have members.
+    fn groups_with_members(
+        &self,
+        _groups: BTreeSet<Str>,
+    ) -> BoxFuture<'_, Result<BTreeSet<Str>, SourceError>> {
+        Box::pin(async { Err(SourceError::Unsupported("ListGroups".into())) })
+    }
     /// Its transactional ids that the mirror may describe.
     fn transactional_ids(&self) -> BoxFuture<'_, Result<BTreeSet<Str>, SourceError>> {
         Box::pin(async { Err(SourceError::Unsupported("ListTransactions".into())) })

@@ -519,6 +519,13 @@ impl Source for SourceClient {
         Box::pin(transactions::abort(self, open))
     }
 
+    fn groups_with_members(
+        &self,
+        groups: BTreeSet<Str>,
+    ) -> BoxFuture<'_, Result<BTreeSet<Str>, SourceError>> {
+        Box::pin(inventory::groups_with_members(self, groups))
+    }
+
     fn transactional_ids(&self) -> BoxFuture<'_, Result<BTreeSet<Str>, SourceError>> {
         Box::pin(inventory::transactional_ids(self))
     }

@@ -89,6 +89,20 @@ impl Promotion<'_> {
         }
     }
 
+    /// The groups that the promote would divide, for its preview. If the brokers do not find them
+    /// in time, a dry run and a run still do.
+    pub(super) async fn divided_groups(&self, preview: &Loss) -> Findings {
+        let plan = self.plan;
+        let lacks_source = without_source(plan.verdict.as_ref()).is_some();
+        if plan.is_committed || lacks_source || preview.is_denied() {
+            return Findings::new();
+        }
+        let found = tokio::time::timeout(VALIDATION_RETRY, self.validation_findings()).await;
+        let mut found = found.ok().and_then(Result::ok).unwrap_or_default();
+        found.retain(|finding| finding.kind == FindingKind::DividedGroup);
+        found
+    }
+
     /// The brokers reject a lease, a permission or a second promote before they ask the source.
     async fn validate_begin(&self) -> Result<(), AdminError> {
         match tokio::time::timeout(BEGIN_WAIT, self.validation_findings()).await {

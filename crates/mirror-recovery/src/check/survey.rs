@@ -206,7 +206,10 @@ impl Survey {
     }
 }
 
-async fn topics(broker: &Broker, source: &dyn Source) -> Result<SourceTopics, SourceError> {
+pub(super) async fn topics(
+    broker: &Broker,
+    source: &dyn Source,
+) -> Result<SourceTopics, SourceError> {
     let reverse = source.mirrors_from(broker.settings.cluster_id.clone());
     let (all, reverse) = tokio::join!(source.all_topics(), reverse);
     let all = all?.into_iter().map(|topic| {
@@ -225,7 +228,7 @@ async fn topics(broker: &Broker, source: &dyn Source) -> Result<SourceTopics, So
     Ok(partitions)
 }
 
-async fn groups(
+pub(super) async fn groups(
     source: &dyn Source,
     topics: &SourceTopics,
     deadline: Instant,

@@ -75,12 +75,7 @@ impl Promotions {
         findings.extend(notices.iter().filter_map(failover_finding));
         findings.extend(self.readiness.access_findings(rights, run.topics.iter()));
         let is_final = action == PromoteAction::FinalSync;
-        let purpose = match is_final {
-            true => offsets::promotion::Purpose::FinalSync,
-            false => offsets::promotion::Purpose::Preview,
-        };
-        let of_groups = offsets::promotion::run(&self.groups, rights, run, purpose).await?;
-        findings.extend(of_groups.into_iter().map(Finding::from));
+        findings.extend(self.group_findings(rights, run, is_final).await?);
         // The tool decides whether its patterns select a topic that is not in the mirror.
         findings.retain(|it| {
             it.kind == FindingKind::Join
@@ -98,6 +93,28 @@ impl Promotions {
             .map(Into::into)
             .collect();
         Ok(response)
+    }
+
+    async fn group_findings(
+        &self,
+        rights: &Rights,
+        run: &PromoteTopics,
+        is_final: bool,
+    ) -> Result<Vec<Finding>, MirrorError> {
+        let purpose = match is_final {
+            true => offsets::promotion::Purpose::FinalSync,
+            false => offsets::promotion::Purpose::Preview,
+        };
+        let synced = offsets::promotion::run(&self.groups, rights, run, purpose).await?;
+        let mut findings = Vec::from_iter(synced.into_iter().map(Finding::from));
+        // Producers wait during the final sync, so it does not ask the source again.
+        if !is_final {
+            let (mirror, topics) = (&run.mirror, &run.topics);
+            let source = self.running_source(mirror).map_err(unanswered)?;
+            let divided = self.checks.divided_groups(mirror, &*source, topics, rights);
+            findings.extend(divided.await.map_err(unanswered)?);
+        }
+        Ok(findings)
     }
 
     async fn renew_and_sync(&self, run: &PromoteTopics) -> Result<Vec<Finding>, MirrorError> {

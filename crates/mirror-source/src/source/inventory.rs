@@ -1,5 +1,5 @@
-//! What the readiness check asks a source: its brokers and their configs, its users and its
-//! transactional ids.
+//! What the checks of a failover and a promote ask a source: its brokers and their configs, its
+//! users, its transactional ids, and which groups have members.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,9 @@ use tarn_mirror_model::config::comparison::{
 use tarn_mirror_model::task::join_all;
 use tarn_types::NodeId;
 use tarn_wire::messages::{
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
-    ListTransactionsRequest, MetadataRequest,
+    DescribeGroupsRequest, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse, ListGroupsRequest, ListTransactionsRequest,
+    MetadataRequest,
 };
 use tarn_wire::{ErrorCode, Message, Str, VersionRange};
 
@@ -154,6 +155,53 @@ pub(super) async fn transactional_ids(client: &SourceClient) -> Result<BTreeSet<
         ids.extend(states?.iter().map(|it| it.transactional_id.detach()));
     }
     Ok(ids)
+}
+
+pub(super) async fn groups_with_members(
+    client: &SourceClient,
+    wanted: BTreeSet<Str>,
+) -> Result<BTreeSet<Str>, SourceError> {
+    let nodes = broker_ids(client).await?.into_iter();
+    let asked = Vec::from_iter(nodes.map(|node| group_states(client, node, &wanted)));
+    let mut active = BTreeSet::new();
+    for states in join_all(asked).await {
+        for (group, state) in states? {
+            let mut idle = ["Empty", "Dead"].iter();
+            if !idle.any(|name| state.eq_ignore_ascii_case(name)) {
+                active.insert(group.detach());
+            }
+        }
+    }
+    Ok(active)
+}
+
+/// The id and state of each `wanted` group that this broker coordinates.
+async fn group_states(
+    client: &SourceClient,
+    node: NodeId,
+    wanted: &BTreeSet<Str>,
+) -> Result<Vec<(Str, Str)>, SourceError> {
+    let (cluster, request) = (client.cluster()?, ListGroupsRequest::default());
+    let listed = cluster.call_broker(node, &request).await;
+    let listed = listed.map_err(|error| source_error(&error))?;
+    accepted("ListGroups", listed.error_code)?;
+    let groups = listed.groups.into_iter();
+    let mut states = Vec::from_iter(groups.map(|group| (group.group_id, group.group_state)));
+    states.retain(|(group, _)| wanted.contains(group));
+    // The list has had the state since Kafka 2.6.
+    let unknown = states.extract_if(.., |(_, state)| state.is_empty());
+    let request = DescribeGroupsRequest {
+        groups: unknown.map(|(group, _)| group).collect(),
+        ..Default::default()
+    };
+    if !request.groups.is_empty() {
+        let described = cluster.call_broker(node, &request).await;
+        for group in described.map_err(|error| source_error(&error))?.groups {
+            accepted("DescribeGroups", group.error_code)?;
+            states.push((group.group_id, group.group_state));
+        }
+    }
+    Ok(states)
 }
 
 #[cfg(test)]
