@@ -18,6 +18,8 @@ use tarn_tests::wait;
 
 /// The free space of the machine that runs the tests is not a fault.
 const ANY_DISK: (&str, &str) = ("mirror.check.min.disk.free.percent", "0");
+/// The check warns until the operator has decided the offset gap.
+const NO_GAP: (&str, &str) = ("mirror.failover.offset.gap", "0");
 
 /// Runs `tarn mirror` against one cluster.
 struct Tool(String);

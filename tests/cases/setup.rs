@@ -1,6 +1,7 @@
 //! `tarn mirror setup`, and the mirror configs that the commands obey.
 
 mod advertised;
+mod gap;
 mod guide;
 mod policy;
 mod replicas;

@@ -13,7 +13,7 @@ use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
-use super::{ANY_DISK, Tool};
+use super::{ANY_DISK, NO_GAP, Tool};
 use crate::fixture::{open_transactional, unique};
 use crate::security::acls::{call, call_until};
 
@@ -35,7 +35,11 @@ fn create_aged(cluster: &Cluster, topic: &str, configs: Value, days: i64) {
 
 fn mirror(source: &Cluster, bootstrap: &str, topics: &[&str], configs: &[(&str, &str)]) -> Tarn {
     let tarn = Tarn::start_with(&SMALL);
-    tarn.create_mirror("m", bootstrap, &[configs, &[ANY_DISK, NO_VERIFY]].concat());
+    tarn.create_mirror(
+        "m",
+        bootstrap,
+        &[configs, &[ANY_DISK, NO_GAP, NO_VERIFY]].concat(),
+    );
     for topic in topics {
         tarn.add_topics("m", topic);
         tarn.await_caught_up(source, topic, 1, SETTLE_LIMIT);
@@ -77,7 +81,11 @@ fn records_that_local_retention_would_delete_are_named_before_the_failover() {
     );
     create_aged(&at_source, "old", json!({"retention.ms": "-1"}), 30);
     create_aged(&at_source, "young", json!({"retention.ms": "-1"}), 1);
-    let excluded = [("mirror.topic.properties.exclude", ".*")];
+    // The check would reject every promote, and these must reach the guard of their own topic.
+    let excluded = [
+        ("mirror.topic.properties.exclude", ".*"),
+        ("mirror.promote.require.check", "false"),
+    ];
     let topics = ["table", "old", "young"];
     let mut tarn = mirror(&at_source, &source.bootstrap(), &topics, &excluded);
     let tool = Tool(tarn.bootstrap());
@@ -232,8 +240,8 @@ fn every_config_of_kafka_is_classified_and_raised_limits_are_reported() {
     let tool = Tool(tarn.bootstrap());
     let timeout = "transaction.max.timeout.ms is 3600000 on the source and 900000";
     let timestamp = format!("ahead: {ahead} is 86400000 on the source and 3600000");
-    let carried = "Set log.retention.ms=2592000000 on the brokers";
-    let details = [timeout, &timestamp, carried].map(|text| ("configs", text));
+    let default = "New topics (broker config log.retention.ms): retention.ms is 2592000000";
+    let details = [timeout, &timestamp, default].map(|text| ("configs", text));
     tool.expect_details("configs=fail", &details);
     expect_output(
         &tool,
@@ -244,7 +252,7 @@ fn every_config_of_kafka_is_classified_and_raised_limits_are_reported() {
     tool.set(&format!("mirror.topic.properties.include={ahead}"));
     tool.expect_details("configs=fail", &[("configs", timeout)]);
     tool.set("mirror.check.ignore.names=transaction.max.timeout.ms");
-    tool.expect_details("configs=warn", &[("configs", carried)]);
+    tool.expect_details("configs=warn", &[("configs", default)]);
     tool.follow("set-broker-config", "configs");
     tool.expect("");
 
@@ -259,6 +267,38 @@ fn every_config_of_kafka_is_classified_and_raised_limits_are_reported() {
     let later = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 + DAY_MS / 2;
     let record = json!([{"value": "v", "timestamp": later}]);
     tarn.cluster().produce("ahead", record, json!({}));
+}
+
+#[test]
+fn a_topic_that_is_created_after_a_switchover_gets_the_defaults_of_kafka() {
+    let raised = [
+        ("log.retention.hours", "-1"),
+        ("message.max.bytes", "5000000"),
+    ];
+    let kafka = Kafka::start_with(KAFKA_CURRENT, &raised);
+    let source = kafka.cluster();
+    // No mirrored topic inherits either default.
+    let own = json!({"retention.ms": "86400000", "max.message.bytes": "1000"});
+    create_aged(&source, "t", own, 0);
+    let tarn = mirror(&source, &kafka.bootstrap(), &["t"], &[]);
+    let tool = Tool(tarn.bootstrap());
+    let defaults = [
+        "New topics (broker config log.retention.ms): retention.ms is -1",
+        "New topics (broker config message.max.bytes): max.message.bytes is 5000000",
+    ];
+    tool.expect_details("configs=fail", &defaults.map(|text| ("configs", text)));
+    let promote = "promote m --all --quiet-period 200ms --yes";
+    expect_output(&tool, promote, 4, &defaults);
+    tool.follow("set-broker-config", "configs");
+    tool.expect("");
+    tool.ok(promote);
+
+    let cluster = tarn.cluster();
+    create_aged(&cluster, "ledger", json!({}), 10);
+    cluster.produce("ledger", json!([{"size": 3_000_000}]), json!({}));
+    let shown = cluster.call("topic_config", json!({"topic": "ledger"}));
+    assert_eq!(shown["configs"]["retention.ms"], "-1");
+    assert_eq!(cluster.consume("ledger", 0, false).len(), 11);
 }
 
 fn assert_classified(kafka: &Kafka) {

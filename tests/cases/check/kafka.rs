@@ -17,7 +17,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
 use super::remedies::login;
-use super::{ANY_DISK, Tool};
+use super::{ANY_DISK, NO_GAP, Tool};
 use crate::fixture::{assert_same_bytes, open_transactional, unique};
 use crate::security::AUTHORIZER;
 use crate::security::acls::{PASSWORD, acls_of, call, call_until, grant};
@@ -97,6 +97,7 @@ impl World {
             ("sasl.jaas.config", &jaas),
             ("mirror.acl.sync.enable", "false"),
             ANY_DISK,
+            NO_GAP,
         ];
         let bootstrap = of_source.bootstrap("USERS");
         world.tarn.create_mirror("m", &bootstrap, &configs);
@@ -506,7 +507,7 @@ fn a_healthy_mirror_of_an_old_kafka_has_no_warning() {
             "commit_offset",
             json!({"group": "app", "topic": "orders", "offset": 3}),
         );
-        tarn.create_mirror("m", &kafka.bootstrap(), &[ANY_DISK]);
+        tarn.create_mirror("m", &kafka.bootstrap(), &[ANY_DISK, NO_GAP]);
         tarn.add_topics("m", "orders");
         tarn.await_caught_up(&source, "orders", 1, SETTLE_LIMIT);
         let tool = Tool(tarn.bootstrap());

@@ -6,7 +6,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
 use super::nodes::SMALL;
-use super::{ANY_DISK, Tool};
+use super::{ANY_DISK, NO_GAP, Tool};
 use crate::security::acls::{call_until, produce};
 use crate::subcommands::shell;
 
@@ -28,7 +28,7 @@ fn mirrored() -> (Tarn, Tarn, Tool) {
     write_two_records(&source);
     run(&source, "group reset g --topic t --to 1 --yes");
     let tarn = Tarn::start_with(&SMALL);
-    let configs = [ANY_DISK, ("mirror.groups.sync.interval.ms", "250")];
+    let configs = [ANY_DISK, NO_GAP, ("mirror.groups.sync.interval.ms", "250")];
     tarn.create_mirror("m", &source.bootstrap(), &configs);
     let tool = Tool(tarn.bootstrap());
     tool.ok("add m t");

@@ -8,7 +8,7 @@ use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{http, wait};
 
-use super::{ANY_DISK, Tool};
+use super::{ANY_DISK, NO_GAP, Tool};
 use crate::combined::upgrade::fixtures::{FOURTH, SECOND, open};
 use crate::fixture::three_transactions;
 use crate::security::acls::{call_until, create_topic};
@@ -57,6 +57,7 @@ fn the_check_and_its_metric_survive_the_loss_of_the_coordinator() {
     });
     let configs = [
         ANY_DISK,
+        NO_GAP,
         ("mirror.check.interval.ms", "1000"),
         ("mirror.verify.continuous", "true"),
         ("mirror.verify.interval.ms", "1000"),
@@ -118,7 +119,7 @@ fn features_that_the_source_uses_must_be_enabled_after_an_upgrade() {
         RawClient::connect(source.port()).unwrap(),
     );
     create_topic(&mut client, "used");
-    tarn.create_mirror("m", &source.bootstrap(), &[ANY_DISK]);
+    tarn.create_mirror("m", &source.bootstrap(), &[ANY_DISK, NO_GAP]);
     tarn.add_topics("m", "used");
     tool.ok("verify m");
     tool.expect_details("features=warn", &[("features", "tarn.format.version is 0")]);
@@ -189,7 +190,7 @@ fn a_strict_check_passes_at_format_level_4() {
 
 fn mirror_one_topic(source: &Tarn, tarn: &Tarn) -> Tool {
     source.cluster().create_topic("t", 1, json!({}));
-    tarn.create_mirror("m", &source.bootstrap(), &[ANY_DISK]);
+    tarn.create_mirror("m", &source.bootstrap(), &[ANY_DISK, NO_GAP]);
     tarn.add_topics("m", "t");
     let tool = Tool(tarn.bootstrap());
     tool.ok("verify m");
@@ -213,7 +214,7 @@ fn internal_topics_that_clients_create_later_need_enough_brokers() {
     tool.expect_details("replication=fail", &details);
 
     let tarn = Tarn::start_with(&[("offsets.topic.replication.factor", "3")]);
-    tarn.create_mirror("m", &source.bootstrap(), &[ANY_DISK]);
+    tarn.create_mirror("m", &source.bootstrap(), &[ANY_DISK, NO_GAP]);
     tarn.add_topics("m", "t");
     let report = Tool(tarn.bootstrap()).check("");
     assert_eq!(report.item("replication")["status"], "fail");

@@ -13,7 +13,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
 use super::nodes::SMALL;
-use super::{ANY_DISK, Tool};
+use super::{ANY_DISK, NO_GAP, Tool};
 use crate::security::AUTHORIZER;
 use crate::security::acls::{call, call_until, error, grant};
 
@@ -113,6 +113,7 @@ fn a_strict_check_passes_only_once_the_requests_that_kafka_allows_are_allowed() 
     let on_tarn = |codes| expect_codes(of_tarn.port("TLS"), &authority, &shop, codes);
     let configs = [
         ANY_DISK,
+        NO_GAP,
         ("mirror.acl.sync.enable", "true"),
         ("mirror.verify.continuous", "true"),
     ];

@@ -12,7 +12,7 @@ use tarn_tests::sasl::PLAIN_MODULE;
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::wait;
 
-use super::{ANY_DISK, Tool};
+use super::{ANY_DISK, NO_GAP, Tool};
 use crate::fixture::{leave_open, three_transactions, unique};
 use crate::security::acls::{PASSWORD, call_until, create_topic, grant, guarded, log_in, produce};
 use crate::transactions::adoption::{PLAIN, await_preview};
@@ -206,7 +206,7 @@ fn mirror_with_few_permissions(source: &Tarn, bootstrap: &str, tarn: &Tarn, job:
     grant(&mut admin, "shop", &["allow write topic t*"]);
     let login = login("PLAIN", PLAIN_MODULE, "mirror");
     let mut configs = Vec::from_iter(login.iter().map(|(key, value)| (*key, value.as_str())));
-    configs.extend([ANY_DISK, ("mirror.check.ignore.items", "verify")]);
+    configs.extend([ANY_DISK, NO_GAP, ("mirror.check.ignore.items", "verify")]);
     tarn.create_mirror("m", bootstrap, &configs);
     // As a mirror of an earlier release.
     Tool(tarn.bootstrap()).ok("config m --unset mirror.acl.sync.enable --yes");

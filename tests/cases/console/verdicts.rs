@@ -282,7 +282,7 @@ impl Site {
             "status m",
             "check m",
             "failover m --all --dry-run",
-            "promote m --all --dry-run",
+            "promote m --all --dry-run --force",
         ] {
             verdicts.push((line, first(self.run(line).stdout)));
         }
@@ -291,7 +291,10 @@ impl Site {
         let overview = self.console.call("GET", "mirrors", "")?;
         verdicts.push(("the console", worded(&overview["mirrors"][0]["verdict"])));
         for action in ["failover", "promote"] {
-            let request = json!({"action": action, "mirror": "m", "all": true});
+            let mut request = json!({"action": action, "mirror": "m", "all": true});
+            if action == "promote" {
+                request["force"] = json!(true);
+            }
             let plan = self.console.post("plans", request)?;
             verdicts.push((action, worded(&plan["report"]["verdict"])));
         }

@@ -292,7 +292,9 @@ fn the_documented_permissions_are_enough() {
         Tarn::start_with(&standby.pairs()),
         sample_topic(&kafka, "t", 1, 10),
     );
-    tarn.create_mirror("m", &kafka.bootstrap(), &[]);
+    // The reader below has no login on either cluster.
+    let no_check = ("mirror.promote.require.check", "false");
+    tarn.create_mirror("m", &kafka.bootstrap(), &[no_check]);
     tarn.add_topics("m", &topic);
     // A promote fences only topics that have an ACL.
     let acl = ["allow read topic t*"];

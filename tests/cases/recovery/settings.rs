@@ -110,9 +110,10 @@ fn altered_patterns_hold_at_once(source: &Kafka) {
 
 fn an_unknown_config_spoils_no_other(source: &Kafka) {
     const UNKNOWN: &str = "max.decompressed.message.bytes";
+    const EXCLUDED: &str = "unclean.leader.election.enable";
     let known = json!({"retention.ms": "7654321", "segment.ms": "765432", "flush.ms": "76543"});
     let mut all = known.clone();
-    (all[UNKNOWN], all["min.insync.replicas"]) = (json!("50000000"), json!("1"));
+    (all[UNKNOWN], all[EXCLUDED]) = (json!("50000000"), json!("false"));
     source.cluster().create_topic("configured", 1, all);
     let tarn = Tarn::start();
     tarn.create_mirror("m", &source.bootstrap(), &[(REFRESH, "300")]);
@@ -123,12 +124,7 @@ fn an_unknown_config_spoils_no_other(source: &Kafka) {
         "configured",
         &format!("{UNKNOWN}: unknown"),
     );
-    await_notice(
-        &tarn,
-        "unused",
-        "min.insync.replicas",
-        "mirror.topic.properties.exclude",
-    );
+    await_notice(&tarn, "unused", EXCLUDED, "mirror.topic.properties.exclude");
     let here = tarn
         .cluster()
         .call("topic_config", json!({"topic": "configured"}));

@@ -155,6 +155,8 @@ fn run_the_page(standby: &Standby, source: &Source) {
     let script = script
         .replace("localhost:9094", &standby.address)
         .replace("localhost:9092", &source.address)
+        // The page's reader answers the question at a terminal.
+        .replace("mirror setup prod", "mirror setup prod --offset-gap 0")
         .replace("--wait 1h", "--wait 2m");
     let waited = standby.exits(0, &script).stderr;
     assert!(!waited.contains("Remedy for"), "{waited}");

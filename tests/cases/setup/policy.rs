@@ -87,7 +87,10 @@ fn set_up(standby: &Standby, source: &str) {
     assert_eq!(complete["missingPermissions"], json!([]));
     assert!(complete["disk"]["freeBytes"].as_i64() > Some(0));
     assert_eq!(standby.json(0, "tarn mirror list")["mirrors"], json!([]));
-    standby.exits(0, &format!("{setup} --output out/other.yaml"));
+    standby.exits(
+        0,
+        &format!("{setup} --output out/other.yaml --offset-gap 0"),
+    );
     standby.exits(0, "tarn mirror apply out/other.yaml");
     wait::until(SOON * 2, "only the user is missing", || {
         let error = standby
@@ -113,7 +116,7 @@ fn promote_without_a_user(standby: &Standby) {
     promote(0, "a --yes --force");
     standby.exits(
         0,
-        "tarn mirror config prod --unset mirror.promote.require.check",
+        "tarn mirror config prod --set mirror.promote.require.check=false",
     );
     promote(0, "b --dry-run");
     promote(0, "b --yes");

@@ -5,7 +5,9 @@ use tarn_tests::cluster::TarnCluster;
 use tarn_tests::ports::placements;
 use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
+use tarn_tests::wait;
 
+use crate::fixture::SOON;
 use crate::subcommands::shell;
 
 const SETTINGS: [(&str, &str); 5] = [
@@ -41,23 +43,41 @@ fn a_setup_predicts_what_a_strict_check_says_about_replicas() {
         "topic create own --replication-factor 3 --set min.insync.replicas=2",
     );
     exits(source, 0, "topic create inherits --replication-factor 3");
-    let setup = format!("mirror setup prod --source {}", source.bootstrap());
+    exits(
+        source,
+        0,
+        "topic create all --replication-factor 3 --set min.insync.replicas=3",
+    );
+    let address = source.bootstrap();
+    let setup = format!("mirror setup prod --source {address} --offset-gap 0");
     on_one_node(&setup);
 
     let mut nodes = TarnCluster::start(&SETTINGS);
     let node = nodes.node(1);
     let printed = exits(node, 0, &setup);
-    assert!(!printed.contains("will fail"), "{printed}");
+    let raise = "cluster config --set min.insync.replicas=2";
+    assert!(printed.contains(&format!("run tarn {raise}.")), "{printed}");
     exits(node, 0, APPLY);
-    exits(node, 0, CHECK);
-    for topic in ["own", "inherits"] {
-        let configs = exits(node, 0, &format!("topic config {topic}"));
-        let is_synced = |line: &str| {
-            line.split_whitespace()
-                .eq([topic, "min.insync.replicas", "2"])
-        };
-        assert!(configs.lines().any(is_synced), "{configs}");
+    // The topic that needs all its replicas at the source keeps one to spare.
+    for topic in ["own", "inherits", "all"] {
+        wait::until(SOON, &format!("{topic} needs two replicas"), || {
+            let configs = shell(node, &format!("$TARN topic config {topic}")).stdout;
+            let is_synced = |line: &str| {
+                line.split_whitespace()
+                    .eq([topic, "min.insync.replicas", "2"])
+            };
+            let found = configs.lines().any(is_synced);
+            found.then_some(()).ok_or(configs)
+        });
     }
+    exits(node, 0, &format!("{raise} --yes"));
+    let text = exits(node, 4, "mirror check prod --strict");
+    let lower = "Topic all: min.insync.replicas is 3 on the source and 2";
+    assert!(text.contains(lower), "{text}");
+    let exact = "mirror config prod --set mirror.min.isr.sync.enable=true";
+    exits(node, 0, exact);
+    // The check has a remedy until the next refresh has applied that config.
+    assert_eq!(shell(node, &format!("$TARN {CHECK}")).code, 0);
 }
 
 fn on_one_node(setup: &str) {

@@ -125,7 +125,11 @@ impl<'a> Cluster<'a> {
         let archive = if scenario.tiered { ARCHIVE } else { "" };
         fs::write(
             &config,
-            format!("bootstrap.servers={source}\nmirror.acl.sync.enable=true\n{archive}"),
+            // The users in the model's ACLs never log in, so they have no credentials.
+            format!(
+                "bootstrap.servers={source}\nmirror.acl.sync.enable=true\n\
+                 mirror.promote.require.check=false\n{archive}"
+            ),
         )?;
         Ok(Self {
             layout,

@@ -11,6 +11,8 @@ use super::*;
 use crate::recovery::groups::client::Groups;
 
 const SYNC_ACLS: (&str, &str) = ("mirror.acl.sync.enable", "true");
+/// For the cases whose fault the readiness check would report before the promote does.
+const NO_CHECK: (&str, &str) = ("mirror.promote.require.check", "false");
 
 #[track_caller]
 fn promote(tarn: &Tarn, options: &str, code: i32, phrases: &[&str]) {
@@ -34,7 +36,7 @@ fn each_promote_syncs_the_acls_of_its_topics() {
         source.tarn.port(),
         &node.tarn,
         &["first", "second", "bare"],
-        &[SYNC_ACLS, NO_REFRESH],
+        &[SYNC_ACLS, NO_REFRESH, NO_CHECK],
     );
     node.await_fetch_error("alice", "first", 0);
     for (topic, old, new) in [("first", "alice", "bob"), ("second", "bob", "alice")] {
@@ -83,6 +85,38 @@ fn a_promote_lowers_a_group_that_is_ahead_and_stops_at_one_with_members() {
 }
 
 #[test]
+fn a_promote_names_a_group_that_it_divides_and_stops_at_its_member() {
+    let (source, tarn) = (Kafka::start(), start(&[]));
+    mirror(source.port(), &tarn, &["orders", "payments"], &[]);
+    let [mut orders, mut payments] = ["orders", "payments"].map(|it| Groups::at(source.port(), it));
+    orders.commit("lake", 20);
+    payments.commit("lake", 20);
+    let named = "Group lake reads orders, and also payments, which will not move";
+    let plan = |topics| crate::subcommands::text(&tarn, &format!("promote m {topics} --dry-run"));
+    assert!(plan("orders").contains(named));
+
+    orders.join("lake");
+    dry_run_rejects(&tarn, "orders", named);
+    promote(&tarn, "--topic orders", 1, &[named, "stop the members"]);
+    assert_all_mirrored(&tarn);
+    assert!(!plan("--all").contains("will not move"));
+    orders.leave("lake");
+    promote(&tarn, "--topic orders", 0, &[named]);
+    let last = run(&tarn, &format!("{PROMOTE} --topic payments"), 0, &[]);
+    assert!(!last.contains("will not move"), "{last}");
+}
+
+#[test]
+fn a_plain_mirror_is_not_promoted_while_its_applications_could_not_log_in() {
+    let (source, tarn) = (Secured::start(&[]), start(&[]));
+    source.grant("alice", &["allow write topic t"]);
+    mirror(source.tarn.port(), &tarn, &["t"], &[]);
+    promote(&tarn, "--topic t", 4, &["credentials fails", "User:alice"]);
+    assert_all_mirrored(&tarn);
+    promote(&tarn, "--topic t --force", 0, &["credentials fails"]);
+}
+
+#[test]
 fn a_promote_names_what_kafka_hides_from_the_mirror() {
     let settings = acls::guarded(&["mirror"]);
     let (source, tarn) = (
@@ -96,6 +130,7 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
         "allow describe group g",
     ]);
     let configs = credentials("mirror").set("bootstrap.servers", settings.bootstrap("USERS"));
+    let configs = configs.set(NO_CHECK.0, NO_CHECK.1);
     mirror(source.port(), &tarn, &["t", "opaque"], &configs.pairs());
 
     let retention = "Topic opaque: the source's retention is unknown";
@@ -141,7 +176,12 @@ fn failing_back(outbound: &[(&str, &str)]) -> (Secured, Secured) {
     acls::create_topic(&mut admin(a.tarn.port()), "local");
     a.grant("alice", &["allow read topic t", "allow read topic local"]);
     a.grant("bob", &["allow read topic t"]);
-    mirror(a.tarn.port(), &b.tarn, &["t"], outbound);
+    mirror(
+        a.tarn.port(),
+        &b.tarn,
+        &["t"],
+        &[outbound, &[NO_CHECK]].concat(),
+    );
     Groups::at(a.tarn.port(), "t").commit("g", 90);
     promote(&b.tarn, "--topic t", 0, &[]);
     b.revoke_all("alice");
@@ -194,7 +234,7 @@ fn a_failback_keeps_and_names_acls_that_the_other_side_never_copied() {
 fn a_fence_is_shown_lifted_by_an_add_and_named_by_a_delete() {
     let (source, tarn) = (Secured::start(&[]), start(&[]));
     source.grant("alice", &["allow write topic t"]);
-    mirror(source.tarn.port(), &tarn, &["t"], &[]);
+    mirror(source.tarn.port(), &tarn, &["t"], &[NO_CHECK]);
     let await_produce_error = |code| {
         let request = acls::produce("t", &raw::batch(raw::PLAIN, &["v"]));
         acls::call_until(
@@ -260,6 +300,9 @@ fn a_promote_compares_the_tails_before_it_commits() {
     let segment = std::fs::File::options().write(true).open(path).unwrap();
     segment.write_all_at(b"corrupt", 100).unwrap();
     run(&tarn, "--verify", 3, &["DIFFERENT"]);
+    promote(&tarn, "--topic t", 4, &["verify fails", "--force"]);
+    let unchecked = format!("--alter --add-config {}={}", NO_CHECK.0, NO_CHECK.1);
+    run(&tarn, &unchecked, 0, &[]);
     promote(&tarn, "--topic t", 1, &["t-0", "--force"]);
     assert_all_mirrored(&tarn);
 }

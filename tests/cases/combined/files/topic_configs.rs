@@ -7,7 +7,9 @@ use std::thread;
 
 use bytes::Bytes;
 use kafka_protocol::messages::DescribeConfigsResponse;
-use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use serde_json::{Value, json};
 use tarn_tests::link::{framed, read_frame};
@@ -19,6 +21,7 @@ use tarn_tests::wait;
 
 use super::assert_output;
 use crate::fixture::SOON;
+use crate::subcommands::shell;
 
 /// What the source does at DescribeConfigs.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +30,10 @@ enum Behavior {
     ReturnsNothing,
     Disconnects,
     AddsVendorConfig,
+    /// As Redpanda by default.
+    KeepsTombstones,
+    /// Its topic has `remote.storage.enable=true`.
+    IsTiered,
 }
 
 /// A source with the topic `t` of ten records, behind a proxy.
@@ -86,10 +93,18 @@ fn relay(mut client: TcpStream, port: u16, behavior: &Mutex<Behavior>) -> io::Re
                         .with_value(Some("true".into()))
                         .with_config_source(1),
                 ),
+                Behavior::KeepsTombstones => report(result, "delete.retention.ms", "-1"),
+                Behavior::IsTiered => report(result, "remote.storage.enable", "true"),
             }
             response.encode(&mut frame, 4).unwrap();
         }
         client.write_all(&framed(&frame))?;
+    }
+}
+
+fn report(result: &mut DescribeConfigsResult, name: &str, value: &'static str) {
+    for config in result.configs.iter_mut().filter(|it| *it.name == *name) {
+        config.value = Some(value.into());
     }
 }
 
@@ -223,7 +238,10 @@ fn vendor_and_tiering_configs_are_no_problem_and_an_exclusion_keeps_the_defaults
     let source = Source::start(Behavior::AddsVendorConfig, &set);
     let tarn = source.mirrored_to(
         Tarn::start(),
-        &[("mirror.topic.properties.exclude", "flush.*")],
+        &[
+            ("mirror.topic.properties.exclude", "flush.*"),
+            ("mirror.min.isr.sync.enable", "false"),
+        ],
     );
     let mut unused = vec!["confluent.value.schema.validation"];
     unused.extend(set.map(|(key, _)| key));
@@ -241,4 +259,31 @@ fn vendor_and_tiering_configs_are_no_problem_and_an_exclusion_keeps_the_defaults
     await_value("configs", json!({"min.insync.replicas": "1"}), || {
         configs(&tarn)
     });
+}
+
+#[test]
+fn a_table_keeps_the_tombstones_that_its_source_keeps_for_ever() {
+    let source = Source::start(Behavior::KeepsTombstones, &[]);
+    let compact = json!({"topic": "t", "set": {"cleanup.policy": "compact"}});
+    source.node.cluster().call("alter_topic", compact);
+    let decided = [
+        ("mirror.failover.offset.gap", "0"),
+        ("mirror.check.ignore.items", "verify,disk"),
+    ];
+    let tarn = source.mirrored_to(Tarn::start(), &decided);
+    let script = "tarn mirror check m --strict --wait 60s &&
+        tarn mirror promote m t --quiet-period 100ms --yes";
+    let output = shell(&tarn, script);
+    assert_eq!(output.code, 0, "{output:?}");
+    assert_eq!(configs(&tarn)["delete.retention.ms"], i64::MAX.to_string());
+}
+
+#[test]
+fn a_setup_does_not_take_the_local_segments_of_a_tiered_topic_for_its_size() {
+    let (source, tarn) = (Source::start(Behavior::IsTiered, &[]), Tarn::start());
+    let setup = format!("tarn mirror setup m --source {}", source.bootstrap);
+    let phrases = ["Disk needed: unknown", "are or may be tiered: t\n"];
+    let output = shell(&tarn, &setup);
+    let has_all = phrases.iter().all(|it| output.stdout.contains(it));
+    assert!(output.code == 5 && has_all, "{output:?}");
 }

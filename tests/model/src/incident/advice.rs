@@ -206,7 +206,9 @@ impl World<'_> {
         self.expect_exit(&check, NOT_READY)?;
         let report = self.expect_exit(&self.advised("notReady")?, NOT_READY)?;
         let verdict = &report["verdict"];
-        let preview = self.expect_exit(&format!("promote {MIRROR} --all --dry-run"), 0)?;
+        let promote = format!("promote {MIRROR} --all --dry-run");
+        self.expect_exit(&promote, NOT_READY)?;
+        let preview = self.expect_exit(&format!("{promote} --force"), 0)?;
         let is_explained = verdict["failingItems"] == json!(["related-topics"])
             && verdict["state"].to_string().contains(SCHEMAS)
             && !verdict.to_string().contains("promote")

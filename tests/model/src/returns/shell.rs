@@ -120,7 +120,7 @@ fn set_up(world: &World<'_>, properties: &str) -> Result {
     let yaml = fs::read_to_string(&file).map_err(|error| format!("setup failed: {error}"))?;
     let sets = |entry: &str| yaml.lines().any(|line| line.trim() == entry);
     let fences = sets("mirror.failover.fence: true");
-    if !sets("mirror.failover.consistent: true") || fences != world.site.has_acls {
+    if fences != world.site.has_acls {
         return Err(format!("setup has chosen other configs:\n{yaml}"));
     }
     let applied = run(world, &format!("tarn mirror apply {}", file.display()))?;
