@@ -142,6 +142,7 @@ impl Gate {
 mod tests {
     use CheckStatus::{Fail, Pass, Unknown, Warn};
     use Reaction::{Proceed, Reject, Wait};
+    use tarn_mirror_model::notice::{Cause, Promote};
 
     use super::*;
 
@@ -182,6 +183,22 @@ mod tests {
                 "{checked:?}"
             );
             assert_eq!(Gate::new(&checked, true, true).reaction, Proceed);
+        }
+    }
+
+    #[test]
+    fn a_notice_that_fails_an_established_item_stops_the_promote_of_its_topic() {
+        // A promote waits until the first two have ended. The third is about other topics.
+        let harmless = [
+            Cause::SourceUnreplicated,
+            Cause::Incomplete,
+            Cause::SplitBrain,
+        ];
+        for cause in Cause::ALL.iter().filter(|it| !harmless.contains(it)) {
+            let rule = cause.rule();
+            if matches!(rule.check, Some((item, Fail)) if ESTABLISHED.contains(&item)) {
+                assert_eq!(rule.promote, Promote::Stops, "{cause:?}");
+            }
         }
     }
 

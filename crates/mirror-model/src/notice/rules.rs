@@ -400,7 +400,7 @@ causes! {
         check: Some((Item::Partitions, CheckStatus::Fail)),
         visibility: Visibility::Topic,
         failover: Some(FindingKind::Other),
-        promote: Promote::Warns,
+        promote: Promote::Stops,
         summary: "Partitions that lack their oldest records after a quorum recovery:",
         advice: "If the topic was tiered, enable tiering again. If the records do not return, \
                  delete the topic on this cluster and add it again.",
