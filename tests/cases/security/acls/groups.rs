@@ -64,6 +64,13 @@ fn a_mirror_from_which_kafka_may_hide_every_group_is_neither_healthy_nor_ready()
     text(&tarn, "config m --set mirror.check.interval.ms=0 --yes");
     tarn.await_caught_up(&source.cluster(), "t", 1, SOON);
     await_verdicts(&tarn, ["problems", "fail"]);
+    // The required check rejects a promote first. Without it, the promote still stops.
+    assert_eq!(
+        shell(&tarn, "tarn mirror promote m --all --dry-run").code,
+        4
+    );
+    let no_check = "config m --set mirror.promote.require.check=false --yes";
+    text(&tarn, no_check);
     for (command, code) in [("failover", 0), ("promote", 1)] {
         let plan = shell(&tarn, &format!("tarn mirror {command} m --all --dry-run"));
         assert!(
