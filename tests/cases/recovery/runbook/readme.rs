@@ -137,7 +137,8 @@ impl Site {
             let acls = ["read", "write"].map(|it| format!("allow {it} topic {topic}"));
             grant(&mut admin, "shop", &acls);
         }
-        grant(&mut admin, "shop", &["allow read group billing"]);
+        let acls = ["allow read group billing", "allow write transaction shop"];
+        grant(&mut admin, "shop", &acls);
         grant(&mut admin, "guest", &["allow read topic payments"]);
         write(&site.kafka(), "orders", "old", FIRST_ORDERS);
         open_transactional(&site.kafka(), "shop");
