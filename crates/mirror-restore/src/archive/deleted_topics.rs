@@ -1,11 +1,14 @@
 //! Finds where the logs of a topic ended when it was deleted on this cluster. Its last point lacks
 //! the records that followed, and no later point has the topic.
+//!
+//! A broker also has the deleted log of a replica that was moved away. That log has missed every
+//! later truncation, so it does not count if another replica reports one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tarn_archive::point::{Point, PointPartition, PointTopic, Standing};
-use tarn_log::{LogDirState, LogError, LogKey, LogView, RemovalKind};
+use tarn_log::{LogDirState, LogError, LogKey, LogView, Removal, RemovalKind};
 use tarn_metadata::DesiredState;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::archive::ArchiveAction;
@@ -22,6 +25,31 @@ use super::catalog::{LoadedPoint, rejected};
 /// The most partitions that a topic can have gained after its last point.
 const ADDED_PARTITIONS_MAX: usize = 10_000;
 
+/// When a broker has changed a log, in epoch ms; -1 if it has not, or has an earlier release.
+#[derive(Clone, Copy, Debug)]
+struct Times {
+    truncated_ms: i64,
+    removed_ms: i64,
+}
+
+/// A response to [`ArchiveAction::FindEnds`] has them in the two timestamps of a partition.
+impl Times {
+    fn of(log: &RestoredPartition) -> Times {
+        Times {
+            truncated_ms: log.oldest_timestamp_ms,
+            removed_ms: log.deleted_timestamp_ms,
+        }
+    }
+
+    fn into_wire(self) -> RestoredPartition {
+        RestoredPartition {
+            oldest_timestamp_ms: self.truncated_ms,
+            deleted_timestamp_ms: self.removed_ms,
+            ..Default::default()
+        }
+    }
+}
+
 /// The last time at which `dir` had a log that it has deleted.
 pub(super) fn last_time(dir: &LogDirState, key: &LogKey) -> Option<TimeMs> {
     dir.removals().with(key, |removals| {
@@ -31,7 +59,42 @@ pub(super) fn last_time(dir: &LogDirState, key: &LogKey) -> Option<TimeMs> {
     })
 }
 
-/// Extends the logs of `point`, and adds the partitions that were created after it.
+/// When `dir` last truncated committed records of a log, other than all of them.
+fn truncated_ms(dir: &LogDirState, key: &LogKey) -> Option<i64> {
+    dir.removals().with(key, |removals| {
+        let is_partial = |it: &&Removal| it.kind == RemovalKind::Truncated && it.offsets.start > 0;
+        removals.iter().rfind(is_partial).map(|it| it.time_ms)
+    })
+}
+
+/// The end of each partition on its most recent replica. Pure.
+fn latest_ends(mut logs: Vec<RestoredPartition>) -> Vec<FinalEnd> {
+    let key = |log: &RestoredPartition| (log.topic_name.detach(), log.partition_index);
+    let mut truncations = BTreeMap::new();
+    for log in &logs {
+        let latest_ms = truncations.entry(key(log)).or_insert(-1);
+        *latest_ms = Times::of(log).truncated_ms.max(*latest_ms);
+    }
+    logs.retain(|log| {
+        let removed_ms = Times::of(log).removed_ms;
+        removed_ms < 0 || removed_ms >= truncations[&key(log)]
+    });
+    logs.sort_by_key(|log| (log.last_epoch, log.end_offset));
+    let mut ends = BTreeMap::new();
+    for log in logs {
+        let end = FinalEnd {
+            topic_name: log.topic_name.detach(),
+            partition_index: log.partition_index,
+            end_offset: log.end_offset,
+            last_epoch: log.last_epoch,
+            ..Default::default()
+        };
+        ends.insert(key(&log), end);
+    }
+    ends.into_values().collect()
+}
+
+/// Moves the ends of the logs of `point`, and adds the partitions that were created after it.
 pub(super) fn set_ends(point: &mut Point, ends: &[FinalEnd]) -> Result<(), MirrorError> {
     for topic in &mut point.topics {
         let partitions_max = topic.partitions.len() + ADDED_PARTITIONS_MAX;
@@ -46,7 +109,7 @@ pub(super) fn set_ends(point: &mut Point, ends: &[FinalEnd]) -> Result<(), Mirro
             let count = topic.partitions.len().max(index + 1);
             topic.partitions.resize(count, PointPartition::default());
             let log = &mut topic.partitions[index];
-            if end.end_offset > log.high_watermark {
+            if end.end_offset != log.high_watermark {
                 log.high_watermark = end.end_offset;
                 log.compacted_to = end.end_offset;
                 log.last_epoch = end.last_epoch;
@@ -56,8 +119,13 @@ pub(super) fn set_ends(point: &mut Point, ends: &[FinalEnd]) -> Result<(), Mirro
     Ok(())
 }
 
-/// The ends of the deleted logs of `topic` in `dir`. Blocks on disk.
-fn ends_in(dir: &LogDirState, topic: &PointTopic) -> Result<Vec<RestoredPartition>, LogError> {
+/// The ends of the deleted logs in `dir` of a topic of the point at `point_ms`. A log that is
+/// shorter than the point counts only if it was truncated since. Blocks on disk.
+fn ends_in(
+    dir: &LogDirState,
+    topic: &PointTopic,
+    point_ms: i64,
+) -> Result<Vec<RestoredPartition>, LogError> {
     let topic_id = Uuid(topic.id).to_string();
     let mut keys = Vec::new();
     // The keys of a drained broker's logs have a suffix.
@@ -71,13 +139,19 @@ fn ends_in(dir: &LogDirState, topic: &PointTopic) -> Result<Vec<RestoredPartitio
         let view = LogView::of_deleted(dir, &key, time, 0)?;
         let last = view.batch_from(view.end_offset() - 1)?;
         let in_point = topic.partitions.get(key.1 as usize);
-        if in_point.is_none_or(|log| view.end_offset() >= log.high_watermark) {
+        let times = Times {
+            truncated_ms: truncated_ms(dir, &key).unwrap_or(-1),
+            removed_ms: time.0 + 1,
+        };
+        if times.truncated_ms > point_ms
+            || in_point.is_none_or(|log| view.end_offset() >= log.high_watermark)
+        {
             ends.push(RestoredPartition {
                 topic_name: topic.name.as_str().into(),
                 partition_index: key.1,
                 end_offset: view.end_offset(),
                 last_epoch: last.map_or(-1, |batch| batch.leader_epoch),
-                ..Default::default()
+                ..times.into_wire()
             });
         }
     }
@@ -111,7 +185,7 @@ impl Archive {
                 for dir in self.online_dirs() {
                     response
                         .partitions
-                        .extend(ends_in(dir, topic).map_err(unavailable)?);
+                        .extend(ends_in(dir, topic, loaded.time_ms).map_err(unavailable)?);
                 }
             }
             Ok(response)
@@ -168,18 +242,41 @@ impl Archive {
         for response in self.ask_brokers(&request).await.into_values() {
             logs.extend(response?.partitions);
         }
-        logs.sort_by_key(|log| (log.last_epoch, log.end_offset));
-        let mut ends = BTreeMap::new();
-        for log in logs {
-            let end = FinalEnd {
-                topic_name: log.topic_name.detach(),
-                partition_index: log.partition_index,
-                end_offset: log.end_offset,
-                last_epoch: log.last_epoch,
-                ..Default::default()
-            };
-            ends.insert((log.topic_name, log.partition_index), end);
+        Ok(latest_ends(logs))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_left_before_a_truncation_does_not_give_the_end() {
+        // Of each replica: its last epoch, its end, and when it was truncated and removed.
+        type Replica = (i32, i64, i64, i64);
+        let table: [(&[Replica], i64); 7] = [
+            (&[(1, 5, -1, 30), (1, 9, -1, 31)], 9),
+            (&[(2, 5, -1, 30), (1, 9, -1, 31)], 5),
+            (&[(1, 9, -1, 10), (1, 5, 20, 30)], 5),
+            (&[(7, 9, -1, 10), (2, 6, 20, 30)], 6),
+            (&[(1, 9, -1, 10), (1, 5, 20, 25), (2, 7, -1, 30)], 7),
+            (&[(1, 5, 20, 25), (1, 9, -1, 30)], 9),
+            (&[(1, 9, -1, -1), (1, 5, 20, 30)], 9),
+        ];
+        for (replicas, expected) in table {
+            let log =
+                |&(last_epoch, end_offset, truncated_ms, removed_ms): &Replica| RestoredPartition {
+                    last_epoch,
+                    end_offset,
+                    ..Times {
+                        truncated_ms,
+                        removed_ms,
+                    }
+                    .into_wire()
+                };
+            let ends = latest_ends(replicas.iter().map(log).collect());
+            let offsets = Vec::from_iter(ends.iter().map(|end| end.end_offset));
+            assert_eq!(offsets, [expected], "{replicas:?}");
         }
-        Ok(ends.into_values().collect())
     }
 }
