@@ -15,7 +15,7 @@ use tarn_tests::wait;
 use super::{ANY_DISK, NO_GAP, Tool};
 use crate::fixture::{leave_open, three_transactions, unique};
 use crate::security::acls::{PASSWORD, call_until, create_topic, grant, guarded, log_in, produce};
-use crate::transactions::adoption::{PLAIN, await_preview};
+use crate::transactions::adoption::{CONSISTENT, await_preview};
 
 /// The kinds whose commands can ask for confirmation.
 const ASKING: [&str; 6] = [
@@ -159,7 +159,9 @@ fn the_remedies_lead_from_missing_permissions_to_a_fenced_consistent_failover() 
         leave_open(&source.cluster(), "t0", name, 2);
     }
     tarn.await_caught_up(&source.cluster(), "t0", 1, SETTLE_LIMIT);
-    await_preview(&tarn, PLAIN, |point| point["preparedIds"][0].is_string());
+    await_preview(&tarn, CONSISTENT, |point| {
+        point["preparedIds"][0].is_string()
+    });
     tool.ok("failover m --all --yes");
     tool.expect_problems([0, 0], "prepared-transaction");
     let write = |port, code| {

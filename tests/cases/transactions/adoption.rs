@@ -23,7 +23,7 @@ const STOPS_THE_JOB: i64 = 49;
 /// The versions of EndTxn without and with KIP-890.
 const VERSIONS: [i16; 2] = [3, 5];
 pub(crate) const PLAIN: &str = "failover m --all --consistent=false";
-pub(super) const CONSISTENT: &str = "failover m --all --consistent";
+pub(crate) const CONSISTENT: &str = "failover m --all --consistent";
 
 /// A mirror of `topics` that has a consistent point. The ids of `job` are two-phase.
 pub(super) fn mirror(source: &str, topics: &[&str], job: &str) -> Tarn {

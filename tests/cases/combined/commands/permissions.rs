@@ -70,7 +70,7 @@ fn a_new_mirror_syncs_acls_and_its_unchanged_file_changes_nothing() {
         source.tarn.bootstrap()
     );
     fs::write(tarn.dir().join("m.yaml"), file).unwrap();
-    let apply = || json(tarn, "apply m.yaml --yes")["mirrors"][0]["configs"].take();
+    let apply = || json(tarn, "apply m.yaml")["mirrors"][0]["configs"].take();
     apply();
     node.await_fetch_error("bob", "salaries", DENIED);
     assert_eq!(node.fetch_error("alice", "salaries"), 0);
