@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use super::applications::{Applications, TENANT_TOPIC};
-use super::world::{KAFKA, TARN, World};
+use super::world::{IGNORED_USER, KAFKA, TARN, World};
 use crate::cluster::text;
 use crate::in_use::{Clusters, DRY_RUN, Outcome, Status, Stop, Topic};
 use crate::incident::{Interruption, KILLED};
@@ -18,8 +18,6 @@ request.timeout.ms=4000
 mirror.socket.timeout.ms=4000
 socket.connection.setup.timeout.ms=4000
 ";
-/// The user in Kafka's ACL never connects.
-const IGNORED_USER: &str = "mirror.check.ignore.names=User:reader-0\n";
 
 fn show(world: &World<'_>, outcome: Outcome) -> Outcome {
     let Outcome {

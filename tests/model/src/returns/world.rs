@@ -48,6 +48,9 @@ broker.heartbeat.interval.ms=800
 broker.session.timeout.ms=2500
 mirror.metadata.refresh.interval.ms=3000
 ";
+/// The user in Kafka's ACL never connects, and no listener has logins. The brokers have this line
+/// in place of that user's password. The file of `setup` can override it, so it has the line too.
+pub(super) const IGNORED_USER: &str = "mirror.check.ignore.names=User:reader-0\n";
 
 impl From<Side> for in_use::Side {
     fn from(side: Side) -> Self {
@@ -62,8 +65,8 @@ fn broker_configs(side: Side) -> String {
     let interval_ms = CLEANUP_INTERVAL.as_millis();
     let can_mirror = side == TARN;
     format!(
-        "{BROKER_CONFIGS}mirror.enable={can_mirror}\nlog.cleaner.backoff.ms={interval_ms}\n\
-         log.retention.check.interval.ms={interval_ms}\n"
+        "{BROKER_CONFIGS}{IGNORED_USER}mirror.enable={can_mirror}\n\
+         log.cleaner.backoff.ms={interval_ms}\nlog.retention.check.interval.ms={interval_ms}\n"
     )
 }
 
