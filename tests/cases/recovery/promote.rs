@@ -35,6 +35,8 @@ fn a_promotion_is_whole_or_leaves_everything_as_before() {
     let keys = [
         ("mirror.acl.sync.enable", "true"),
         ("mirror.metadata.refresh.interval.ms", "500"),
+        // The sync copies a foreign denial of writes, for which the check would reject a promote.
+        ("mirror.promote.require.check", "false"),
     ];
     let scene = Scene::new(&tarn, &keys);
     let topics = scene.topics();

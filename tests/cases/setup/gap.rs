@@ -44,7 +44,7 @@ fn an_undecided_gap_fails_the_strict_check_and_stops_no_move() {
 
     let printed = exits(0, &setup);
     assert!(printed.contains("offset gap is not decided"), "{printed}");
-    exits(0, "tarn mirror apply m.yaml --yes");
+    exits(0, "tarn mirror apply m.yaml");
     let report = exits(4, "tarn mirror check m --strict");
     assert!(report.contains("offset gap is not decided"), "{report}");
     exits(0, "tarn mirror check m");

@@ -165,6 +165,9 @@ fn fail_over_without_a_point(standby: &Standby, source: &Tarn) {
     standby.exits(0, "tarn mirror failover prod e --yes --consistent=false");
     let mut fenced = standby.json(0, "tarn mirror unfence prod c d e --dry-run");
     assert_eq!(fenced["topics"].take(), json!(["d", "e"]));
+    // The verdicts of the way back need a mirror whose topics have all failed over.
+    let rest = "tarn mirror failover prod connect-offsets --yes --consistent=false --fence=false";
+    standby.exits(0, rest);
 }
 
 fn fail_back_as_a_reader(standby: &Standby) {
