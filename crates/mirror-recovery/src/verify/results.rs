@@ -342,6 +342,7 @@ mod tests {
             let result = VerifiedPartition {
                 topic: "t".into(),
                 end_offset,
+                source_start_offset: 0,
                 source_end_offset: end_offset,
                 unsampled_offsets,
                 batches,
