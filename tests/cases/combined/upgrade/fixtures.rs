@@ -3,8 +3,8 @@
 //! Each release has a source, a destination that mirrors it, and `recorded.json` with what that
 //! release returned. [`record`] writes all three. From the third release on, the modules
 //! `standby` and `failback` add their own, and from the fourth on, `bucket` does. From the fifth
-//! on, `copies` takes the place of `failback`, and the seventh adds `unfinished`. The module `nodes`
-//! has three nodes of the second and of the sixth release.
+//! on, `copies` takes the place of `failback`, and the seventh adds `unfinished`. The module
+//! `nodes` has three nodes of the second and of the sixth release.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -211,9 +211,28 @@ impl Pair {
             });
         }
         if let Some(queries) = recorded.get("subcommands") {
-            self.subcommands().await_queries(queries);
+            let mut queries = queries.clone();
+            assume_source_has_responded(&mut queries);
+            self.subcommands().await_queries(&queries);
         }
         assert_eq!(self.content(), recorded["content"]);
+    }
+}
+
+/// The subcommands were recorded in the few seconds before the source is asked about the topic that
+/// has failed over. Afterwards, the two counts that were unknown are 0.
+fn assume_source_has_responded(recorded: &mut Value) {
+    match recorded {
+        Value::Array(items) => items.iter_mut().for_each(assume_source_has_responded),
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                match name.as_str() {
+                    "writtenOnKafka" | "onlyOnKafka" if value.is_null() => *value = 0.into(),
+                    _ => assume_source_has_responded(value),
+                }
+            }
+        }
+        _ => {}
     }
 }
 

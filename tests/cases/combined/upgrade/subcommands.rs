@@ -66,13 +66,7 @@ impl Tool<'_> {
     }
 
     fn output(&self, command: &str) -> Value {
-        // The upgrade step for a program that wants the failover of 0.5.0 and earlier.
-        let is_upgraded = self.program == tarn_tests::tarn::program();
-        let is_plain = command.starts_with("failover bank credit debit --dry-run");
-        let output = match is_upgraded && is_plain {
-            true => self.run(&format!("{command} --consistent=false")),
-            false => self.run(command),
-        };
+        let output = self.run(command);
         let stdout = output.stdout.replace(&self.source, "SOURCE");
         let stdout = stdout.replace(&self.node.bootstrap(), "NODE");
         let stdout: Value = serde_json::from_str(&stdout).expect(&output.stderr);
