@@ -16,7 +16,7 @@ A write t 0
 A commit 1
 run add m t
 settle
-print promote m --all --abort-transactions --dry-run
+print promote m --all --abort-transactions --force --dry-run
 run pause m t
 settle
 A write t 0
