@@ -194,6 +194,8 @@ impl<'a> World<'a> {
             format!("mirror.archive.retention.ms={window_ms}"),
             format!("mirror.remote.storage.enable={}", mode.is_tiered()),
             "mirror.archive.point.interval.ms=1000".into(),
+            // The check would reject the promote of a tiered topic while its bucket is broken.
+            "mirror.promote.require.check=false".into(),
         ];
         self.complete(&words.join(" --set "))?;
         self.add_topic()
