@@ -100,6 +100,13 @@ pub struct Undo<'a> {
     report: UndoReport,
 }
 
+/// The configs that are set on a mirror, and whether it has an archive.
+async fn read_config(admin: &Admin, mirror: &str, level: i16) -> Result<(MirrorConfig, bool)> {
+    let (config, has_archive) =
+        tokio::try_join!(biased; admin.mirror_config(mirror), admin.has_archive(mirror, level))?;
+    Ok((MirrorConfig::new(config), has_archive))
+}
+
 /// Finds what the topics have lost, and checks that it can be returned. Changes no topic.
 pub async fn plan<'a>(
     admin: &'a Admin,
@@ -132,9 +139,7 @@ pub async fn plan<'a>(
     let level = format_level(admin).await?;
     let context = Context::new(admin, mirror, &options, names, &stored, level, source);
     marks::check_continuable(&context, names).await?;
-    let (config, has_archive) =
-        tokio::try_join!(biased; admin.mirror_config(mirror), admin.has_archive(mirror, level))?;
-    let config = MirrorConfig::new(config);
+    let (config, has_archive) = read_config(admin, mirror, level).await?;
     let mut survey = Survey::new(&context, &description, &selection, &config, has_archive).await?;
     let mut found = survey.run().await?;
     if let Some(denial) = denial.filter(|_| !found.topics.is_empty()) {
@@ -149,8 +154,7 @@ pub async fn plan<'a>(
         &mut found.warnings,
     )
     .await?;
-    let is_blocked = |topic: &&TopicUndo| abandoned.contains(&topic.name);
-    if let Some(topic) = found.topics.iter().find(is_blocked) {
+    if let Some(topic) = found.topics.iter().find(|it| abandoned.contains(&it.name)) {
         return Err(Obstacle::KeptStaging.error(mirror, &topic.name));
     }
     let reported = marks::reported(&description);

@@ -89,7 +89,7 @@ fn a_table_whose_tombstones_may_have_expired_returns_only_by_force() {
             "{CREATE} {FREQUENT_POINTS}
             {TABLE}
             {mistake}
-            A limit-tombstone-age t 50000
+            A limit-tombstone-age 50000
             A write t 0
             print undo m t --dry-run
             settle
@@ -121,7 +121,7 @@ fn a_table_that_has_had_no_record_since_its_loss_returns_at_any_time() {
         {TABLE}
         A delete t
         A create-table t
-        A limit-tombstone-age t 1
+        A limit-tombstone-age 1
         await deletion
         run undo m t --yes
         A expect-values 0=1 1=2"

@@ -202,9 +202,6 @@ impl World<'_> {
             ["limit-timestamp-age", topic, ms] => {
                 return self.set_config(side, topic, TIMESTAMP_LIMIT, ms);
             }
-            ["limit-tombstone-age", topic, ms] => {
-                return self.set_config(side, topic, "delete.retention.ms", ms);
-            }
             ["expect-distinct", topic, count] => {
                 return self.expect_distinct(side, topic, number(count)?);
             }

@@ -11,6 +11,7 @@
 //! | `begin-long-transaction` | Writes a record in a transaction that stays open for minutes |
 //! | `abort-long-transaction` | Restarts its producer |
 //! | `limit-segment-age MS` | Sets `segment.ms` |
+//! | `limit-tombstone-age MS` | Sets `delete.retention.ms` |
 //! | `expect-ending COUNT` | Fails unless the log ends with the script's first records, in order |
 //! | `expect-values KEY=ID...` | Waits until the table has exactly these records. IDs begin at 1 |
 
@@ -49,6 +50,7 @@ impl World<'_> {
             ["begin-long-transaction"] => self.begin_long_transaction(side),
             ["abort-long-transaction"] => self.start_long_producer(side).map(drop),
             ["limit-segment-age", ms] => self.set_config(side, TOPIC, "segment.ms", ms),
+            ["limit-tombstone-age", ms] => self.set_config(side, TOPIC, "delete.retention.ms", ms),
             ["expect-ending", count] => self.expect_ending(side, number(count)?),
             ["expect-values", ref pairs @ ..] => {
                 let mut expected: BTreeMap<u32, u32> = BTreeMap::new();
