@@ -63,7 +63,10 @@ fn a_gap_that_the_source_left_is_jumped_and_told() {
     let topic = sample_topic(source, "overtaken", 1, 50);
     let mut tarn = mirrored(source, &[(&topic, 1)]);
     tarn.mirrors_ok(&["--pause", "--mirror", "m", "--topic", &topic, "--wait"]);
-    source.cluster().produce_many(&topic, 1, 100, 10, json!({}));
+    // The archive would get the deleted records of a batch that the source still has.
+    for _ in 0..2 {
+        source.cluster().produce_many(&topic, 1, 50, 10, json!({}));
+    }
     source
         .cluster()
         .call("delete_records", json!({"topic": topic, "before": 100}));

@@ -64,7 +64,10 @@ fn the_life_of_a_mirror_is_told_in_order_and_outlives_a_kill() {
     let history = words("--history --mirror m --json");
     run("--remove --all-topics --dry-run");
     run("--pause --all-topics --wait");
-    kafka.produce_many(&topic, 1, 5, 10, json!({}));
+    // The archive would get the deleted records of a batch that the source still has.
+    for count in [3, 2] {
+        kafka.produce_many(&topic, 1, count, 10, json!({}));
+    }
     kafka.call("delete_records", json!({"topic": topic, "before": 8}));
     run("--resume --all-topics");
     tarn.await_caught_up(&kafka, &topic, 1, SOON);
