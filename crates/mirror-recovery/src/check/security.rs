@@ -47,6 +47,14 @@ fn users<'a>(acls: &'a [Acl], topics: &BTreeSet<Str>) -> BTreeMap<&'a str, bool>
     users
 }
 
+/// The users that an ACL of this cluster allows something.
+fn granted_users(facts: &Facts) -> HashSet<&str> {
+    let here = facts.image.acls().iter().map(|(_, acl)| acl);
+    let grants = here.filter(|acl| acl.permission == Permission::Allow);
+    let users = grants.filter_map(|acl| acl.principal.strip_prefix(USER_PREFIX));
+    users.collect()
+}
+
 pub(super) fn check(facts: &Facts, report: &mut Report) {
     let own = own_user(&facts.broker, &facts.config);
     let is_ignored = |user: &str| {
@@ -92,11 +100,7 @@ fn credentials(
         let stored = facts.image.scram_users().of(user).map(|it| it.0);
         BTreeSet::from_iter(stored.filter(|it| scram_mechanisms.contains(it)))
     };
-    let here = facts.image.acls().iter().map(|(_, acl)| acl);
-    let grants = here.filter(|acl| acl.permission == Permission::Allow);
-    let granted: HashSet<&str> = grants
-        .filter_map(|acl| acl.principal.strip_prefix(USER_PREFIX))
-        .collect();
+    let granted = granted_users(facts);
     for (user, mechanisms) in scram.into_iter().flatten() {
         let can_log_in = !usable(user).is_disjoint(mechanisms);
         let problem = match users.get(user.as_str()) {

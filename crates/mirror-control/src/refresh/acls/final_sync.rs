@@ -41,10 +41,8 @@ impl Refresher {
             response => response?.valid,
         };
         if !self.broker.settings.has_authorizer {
-            return unsynced(
-                !first.is_empty(),
-                "this cluster has no authorizer.class.name",
-            );
+            let reason = "this cluster has no authorizer.class.name";
+            return unsynced(!first.is_empty(), reason);
         }
         if is_preview {
             return Ok(Vec::new());
