@@ -7,6 +7,7 @@
 use tarn_admin::brokers::Result;
 use tarn_admin::{AdminError, PartitionRow, span, utc};
 use tarn_mirror_model::compaction_pause::{MIN_LAG, resumed};
+use tarn_types::TimeMs;
 use tarn_types::defaults::DELETE_RETENTION_MS;
 
 use super::{Found, Survey};
@@ -36,8 +37,8 @@ fn stopped_ms(row: &PartitionRow, now_ms: i64) -> Option<i64> {
 }
 
 /// A loss of unknown age can be of any age.
-fn may_have_expired(lost_ms: Option<i64>, retention_ms: i64, now_ms: i64) -> bool {
-    now_ms.saturating_sub(lost_ms.unwrap_or(0)) > retention_ms
+fn may_have_expired(lost_ms: Option<i64>, retention_ms: i64, now: TimeMs) -> bool {
+    now.0.saturating_sub(lost_ms.unwrap_or(0)) > retention_ms
 }
 
 impl Survey<'_> {
@@ -74,7 +75,7 @@ impl Survey<'_> {
                 continue;
             };
             let lost_ms = self.lost_ms(topic, now_ms);
-            if !may_have_expired(lost_ms, retention_ms, now_ms) {
+            if !may_have_expired(lost_ms, retention_ms, TimeMs(now_ms)) {
                 continue;
             }
             let logs = self.context.target_logs(&[name]).await?;
@@ -110,7 +111,7 @@ mod tests {
             (None, 100, true),
             (None, i64::MAX, false),
         ] {
-            let found = may_have_expired(lost_ms, retention_ms, 1_000);
+            let found = may_have_expired(lost_ms, retention_ms, TimeMs(1_000));
             assert_eq!(found, expected, "{lost_ms:?} {retention_ms}");
         }
     }
