@@ -103,6 +103,10 @@ impl Admin {
             self.preview_harm(&plan.change, &plan.expected.topics),
             self.preview_consistent(&plan.change.mirror, plan.consistent_topics(), limit)
         );
+        if point.is_err() {
+            // The verdict says which part of this cluster is down.
+            self.revise_verdict(&plan.change, &mut plan.expected).await;
+        }
         let point = point.map_err(|error| plan.with_ways_on(error))?;
         let known = plan.check_known(&point);
         let point = plan.expected.consistency.insert(point);

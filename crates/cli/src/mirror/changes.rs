@@ -199,6 +199,10 @@ impl Session<'_> {
             self.console
                 .record(json!({"consistency": expected.consistency}));
         }
+        if previewed.is_err() && expected.consistency.is_none() {
+            self.console.record(json!({"verdict": expected.verdict}));
+            eprint!("{}", render::failover::verdict(expected.verdict.as_ref()));
+        }
         previewed?;
         let text = if self.console.is_brief {
             Layout::Full.lines("", plan.brief_preview())
