@@ -137,7 +137,9 @@ fn before_and_after(stored: Option<&Configs>, ops: &[ConfigOp]) -> (MirrorConfig
     (before, after)
 }
 
-/// Whether a change decides which ACLs this cluster gets. Whoever chooses the source chooses them.
+/// Whether a change decides which ACLs this cluster gets. The choice of the source does that too.
+///
+/// Guards M-95.
 fn changes_acl_sync(before: &MirrorConfig, after: &MirrorConfig) -> bool {
     let differs = |key| before.get(key) != after.get(key);
     let syncs = before.acl_rules().is_some() || after.acl_rules().is_some();

@@ -283,7 +283,7 @@ impl MirrorService {
     /// Keeps the patterns from bringing back the mirror topics that an operator has deleted here.
     /// They cannot bring back one that the source has lost, and a later topic of its name is new.
     ///
-    /// Guards M-120.
+    /// Guards M-98.
     async fn exclude_deleted(&self, before: &Image, image: &Image, delta: &Delta) {
         let mut deleted: BTreeMap<&Str, Vec<Membership>> = BTreeMap::new();
         for change in delta.topics.values() {

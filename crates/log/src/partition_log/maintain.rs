@@ -101,14 +101,20 @@ impl PartitionLog {
         self.high_watermark.fetch_min(end, Ordering::AcqRel);
         self.change_epochs(&mut w, |c| c.truncate_from_end(end))?;
         self.drop_snapshots(&mut w, |o| o > end);
+        self.reload_producers(&mut w, end)?;
+        self.check_high_watermark(end);
+        Ok(end)
+    }
+
+    /// Replaces the producers' state by that of the log up to `end`.
+    fn reload_producers(&self, w: &mut Writer, end: i64) -> Result<(), LogError> {
         let kept = self.segments.load_full();
-        let mut replayed = self.replay_producers(&mut w, &kept, end)?;
+        let mut replayed = self.replay_producers(w, &kept, end)?;
         replayed.high_watermark_moved(self.high_watermark());
         let mut producers = self.producers.lock();
         *producers = replayed;
         self.note_first_unstable(&producers);
-        self.check_high_watermark(end);
-        Ok(end)
+        Ok(())
     }
 
     fn check_high_watermark(&self, end: i64) {

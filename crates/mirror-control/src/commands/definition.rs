@@ -265,6 +265,8 @@ pub fn alter_mirror(
 }
 
 /// A stored secret goes only where someone who knew it has sent it.
+///
+/// Guards M-97.
 fn check_secrets_given(
     before: &MirrorConfig,
     after: &MirrorConfig,

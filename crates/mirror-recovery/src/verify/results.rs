@@ -130,7 +130,7 @@ impl Outcomes {
     /// A partition that could not be compared has no outcome, and neither has a match of a copy
     /// that had not caught up, or of a range or a sample without records.
     ///
-    /// Guards M-121.
+    /// Guards M-99.
     pub(super) fn add(&mut self, image: &Image, results: &[VerifiedPartition], reach: Reach) {
         self.0.extend(results.iter().filter_map(|it| {
             let outcome = match it.error_code {

@@ -25,31 +25,6 @@ use super::catalog::{LoadedPoint, rejected};
 /// The most partitions that a topic can have gained after its last point.
 const ADDED_PARTITIONS_MAX: usize = 10_000;
 
-/// When a broker has changed a log, in epoch ms; -1 if it has not, or has an earlier release.
-#[derive(Clone, Copy, Debug)]
-struct Times {
-    truncated_ms: i64,
-    removed_ms: i64,
-}
-
-/// A response to [`ArchiveAction::FindEnds`] has them in the two timestamps of a partition.
-impl Times {
-    fn of(log: &RestoredPartition) -> Times {
-        Times {
-            truncated_ms: log.oldest_timestamp_ms,
-            removed_ms: log.deleted_timestamp_ms,
-        }
-    }
-
-    fn into_wire(self) -> RestoredPartition {
-        RestoredPartition {
-            oldest_timestamp_ms: self.truncated_ms,
-            deleted_timestamp_ms: self.removed_ms,
-            ..Default::default()
-        }
-    }
-}
-
 /// The last time at which `dir` had a log that it has deleted.
 pub(super) fn last_time(dir: &LogDirState, key: &LogKey) -> Option<TimeMs> {
     dir.removals().with(key, |removals| {
@@ -73,12 +48,9 @@ fn latest_ends(mut logs: Vec<RestoredPartition>) -> Vec<FinalEnd> {
     let mut truncations = BTreeMap::new();
     for log in &logs {
         let latest_ms = truncations.entry(key(log)).or_insert(-1);
-        *latest_ms = Times::of(log).truncated_ms.max(*latest_ms);
+        *latest_ms = log.truncated_ms.max(*latest_ms);
     }
-    logs.retain(|log| {
-        let removed_ms = Times::of(log).removed_ms;
-        removed_ms < 0 || removed_ms >= truncations[&key(log)]
-    });
+    logs.retain(|log| log.removed_ms < 0 || log.removed_ms >= truncations[&key(log)]);
     logs.sort_by_key(|log| (log.last_epoch, log.end_offset));
     let mut ends = BTreeMap::new();
     for log in logs {
@@ -139,11 +111,8 @@ fn ends_in(
         let view = LogView::of_deleted(dir, &key, time, 0)?;
         let last = view.batch_from(view.end_offset() - 1)?;
         let in_point = topic.partitions.get(key.1 as usize);
-        let times = Times {
-            truncated_ms: truncated_ms(dir, &key).unwrap_or(-1),
-            removed_ms: time.0 + 1,
-        };
-        if times.truncated_ms > point_ms
+        let truncated_ms = truncated_ms(dir, &key).unwrap_or(-1);
+        if truncated_ms > point_ms
             || in_point.is_none_or(|log| view.end_offset() >= log.high_watermark)
         {
             ends.push(RestoredPartition {
@@ -151,7 +120,9 @@ fn ends_in(
                 partition_index: key.1,
                 end_offset: view.end_offset(),
                 last_epoch: last.map_or(-1, |batch| batch.leader_epoch),
-                ..times.into_wire()
+                truncated_ms,
+                removed_ms: time.0 + 1,
+                ..Default::default()
             });
         }
     }
@@ -268,11 +239,9 @@ mod tests {
                 |&(last_epoch, end_offset, truncated_ms, removed_ms): &Replica| RestoredPartition {
                     last_epoch,
                     end_offset,
-                    ..Times {
-                        truncated_ms,
-                        removed_ms,
-                    }
-                    .into_wire()
+                    truncated_ms,
+                    removed_ms,
+                    ..Default::default()
                 };
             let ends = latest_ends(replicas.iter().map(log).collect());
             let offsets = Vec::from_iter(ends.iter().map(|end| end.end_offset));

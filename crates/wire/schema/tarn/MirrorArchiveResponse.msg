@@ -74,6 +74,9 @@ fields
 # Of probe and plan, with SinceMs: the timestamp of the newest deleted batch, or of an earlier one.
 # An earlier release has used the tags 32 and 33, so do not reuse them.
     DeletedTimestampMs int64 0+ tag=31 default=-1
+# Of find ends: when the broker last truncated the log, and when it removed the log; -1 if unknown.
+    TruncatedMs int64 0+ tag=50 default=-1
+    RemovedMs int64 0+ tag=51 default=-1
 # Of plan.
   Groups []RestoredGroup 0+
     GroupId string 0+

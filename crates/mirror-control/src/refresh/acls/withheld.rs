@@ -114,6 +114,8 @@ impl<'a> Scope<'a> {
 
     /// Takes the withheld changes out of `changes`. Returns those of them that leave the users of
     /// the following topics with other permissions than at the source.
+    ///
+    /// Guards M-96.
     pub(super) fn withhold(&self, changes: &mut Vec<AclChange>) -> Vec<AclChange> {
         let following = self.users(&self.following, changes);
         let reversed = self.users(&self.reversed, changes);
