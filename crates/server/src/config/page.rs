@@ -86,10 +86,10 @@ const MIRRORS: &str = "
 
 Set these at any time with `tarn mirror apply` or `tarn mirror config`. A `mirror.*` config in
 `server.properties` is the default for all mirrors, except `mirror.archive.retention.ms`,
-`mirror.source.cluster.id`,
-`mirror.start.position`, `mirror.acl.*`, `mirror.quotas.sync.enable`, `mirror.failover.consistent`,
-`mirror.failover.fence` and `mirror.promote.require.check`. Defaults that are marked
-*Broker default* here, or *Dynamic* [below](#mirroring), can also be changed for a running broker.
+`mirror.source.cluster.id`, `mirror.start.position`, `mirror.acl.*`, `mirror.quotas.sync.enable`,
+`mirror.failover.consistent`, `mirror.failover.fence` and `mirror.promote.require.check`. Defaults
+that are marked *Broker default* here, or *Dynamic* [below](#mirroring), can also be changed for a
+running broker.
 A mirror inherits nothing else, including `ssl.*` and `sasl.*`.
 ";
 
