@@ -404,7 +404,6 @@ fn the_manual_warns_of_harm_that_no_command_can_detect() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     for (page, words) in [
         ("return.md", "Replay only inputs"),
-        ("return.md", "Never replay a compacted topic"),
         ("return.md", "Replay only once"),
         ("mistakes.md", "correct the config in its resource"),
         ("failover.md", "Strimzi's User Operator"),

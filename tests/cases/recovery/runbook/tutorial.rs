@@ -366,7 +366,9 @@ fn the_tutorial_runs_the_commands_of_the_setup_guide() {
     // The tutorial keeps the secrets in its own directory.
     let wanted = page::commands(&read_doc("setup.md").replace("/etc/tarn/", ""));
     assert!(!wanted.is_empty());
-    let mut run = page::commands(&read_doc(PAGE)).into_iter();
+    // It answers the question about the offset gap in advance.
+    let tutorial = read_doc(PAGE).replace(" --offset-gap 0\n", "\n");
+    let mut run = page::commands(&tutorial).into_iter();
     for command in wanted {
         let is_run = run.any(|it| it == command);
         assert!(is_run, "{PAGE} lacks this command of setup.md: {command}");
