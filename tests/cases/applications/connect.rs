@@ -152,7 +152,7 @@ pub(super) fn assert_warns(report: &str, parts: [&str; 2]) {
 fn a_source_connector_skips_no_line_after_a_consistent_failover() {
     let connector = Connector::new();
     let (mut tarn, _) = lose_output(&connector);
-    let preview = text(&tarn, "failover m --all --dry-run");
+    let preview = text(&tarn, "failover m --all --consistent=false --dry-run");
     let point = &json(&tarn, "failover m --all --consistent --yes")["consistency"];
 
     let mut worker = connector.start_worker("on-tarn", &tarn.cluster());
@@ -180,7 +180,7 @@ fn a_source_connector_skips_no_line_after_a_consistent_failover() {
 fn a_rewind_of_the_connector_restores_the_lines_that_a_plain_failover_lost() {
     let connector = Connector::new();
     let (mut tarn, offsets) = lose_output(&connector);
-    let report = text(&tarn, "failover m --all --yes");
+    let report = text(&tarn, "failover m --all --consistent=false --yes");
 
     let worker = connector.start_worker("on-tarn", &tarn.cluster());
     connector.feed(LATER);
