@@ -105,6 +105,30 @@ fn an_operator_who_confirms_the_plan_has_asked() {
 }
 
 #[test]
+fn neither_a_typo_nor_an_earlier_failover_holds_up_the_other_topics() {
+    let app = App::tracked();
+    let pilot = sample_topic(Kafka::shared(), "pilot", 1, 1);
+    app.tarn.add_topics("m", &pilot);
+    app.change("--remove", &pilot);
+    let app = tear_transfer(app, Client::Librdkafka);
+
+    // A tool that could not describe the mirror names the pilot too.
+    let topics = [&pilot, &app.input, &app.outputs[0], &app.outputs[1]];
+    let request = json!({"MirrorName": "m", "Action": 1, "Topics": topics});
+    let mut client = RawClient::connect(app.tarn.port()).unwrap();
+    let point = client.call_json("ConsistentMirrorFailover", 0, &request);
+    let point = point.unwrap();
+    assert!(
+        point["ErrorCode"] == 0 && point["UnknownBecause"].is_null(),
+        "{point}"
+    );
+
+    let (code, error) = app.fail_over(&["--consistent", "--topic", ".*", "--topic", "typo"]);
+    assert!(code == 1 && error.contains("typo"), "{error}");
+    assert_eq!(app.visible(), WHOLE);
+}
+
+#[test]
 fn a_mirror_that_has_switched_it_off_keeps_every_copied_record() {
     let app = with_torn_transfer(Client::Librdkafka);
     let declined = "config m --set mirror.failover.consistent=false --yes";

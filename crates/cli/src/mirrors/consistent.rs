@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tarn_admin::{Action, Admin, Limits, TopicChange};
+use tarn_admin::{Action, Admin, AdminError, Limits, TopicChange, Topics};
 
 use super::options::Options;
 use super::recovery::announce;
@@ -15,7 +15,47 @@ use crate::render::{self, Layout};
 /// the command, so that the last error is shown.
 const RETRY_LIMIT: Duration = Duration::from_secs(45);
 
-pub(super) async fn run(
+/// The patterns that match no topic of the mirror; `None` if there is nothing to fail over.
+pub(super) async fn unmatched_patterns(
+    admin: &Admin,
+    change: &TopicChange,
+) -> Result<Option<Vec<String>>, CliError> {
+    if change.topics == Topics::All {
+        return Ok(Some(Vec::new()));
+    }
+    let dry_run = TopicChange {
+        dry_run: true,
+        ..change.clone()
+    };
+    let matched = admin.change_topics(&dry_run).await?;
+    let selection = (change.topics).select(matched.iter().map(|it| it.topic.as_str()));
+    Ok((!matched.is_empty()).then_some(selection.unmatched))
+}
+
+/// A typo must not hold up the failover of other topics, and a stored pattern may match later.
+pub(super) async fn run_matched(
+    style: ToolStyle,
+    options: &Options,
+    admin: &Admin,
+    mut change: TopicChange,
+    mut unmatched: Vec<String>,
+) -> Result<(), CliError> {
+    let mirror = change.mirror.clone();
+    if let Topics::Patterns(entries) | Topics::Names(entries) = &mut change.topics {
+        entries.retain(|entry| !unmatched.contains(entry));
+    }
+    run(style, options, admin, change).await?;
+    let rest = Topics::Patterns(unmatched.clone());
+    let stored = admin.remove_stored_patterns(&mirror, &rest, options.dry_run);
+    let stored = stored.await;
+    unmatched.retain(|pattern| !stored.contains(pattern));
+    match unmatched.is_empty() {
+        true => Ok(()),
+        false => Err(AdminError::NoMatch(unmatched).into()),
+    }
+}
+
+async fn run(
     style: ToolStyle,
     options: &Options,
     admin: &Admin,

@@ -34,8 +34,10 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
         };
         let change = admin.failover_change(mirror, options.selected(), overrides);
         let change = change.await?;
-        if change.consistent || change.fence {
-            return consistent::run(style, options, admin, change).await;
+        if (change.consistent || change.fence)
+            && let Some(unmatched) = consistent::unmatched_patterns(admin, &change).await?
+        {
+            return consistent::run_matched(style, options, admin, change, unmatched).await;
         }
     }
     if let Some(action) = options.verb.action() {

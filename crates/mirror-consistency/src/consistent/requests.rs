@@ -22,11 +22,11 @@ use tokio::sync::oneshot;
 
 use super::ConsistentPoints;
 use super::cycle::failover::{PointRequest, Question};
-use super::signs;
+use super::signs::{self, Sign};
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(25);
-/// How long a description of groups waits for the coordinator's reasons.
-const HELD_GROUPS_LIMIT: Duration = Duration::from_secs(1);
+/// How long another broker waits for what the coordinator knew at its last step.
+const DESCRIBE_LIMIT: Duration = Duration::from_secs(1);
 const HELD_GROUPS_MAX: usize = 100_000;
 /// The most uncovered topics in a response, and the most awaited ones.
 const PARTNERS_MAX: usize = 1_000;
@@ -120,7 +120,14 @@ impl ConsistentPoints {
 
     /// Whether the copy has a sign of transactions or of Kafka Connect that a failover must heed.
     pub async fn needs_point(&self, mirror: &Str, is_unasked: bool) -> bool {
-        signs::needs_point(&self.sync, mirror, is_unasked).await
+        match signs::find(&self.sync, mirror, is_unasked).await {
+            Sign::Found => true,
+            Sign::Absent => false,
+            Sign::Unanswered => (self.last_known(mirror).await).is_some_and(|it| it.needs_point),
+            // Every leader responds, so a point that exists can be used.
+            Sign::Unsupported => (self.last_known(mirror).await)
+                .is_some_and(|it| it.needs_point || it.unknown_because.is_none()),
+        }
     }
 
     /// Has the mirror's coordinator perform a failover that this broker has authorized. An error is
@@ -214,6 +221,7 @@ impl ConsistentPoints {
             unknown_because: status.point.err().map(|it| it.to_string().into()),
             held_groups: held.collect(),
             is_adopting: self.is_adopting(mirror),
+            needs_point: status.has_transactions,
             ..Default::default()
         })
     }
@@ -250,23 +258,28 @@ impl ConsistentPoints {
 
     /// The groups that the mirror's coordinator holds back; none if it does not respond.
     pub async fn held_groups(&self, mirror: &Str) -> Vec<HeldMirrorGroup> {
+        let response = self.last_known(mirror).await;
+        response.map(|it| it.held_groups).unwrap_or_default()
+    }
+
+    /// What the mirror's coordinator knew at its last step, if it responds.
+    async fn last_known(&self, mirror: &Str) -> Option<Response> {
         let request = Request {
             mirror_name: mirror.clone(),
             action: ConsistentAction::Describe as i8,
             ..Default::default()
         };
-        let response = match self
+        match self
             .sync
             .store
             .name_coordinator(&self.sync.broker.image(), mirror)
         {
             Some(node) if node != self.sync.broker.id() => {
                 let call = self.sync.broker.call(node, &request);
-                let response = tokio::time::timeout(HELD_GROUPS_LIMIT, call).await;
+                let response = tokio::time::timeout(DESCRIBE_LIMIT, call).await;
                 response.ok().and_then(Result::ok)
             }
             _ => self.last_known_point(mirror).ok(),
-        };
-        response.map(|it| it.held_groups).unwrap_or_default()
+        }
     }
 }

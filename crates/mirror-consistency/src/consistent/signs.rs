@@ -1,7 +1,8 @@
 //! Finds out whether a failover needs the consistent point.
 //!
 //! It does if the copy has a sign of transactions or of Kafka Connect. The logs show that without
-//! the source and without the mirror's coordinator, so no other failover depends on those.
+//! the source and without the mirror's coordinator, so no other failover depends on those. The
+//! coordinator is asked only about logs that cannot be examined.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,10 +31,21 @@ fn is_consistent_by_default(image: &Image, config: &MirrorConfig) -> bool {
 }
 
 /// Whether the copy has anything for a point to protect.
-pub(super) async fn needs_point(sync: &GroupSync, mirror: &Str, is_unasked: bool) -> bool {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sign {
+    Found,
+    Absent,
+    /// No in-sync replica of some partition has responded.
+    Unanswered,
+    /// A broker of an earlier release does not say.
+    Unsupported,
+}
+
+/// Looks for a sign in the copy. It is absent if the failover would not heed it.
+pub(super) async fn find(sync: &GroupSync, mirror: &Str, is_unasked: bool) -> Sign {
     let (image, config) = (sync.broker.image(), sync.broker.config(mirror));
     if is_unasked && !is_consistent_by_default(&image, &config) {
-        return false;
+        return Sign::Absent;
     }
     let topics = bounds::copied_topics(&image, mirror);
     let connect = Patterns::prepared(config.connect_offsets_topics()).await;
@@ -41,18 +53,14 @@ pub(super) async fn needs_point(sync: &GroupSync, mirror: &Str, is_unasked: bool
     if (topics.iter()).any(|topic| is_connect_offsets(&image, &connect, &topic.name))
         || bounds::has_local_transactions(&sync.broker, mirror)
     {
-        return true;
+        return Sign::Found;
     }
-    let elsewhere = has_transactions_elsewhere(sync, mirror, &topics);
-    timeout(SILENT_BROKER_WAIT, elsewhere).await == Ok(true)
+    let elsewhere = timeout(SILENT_BROKER_WAIT, find_elsewhere(sync, mirror, &topics));
+    elsewhere.await.unwrap_or(Sign::Unanswered)
 }
 
 /// Asks other brokers until an in-sync replica of every partition has been examined.
-async fn has_transactions_elsewhere(
-    sync: &GroupSync,
-    mirror: &Str,
-    topics: &[&TopicImage],
-) -> bool {
+async fn find_elsewhere(sync: &GroupSync, mirror: &Str, topics: &[&TopicImage]) -> Sign {
     let mut unexamined = Vec::from_iter(topics.iter().flat_map(|topic| topic.partitions.iter()));
     unexamined.retain(|it| it.leader.is_known() && !it.isr.contains(&sync.broker.id()));
     let nodes = BTreeSet::from_iter(unexamined.iter().flat_map(|it| it.isr.iter().copied()));
@@ -67,14 +75,15 @@ async fn has_transactions_elsewhere(
         (node, response.map(|it| it.has_transactions))
     };
     let mut responses = FuturesUnordered::from_iter(nodes.into_iter().map(ask));
-    while !unexamined.is_empty()
-        && let Some((node, has_transactions)) = responses.next().await
-    {
-        match has_transactions {
-            Ok(1) => return true,
-            Ok(0) => unexamined.retain(|partition| !partition.isr.contains(&node)),
-            _ => {}
+    let mut otherwise = Sign::Unanswered;
+    while !unexamined.is_empty() {
+        match responses.next().await {
+            Some((node, Ok(0))) => unexamined.retain(|partition| !partition.isr.contains(&node)),
+            Some((_, Ok(1))) => return Sign::Found,
+            Some((_, Ok(_))) => otherwise = Sign::Unsupported,
+            Some((_, Err(_))) => {}
+            None => return otherwise,
         }
     }
-    false
+    Sign::Absent
 }

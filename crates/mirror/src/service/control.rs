@@ -557,6 +557,10 @@ impl MirrorService {
                 .fail_over_by_config(&mut request, requested_gap)
                 .await?;
         }
+        // No later error may hide that the topics have failed over.
+        if !results.is_empty() && request.topics.is_empty() && request.stored_patterns.is_empty() {
+            return Ok(with_refused(results));
+        }
         let decide = move |image: &Image, _: &mut dyn Planner| change_topics(image, &request);
         results.extend(self.broker.decide(durable::CHANGE_TOPICS, decide).await?);
         Ok(with_refused(results))

@@ -241,6 +241,8 @@ impl Cycle<'_> {
             .unwrap_or_default();
         let plain = self.handover(topics, false).1;
         (response.effects).push(self.describe_effects(&plain, topics, false));
+        let request = &self.without_stopped(request);
+        let topics = &request.topics;
         let mut planned = self.plan(request, &problems, &mut response)?;
         if planned.is_ok()
             && let Some(lack) = self.lack_of_room(&response.partitions).await?
@@ -276,6 +278,17 @@ impl Cycle<'_> {
             (response.unmatched_commits, response.torn) = (0, Vec::new());
         }
         Ok(response)
+    }
+
+    /// A tool cannot tell which topics have failed over earlier while a broker hangs. Those must
+    /// not block the others.
+    fn without_stopped(&self, request: &Question) -> Question {
+        let mut topics = request.topics.clone();
+        if topics.iter().any(|it| self.view.active.contains_key(it)) {
+            let member = |topic: &Str| self.view.image.membership(topic);
+            topics.retain(|it| member(it).is_none_or(|it| it.desired != DesiredState::Stopped));
+        }
+        Question { topics, ..*request }
     }
 
     /// `None` unless all `topics` have had a consistent failover.
