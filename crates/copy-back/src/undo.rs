@@ -85,7 +85,6 @@ use crate::copy::target::{Creations, validate_creation, weaker_topics};
 pub struct Undo<'a> {
     context: Context<'a>,
     config: MirrorConfig,
-    has_archive: bool,
     topics: Vec<TopicUndo>,
     /// Creates the staging topics that come from the archive.
     restore: Option<RestorePlan>,
@@ -165,7 +164,6 @@ pub async fn plan<'a>(
     let undo = Undo {
         context,
         config,
-        has_archive,
         topics: found.topics,
         restore: found.restore,
         loads: Loads::new(),
@@ -202,7 +200,7 @@ impl Undo<'_> {
         let outlooks = Box::pin(retention::check(context, topics, &lacking, loads)).await?;
         self.displaced = retention::displaced(&outlooks);
         let current = target::read_configs(context).await?;
-        retention::apply(&outlooks, self.has_archive, &mut self.topics, report);
+        retention::apply(&outlooks, &mut self.topics, report);
         for topic in &self.topics {
             report.unchanged.retain(|name| **name != *topic.name);
             let lost = lacking.get(&topic.name);

@@ -10,7 +10,6 @@ use crate::{judge_script, judge_script_with};
 
 const CREATE: &str = "run create m --config-file mirror.properties \
     --set mirror.source.topic.deletion.after.ms=0 --set mirror.check.interval.ms=0";
-const NO_ARCHIVE: &str = "--set mirror.archive.retention.ms=0";
 const RECORDS: usize = 40;
 
 /// The source deletes `t`, and its undo is killed after a few small batches. The first two records
@@ -163,7 +162,7 @@ fn records_that_expire_during_an_undo_are_no_loss() {
 /// The mirror then follows the deletion, so the staging topic has the last copy.
 fn stopped_undo_of_table() -> String {
     format!(
-        "{CREATE} {NO_ARCHIVE}
+        "{CREATE}
         A set-policy t compact,delete
         A write-dated t old
         A write t 1

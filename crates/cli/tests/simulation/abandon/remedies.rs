@@ -4,8 +4,8 @@
 use tarn_model::incident::{Printed, Shape};
 
 use super::{
-    CREATE, NO_ARCHIVE, RECORDS, abandon_and_undo, assert_fails, assert_partly_appended,
-    killed_undo, report, stopped_undo_of_table,
+    CREATE, RECORDS, abandon_and_undo, assert_fails, assert_partly_appended, killed_undo, report,
+    stopped_undo_of_table,
 };
 use crate::{judge_script, judge_script_with};
 
@@ -172,7 +172,7 @@ fn judge_doubtful_retention(rest: &str, judge: impl Fn(&[Printed])) {
     let old = "A write-dated t old\n".repeat(3);
     let recent = "A write-dated t now\n".repeat(3);
     let script = format!(
-        "{CREATE} {NO_ARCHIVE}
+        "{CREATE}
         {old}{recent}
         A limit-batch t 200
         A limit-age t 1200000

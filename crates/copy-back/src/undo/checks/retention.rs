@@ -313,19 +313,15 @@ fn reason(removal: Removal, former: Keeping, target: Keeping) -> String {
 }
 
 /// Stores the decisions in the tasks, and states them in the plan.
-pub(crate) fn apply(
-    outlooks: &Outlooks,
-    has_archive: bool,
-    topics: &mut [TopicUndo],
-    report: &mut UndoReport,
-) {
+pub(crate) fn apply(outlooks: &Outlooks, topics: &mut [TopicUndo], report: &mut UndoReport) {
     for topic in topics {
         let Some(outlook) = outlooks.get(&topic.name) else {
             continue;
         };
         let decision = &outlook.decision;
         let may_stop = outlook.is_full && topic.is_lost() && !topic.task.is_table;
-        let is_only_copy = topic.is_snapshot() && !has_archive;
+        // An archive keeps a deleted copy only for its window, and only while there is room.
+        let is_only_copy = topic.is_snapshot();
         let name = topic.name.as_str();
         let extent = &mut topic.task.extent;
         extent.awaits_retention = decision.is_in_doubt && is_only_copy;
