@@ -2,12 +2,12 @@
 //!
 //! 1. The source changes nothing that the users of a failed-over topic depend on. Whoever locks
 //!    writers out there, or cleans up, must not reach applications that have moved.
-//! 2. The source adds no ACL that matters only to the users of this cluster's own topics.
+//! 2. The source adds no ACL that matters only to the users of topics that do not come from it.
 //! 3. If two clusters sync each other's ACLs, at most one of them copies each ACL. Otherwise the
 //!    copy of a deleted ACL would bring it back.
 //! 4. A grant waits for a withheld DENY that narrows it.
 //! 5. A removal includes the equal copies that stopped or deleted mirrors have left behind. It is
-//!    withheld if the users of a writable topic depend on those.
+//!    withheld if the users of such other topics depend on those.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -36,6 +36,20 @@ pub(super) fn moved_from_source(image: &Image, mirror: &str) -> BTreeSet<Str> {
     siblings
         .flat_map(|name| moved_topics(image, name))
         .collect()
+}
+
+/// The topics that are writable here, or that are copied from another source than that of `mirror`.
+fn other_topics(image: &Image, mirror: &str) -> BTreeSet<Str> {
+    let source_of = |mirror: &str| image.mirror(mirror)?.get(SOURCE_CLUSTER_ID);
+    let is_from_source = |topic: &Str| {
+        image.membership(topic).is_some_and(|member| {
+            member.desired != DesiredState::Stopped
+                && source_of(&member.mirror) == source_of(mirror)
+        })
+    };
+    let topics = image.topics().iter().map(|topic| topic.name.clone());
+    let others = topics.filter(|topic| !is_internal(topic) && !is_from_source(topic));
+    others.collect()
 }
 
 /// The clients of some topics.
@@ -67,8 +81,8 @@ pub(super) struct Scope<'a> {
     following: BTreeSet<Str>,
     /// See [`moved_from_source`].
     pub moved: BTreeSet<Str>,
-    /// The topics that no mirror copies.
-    writable: BTreeSet<Str>,
+    /// See [`other_topics`].
+    others: BTreeSet<Str>,
     /// The name and the source of each mirror whose sync is running.
     running: Vec<(Str, Str)>,
     /// The topics that the source mirrors from this cluster, with their ACLs.
@@ -86,11 +100,6 @@ impl<'a> Scope<'a> {
         mut reverse: Vec<SourceMirror>,
     ) -> Scope<'a> {
         reverse.retain(|it| !it.acl_rules.is_empty() && !it.active_topics.is_empty());
-        let is_writable = |topic: &Str| {
-            let member = image.membership(topic);
-            !is_internal(topic) && member.is_none_or(|it| it.desired == DesiredState::Stopped)
-        };
-        let topics = image.topics().iter().map(|topic| topic.name.clone());
         let running = image.mirrors().filter_map(|(name, _)| {
             let config = MirrorConfig::of(image, name, settings);
             let is_running = config.acl_rules().is_some() && is_copying(image, name);
@@ -102,7 +111,7 @@ impl<'a> Scope<'a> {
             allows_without_acl: settings.allows_without_acl,
             following,
             moved: moved_from_source(image, mirror),
-            writable: topics.filter(is_writable).collect(),
+            others: other_topics(image, mirror),
             running: running.collect(),
             reverse_rules: ReverseRules::new(&reverse),
             reversed: reverse
@@ -120,17 +129,17 @@ impl<'a> Scope<'a> {
         let following = self.users(&self.following, changes);
         let reversed = self.users(&self.reversed, changes);
         let moved = self.users(&self.moved, &[]);
-        let writable = self.users(&self.writable, &[]);
+        let others = self.users(&self.others, &[]);
         let is_withheld = |change: &mut AclChange| {
             let acl = &change.acl;
             if !change.is_added {
                 let is_left_behind = self.left_behind(acl).next().is_some();
-                let is_needed = moved.depend_on(acl) || (is_left_behind && writable.depend_on(acl));
+                let is_needed = moved.depend_on(acl) || (is_left_behind && others.depend_on(acl));
                 return is_needed && self.has_effect(change);
             }
             let is_foreign = !following.depend_on(acl);
             moved.depend_on(acl)
-                || (is_foreign && writable.depend_on(acl))
+                || (is_foreign && others.depend_on(acl))
                 || (self.reverse_rules.include(acl) && (is_foreign || reversed.depend_on(acl)))
         };
         let mut withheld = Vec::from_iter(changes.extract_if(.., is_withheld));
@@ -145,8 +154,8 @@ impl<'a> Scope<'a> {
         withheld.retain(|change| following.depend_on(&change.acl));
         for change in std::mem::take(changes) {
             if !change.is_added {
-                let others = self.left_behind(&change.acl);
-                changes.extend(others.map(|id| AclChange {
+                let copies = self.left_behind(&change.acl);
+                changes.extend(copies.map(|id| AclChange {
                     id,
                     ..change.clone()
                 }));
@@ -195,7 +204,9 @@ fn overlap(first: &Acl, second: &Acl) -> bool {
 #[cfg(test)]
 mod tests {
     use tarn_metadata::acl::{Operation, PatternType};
+    use tarn_metadata::{Record, ResourceType};
     use tarn_mirror_model::config::acl_rules::AclRules;
+    use tarn_wire::messages::{ConfigRecord, MirrorMembershipRecord, TopicRecord};
 
     use super::super::plan::AclSync;
     use super::*;
@@ -285,7 +296,7 @@ mod tests {
             allows_without_acl: setup == Setup::MovedAndOpen,
             following: BTreeSet::from([Str::from("t-mirrored")]),
             moved: local_if(matches!(setup, Setup::Moved | Setup::MovedAndOpen)),
-            writable: local_if(true),
+            others: local_if(true),
             running: vec![("m".into(), "source".into())],
             reversed: local_if(is_two_way),
             reverse_rules: ReverseRules::new(reverse.as_slice()),
@@ -346,6 +357,41 @@ mod tests {
         ] {
             assert_eq!(fates(setup, &[edit]), [expected], "{edit}");
         }
+    }
+
+    #[test]
+    fn a_source_decides_only_about_the_topics_that_are_copied_from_it() {
+        let mut records = Vec::new();
+        for (index, mirror, source, desired) in [
+            (1, "own", "a", DesiredState::Mirroring),
+            (2, "sibling", "a", DesiredState::Paused),
+            (3, "moved", "a", DesiredState::Stopped),
+            (4, "foreign", "b", DesiredState::Paused),
+        ] {
+            let topic_id = Uuid([index; 16]);
+            records.push(Record::from(ConfigRecord {
+                resource_type: ResourceType::MIRROR.0,
+                resource_name: mirror.into(),
+                name: SOURCE_CLUSTER_ID.into(),
+                value: Some(source.into()),
+                ..Default::default()
+            }));
+            records.push(Record::from(TopicRecord {
+                name: mirror.into(),
+                topic_id,
+                ..Default::default()
+            }));
+            records.push(Record::from(MirrorMembershipRecord {
+                topic_id,
+                topic_name: mirror.into(),
+                mirror_name: Some(mirror.into()),
+                desired_state: desired.code(),
+                ..Default::default()
+            }));
+        }
+        let (image, _) = Image::default().apply(&records, 20, 1).unwrap();
+        let expected = BTreeSet::from(["foreign", "moved"].map(Str::from));
+        assert_eq!(other_topics(&image, "own"), expected);
     }
 
     #[test]
