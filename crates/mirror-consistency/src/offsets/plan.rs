@@ -126,9 +126,10 @@ pub(super) fn sync(
 
 /// Tells the coordinator of a group that is in use here about a new offset at the source. It stores
 /// that with the group's next commit, so the offset does not look new once the members have left.
-/// The write expects no offset, so it is always refused.
+/// A reset at the source must look new then, so it is not reported. The write expects no offset, so
+/// it is always refused.
 pub(super) fn report(source: &GroupOffset, here: &StoredOffset) -> Option<WrittenOffset> {
-    (source.offset != here.source_offset).then(|| WrittenOffset {
+    (source.offset > here.source_offset).then(|| WrittenOffset {
         topic_id: here.topic_id,
         partition: here.partition,
         offset: here.offset,

@@ -92,6 +92,14 @@ fn only_a_new_commit_at_the_source_replaces_a_higher_commit_of_a_client() {
 }
 
 #[test]
+fn a_reset_at_the_source_is_not_hidden_by_a_group_in_use() {
+    for (at_source, is_reported) in [(110, true), (100, false), (20, false)] {
+        let written = report(&source(at_source, -1), &here(150, 100, false));
+        assert_eq!(written.is_some(), is_reported, "{at_source}");
+    }
+}
+
+#[test]
 fn what_was_held_back_rises_without_the_source() {
     assert_eq!(synced(None, &here(20, 70, true)), Some(70));
     assert_eq!(synced(None, &here(20, 200, true)), Some(100));
