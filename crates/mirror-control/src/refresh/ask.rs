@@ -59,8 +59,13 @@ pub(crate) struct UsableConfigs {
 impl UsableConfigs {
     /// Lowers a `min.insync.replicas` with which a copy that has this many `replicas` would reject
     /// writes while a broker is down. The lower value is carried, so it replaces neither a higher
-    /// default nor a value of the operator.
+    /// default nor a value of the operator. A value that is not above the default here is left out,
+    /// because it could only weaken the copy.
     pub(crate) fn leave_spare_replica(&mut self, replicas: usize, here: &InheritedConfigs) {
+        self.own.retain(|(key, value)| {
+            let count = value.trim().parse().map(ConfigValue::Integer);
+            *key != *MIN_ISR || count.is_ok_and(|count| replaces_default(MIN_ISR, &count, here))
+        });
         let highest = replicas.saturating_sub(1) as i64;
         let is_too_high = |(key, value): &mut (Str, Str)| {
             *key == *MIN_ISR && value.trim().parse().is_ok_and(|count: i64| count > highest)
@@ -311,7 +316,8 @@ mod tests {
         // the values that are synced and carried.
         for (at_source, is_own, local, replicas, synced, carried) in [
             ("2", true, 1, 3, Some("2"), None),
-            ("1", true, 2, 3, Some("1"), None),
+            ("1", true, 2, 3, None, None),
+            ("1", true, 1, 3, None, None),
             ("2", false, 1, 3, None, Some("2")),
             ("3", true, 1, 3, None, Some("2")),
             ("3", false, 1, 3, None, Some("2")),
