@@ -111,6 +111,7 @@ fn fail_over(partitions: i32, victims: &[Victim], span: Duration) {
         let topics = group.pattern();
         cluster.mirrors_ok(&[
             "--remove",
+            "--consistent=false",
             "--no-table",
             "--mirror",
             "m",
