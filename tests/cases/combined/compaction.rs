@@ -386,6 +386,8 @@ fn transactions_whose_markers_expired_during_an_outage_end_as_at_the_source() {
         verified.code == 3 && verified.stdout.contains("the marker"),
         "{verified:?}"
     );
+    // The promote finds the difference by itself too.
+    alter(&unaware, "mirror.promote.require.check=false");
     let promoted = unaware.mirrors(&[
         "--promote",
         "--mirror",
