@@ -31,7 +31,7 @@ fn stop_and_measure(node: &mut Tarn) -> BTreeSet<usize> {
 }
 
 fn write_locally_and_add_again(node: &Tarn) {
-    text(node, "failover m t --yes");
+    text(node, "failover m t --consistent=false --yes");
     node.cluster().produce_many("t", 1, 5, 8, json!({}));
     node.mirrors_ok(&["--add", "--mirror", "m", "--topic", "t"]);
     node.await_state("m", "MIRRORING", SETTLE_LIMIT, |_| true);
