@@ -49,6 +49,7 @@ fn mirror_code() -> String {
     layers
         .map(|layer| code(format!("mirror{layer}/src")))
         .concat()
+        + &code("metadata/src/archive")
 }
 
 fn is_read_by_security(security: &str, name: &str) -> bool {
