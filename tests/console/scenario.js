@@ -399,7 +399,7 @@ async function failOver() {
   await click(page, 'Fail over…');
   const dialog = page.getByRole('dialog');
   await see(dialog, `Cluster ${(await api(page, 'session')).clusterId} at localhost:`);
-  await see(dialog, 'This makes 3 topics writable here, with whole transactions only.');
+  await see(dialog, 'This makes 3 topics writable here.');
   assert.equal(await dialog.locator('.loss').count(), 1);
   assert.ok(await dialog.locator('.note').count() <= 1);
   await see(dialog.locator('.note'), 'No offset gap is set, and none can be added after the failover.');

@@ -75,7 +75,7 @@ fn survive(kafka: &mut Kafka, tarn: &mut Tarn, gap: i64, kills: &[(Victim, Phase
     tarn.await_caught_up(&target, &topic, PARTITIONS, SOON);
     run(
         tarn,
-        &format!("failover m {topic} --offset-gap {gap} --yes"),
+        &format!("failover m {topic} --consistent=false --offset-gap {gap} --yes"),
     );
     target.produce_many(&topic, PARTITIONS, 6, 10, json!({}));
     three_transactions(&dr, &topic, &topic);

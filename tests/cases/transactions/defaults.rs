@@ -1,4 +1,4 @@
-//! A failover keeps transactions whole without any option, whoever sends it. It is rejected before
+//! A failover keeps transactions whole without any option, from every caller. It is rejected before
 //! its first change if it cannot, and a copy without transactions needs no point.
 
 use std::path::PathBuf;

@@ -162,7 +162,7 @@ fn records_that_expire_during_an_undo_are_no_loss() {
 /// The mirror then follows the deletion, so the staging topic has the last copy.
 fn stopped_undo_of_table() -> String {
     format!(
-        "{CREATE}
+        "{CREATE} --set mirror.archive.retention.ms=0
         A set-policy t compact,delete
         A write-dated t old
         A write t 1
