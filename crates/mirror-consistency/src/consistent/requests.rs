@@ -122,8 +122,11 @@ impl ConsistentPoints {
     pub async fn needs_point(&self, mirror: &Str, is_unasked: bool) -> bool {
         match signs::find(&self.sync, mirror, is_unasked).await {
             Sign::Found => true,
-            Sign::Absent => false,
-            Sign::Unanswered => (self.last_known(mirror).await).is_some_and(|it| it.needs_point),
+            Sign::Absent if is_unasked => false,
+            // The coordinator also knows of transactions that have not been copied at all.
+            Sign::Absent | Sign::Unanswered => {
+                (self.last_known(mirror).await).is_some_and(|it| it.needs_point)
+            }
             // Every leader responds, so a point that exists can be used.
             Sign::Unsupported => (self.last_known(mirror).await)
                 .is_some_and(|it| it.needs_point || it.unknown_because.is_none()),

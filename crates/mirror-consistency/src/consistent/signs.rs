@@ -2,7 +2,7 @@
 //!
 //! It does if the copy has a sign of transactions or of Kafka Connect. The logs show that without
 //! the source and without the mirror's coordinator, so no other failover depends on those. The
-//! coordinator is asked only about logs that cannot be examined.
+//! coordinator is asked only if a log cannot be examined, or if the point was asked for.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
