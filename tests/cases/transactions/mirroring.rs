@@ -152,7 +152,11 @@ fn a_drill_and_a_failback_end_the_open_transactions() {
     producer.end(true).unwrap();
     producer.begin("t", &[(0, "open and mirrored")]).unwrap();
     producer.send("local", &[(0, "open")]).unwrap();
-    b.create_mirror("m", &a.bootstrap(), &QUICK_SYNC);
+    b.create_mirror(
+        "m",
+        &a.bootstrap(),
+        &[QUICK_SYNC[0], ("mirror.groups.outputs", ".*;")],
+    );
     b.add_topics("m", "t");
     b.await_caught_up(&a.cluster(), "t", 1, SOON);
     the_sync_skips_a_group_with_pending_offsets(&a, &b);
