@@ -16,7 +16,7 @@ const KEYSTORE: &str = "ssl.keystore.location";
 /// The configs behind a login. One JAAS entry can be in both lists.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct LoginSecrets {
-    /// Their values contain a secret, so whoever gives such a value knows that secret.
+    /// Their values contain a secret, so a user who sets one of them knows that secret.
     pub inline: Vec<&'static str>,
     /// They name a file, a variable or an identity of the machine, which proves no knowledge.
     pub borrowed: Vec<&'static str>,

@@ -1,7 +1,7 @@
 //! Which changes of ACLs a mirror does not make, because this cluster decides about them. Pure.
 //!
-//! 1. The source changes nothing that the users of a failed-over topic depend on. Whoever locks
-//!    writers out there, or cleans up, must not reach applications that have moved.
+//! 1. The source changes nothing that the users of a failed-over topic depend on. Denying
+//!    writes on the source, or deleting ACLs there, must not affect applications that have moved.
 //! 2. The source adds no ACL that matters only to the users of topics that do not come from it.
 //! 3. If two clusters sync each other's ACLs, at most one of them copies each ACL. Otherwise the
 //!    copy of a deleted ACL would bring it back.
