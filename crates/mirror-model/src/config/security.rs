@@ -1,8 +1,10 @@
 //! The keys by which a mirror secures the connections to its source. Not here: what they mean, and
 //! which files they may name (`tarn_security`).
 
+use tarn_security::sasl::user_name;
 use tarn_security::{Credentials, LoginSecrets, SecurityProtocol};
 
+use super::acl_rules::ACL_SYNC;
 use super::{BOOTSTRAP_SERVERS, BrokerSettings, InvalidConfig, KEYS, MirrorConfig};
 
 const PROTOCOL: &str = "security.protocol";
@@ -58,6 +60,22 @@ impl MirrorConfig {
         let written = self.iter().filter(|(key, _)| is_security_key(key));
         let protocol = self.protocol().unwrap_or(SecurityProtocol::SaslSsl);
         LoginSecrets::of(protocol, &written.collect())
+    }
+
+    /// The SASL user that the mirror authenticates as, if its config names one. May read files.
+    pub fn own_user(&self, broker: &BrokerSettings) -> Option<String> {
+        let is_of_login = |it: &(&str, &str)| [JAAS, "sasl.mechanism"].contains(&it.0);
+        let written = self.iter().filter(is_of_login).collect();
+        user_name(&broker.remote_rules.resolve_login(&written).ok()?)
+    }
+
+    /// Whether the copies need an authorizer if the source has one. A mirror that does not log in
+    /// copies only what everyone may read, and an operator who switches the ACL sync off decides
+    /// about access.
+    pub fn needs_authorizer(&self) -> bool {
+        let has_sasl = self.protocol().is_none_or(SecurityProtocol::has_sasl);
+        let logs_in = has_sasl || self.login_secrets() != LoginSecrets::default();
+        logs_in && (self.get(ACL_SYNC).is_none() || self.flag(ACL_SYNC))
     }
 
     /// Unlike other keys, one that does not parse is not read as its default, which is plain text.

@@ -9,7 +9,7 @@ use super::facts::Facts;
 /// The mirror's principal at the source. The user of another mechanism than SCRAM may be an API
 /// key, which is neither a principal nor public, so an ACL must confirm it.
 pub(super) fn own_principal(facts: &Facts) -> Option<String> {
-    let user = super::survey::own_user(&facts.broker, &facts.config)?;
+    let user = facts.config.own_user(&facts.broker.settings)?;
     let principal = format!("User:{user}");
     let mechanism = facts.config.get("sasl.mechanism").unwrap_or_default();
     let mut acls = facts.survey.acls.last().into_iter().flatten();

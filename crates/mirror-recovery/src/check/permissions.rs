@@ -62,8 +62,16 @@ const LOCKED: Problem<'_> = Acls.warn(
      mirror.check.ignore.names.",
     Remedy::Decide,
 );
+const NO_AUTHORIZER_SUMMARY: &str =
+    "The source restricts access, but this cluster has no authorizer";
+const NEEDS_AUTHORIZER: Problem<'_> = Acls.fail(
+    NO_AUTHORIZER_SUMMARY,
+    "Set authorizer.class.name on every node. If every client may read the copies, set \
+     mirror.acl.sync.enable=false.",
+    Remedy::ConfigureBrokers,
+);
 const NO_AUTHORIZER: Problem<'_> = Acls.warn(
-    "The source restricts access, but this cluster has no authorizer",
+    NO_AUTHORIZER_SUMMARY,
     "Set authorizer.class.name on every node.",
     Remedy::ConfigureBrokers,
 );
@@ -223,10 +231,7 @@ pub(super) fn check(
     };
     report.passing(Acls, summary);
     let Some(authorizer) = authorizer else {
-        if let Some(acl) = needed.first() {
-            report.add(NO_AUTHORIZER, CLUSTER, format_args!("The source has {acl}"));
-        }
-        return;
+        return no_authorizer(facts, &needed, report);
     };
     let here = facts.image.acls();
     let sync = AclSync::of(facts);
@@ -254,6 +259,16 @@ pub(super) fn check(
     }
     open(facts, authorizer, &sync, report);
     locked(facts, authorizer, &sync, report);
+}
+
+fn no_authorizer(facts: &Facts, needed: &[&Acl], report: &mut Report) {
+    let problem = match facts.config.needs_authorizer() {
+        true => NEEDS_AUTHORIZER,
+        false => NO_AUTHORIZER,
+    };
+    if let Some(acl) = needed.first() {
+        report.add(problem, CLUSTER, format_args!("The source has {acl}"));
+    }
 }
 
 /// Finds the topics that only the source restricts. An operator who has switched the sync off has

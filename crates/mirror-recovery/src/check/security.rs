@@ -14,7 +14,6 @@ use super::local::Logins;
 use super::permissions::{self, CLUSTER, USER_PREFIX, covered};
 use super::report::Item::{Acls, Credentials, Fences};
 use super::report::{Problem, Remedy, Report};
-use super::survey::own_user;
 
 const CREATE_USER: &str = "Credentials are not mirrored: create the users on this cluster, and \
     enable their mechanism on a listener. List those that are not needed in \
@@ -56,7 +55,7 @@ fn granted_users(facts: &Facts) -> HashSet<&str> {
 }
 
 pub(super) fn check(facts: &Facts, report: &mut Report) {
-    let own = own_user(&facts.broker, &facts.config);
+    let own = facts.config.own_user(&facts.broker.settings);
     let is_ignored = |user: &str| {
         own.as_deref() == Some(user)
             || facts.ignored.matches(user)

@@ -10,12 +10,10 @@ use tarn_metadata::TRANSACTION_VERSION;
 use tarn_metadata::acl::Acl;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::refresh::ask::within;
-use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::remedy::allow;
 use tarn_mirror_source::seam::groups::{GroupQuery, SourceGroup};
 use tarn_mirror_source::seam::{ScramMechanisms, Source, SourceError};
 use tarn_security::acl::{Operation, Resource};
-use tarn_security::sasl::user_name;
 use tarn_types::NodeId;
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
@@ -254,12 +252,4 @@ pub(super) async fn groups(
         Some((id, topics.map(|it| (*it).clone()).collect()))
     });
     Ok(groups.collect())
-}
-
-/// The SASL user that a mirror authenticates as, if its config names one. May read files.
-pub(super) fn own_user(broker: &Broker, config: &MirrorConfig) -> Option<String> {
-    let is_of_login = |it: &(&str, &str)| ["sasl.jaas.config", "sasl.mechanism"].contains(&it.0);
-    let written = config.iter().filter(is_of_login).collect();
-    let resolved = broker.settings.remote_rules.resolve_login(&written).ok()?;
-    user_name(&resolved)
 }

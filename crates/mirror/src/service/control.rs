@@ -19,10 +19,11 @@ use tarn_mirror_control::history::commands::Command;
 use tarn_mirror_control::refresh::ask::{self, NAMES_PER_REQUEST_MAX, PREFLIGHT_MS_MAX};
 use tarn_mirror_control::replicas::may_have_data;
 use tarn_mirror_model::config::MirrorConfig;
+use tarn_mirror_model::config::acl_rules::ACL_SYNC;
 use tarn_mirror_model::config::patterns::{PatternError, Patterns};
 use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::task::blocking;
-use tarn_mirror_source::seam::{Source, SourceError, SourceTopic, TopicAnswer};
+use tarn_mirror_source::seam::{Source, SourceAcls, SourceError, SourceTopic, TopicAnswer};
 use tarn_security::acl::{Operation, Resource, Rights};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::messages::BumpLeaderEpochsRequest;
@@ -62,6 +63,24 @@ async fn check_stored(list: Vec<String>, more: &[Str]) -> Result<(), MirrorError
     let more = more.iter().flat_map(|pattern| split_list(pattern));
     let all: BTreeSet<Str> = more.chain(list).map(Str::from).collect();
     prepared(&Vec::from_iter(all)).await.map(drop)
+}
+
+/// Rejects a mirror that logs in from a cluster without an authorizer, unless the source is known
+/// to have none either. `acls` is the source's response to DescribeAcls.
+fn check_unrestricted(
+    mirror: &str,
+    acls: Result<SourceAcls, SourceError>,
+) -> Result<(), MirrorError> {
+    let has = match acls {
+        Err(SourceError::Unsupported(_)) => return Ok(()),
+        Ok(_) | Err(SourceError::Denied(_)) => "has",
+        Err(_) => "may have",
+    };
+    Err(MirrorError::InvalidConfig(format!(
+        "Mirror '{mirror}' would log in to a source that {has} an authorizer, but this cluster has \
+         none, so every client could read the copies. Set authorizer.class.name on every node, or \
+         accept that with the mirror config {ACL_SYNC}=false"
+    )))
 }
 
 impl MirrorService {
@@ -258,7 +277,15 @@ impl MirrorService {
             }
         }
         create_mirror(&self.broker.image(), &request)?;
+        if contact != Contact::Skipped && self.lacks_authorizer(&definition) {
+            let left_ms = PREFLIGHT_MS_MAX.saturating_sub(began.elapsed().as_millis() as u64);
+            check_unrestricted(&name, ask::within(left_ms, source.acls()).await)?;
+        }
         Ok((request, source))
+    }
+
+    fn lacks_authorizer(&self, config: &MirrorConfig) -> bool {
+        !self.broker.settings.has_authorizer && config.needs_authorizer()
     }
 
     /// Rejects what a create would, and the `topics` that an add would not find or not allow.
@@ -334,8 +361,9 @@ impl MirrorService {
         let _ = ask::within(PREFLIGHT_MS_MAX, stored).await;
     }
 
-    /// Refuses a change after which this broker could not use the security keys of a mirror. One
-    /// that leaves them alone always passes: a failover changes patterns.
+    /// Refuses a change after which this broker could not use the security keys of a mirror, and a
+    /// first login that a create would refuse. A change that leaves those keys alone always passes:
+    /// a failover changes patterns.
     pub async fn check_security(
         &self,
         mirror: &str,
@@ -348,7 +376,18 @@ impl MirrorService {
         if before.is_empty() || before.credentials(broker) == after.credentials(broker) {
             return Ok(());
         }
-        Ok(after.check_security(broker).await?)
+        after.check_security(broker).await?;
+        if !self.lacks_authorizer(&after) || self.lacks_authorizer(&before) {
+            return Ok(());
+        }
+        // With the stored configs, because the new ones may not send a stored secret anywhere yet.
+        let settings = before.source_settings(&Str::from(mirror), broker);
+        let source = self.data.probe(settings);
+        let acls = async {
+            source.cluster().await?;
+            source.acls().await
+        };
+        check_unrestricted(mirror, ask::within(PREFLIGHT_MS_MAX, acls).await)
     }
 
     async fn add(
