@@ -3,6 +3,7 @@
 
 mod failback;
 mod final_sync;
+mod new_topics;
 mod plan;
 mod withheld;
 
@@ -19,7 +20,7 @@ use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError};
 use tarn_wire::{Str, Uuid};
 
-use self::plan::{AclChange, AclSync};
+use self::plan::{AclChange, AclPlan, AclSync};
 use self::withheld::{Scope, is_copying, moved_from_source};
 use super::Refresher;
 use super::counting::ACLS_STEP;
@@ -34,6 +35,23 @@ const CHANGES_PER_DECISION_MAX: usize = 500;
 const NEEDS_OWN_RULE: &str = "not copied: it applies to the cluster or its mirrors; to copy it, \
     add a rule for its resource type to mirror.acl.include";
 
+/// Which broker may change the copies.
+#[derive(Clone, Copy)]
+enum Decider {
+    Coordinator,
+    /// The broker that adds a topic. It only adds copies, and the coordinator removes a stale one.
+    AnyBroker,
+}
+
+/// What follows from one response of the source.
+struct PlannedSync {
+    plan: AclPlan,
+    /// See [`Scope::withhold`].
+    withheld: Vec<AclChange>,
+    /// The plan holds while these are the topics that have failed over.
+    moved: BTreeSet<Str>,
+}
+
 impl Refresher {
     /// Makes ACLs follow the source, if the mirror asks for it; notes each one that is skipped.
     /// `missing`: copies that the source did not have in its last answer.
@@ -46,15 +64,9 @@ impl Refresher {
         found: &mut Found,
     ) -> Result<(), SourceError> {
         let missed_before = std::mem::take(missing);
-        let (Some(rules), Some(source_cluster_id)) =
-            (config.acl_rules(), config.source_cluster_id())
-        else {
+        let Some((rules, _)) = config.acl_rules().zip(config.source_cluster_id()) else {
             return self.note_undecided(mirror, source, config, found).await;
         };
-        if !self.broker.settings.has_authorizer {
-            let text = "no ACLs are copied, because this broker has no authorizer.class.name";
-            return Err(SourceError::Other(text.into()));
-        }
         if !is_copying(&self.broker.image(), mirror) {
             return Ok(());
         }
@@ -66,6 +78,10 @@ impl Refresher {
         let mut acls = match source.acls().await {
             // The source has no authorizer.
             Err(SourceError::Unsupported(_)) => return Ok(()),
+            Ok(_) | Err(SourceError::Denied(_)) if !self.broker.settings.has_authorizer => {
+                let text = "no ACLs are copied, because this broker has no authorizer.class.name";
+                return Err(SourceError::Other(text.into()));
+            }
             response => response?,
         };
         drop_fences(&mut acls.valid, &own_denials(&self.broker.image(), mirror));
@@ -73,22 +89,13 @@ impl Refresher {
         for (acl, why) in &acls.invalid {
             found.note(Cause::Acl, acl, &format!("not copied: {why}"));
         }
-        let settings = self.broker.settings.clone();
-        let reverse = source.mirrors_from(settings.cluster_id.clone()).await?;
-        let (image, name) = (self.broker.image(), mirror.clone());
-        let planned = blocking(move || {
-            let sync = AclSync {
-                mirror: &name,
-                source_cluster_id: &source_cluster_id,
-                rules: &AclRules::new(&rules)?,
-            };
-            let mut plan = sync.plan(image.acls().iter(), acls.valid, &missed_before);
-            let following = unmoved_topics(&image, &name);
-            let scope = Scope::new(&image, &settings, &name, following, reverse);
-            let withheld = scope.withhold(&mut plan.changes);
-            Ok((plan, withheld, scope.moved))
-        });
-        let (plan, withheld, moved) = planned.await.map_err(SourceError::Other)?;
+        let known = (BTreeSet::new(), missed_before);
+        let planned = self.plan_acls(mirror, source, config, acls.valid, known);
+        let PlannedSync {
+            plan,
+            withheld,
+            moved,
+        } = planned.await?;
         note_withheld(&withheld, found);
         for acl in &plan.skipped {
             found.note(Cause::ClusterAcl, &acl.to_string(), NEEDS_OWN_RULE);
@@ -98,7 +105,47 @@ impl Refresher {
         let holds = move |image: &Image, mirror: &str| {
             is_copying(image, mirror) && moved_from_source(image, mirror) == moved
         };
-        self.change_acls(mirror, config, &plan.changes, holds).await
+        self.change_acls(Decider::Coordinator, mirror, config, &plan.changes, holds)
+            .await
+    }
+
+    /// `joining` are topics that are about to be added. Only a copy that was `missed_before` is
+    /// removed.
+    async fn plan_acls(
+        &self,
+        mirror: &Str,
+        source: &Arc<dyn Source>,
+        config: &MirrorConfig,
+        at_source: Vec<Acl>,
+        (joining, missed_before): (BTreeSet<Str>, BTreeSet<Uuid>),
+    ) -> Result<PlannedSync, SourceError> {
+        let Some((rules, source_cluster_id)) = config.acl_rules().zip(config.source_cluster_id())
+        else {
+            let text = "the mirror has not stored the source's cluster id yet";
+            return Err(SourceError::Other(text.into()));
+        };
+        let settings = self.broker.settings.clone();
+        let reverse = source.mirrors_from(settings.cluster_id.clone()).await?;
+        let (image, name) = (self.broker.image(), mirror.clone());
+        let planned = blocking(move || {
+            let sync = AclSync {
+                mirror: &name,
+                source_cluster_id: &source_cluster_id,
+                rules: &AclRules::new(&rules)?,
+            };
+            let mut plan = sync.plan(image.acls().iter(), at_source, &missed_before);
+            let mut following = unmoved_topics(&image, &name);
+            following.extend(joining);
+            let scope = Scope::new(&image, &settings, &name, following, reverse);
+            let withheld = scope.withhold(&mut plan.changes);
+            let moved = scope.moved;
+            Ok(PlannedSync {
+                plan,
+                withheld,
+                moved,
+            })
+        });
+        planned.await.map_err(SourceError::Other)
     }
 
     /// Reports a mirror that has no sync although nobody has switched it off, unless this cluster
@@ -141,6 +188,7 @@ impl Refresher {
     /// Applies `changes` while the rules are those of `config` and the condition `holds`.
     async fn change_acls(
         &self,
+        decider: Decider,
         mirror: &Str,
         config: &MirrorConfig,
         changes: &[AclChange],
@@ -157,10 +205,24 @@ impl Refresher {
                 let records = changes.iter().filter_map(|change| change.record(image));
                 Ok(Decision::without_topics(records.collect()))
             };
-            let decided = self.decide(durable::SYNC_ACLS, mirror, decide).await;
+            let decided = match decider {
+                Decider::Coordinator => self.decide(durable::SYNC_ACLS, mirror, decide).await,
+                Decider::AnyBroker => self.broker.decide(durable::SYNC_ACLS, decide).await,
+            };
             decided.map_err(|error| SourceError::Other(error.to_string()))?;
         }
         Ok(())
+    }
+
+    /// Fails if [`Refresher::change_acls`] has left out one of `changes`.
+    fn check_applied(&self, changes: &[AclChange]) -> Result<(), SourceError> {
+        let image = self.broker.image();
+        match changes.iter().any(|it| it.record(&image).is_some()) {
+            true => Err(SourceError::Other(
+                "the mirror changed during the ACL sync".into(),
+            )),
+            false => Ok(()),
+        }
     }
 }
 
@@ -187,7 +249,7 @@ fn note_withheld(changes: &[AclChange], found: &mut Found) {
             (false, true) => (Cause::Acl, "not copied"),
             (false, false) => continue,
         };
-        let text = format!("{state}, because that may affect topics that are writable here");
+        let text = format!("{state}, because that may affect other topics of this cluster");
         found.note(cause, &change.acl.to_string(), &text);
     }
 }

@@ -96,6 +96,8 @@ impl Refresher {
             topics: at_source.into_iter().map(topic).collect(),
             ..Default::default()
         };
+        self.protect_new_topics(mirror, source, &mut request.topics)
+            .await;
         self.truncations.reject_unsafe(&mut request).await;
         let decide = move |image: &Image, planner: &mut dyn Planner| {
             if has_taken_over(image, &request.mirror) {

@@ -22,6 +22,7 @@ use crate::commands::{
     fulfil_wanted, grow_topic,
 };
 use crate::durable;
+use crate::error::MirrorError;
 use crate::history::{Event, EventKind};
 
 /// So many records fit one batch of the metadata log.
@@ -154,19 +155,22 @@ impl Refresher {
             return Ok(());
         }
         let (found, loops) = ask::joining(&self.broker, source, config, &plan.fulfil).await?;
-        for (topic, at_source) in found {
-            let partitions = Some(at_source.partitions);
-            if let Some(text) = loops.get(&topic) {
-                let error = Some(text.clone());
+        let mut topics = Vec::from_iter(found.into_iter().map(|(name, at_source)| AddTopic {
+            refused: loops.get(&name).cloned().map(MirrorError::Loop),
+            name,
+            source: Some(at_source),
+            fresh_id: Uuid::random(),
+            ..Default::default()
+        }));
+        self.protect_new_topics(mirror, source, &mut topics).await;
+        for add in topics {
+            let topic = add.name.clone();
+            let partitions = add.source.as_ref().map(|it| it.partitions);
+            if let Some(error) = &add.refused {
+                let error = Some(error.to_string());
                 wanted.insert(topic, WantedStatus { partitions, error });
                 continue;
             }
-            let add = AddTopic {
-                name: topic.clone(),
-                source: Some(at_source),
-                fresh_id: Uuid::random(),
-                ..Default::default()
-            };
             let m = mirror.clone();
             let decide = move |image: &Image, planner: &mut dyn Planner| {
                 Ok(Decision::without_topics(fulfil_wanted(

@@ -215,7 +215,7 @@ causes! {
     AclSync = "acl-sync" {
         kind: "refresh",
         attention: Attention::Problem,
-        check: Some((Item::Acls, CheckStatus::Warn)),
+        check: Some((Item::Acls, CheckStatus::Fail)),
         follows_source_fault: true,
         summary: "The ACL sync is failing",
         advice: CORRECT,

@@ -414,8 +414,14 @@ impl MirrorService {
         check_stored(excluded, &request.stored_exclude).await?;
         // Patterns that are only to be stored need no source: discovery looks for their topics.
         if !request.topics.is_empty() || !patterns.is_empty() {
-            let found = self.ask_source(&request, (&patterns, &exclude)).await?;
+            let (found, source) = self.ask_source(&request, (&patterns, &exclude)).await?;
             admit_found(rights, &mut request, found);
+            if !request.validate_only {
+                let topics = &mut request.topics;
+                self.refresher
+                    .protect_new_topics(&mirror, &source, topics)
+                    .await;
+            }
         }
         self.wait_released(&request).await;
         if request.validate_only {
@@ -462,13 +468,13 @@ impl MirrorService {
         Ok(results)
     }
 
-    /// Asks the source about everything that the request names; gives its topics with the answers.
-    /// Nothing has been changed when the source cannot be reached.
+    /// Asks the source about everything that the request names; gives its topics with the answers,
+    /// and the source that has answered. Nothing has been changed when it cannot be reached.
     async fn ask_source(
         &self,
         request: &AddTopics,
         patterns: (&Arc<Patterns>, &Arc<Patterns>),
-    ) -> Result<Vec<AddTopic>, MirrorError> {
+    ) -> Result<(Vec<AddTopic>, Arc<dyn Source>), MirrorError> {
         let mirror = &request.mirror;
         let image = self.broker.image();
         let config = MirrorConfig::of(&image, mirror, &self.broker.settings);
@@ -481,10 +487,12 @@ impl MirrorService {
         // address that was another cluster's): only a source that is asked afresh may be called
         // unreachable.
         let questions = async {
-            match self.questions(request, patterns, &config, &source).await {
-                Err(_) => self.questions(request, patterns, &config, &probe()).await,
-                answers => answers,
+            if let Ok(topics) = self.questions(request, patterns, &config, &source).await {
+                return Ok((topics, source.clone()));
             }
+            let fresh = probe();
+            let topics = self.questions(request, patterns, &config, &fresh).await?;
+            Ok((topics, fresh))
         };
         ask::within(PREFLIGHT_MS_MAX, questions)
             .await

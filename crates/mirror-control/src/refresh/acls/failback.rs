@@ -14,8 +14,8 @@ use tarn_mirror_source::seam::{Source, SourceError, SourceMirror};
 use tarn_types::topics::is_internal;
 use tarn_wire::{Str, Uuid};
 
-use super::members;
 use super::plan::{AclChange, AclSync};
+use super::{Decider, members};
 use crate::commands::{Decision, Planner, rejoin};
 use crate::durable;
 use crate::history::{Event, EventKind};
@@ -105,7 +105,8 @@ impl Refresher {
         let planned = topics.clone();
         let holds =
             move |image: &Image, mirror: &str| planned.is_subset(&rejoin::pending(image, mirror));
-        self.change_acls(mirror, config, &changes, holds).await?;
+        self.change_acls(Decider::Coordinator, mirror, config, &changes, holds)
+            .await?;
         let at_source: HashSet<&Acl> = at_source.iter().collect();
         for change in changes
             .iter()

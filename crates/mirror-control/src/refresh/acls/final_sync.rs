@@ -12,6 +12,7 @@ use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError, SourceMirror};
 use tarn_wire::Str;
 
+use super::Decider;
 use super::failback::{ReverseRules, local_acls};
 use super::plan::{AclChange, AclSync};
 use super::withheld::{Scope, moved_from_source};
@@ -82,14 +83,10 @@ impl Refresher {
         });
         let (changes, findings, moved) = planned.await.map_err(SourceError::Other)?;
         let holds = move |image: &Image, mirror: &str| moved_from_source(image, mirror) == moved;
-        self.change_acls(mirror, &config, &changes, holds).await?;
-        let image = self.broker.image();
-        match changes.iter().any(|it| it.record(&image).is_some()) {
-            true => Err(SourceError::Other(
-                "the mirror changed during the ACL sync".into(),
-            )),
-            false => Ok(findings),
-        }
+        self.change_acls(Decider::Coordinator, mirror, &config, &changes, holds)
+            .await?;
+        self.check_applied(&changes)?;
+        Ok(findings)
     }
 }
 
@@ -110,8 +107,8 @@ fn withheld(change: &AclChange) -> Finding {
         false => "destination",
     };
     let text = format!(
-        "ACL {} exists only on the {side}. Change it yourself, because it may affect topics that \
-         have already failed over",
+        "ACL {} exists only on the {side}. Change it yourself, because it may affect other topics \
+         of the destination",
         change.acl
     );
     Finding::blocker(FindingKind::Acl, text)

@@ -2,7 +2,8 @@
 //!
 //! 1. The source changes nothing that the users of a failed-over topic depend on. Denying
 //!    writes on the source, or deleting ACLs there, must not affect applications that have moved.
-//! 2. The source adds no ACL that matters only to the users of topics that do not come from it.
+//! 2. The source adds no ACL that matters only to the users of topics that do not come from it, and
+//!    it grants nothing on such a topic, not even by a prefix or a wildcard.
 //! 3. If two clusters sync each other's ACLs, at most one of them copies each ACL. Otherwise the
 //!    copy of a deleted ACL would bring it back.
 //! 4. A grant waits for a withheld DENY that narrows it.
@@ -52,6 +53,45 @@ fn other_topics(image: &Image, mirror: &str) -> BTreeSet<Str> {
     others.collect()
 }
 
+/// The principal of `mirror` at its source. The usual ACLs of a mirror have wildcards, and they
+/// open nothing here, because only this cluster has its credentials.
+fn own_principal(image: &Image, settings: &BrokerSettings, mirror: &str) -> Option<String> {
+    let user = MirrorConfig::of(image, mirror, settings).own_user(settings)?;
+    Some(format!("User:{user}"))
+}
+
+fn is_topic_grant(acl: &Acl) -> bool {
+    acl.resource_type == AclResourceType::Topic && acl.permission == Permission::Allow
+}
+
+/// The grants on topics that this cluster has only as copies from another source than that of
+/// `mirror`, and that are not among the ACLs `at_source`. May block.
+pub(super) fn foreign_grants(
+    image: &Image,
+    settings: &BrokerSettings,
+    mirror: &str,
+    at_source: &[Acl],
+) -> Vec<Acl> {
+    let source_of = |mirror: &str| image.mirror(mirror)?.get(SOURCE_CLUSTER_ID);
+    let (here, at_source) = (image.acls(), HashSet::<&Acl>::from_iter(at_source));
+    let mut grants = Vec::new();
+    for (other, _) in image.mirrors() {
+        let Some(source) = source_of(other).filter(|it| Some(*it) != source_of(mirror)) else {
+            continue;
+        };
+        let own = own_principal(image, settings, other);
+        let is_foreign = |(id, acl): &(Uuid, &Acl)| {
+            is_topic_grant(acl)
+                && own.as_deref() != Some(acl.principal.as_str())
+                && !at_source.contains(*acl)
+                && *id == copy_id(other, source, acl)
+                && here.ids_of(acl).all(|id| acl::is_synced(&id))
+        };
+        grants.extend(here.iter().filter(is_foreign).map(|(_, acl)| acl.clone()));
+    }
+    grants
+}
+
 /// The clients of some topics.
 struct Users<'a> {
     topics: &'a BTreeSet<Str>,
@@ -83,6 +123,8 @@ pub(super) struct Scope<'a> {
     pub moved: BTreeSet<Str>,
     /// See [`other_topics`].
     others: BTreeSet<Str>,
+    /// See [`own_principal`].
+    own_principal: Option<String>,
     /// The name and the source of each mirror whose sync is running.
     running: Vec<(Str, Str)>,
     /// The topics that the source mirrors from this cluster, with their ACLs.
@@ -112,6 +154,7 @@ impl<'a> Scope<'a> {
             following,
             moved: moved_from_source(image, mirror),
             others: other_topics(image, mirror),
+            own_principal: own_principal(image, settings, mirror),
             running: running.collect(),
             reverse_rules: ReverseRules::new(&reverse),
             reversed: reverse
@@ -138,8 +181,10 @@ impl<'a> Scope<'a> {
                 return is_needed && self.has_effect(change);
             }
             let is_foreign = !following.depend_on(acl);
+            let is_own = self.own_principal.as_deref() == Some(acl.principal.as_str());
+            let opens_topics = is_topic_grant(acl) && !is_own;
             moved.depend_on(acl)
-                || (is_foreign && others.depend_on(acl))
+                || ((is_foreign || opens_topics) && others.depend_on(acl))
                 || (self.reverse_rules.include(acl) && (is_foreign || reversed.depend_on(acl)))
         };
         let mut withheld = Vec::from_iter(changes.extract_if(.., is_withheld));
@@ -175,11 +220,8 @@ impl<'a> Scope<'a> {
 
     fn users<'t>(&self, topics: &'t BTreeSet<Str>, changes: &[AclChange]) -> Users<'t> {
         let known = self.here.iter().map(|(_, acl)| acl);
-        let grants = known.chain(changes.iter().map(|it| &it.acl)).filter(|acl| {
-            acl.resource_type == AclResourceType::Topic
-                && acl.permission == Permission::Allow
-                && acl.concerns(topics)
-        });
+        let all = known.chain(changes.iter().map(|it| &it.acl));
+        let grants = all.filter(|acl| is_topic_grant(acl) && acl.concerns(topics));
         let principals = grants.map(|acl| acl.principal.clone());
         Users {
             topics,
@@ -297,6 +339,7 @@ mod tests {
             following: BTreeSet::from([Str::from("t-mirrored")]),
             moved: local_if(matches!(setup, Setup::Moved | Setup::MovedAndOpen)),
             others: local_if(true),
+            own_principal: Some("User:mirror".into()),
             running: vec![("m".into(), "source".into())],
             reversed: local_if(is_two_way),
             reverse_rules: ReverseRules::new(reverse.as_slice()),
@@ -350,7 +393,11 @@ mod tests {
             (TwoWay, "allow both group new", Reported),
             (Deleted, "allow guest topic t-mirrored", Made),
             (Deleted, "allow guest group guests", Made),
-            (Deleted, "allow new topic t-+", Made),
+            (Deleted, "allow new topic t-m+", Made),
+            (Deleted, "allow new topic t-+", Reported),
+            (Deleted, "allow new topic *", Reported),
+            (Deleted, "allow mirror topic *", Made),
+            (Deleted, "deny new topic *", Made),
             (Deleted, "allow pilot topic t-local", Ignored),
             (Deleted, "deny * topic t-local", Ignored),
             (Deleted, "allow both topic t-+", Reported),
