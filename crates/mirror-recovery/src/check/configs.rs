@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use tarn_metadata::config::topic;
 use tarn_mirror_model::config::comparison::{Effect, translated};
 use tarn_mirror_source::seam::SourceError;
+use tarn_security::acl::Operation::DescribeConfigs;
 use tarn_security::acl::Resource;
 use tarn_wire::Str;
 
 use super::cluster::MIN_ISR;
 use super::facts::Facts;
-use super::local;
 use super::report::Item::Configs;
 use super::report::{Problem, Remedy, Report};
+use super::{grants, local};
 use crate::configs::ConfigDifference;
 
 const ALIGN: &str = "Set the source's value on this cluster, or copy a topic config with \
@@ -43,6 +44,14 @@ const WEAKER: Problem<'_> = Configs.warn(
     "Configs that offer less than at the source:",
     ALIGN,
     Remedy::ConfigureBrokers,
+);
+/// The name in `mirror.check.ignore.names` that accepts [`UNCOMPARED`].
+const ACCEPTANCE: &str = "broker-configs";
+const UNCOMPARED: Problem<'_> = Configs.warn(
+    "The source's broker configs are unknown, so a new topic may keep less on this cluster",
+    "Grant the mirror's principal DESCRIBE_CONFIGS on the source cluster. Or compare the retention \
+     and the limits of the brokers yourself, and add broker-configs to mirror.check.ignore.names.",
+    Remedy::ConfigureSource,
 );
 const UNREAD: Problem<'_> = Configs.unknown(
     "The source did not report its current state",
@@ -112,6 +121,27 @@ fn lacks_replicas(facts: &Facts, found: &ConfigDifference) -> bool {
     })
 }
 
+/// Hosted services often withhold the broker configs, so this is no reason to stop a switchover.
+fn uncompared_brokers(facts: &Facts, error: &SourceError, report: &mut Report) {
+    let summary = "Topic and group configs are synced; broker configs were not compared";
+    report.passing(Configs, summary);
+    let grant = grants::missing(
+        facts,
+        report.principal(),
+        DescribeConfigs,
+        Resource::CLUSTER,
+    );
+    // The item reports a source that does not respond at all.
+    let is_settled = facts.survey.broker_ids.error.is_some() || facts.ignored.matches(ACCEPTANCE);
+    let problem = match error {
+        _ if is_settled => Configs.note(),
+        SourceError::Denied(_) => UNCOMPARED.with(grants::remedy(grant.as_ref())),
+        _ => UNCOMPARED,
+    };
+    let text = format_args!("The source did not report its broker configs: {error}");
+    report.add(problem, &[], text);
+}
+
 pub(super) fn check(facts: &Facts, report: &mut Report) {
     report.passing(Configs, "Topic and group configs are synced");
     let errors = &facts.config_errors;
@@ -120,15 +150,8 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
         (None, None | Some(SourceError::Denied(_) | SourceError::Unsupported(_))) => {}
         (Some(error), _) | (None, Some(error)) => report.add(UNREAD, &[], error),
     }
-    // Mirroring does not need this permission, and hosted services often withhold it.
     if let Some(error) = &errors.broker {
-        let summary = "Topic and group configs are synced; broker configs were not compared";
-        report.passing(Configs, summary);
-        let text = format!(
-            "The source did not report its broker configs, for which the mirror needs \
-             DESCRIBE_CONFIGS on the cluster: {error}"
-        );
-        report.add(Configs.note(), &[], text);
+        uncompared_brokers(facts, error, report);
     }
     let reported = facts.brokers.values().flatten().flatten();
     let expiring = local::expiring_findings(reported).filter_map(|finding| finding.topic);
