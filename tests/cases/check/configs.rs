@@ -10,12 +10,14 @@ use tarn_tests::driver::Cluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
+use tarn_tests::sasl::PLAIN_MODULE;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
+use super::remedies::login;
 use super::{ANY_DISK, NO_GAP, Tool};
 use crate::fixture::{open_transactional, unique};
-use crate::security::acls::{call, call_until};
+use crate::security::acls::{call, call_until, grant, guarded};
 
 const DAY_MS: i64 = 86_400_000;
 const NO_VERIFY: (&str, &str) = ("mirror.check.ignore.items", "verify,topics");
@@ -299,6 +301,44 @@ fn a_topic_that_is_created_after_a_switchover_gets_the_defaults_of_kafka() {
     let shown = cluster.call("topic_config", json!({"topic": "ledger"}));
     assert_eq!(shown["configs"]["retention.ms"], "-1");
     assert_eq!(cluster.consume("ledger", 0, false).len(), 11);
+}
+
+#[test]
+fn hidden_broker_configs_fail_the_strict_check_but_stop_no_switchover() {
+    let settings = guarded(&["mirror"]).with("", SMALL);
+    let source = Tarn::start_with(&settings.pairs());
+    create_aged(&source.cluster(), "t", json!({}), 0);
+    let acls = [
+        "allow all topic *",
+        "allow all group *",
+        "allow describe cluster",
+    ];
+    grant(
+        &mut RawClient::connect(source.port()).unwrap(),
+        "mirror",
+        &acls,
+    );
+    let login = login("PLAIN", PLAIN_MODULE, "mirror");
+    let mut configs = Vec::from_iter(login.iter().map(|(key, value)| (*key, value.as_str())));
+    configs.push(("mirror.acl.sync.enable", "false"));
+    let tarn = mirror(
+        &source.cluster(),
+        &settings.bootstrap("USERS"),
+        &["t"],
+        &configs,
+    );
+    let tool = Tool(tarn.bootstrap());
+    let report = tool.expect("configs=warn");
+    assert_eq!(
+        report.item("configs")["remedies"][0]["kind"],
+        "grant-at-source"
+    );
+    assert_eq!(tool.run("check m --strict").code, 4);
+    tool.set("mirror.check.ignore.names=broker-configs");
+    expect_output(&tool, "check m --strict", 0, &[]);
+    tool.ok("config m --unset mirror.check.ignore.names --yes");
+    tool.expect("configs=warn");
+    tool.ok("promote m --all --quiet-period 200ms --no-fence --yes");
 }
 
 fn assert_classified(kafka: &Kafka) {

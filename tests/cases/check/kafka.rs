@@ -76,7 +76,7 @@ impl World {
         };
         set_scram_user(world.kafka.port(), "mirror", PASSWORD);
         let needed = "read topic *,describe_configs topic *,describe group *,\
-                      describe_configs group *,describe cluster";
+                      describe_configs group *,describe cluster,describe_configs cluster";
         let needed = Vec::from_iter(needed.split(',').map(|it| format!("allow {it}")));
         grant(&mut world.at_source, "mirror", &needed);
         for port in [world.kafka.port(), world.tarn.port()] {
@@ -324,13 +324,14 @@ fn principals(world: &mut World) {
     of_cluster["ResourceTypeFilter"] = json!(4);
     let filters = json!({"Filters": [of_cluster]});
     call_until(&mut world.at_source, 0, "DeleteAcls", 3, filters);
-    let report = tool.expect("credentials=unknown acls=unknown fences=unknown");
+    let report = tool.expect("credentials=unknown acls=unknown fences=unknown configs=warn");
     assert!(
         report.item("acls")["remedy"]
             .to_string()
             .contains("DESCRIBE")
     );
     tool.follow_as("grant-at-source", "acls", &scram("admin"));
+    tool.follow_as("grant-at-source", "configs", &scram("admin"));
     tool.expect("");
 }
 

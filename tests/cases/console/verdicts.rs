@@ -167,7 +167,10 @@ impl Site {
         kafka.produce_many("t", 1, 1, 10, json!({}));
         self.write_credentials(PASSWORD);
         let source = self.source.bootstrap("USERS");
-        self.ok(&format!("create m --source {source} --config-file FILE"));
+        let public = "--set mirror.acl.sync.enable=false";
+        self.ok(&format!(
+            "create m --source {source} --config-file FILE {public}"
+        ));
         self.ok(&format!("{} --yes", self.next_command()));
         let configs = self.console.call("GET", "mirrors/m/configs", "");
         let configs = configs.unwrap().to_string();

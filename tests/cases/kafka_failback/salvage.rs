@@ -407,6 +407,7 @@ fn a_fenced_source_is_salvaged_with_read_alone() {
         ("security.protocol", "SASL_PLAINTEXT"),
         ("sasl.mechanism", "PLAIN"),
         ("sasl.jaas.config", &login),
+        ("mirror.acl.sync.enable", "false"),
     ];
     tarn.create_mirror("m", &settings.bootstrap("USERS"), &properties);
     mirror_and_fail_over(&source.cluster(), &tarn, "t", 1);

@@ -332,7 +332,9 @@ fn a_request_reads_no_file_and_no_variable_that_the_broker_has_not_allowed() {
         .mirrors(&client, &site.authority.issue("unused"))
         .remove(1)
         .1;
-    let good = good.set("bootstrap.servers", "localhost:1");
+    let good = good
+        .set("bootstrap.servers", "localhost:1")
+        .set("mirror.acl.sync.enable", false);
     let create = |tarn: &Tarn, name: &str, keys: &Settings| {
         let file = tarn.mirror_config(name, "", &keys.pairs());
         let arguments = ["--mirror", name, "--mirror-config", &file];

@@ -202,6 +202,7 @@ fn a_topic_that_may_be_compacted_and_a_truncated_partition_are_copied_whole() {
         ("security.protocol", "SASL_PLAINTEXT"),
         ("sasl.mechanism", "PLAIN"),
         ("sasl.jaas.config", &jaas),
+        ("mirror.acl.sync.enable", "false"),
         ("mirror.start.position", "latest"),
         ("mirror.allow.full.truncation", "true"),
     ];

@@ -281,6 +281,7 @@ fn a_retention_that_becomes_readable_was_not_lowered() {
         ("security.protocol", "SASL_PLAINTEXT"),
         ("sasl.mechanism", "PLAIN"),
         ("sasl.jaas.config", &login),
+        ("mirror.acl.sync.enable", "false"),
     ];
     tarn.create_mirror("m", &settings.bootstrap("USERS"), &properties);
     succeeds(at, &format!("config m {REFRESH} {ARCHIVE}"));

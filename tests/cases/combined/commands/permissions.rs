@@ -9,6 +9,7 @@ use crate::subcommands::{json, shell};
 
 const QUICK_REFRESH: (&str, &str) = ("mirror.metadata.refresh.interval.ms", "200");
 const SYNC: &str = "mirror.acl.sync.enable";
+const UNKNOWN_TOPIC: i64 = 3;
 const OPEN: (&str, &str) = ("allow.everyone.if.no.acl.found", "true");
 
 /// Runs a command of `tarn mirror` as the user `ops`.
@@ -81,6 +82,116 @@ fn a_new_mirror_syncs_acls_and_its_unchanged_file_changes_nothing() {
     as_admin(tarn, &format!("config m --unset {SYNC} --yes"), 0, &[]);
     assert_eq!(apply(), json!([]));
     assert!(!as_admin(tarn, "config m", 0, &[]).contains(SYNC));
+}
+
+/// A source on which `ops` may read `salaries`, but no ACL.
+fn source_that_hides_its_acls() -> Secured {
+    let source = Secured::start(&[]);
+    acls::create_topic(&mut admin(source.tarn.port()), "salaries");
+    source.grant("alice", &["allow read topic salaries"]);
+    source.grant("ops", &["allow all topic salaries"]);
+    source.await_fetch_error("ops", "salaries", 0);
+    source
+}
+
+/// Writes the file `login` of a mirror that logs in to `source` as `ops`.
+fn write_login(tarn: &Tarn, source: &Secured) {
+    let address = format!("127.0.0.1:{}", source.users_port);
+    let login = credentials("ops").set("bootstrap.servers", address);
+    let login = with_settings(String::new(), &login.pairs());
+    fs::write(tarn.dir().join("login"), login).unwrap();
+}
+
+#[test]
+fn a_restricted_source_is_not_copied_to_a_cluster_without_an_authorizer() {
+    let (source, tarn) = (source_that_hides_its_acls(), &start(&[]));
+    write_login(tarn, &source);
+    let create = "create m --config-file login --set mirror.topics.include=salaries";
+    let rejection = "has an authorizer, but this cluster has none";
+    as_admin(tarn, create, 1, &[rejection]);
+    as_admin(
+        tarn,
+        &format!("{create} --set {SYNC}=true"),
+        1,
+        &[rejection],
+    );
+    let unreachable = "--source 127.0.0.1:1 --allow-unreachable";
+    as_admin(tarn, &format!("{create} {unreachable}"), 1, &["may have"]);
+    assert_eq!(json(tarn, "list")["mirrors"], json!([]));
+
+    let anonymous = format!("create anonymous --source {}", source.tarn.bootstrap());
+    as_admin(tarn, &anonymous, 0, &[]);
+    let log_in = "config anonymous --config-file login --yes";
+    as_admin(tarn, log_in, 1, &[rejection]);
+    as_admin(tarn, &format!("{log_in} --set {SYNC}=false"), 0, &[]);
+
+    source.grant("ops", &["allow describe cluster"]);
+    as_admin(tarn, &format!("{create} --set {SYNC}=false"), 0, &[]);
+    await_acls_item(tarn, "warn", "has no authorizer");
+    // A mirror of an earlier release keeps copying, and can change its login.
+    as_admin(tarn, &format!("config m --unset {SYNC} --yes"), 0, &[]);
+    await_acls_item(tarn, "fail", "has no authorizer");
+    as_admin(tarn, "config m --config-file login --yes", 0, &[]);
+    write(source.tarn.port(), "salaries", 0, 1);
+    await_output(tarn, "--describe --json", |text| {
+        text.contains(r#""destinationOffset":1"#)
+    });
+}
+
+#[test]
+fn a_copy_is_not_created_before_its_acls() {
+    let (source, node) = (source_that_hides_its_acls(), Secured::start(&[OPEN]));
+    let tarn = &node.tarn;
+    write_login(tarn, &source);
+    let (key, interval) = NO_REFRESH;
+    let create = format!("create m --config-file login --set {key}={interval}");
+    as_admin(tarn, &create, 0, &[]);
+    let open = "every client could read it";
+    run(tarn, "--add --topic salaries", 1, &[open]);
+    as_admin(
+        tarn,
+        "config m --set mirror.topics.include=sal.* --yes",
+        0,
+        &[],
+    );
+    await_output(tarn, "--describe", |text| text.contains(open));
+    assert_eq!(node.fetch_error("bob", "salaries"), UNKNOWN_TOPIC);
+
+    source.grant("ops", &["allow describe cluster"]);
+    let (key, interval) = QUICK_REFRESH;
+    as_admin(tarn, &format!("config m --set {key}={interval}"), 0, &[]);
+    wait::until(LIMIT, "the copy exists", || {
+        let codes = ["bob", "alice"].map(|user| node.fetch_error(user, "salaries"));
+        assert_ne!(codes[0], 0);
+        (codes == [DENIED, 0])
+            .then_some(())
+            .ok_or(format!("{codes:?}"))
+    });
+}
+
+#[test]
+fn a_wildcard_of_one_source_opens_no_topic_of_another() {
+    let [lax, strict, node] = [(); 3].map(|()| Secured::start(&[]));
+    let tarn = &node.tarn;
+    lax.grant("bob", &["allow read topic *"]);
+    mirror(lax.tarn.port(), tarn, &["news"], &[QUICK_REFRESH]);
+    node.await_fetch_error("bob", "news", 0);
+    acls::create_topic(&mut admin(strict.tarn.port()), "salaries");
+    tarn.create_mirror("strict", &strict.tarn.bootstrap(), &[]);
+    let add = "--add --mirror strict --topic salaries";
+    run(tarn, add, 1, &["copied from another source"]);
+    lax.revoke_all("bob");
+    node.await_fetch_error("bob", "news", DENIED);
+    run(tarn, add, 0, &[]);
+
+    lax.grant("bob", &["allow read topic *"]);
+    await_problem(tarn, Some("may affect other topics"));
+    await_acls_item(tarn, "fail", "User:bob");
+    assert_eq!(node.fetch_error("bob", "salaries"), DENIED);
+    node.grant("bob", &["allow read topic *"]);
+    await_problem(tarn, None);
+    acls::create_topic(&mut admin(strict.tarn.port()), "bonuses");
+    run(tarn, "--add --mirror strict --topic bonuses", 0, &[]);
 }
 
 #[test]

@@ -130,7 +130,7 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
         "allow describe group g",
     ]);
     let configs = credentials("mirror").set("bootstrap.servers", settings.bootstrap("USERS"));
-    let configs = configs.set(NO_CHECK.0, NO_CHECK.1);
+    let configs = configs.set(NO_CHECK.0, NO_CHECK.1).set(SYNC_ACLS.0, false);
     mirror(source.port(), &tarn, &["t", "opaque"], &configs.pairs());
 
     let retention = "Topic opaque: the source's retention is unknown";

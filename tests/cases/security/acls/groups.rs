@@ -19,14 +19,14 @@ const MIRROR_DENIED: i64 = 143;
 const HIDDEN: &str = "the mirror sees no group and lacks DESCRIBE on the source cluster";
 
 /// Mirrors the topic `t` as the user `mirror`.
-fn mirror_as_user(tarn: &Tarn, source: &str) {
+fn mirror_as_user(tarn: &Tarn, source: &str, configs: &[(&str, &str)]) {
     let jaas = format!("{PLAIN_MODULE} required username=\"mirror\" password=\"{PASSWORD}\";");
     let login = [
         ("security.protocol", "SASL_PLAINTEXT"),
         ("sasl.mechanism", "PLAIN"),
         ("sasl.jaas.config", &jaas),
     ];
-    tarn.create_mirror("m", source, &login);
+    tarn.create_mirror("m", source, &[&login, configs].concat());
     tarn.add_topics("m", "t");
 }
 
@@ -59,8 +59,8 @@ fn a_mirror_from_which_kafka_may_hide_every_group_is_neither_healthy_nor_ready()
     create_topic(&mut admin, "t");
     write_one(&mut admin, "t");
     Groups::at(source.port(), "t").commit("billing", 1);
-    let tarn = Tarn::start();
-    mirror_as_user(&tarn, &theirs.bootstrap("USERS"));
+    let (tarn, public) = (Tarn::start(), ("mirror.acl.sync.enable", "false"));
+    mirror_as_user(&tarn, &theirs.bootstrap("USERS"), &[public]);
     text(&tarn, "config m --set mirror.check.interval.ms=0 --yes");
     tarn.await_caught_up(&source.cluster(), "t", 1, SOON);
     await_verdicts(&tarn, ["problems", "fail"]);
@@ -107,7 +107,7 @@ fn offsets_are_synced_and_shown_only_of_groups_that_may_be_described() {
         Groups::at(source.port(), "t").commit(group, 1);
     }
     let tarn = Tarn::start_with(&ours.pairs());
-    mirror_as_user(&tarn, &theirs.bootstrap("USERS"));
+    mirror_as_user(&tarn, &theirs.bootstrap("USERS"), &[]);
     let mut here = Groups::at(tarn.port(), "t");
     here.await_offset("team-a", 1);
     assert_eq!(here.sync("m")["SkippedGroups"], 1);

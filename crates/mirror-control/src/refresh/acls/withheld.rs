@@ -53,8 +53,8 @@ fn other_topics(image: &Image, mirror: &str) -> BTreeSet<Str> {
     others.collect()
 }
 
-/// The principal of `mirror` at its source. The usual ACLs of a mirror have wildcards, and they
-/// open nothing here, because only this cluster has its credentials.
+/// The principal of `mirror` at its source. Its grants are copied even if they have wildcards, as
+/// they usually do, because this cluster holds its credentials.
 fn own_principal(image: &Image, settings: &BrokerSettings, mirror: &str) -> Option<String> {
     let user = MirrorConfig::of(image, mirror, settings).own_user(settings)?;
     Some(format!("User:{user}"))
