@@ -1,7 +1,7 @@
 //! A mirror without any config of its archive can undo a deletion, and returns only what the source
 //! had. `tests/diagnoses/scripts.txt` describes the lines of the scripts.
 
-use tarn_model::incident::Shape;
+use tarn_model::incident::{Printed, Shape};
 
 use crate::{judge_script, judge_script_on};
 
@@ -96,6 +96,40 @@ fn an_undo_returns_no_truncated_record_from_a_replica_that_was_moved_away() {
         judge_script_on([Shape::Single, Shape::Combined], &script, |printed| {
             let text = &printed[0].text;
             assert!(text.starts_with("exit code 0"), "{text}");
+        });
+    }
+}
+
+/// The topic has its first point on broker 1, and returns there after the deletion.
+#[test]
+fn points_that_only_a_stopped_broker_has_are_found_between_others() {
+    for first_write in ["", "A write t 0"] {
+        let script = format!(
+            "{CREATE} --set mirror.archive.point.interval.ms=5000
+            {first_write}
+            run add m t --replication-factor 1
+            B reassign 1
+            settle
+            B reassign 3
+            settle
+            A write t 1
+            settle
+            A delete-records -1
+            settle
+            B reassign 1
+            settle
+            print restore m --list
+            kill B3
+            settle
+            print restore m --list"
+        );
+        judge_script_on([Shape::Single, Shape::Combined], &script, |printed| {
+            let warns = |printed: &Printed| printed.text.contains("no running broker has");
+            assert_eq!(
+                [0, 1].map(|at| warns(&printed[at])),
+                [false, true],
+                "{printed:?}"
+            );
         });
     }
 }

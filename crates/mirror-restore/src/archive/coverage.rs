@@ -36,16 +36,21 @@ pub(super) struct Holders {
 /// What is known of one topic in a point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Coverage {
-    /// The topic had no records, which says nothing about the later points.
-    Empty,
+    /// The topic had no records, which says nothing about the later points. The number is the sum
+    /// of its end offsets, so two points differ if the topic had records between them.
+    Empty(i64),
     Complete,
+    /// It is complete, but a broker that is down may be the only one that has later points.
+    Moved,
     Lost,
 }
 
-/// The first of some points that can be restored.
+/// The search for the points that are lost.
 struct Search<'a> {
     archive: &'a Arc<Archive>,
     mirror: &'a Str,
+    /// One of the brokers that are down.
+    stopped: Option<NodeId>,
     probed: BTreeMap<i64, BTreeMap<Uuid, Coverage>>,
     deadline: Instant,
 }
@@ -88,30 +93,63 @@ impl Search<'_> {
         }
     }
 
-    async fn coverage(&mut self, topic_id: Uuid, time_ms: i64) -> Option<Coverage> {
-        if !self.probed.contains_key(&time_ms) && self.probed.len() < PROBES_MAX {
-            let mut topics = BTreeMap::new();
-            for (key, holders) in self
-                .archive
-                .holders(self.mirror, time_ms, None, None)
-                .await
-                .ok()?
-            {
-                let coverage = topics.entry(key.topic_id).or_insert(Coverage::Complete);
-                if *coverage != Coverage::Lost && !self.is_complete(key, &holders, time_ms).await? {
-                    *coverage = Coverage::Lost;
+    async fn probe(&self, time_ms: i64) -> Option<BTreeMap<Uuid, Coverage>> {
+        let ask = |drained| self.archive.holders(self.mirror, time_ms, None, drained);
+        let mut topics = BTreeMap::new();
+        for (key, holders) in ask(None).await.ok()? {
+            let log = &holders.log;
+            let coverage = topics.entry(key.topic_id).or_insert(Coverage::Empty(0));
+            *coverage = match *coverage {
+                Coverage::Lost => continue,
+                Coverage::Empty(ends) if log.start_offset == log.end_offset => {
+                    Coverage::Empty(ends.saturating_add(log.end_offset))
+                }
+                _ if self.is_complete(key, &holders, time_ms).await? => Coverage::Complete,
+                _ => Coverage::Lost,
+            };
+        }
+        if self.stopped.is_some() {
+            for (key, holders) in ask(self.stopped).await.ok()? {
+                if topics.get(&key.topic_id) == Some(&Coverage::Complete)
+                    && !self.is_complete(key, &holders, time_ms).await?
+                {
+                    topics.insert(key.topic_id, Coverage::Moved);
                 }
             }
+        }
+        Some(topics)
+    }
+
+    async fn coverage(&mut self, topic_id: Uuid, time_ms: i64) -> Option<Coverage> {
+        if !self.probed.contains_key(&time_ms) && self.probed.len() < PROBES_MAX {
+            let topics = self.probe(time_ms).await?;
             self.probed.insert(time_ms, topics);
         }
         let found = self.probed.get(&time_ms)?.get(&topic_id);
-        Some(found.copied().unwrap_or(Coverage::Empty))
+        Some(found.copied().unwrap_or(Coverage::Empty(-1)))
+    }
+
+    /// The last of the ascending `times` whose point has lost a topic's records. It passes over
+    /// each run of points with the same coverage.
+    async fn last_lost_ms(&mut self, topic_id: Uuid, mut times: &[i64]) -> Option<i64> {
+        let mut lost_ms = None;
+        // The first point usually settles it.
+        while let Some(first_ms) = times.first()
+            && let Some(leading) = self.coverage(topic_id, *first_ms).await
+            && leading != Coverage::Complete
+            && let Some(count) = self.count(topic_id, times, leading).await
+        {
+            if leading == Coverage::Lost {
+                lost_ms = Some(times[count - 1]);
+            }
+            times = &times[count..];
+        }
+        lost_ms
     }
 
     /// How many of the first `times` have the coverage `leading`, by bisection.
     async fn count(&mut self, topic_id: Uuid, times: &[i64], leading: Coverage) -> Option<usize> {
         let mut unknown = 0..times.len();
-        // The first point usually settles it.
         let mut next = 0;
         while !unknown.is_empty() {
             if self.coverage(topic_id, times[next]).await? == leading {
@@ -133,7 +171,7 @@ pub(super) fn times_of<'a>(topic: &ArchiveTopic, times: &'a [i64]) -> &'a [i64] 
 }
 
 impl Archive {
-    /// Who has the partitions of a point that have records, or `only` some of them. With a broker
+    /// Who has the records of the partitions of a point, or `only` of some of them. With a broker
     /// that is `drained`, the others count only if they also have every later point.
     pub(super) async fn holders(
         self: &Arc<Self>,
@@ -157,9 +195,11 @@ impl Archive {
         for topic in &point.topics {
             for (partition_index, partition) in (0..).zip(&topic.partitions) {
                 let key = TopicIdPartition::new(Uuid(topic.id), partition_index);
-                let is_wanted = only.is_none_or(|only| only.contains(&key));
-                if is_wanted && partition.start_offset < partition.end_offset {
-                    all.entry(key).or_default().log = partition.clone();
+                if only.is_some_and(|only| !only.contains(&key)) {
+                    continue;
+                }
+                all.entry(key).or_default().log = partition.clone();
+                if partition.start_offset < partition.end_offset {
                     request.partitions.push(RestorePartition {
                         topic_name: topic.name.as_str().into(),
                         partition_index,
@@ -219,23 +259,22 @@ impl Archive {
         topics: &mut [ArchiveTopic],
         times: &[i64],
     ) -> Option<Str> {
+        let image = self.broker.image();
         let mut search = Search {
             archive: self,
             mirror,
+            stopped: image
+                .brokers()
+                .values()
+                .find(|it| it.fenced)
+                .map(|it| it.id),
             probed: BTreeMap::new(),
             deadline: Instant::now() + BUCKET_WAIT_MAX,
         };
         let mut affected = None;
         for topic in topics {
             let times = times_of(topic, times);
-            let Some(empty) = search.count(topic.topic_id, times, Coverage::Empty).await else {
-                break;
-            };
-            let times = &times[empty..];
-            let Some(lost) = search.count(topic.topic_id, times, Coverage::Lost).await else {
-                break;
-            };
-            if let Some(last_ms) = times[..lost].last() {
+            if let Some(last_ms) = search.last_lost_ms(topic.topic_id, times).await {
                 topic.first_ms = last_ms + 1;
                 affected = Some(&topic.topic_name);
             }
