@@ -333,7 +333,7 @@ impl Undo<'_> {
 
     async fn run_steps(&mut self) -> Result<()> {
         // They need the plan of the restore, which the staging consumes.
-        let announcements = self.announcements();
+        let mut announcements = self.announcements();
         self.stage().await?;
         let context = &self.context;
         let (topics, loads) = (&mut self.topics, &self.loads);
@@ -391,11 +391,11 @@ impl Undo<'_> {
             topic.step = Step::Verified;
             context.save(topic).await?;
         }
-        self.clean_up(&announcements).await
+        self.clean_up(&mut announcements).await
     }
 
     /// Steps 7 to 10.
-    async fn clean_up(&mut self, announcements: &[MirrorArchiveRequest]) -> Result<()> {
+    async fn clean_up(&mut self, announcements: &mut [MirrorArchiveRequest]) -> Result<()> {
         let context = &self.context;
         self.resume_compaction().await?;
         // All topics are added before the first wait, so that the mirror copies them together.
@@ -409,9 +409,13 @@ impl Undo<'_> {
                 staging::await_mirrored(context, topic).await?;
             }
             let announced = announcements
-                .iter()
+                .iter_mut()
                 .find(|it| it.topics.contains(&topic.name));
-            marks::store_finished(context, topic, announced.map(|it| it.since_ms)).await?;
+            let restored_ms = announced.as_ref().map(|it| it.since_ms);
+            marks::store_finished(context, topic, restored_ms).await?;
+            if let Some(request) = announced {
+                Box::pin(marks::cover_followed(context, topic, request)).await;
+            }
         }
         staging::remove(context, &self.topics, Step::Verified).await?;
         let unchanged = self.report.unchanged.iter().map(Str::from);
@@ -422,8 +426,8 @@ impl Undo<'_> {
         self.effects
             .advise(&context.target, &mut self.report.warnings);
         for broker in context.tarn.cluster.view().brokers.into_keys() {
-            for request in announcements {
-                // Without it, the broker only reports the deletion for the rest of the hour.
+            for request in &*announcements {
+                // Without it, the broker reports the deletion until the command is repeated.
                 let _ = context.admin.call_own_at(broker, request).await;
             }
         }

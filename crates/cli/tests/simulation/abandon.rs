@@ -162,7 +162,7 @@ fn records_that_expire_during_an_undo_are_no_loss() {
 /// The mirror then follows the deletion, so the staging topic has the last copy.
 fn stopped_undo_of_table() -> String {
     format!(
-        "{CREATE} --set mirror.archive.retention.ms=0
+        "{CREATE}
         A set-policy t compact,delete
         A write-dated t old
         A write t 1
@@ -269,7 +269,6 @@ fn a_kept_staging_topic_is_named_and_returns_no_accepted_record_without_consent(
     let script = format!(
         "{}
         run undo m t --abandon --yes
-        run config m --set mirror.archive.retention.ms=600000 --yes
         settle
         print accept m t --yes
         print purge m t --dry-run
@@ -301,7 +300,7 @@ fn an_abandoned_undo_keeps_the_last_copy_and_continues_only_by_force() {
         "{}
         print-json undo m t --abandon --yes
         A expect-compaction resumed
-        await healthy
+        await deletion
         print undo m t --abandon --yes
         A limit-timestamp-age t 86400000
         run undo m t --force --yes

@@ -16,13 +16,16 @@ use serde_json::json;
 use tarn_admin::archive::request;
 use tarn_admin::brokers::{Offsets, Result};
 use tarn_admin::{Admin, AdminError, Description};
+use tarn_client::Bound;
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::notice::Cause;
 use tarn_wire::messages::MirrorArchiveRequest;
 use tarn_wire::{Str, Uuid};
 
 use crate::undo::checkpoint::{Checkpoint, Mistake, Receipt, Returned};
-use crate::undo::context::{Context, STAGING_PREFIX, Step, TopicUndo, parse, staging_name};
+use crate::undo::context::{
+    Context, STAGING_PREFIX, Step, TopicUndo, parse, staging_key, staging_name,
+};
 use crate::undo::obstacle::Obstacle;
 use crate::undo::report::rollback_text;
 
@@ -189,6 +192,31 @@ pub(crate) async fn store_finished(
         receipts.insert(key, json!(receipt));
     }
     context.store(receipts).await
+}
+
+/// An undo from a paused topic is planned before the mirror follows the deletion. If the mirror has
+/// since followed no more than the undo has returned, its `announcement` covers that time.
+pub(crate) async fn cover_followed(
+    context: &Context<'_>,
+    topic: &TopicUndo,
+    announcement: &mut MirrorArchiveRequest,
+) {
+    if !topic.is_snapshot() || topic.is_lost() {
+        return;
+    }
+    let now_ms = tarn_types::now_ms();
+    let keys = topic.keys();
+    let staged = Vec::from_iter(keys.iter().map(staging_key));
+    let before = context.tarn.list_offsets(&staged, Bound::LogStart).await;
+    let after = context.tarn.list_offsets(&keys, Bound::LogStart).await;
+    let (Ok(before), Ok(after)) = (before, after) else {
+        return;
+    };
+    let mut logs = topic.partitions.iter().zip(before).zip(after);
+    if logs.all(|((state, before), after)| after <= state.lost.last().map_or(before, |it| it.end)) {
+        announcement.since_ms = topic.task.planned_ms;
+        announcement.time_ms = now_ms;
+    }
 }
 
 /// `returned` is for the first partitions. Only the first `partitions_on_tarn` can have a receipt.
