@@ -98,7 +98,7 @@ groups:
             mirror truncated list {{ $labels.mirror }}` shows the saved records.
 
       - alert: TarnMirrorUnusualDeletion
-        expr: time() - tarn_mirror_last_unusual_deletion_timestamp_seconds < 3600
+        expr: tarn_mirror_last_unusual_deletion_timestamp_seconds > 0
         labels: {severity: critical}
         annotations:
           summary: >-

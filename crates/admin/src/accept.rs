@@ -102,6 +102,7 @@ struct Candidate<'a> {
     /// The error says why the source has not reported it.
     fate: Result<Fate, &'a str>,
     rows: Vec<&'a PartitionRow>,
+    /// Records were deleted, or the topic has become compacted.
     has_deletion_notice: bool,
     has_loss_notice: bool,
     has_archive: bool,
@@ -175,13 +176,15 @@ impl Candidate<'_> {
         let is_new = (0..)
             .zip(&start_offsets)
             .any(|(partition, offset)| *offset > accepted.start_offset(self.topic_id, partition));
-        Ok(is_new.then(|| PlannedAcceptance {
-            topic: name.to_owned(),
-            kind: DeletionKind::DeletedRecords,
-            deleted_records: Some(0),
-            start_offsets,
-            topic_id: self.topic_id,
-        }))
+        Ok(
+            (is_new || self.has_deletion_notice).then(|| PlannedAcceptance {
+                topic: name.to_owned(),
+                kind: DeletionKind::DeletedRecords,
+                deleted_records: Some(0),
+                start_offsets,
+                topic_id: self.topic_id,
+            }),
+        )
     }
 }
 
@@ -237,7 +240,8 @@ impl Admin {
                         known => Ok(known),
                     },
                     rows: Vec::from_iter(description.rows.iter().filter(|row| row.topic == *name)),
-                    has_deletion_notice: has_notice(&description, Cause::Deletion, name),
+                    has_deletion_notice: has_notice(&description, Cause::Deletion, name)
+                        || has_notice(&description, Cause::Compacted, name),
                     has_loss_notice: has_notice(&description, Cause::LostTopic, name),
                     has_archive: plan.retention_ms.is_some(),
                 }
@@ -371,6 +375,7 @@ mod tests {
             (present, Failed, Some(5), [false, true], None),
             (present, Mirroring, Some(9), [false, false], Some(Some(DeletedRecords))),
             (present, Mirroring, Some(5), [false, false], Some(None)),
+            (present, Mirroring, Some(5), [true, false], Some(Some(DeletedRecords))),
             (present, Mirroring, None, [false, false], None),
             (present, Paused, Some(9), [false, false], None),
         ];

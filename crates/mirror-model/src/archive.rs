@@ -113,7 +113,7 @@ pub const PAUSED_COMPACTION_LAGS_MS: std::ops::RangeInclusive<i64> =
 
 /// How long before the time in its notice a deletion may have happened at the source.
 const DELETION_LEAD_MS: i64 = 5_000;
-/// For how long a deletion is reported, and for how long a lowered retention is remembered.
+/// How long a lowered retention is remembered, and the least time for which a deletion is open.
 pub const DELETION_MEMORY_MS: i64 = 3_600_000;
 
 /// The `--since` that undoes a deletion with this time in its notice. It is a whole second.

@@ -24,6 +24,7 @@ mod plan;
 mod point_uploads;
 mod points;
 mod purge;
+mod recorded;
 mod report;
 mod requests;
 mod room;
@@ -48,7 +49,7 @@ use tarn_mirror_model::archive::ArchiveConfig;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::task::Task;
 use tarn_tiering::Remote;
-use tarn_wire::{Str, Uuid};
+use tarn_wire::Str;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -58,6 +59,7 @@ use self::catalog::LoadedPoint;
 use self::deletions::Deletion;
 use self::grace::DelayedBounds;
 use self::handover::Handover;
+use self::recorded::Recorded;
 pub use self::report::ArchiveMetrics;
 use self::store::PointStore;
 
@@ -74,10 +76,10 @@ pub struct Archive {
     /// The mirrors whose archive is enabled.
     enabled: watch::Sender<BTreeMap<Str, ArchiveConfig>>,
     point_tasks: Mutex<BTreeMap<Str, Task>>,
-    /// The latest unusual deletion, by mirror and topic.
+    /// The unusual deletions that this broker has noticed lately, by mirror and topic.
     deletions: Mutex<BTreeMap<(Str, Str), Deletion>>,
-    /// The logs that have gained `compact`, by mirror and topic ID, each with a time before that.
-    compacted: Mutex<BTreeMap<(Str, Uuid), i64>>,
+    /// What the history has left open, if this broker leads it.
+    recorded: Mutex<Vec<Recorded>>,
     /// `None` while this broker has no archive.
     bounds: Mutex<Option<DelayedBounds>>,
     handover: Handover,
@@ -109,7 +111,7 @@ impl Archive {
             enabled: watch::Sender::default(),
             point_tasks: Mutex::default(),
             deletions: Mutex::default(),
-            compacted: Mutex::default(),
+            recorded: Mutex::default(),
             bounds: Mutex::default(),
             handover: Handover::default(),
             findings: Findings::default(),

@@ -133,3 +133,91 @@ fn points_that_only_a_stopped_broker_has_are_found_between_others() {
         });
     }
 }
+
+const RESTART: &str = "kill B1\nstart B1\nsettle";
+
+/// The source deletes two of the three records of `t`, and two hours pass.
+fn old_deletion(configs: &str) -> String {
+    format!(
+        "{CREATE} {configs}
+        A write t 0
+        A write t 1
+        A write t 2
+        run add m t
+        settle
+        A delete-records 2
+        await deletion
+        skip-hours 2
+        settle"
+    )
+}
+
+#[test]
+fn a_deletion_is_reported_after_hours_and_restarts_until_it_is_answered() {
+    for (answer, records) in [
+        ("accept m t", 1),
+        ("undo m t", 3),
+        ("purge m t", 1),
+        ("config m --set mirror.archive.expected.deletions=t", 1),
+    ] {
+        let script = format!(
+            "{}
+            await deletion
+            {RESTART}
+            await deletion
+            run {answer} --yes
+            await healthy
+            {RESTART}
+            await healthy
+            A expect-distinct t {records}",
+            old_deletion("")
+        );
+        judge_script(&script, |printed| assert!(printed.is_empty()));
+    }
+}
+
+#[test]
+fn a_deletion_is_reported_whichever_broker_is_lost() {
+    let mut script = old_deletion("");
+    for node in ["B1", "B2", "B3"] {
+        script += &format!("\nkill {node}\nsettle\nsettle\nprint status m\nstart {node}\nsettle");
+    }
+    judge_script_on([Shape::Single, Shape::Combined], &script, |printed| {
+        for status in printed {
+            assert!(status.text.contains("undo m t --since"), "{}", status.text);
+        }
+    });
+}
+
+#[test]
+fn a_deletion_that_has_left_the_window_is_no_longer_reported() {
+    let window = "--set mirror.archive.retention.ms=30000 \
+        --set mirror.archive.point.interval.ms=1000";
+    let script = old_deletion(window) + "\nawait healthy";
+    judge_script(&script, |printed| assert!(printed.is_empty()));
+}
+
+#[test]
+fn a_change_to_compact_is_reported_after_hours_and_restarts_until_it_is_accepted() {
+    let script = format!(
+        "{CREATE}
+        A write t 0
+        run add m t
+        settle
+        A set-policy t compact
+        settle
+        skip-hours 2
+        {RESTART}
+        print status m
+        run accept m t --yes
+        print status m"
+    );
+    judge_script(&script, |printed| {
+        let reports = |printed: &Printed| printed.text.contains("has gained compact");
+        assert_eq!(
+            [0, 1].map(|at| reports(&printed[at])),
+            [true, false],
+            "{printed:?}"
+        );
+    });
+}

@@ -115,19 +115,15 @@ pub(super) fn forget_reused(image: &Image, mirror: &str, added: &[Str]) -> Vec<R
     reused.flat_map(|entry| removal(mirror, &entry)).collect()
 }
 
-/// The offsets to store. `None` if the earlier acceptance includes all of them.
-fn raised(earlier: Option<&Acceptance>, offsets: &[i64]) -> Option<Vec<i64>> {
-    let mut raised = Vec::new();
-    let mut is_new = false;
-    for (partition, offset) in (0..).zip(offsets) {
-        let accepted = earlier.map_or(0, |entry| entry.start_offset(partition));
-        is_new |= *offset > accepted;
-        raised.push(accepted.max(*offset));
-    }
-    is_new.then_some(raised)
+/// The offsets to store, which include those of the earlier acceptance.
+fn raised(earlier: Option<&Acceptance>, offsets: &[i64]) -> Vec<i64> {
+    let accepted = |partition| earlier.map_or(0, |entry| entry.start_offset(partition));
+    let offsets = (0..).zip(offsets);
+    Vec::from_iter(offsets.map(|(partition, offset)| accepted(partition).max(*offset)))
 }
 
-/// The records of one deletion. There are none if it is accepted already.
+/// The records of one deletion. There are none if the topic's loss is accepted already. An
+/// acceptance of records is stored even if no offset rises, because compaction raises none.
 fn accept_one(
     image: &Image,
     mirror: &Str,
@@ -152,11 +148,11 @@ fn accept_one(
     let has_failed_over = member.desired == DesiredState::Stopped;
     let (kind, start_offsets) = match &deletion.loss {
         Loss::Records(offsets) if offsets.len() != topic.partitions.len() => return Err(changed()),
-        Loss::Records(offsets) => match raised(earlier.as_ref(), offsets) {
-            None => return Ok(Vec::new()),
-            Some(offsets) if has_failed_over => (AcceptedKind::LocalRecords, offsets),
-            Some(offsets) => (AcceptedKind::Records, offsets),
-        },
+        Loss::Records(offsets) if has_failed_over => (
+            AcceptedKind::LocalRecords,
+            raised(earlier.as_ref(), offsets),
+        ),
+        Loss::Records(offsets) => (AcceptedKind::Records, raised(earlier.as_ref(), offsets)),
         // Applications may have written to it.
         Loss::DeletedTopic | Loss::RecreatedTopic if has_failed_over => return Err(changed()),
         Loss::DeletedTopic | Loss::RecreatedTopic => (AcceptedKind::Topic, Vec::new()),

@@ -607,7 +607,7 @@ causes! {
         attention: Attention::Problem,
         check: Some((Item::Partitions, CheckStatus::Warn)),
         visibility: Visibility::Topic,
-        summary: "Topics that lost records in the last hour which their retention would have kept:",
+        summary: "Topics that lost records which their retention would have kept:",
         advice: "If it was a mistake, tarn mirror undo --dry-run shows what can return. If it was \
                  intended, run tarn mirror accept. If it is routine, add the topic to \
                  mirror.archive.expected.deletions.",
@@ -617,9 +617,9 @@ causes! {
         attention: Attention::Fact,
         check: Some((Item::Configs, CheckStatus::Warn)),
         visibility: Visibility::Topic,
-        summary: "Logs whose cleanup.policy has gained compact in the last hour:",
+        summary: "Logs whose cleanup.policy has gained compact:",
         advice: "If it was a mistake, correct the policy. tarn mirror restore copies the earlier \
-                 records into a new topic.",
+                 records into a new topic. If it was intended, run tarn mirror accept.",
         remedy: Remedy::Decide,
     }
     LostTopic = "lost-topic" {

@@ -29,7 +29,7 @@ use tarn_wire::{Str, Uuid};
 
 use self::earlier::{EarlierLimits, EarlierPoints};
 use self::limits::{BySize, Fetched, Highest, Sample};
-use super::{Archive, since, time_text};
+use super::{Archive, recorded, since, time_text};
 
 pub(super) const MEMORY_MS: i64 = DELETION_MEMORY_MS;
 const MANIFEST_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
@@ -43,6 +43,8 @@ pub(super) struct Deletion {
     /// When the first was noticed, or when the retention that caused it was lowered.
     pub first_ms: i64,
     pub last_ms: i64,
+    /// When the history last got an event for them.
+    recorded_ms: i64,
     pub offsets: i64,
     /// For each partition, the offset below which records were deleted.
     ends: BTreeMap<i32, i64>,
@@ -68,14 +70,16 @@ impl KeptBy {
 }
 
 impl Deletion {
-    /// Whether it is not accepted, and its topic still exists. Its time means nothing to a later
-    /// topic of the same name, whose undo it would block.
-    pub(super) fn is_open(&self, image: &Image, mirror: &str) -> bool {
+    /// Whether it is recent and not accepted, and its topic still exists. Its time means nothing to
+    /// a later topic of the same name, whose undo it would block. [`recorded`] reports older ones.
+    pub(super) fn is_open(&self, image: &Image, mirror: &str, now_ms: i64) -> bool {
         let is_accepted = Acceptance::of(image, mirror, self.topic_id).is_some_and(|accepted| {
             let mut ends = self.ends.iter();
             ends.all(|(partition, end)| *end <= accepted.start_offset(*partition))
         });
-        !is_accepted && image.topic_by_id(&self.topic_id).is_some()
+        now_ms - self.last_ms < MEMORY_MS
+            && !is_accepted
+            && image.topic_by_id(&self.topic_id).is_some()
     }
 
     pub(super) fn text(&self, mirror: &str, topic: &str) -> String {
@@ -227,6 +231,7 @@ impl Suspect {
             topic_id,
             first_ms: configs_ms.min(self.noticed_ms),
             last_ms: now_ms,
+            recorded_ms: now_ms,
             offsets: returned.end - returned.start,
             ends: BTreeMap::new(),
             kept_by,
@@ -514,10 +519,14 @@ impl Archive {
                 request.since_ms <= deletion.first_ms && deletion.last_ms <= request.time_ms;
             !(of == mirror && is_covered && request.topics.contains(topic))
         });
+        self.recorded.lock().retain(|it| {
+            let is_covered = it.is_undone(&(request.since_ms..=request.time_ms));
+            !(it.mirror == *mirror && is_covered && request.topics.contains(&it.notice.item))
+        });
         if self.groups.store.is_name_coordinator(mirror) {
             for topic in &request.topics {
                 let author = caller.author();
-                let text = format!("undo finished by {author}");
+                let text = recorded::finished_undo_text(&author, request.since_ms);
                 let event = Event::of_topic(mirror, topic, EventKind::Archive, text);
                 let effect = Effect::new(Act::FinishUndo, &author);
                 self.history.record(event.with_effect(effect));
@@ -615,7 +624,7 @@ impl Archive {
         };
         this.ends.insert(name.partition, suspect.offsets.end);
         let mut all = self.deletions.lock();
-        all.retain(|(mirror, _), it| now_ms - it.last_ms < MEMORY_MS && it.is_open(&image, mirror));
+        all.retain(|(mirror, _), it| it.is_open(&image, mirror, now_ms));
         let event = Event::of_topic(
             &name.mirror,
             &name.topic,
@@ -623,16 +632,21 @@ impl Archive {
             this.text(&name.mirror, &name.topic),
         );
         let event = event.with_effect(Effect::new(Act::ReportDeletion, ""));
+        // An undo begins before this time, and the judgement can have waited.
+        let event = event.dated(suspect.noticed_ms).warning();
         match all.get_mut(&(name.mirror.clone(), name.topic.clone())) {
             Some(known) => {
                 known.last_ms = now_ms;
                 known.offsets += this.offsets;
                 known.ends.extend(this.ends);
+                // The first event leaves the archive's window before these records do.
+                if now_ms - known.recorded_ms >= MEMORY_MS {
+                    known.recorded_ms = now_ms;
+                    self.history.record(event);
+                }
             }
             None => {
-                // An undo begins before this time, and the judgement can have waited.
-                self.history
-                    .record(event.dated(suspect.noticed_ms).warning());
+                self.history.record(event);
                 all.insert((name.mirror, name.topic), this);
             }
         }

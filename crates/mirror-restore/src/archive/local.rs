@@ -19,6 +19,7 @@ use tarn_wire::{Str, Uuid};
 use super::Archive;
 use super::deletions::Watch;
 use super::grace::{Bounds, MAX_BYTES, MIN_FREE_PERCENT};
+use super::recorded::Reader;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The history gets at most one event about a bound in this time.
@@ -27,6 +28,7 @@ const DISCARD_EVENT_EVERY_MS: i64 = 3_600_000;
 pub(super) async fn run(archive: Arc<Archive>, task: Task) {
     let mut enabled = archive.enabled.subscribe();
     let mut watch = Watch::default();
+    let mut history = Reader::default();
     let mut limit = ExpiryLimit::default();
     loop {
         let mut check = pin!(async {
@@ -36,6 +38,9 @@ pub(super) async fn run(archive: Arc<Archive>, task: Task) {
                 .advance(&broker.controller, &broker.replicas, broker.now_ms())
                 .await;
             watch.check(&archive).await;
+            if let Err(error) = history.advance(&archive).await {
+                tracing::debug!(%error, "cannot read the deletions in the history; retrying");
+            }
         });
         // The check comes first, because it reads what may be discarded next. But the disk must
         // stay within its bounds while the check waits for the bucket or the controller.

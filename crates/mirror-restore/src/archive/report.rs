@@ -32,7 +32,7 @@ pub struct ArchiveMetrics {
     pub failing_uploads: usize,
     /// Restore points will be discarded at once when the grace period ends.
     pub has_pending_discard: bool,
-    /// The latest unusual deletion.
+    /// The latest unusual deletion that is still reported.
     pub deletion_ms: Option<i64>,
 }
 
@@ -45,6 +45,7 @@ impl Archive {
     /// `None` if the mirror has no archive.
     pub fn metrics(&self, mirror: &Str) -> Option<ArchiveMetrics> {
         let image = self.broker.image();
+        let now_ms = self.broker.now_ms();
         let health = self.remote().map(|remote| &remote.health);
         let lag = health.and_then(|health| health.upload_lag(mirror));
         let local_bytes = self.local_bytes(mirror);
@@ -67,10 +68,13 @@ impl Archive {
         let uploads = failures.filter(|failure| matches!(failure.operation, Operation::Upload(_)));
         let failing_uploads = uploads.count();
         let has_pending_discard = !self.pending_discards(&image, mirror).is_empty();
+        let recorded = self.recorded_of(&image, mirror).into_iter();
+        let recorded = recorded.filter(|it| it.notice.cause == Cause::Deletion);
+        let recorded_ms = recorded.map(|it| it.time_ms).max();
         let deletions = self.deletions.lock();
         let deletions = deletions
             .iter()
-            .filter(|((of, _), deletion)| *of == *mirror && deletion.is_open(&image, mirror));
+            .filter(|((of, _), it)| *of == *mirror && it.is_open(&image, mirror, now_ms));
         Some(ArchiveMetrics {
             local_bytes,
             bucket_bytes: led.map(|it| it.contents.bytes).sum(),
@@ -79,7 +83,7 @@ impl Archive {
             upload_lag: lag,
             failing_uploads,
             has_pending_discard,
-            deletion_ms: deletions.map(|it| it.1.last_ms).max(),
+            deletion_ms: deletions.map(|it| it.1.last_ms).max().max(recorded_ms),
         })
     }
 
@@ -89,15 +93,19 @@ impl Archive {
         let mut notices = Vec::new();
         let image = self.broker.image();
         for ((of, topic), deletion) in self.deletions.lock().iter() {
-            if of == mirror
-                && now_ms - deletion.last_ms < MEMORY_MS
-                && deletion.is_open(&image, mirror)
-            {
+            if of == mirror && deletion.is_open(&image, mirror, now_ms) {
                 let notice = Notice::of_topic(Cause::Deletion, topic, deletion.text(mirror, topic));
                 notices.push(notice.since(deletion.first_ms));
             }
         }
-        notices.extend(self.compaction_notices(&image, mirror));
+        notices.extend(
+            self.recorded_of(&image, mirror)
+                .into_iter()
+                .map(|it| it.notice),
+        );
+        // An undo must begin at the first deletion of a topic.
+        notices.sort_by_key(|it| (it.kind.clone(), it.item.clone(), it.since_ms));
+        notices.dedup_by_key(|it| (it.cause, it.item.clone()));
         notices.extend(undo::notices(&image, mirror));
         let problems = self
             .local_problems(mirror, now_ms)

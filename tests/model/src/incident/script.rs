@@ -145,6 +145,7 @@ impl World<'_> {
                 progress.marks.insert(name.to_owned(), time);
             }
             ["settle"] => self.host.sleep(SETTLE_TIME),
+            ["skip-hours", hours] => self.host.skip(Duration::from_hours(number(hours)?)),
             ["file", name, ref content @ ..] => {
                 let lines = content.join(" ").replace("\\n", "\n");
                 fs::write(self.dir.join(name), lines).map_err(text)?;

@@ -89,8 +89,8 @@ fn accepted_offsets_only_rise_and_leave_the_topic_alone() {
     let image = accepted(&mirroring(1_001), Loss::Records(vec![5; 1_001]));
     assert!(image.topic("t").is_some());
     let mut offsets = vec![3; 1_001];
-    let lower = records_of(&image, TOPIC_ID, Loss::Records(offsets.clone()));
-    assert!(lower.unwrap().is_empty());
+    let lower = accepted(&image, Loss::Records(offsets.clone()));
+    assert_eq!(Acceptances::of(&lower, "m"), Acceptances::of(&image, "m"));
     offsets[1_000] = 8;
     let image = accepted(&image, Loss::Records(offsets));
     let stored = Acceptances::of(&image, "m");

@@ -1,5 +1,5 @@
-//! What the history and the archive show of earlier deletions. A notice ends after an hour or with
-//! a restart, and the undo of a lost topic is the last one that can return them. Changes nothing.
+//! What the history and the archive show of earlier deletions. The undo of a lost topic is the last
+//! one that can return them. Changes nothing.
 
 use std::ops::Range;
 
