@@ -333,7 +333,8 @@ fn tail_reads_a_restored_topic_that_ends_with_a_gap() {
 fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
     let source = &Kafka::shared().cluster();
     let [topic, group] = &["emptied", "readers"].map(unique);
-    source.create_topic(topic, 1, json!({"retention.ms": "604800000"}));
+    let configs = json!({"retention.ms": "604800000", "segment.ms": "604800000"});
+    source.create_topic(topic, 1, configs);
     write(source, topic, "old", 0..100);
     let commit = |offset: i64| {
         let position = json!({"group": group, "topic": topic, "offset": offset});
@@ -360,8 +361,10 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
     );
     write(source, topic, "old", 100..200);
     tarn.await_caught_up(source, topic, 1, SOON);
-    set(source, topic, "retention.ms", 5 * DAY_MS);
-    await_config(here, topic, "retention.ms", "432000000");
+    for config in ["retention.ms", "segment.ms"] {
+        set(source, topic, config, 5 * DAY_MS);
+        await_config(here, topic, config, "432000000");
+    }
     commit(150);
     await_offset(here, group, topic, 150);
     delete_records(source, topic, 0, -1);
@@ -371,7 +374,7 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
     succeeds(at, &undo.replace("undo", "restore").replace(" --yes", ""));
     let copy = &format!("restore.{topic}");
     assert_eq!(values(here, copy, ""), numbered("old", 0..200));
-    await_config(here, copy, "retention.ms", "604800000");
+    await_config(here, copy, "segment.ms", "604800000");
     await_offset(here, &format!("restore.{group}"), copy, 150);
     succeeds(at, &undo);
     assert_eq!(values(source, topic, ""), numbered("old", 0..200));

@@ -28,7 +28,7 @@ const PURGE_WAIT: Duration = Duration::from_secs(120);
   tarn mirror restore prod --list
   tarn mirror restore prod orders payments --to 2026-12-24T18:00:00Z --dry-run
   tarn mirror restore prod orders --since 2h
-  tarn mirror restore prod --all --to 2h --config retention.ms=-1")]
+  tarn mirror restore prod --all --to 2h --config retention.ms=604800000")]
 #[command(
     override_usage = "tarn mirror restore [OPTIONS] <MIRROR> <TOPIC...|--all> --to <TIME>
        tarn mirror restore [OPTIONS] <MIRROR> <TOPIC...|--all> --since <TIME>

@@ -3,7 +3,7 @@
 
 use tarn_model::incident::{Printed, Shape};
 
-use crate::{judge_script, judge_script_on};
+use crate::{judge_script, judge_script_on, judge_script_with};
 
 const CREATE: &str = "run create m --config-file mirror.properties \
     --set mirror.source.topic.deletion.after.ms=0";
@@ -219,5 +219,31 @@ fn a_change_to_compact_is_reported_after_hours_and_restarts_until_it_is_accepted
             [true, false],
             "{printed:?}"
         );
+    });
+}
+
+/// The first two records are an hour old, and the retention is half that.
+#[test]
+fn retention_deletes_no_record_of_a_restored_copy_unless_it_is_given() {
+    let script = format!(
+        "{CREATE} --set mirror.archive.point.interval.ms=1000
+        A limit-age t 1800000
+        A write-dated t old
+        A write-dated t old
+        A write-dated t now
+        A write-dated t now
+        run add m t
+        settle
+        run restore m t --to 0s
+        run restore m t --to 0s --prefix limited. --config retention.ms=1800000
+        skip-hours 1
+        {}
+        B expect-distinct limited.t 0
+        B expect-distinct restore.t 4",
+        "settle\n".repeat(5)
+    );
+    let configs = ["log.retention.check.interval.ms=60000"];
+    judge_script_with([Shape::Single; 2], &configs, &script, |printed| {
+        assert!(printed.is_empty());
     });
 }

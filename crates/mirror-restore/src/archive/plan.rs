@@ -77,12 +77,17 @@ pub(super) fn topic_of<'a>(
     }
 }
 
-/// The topic that `request` makes of one in its point.
+/// The topic that `request` makes of one in its point. A copy keeps every record. Without a prefix,
+/// it is the topic itself, and has its retention.
 pub(super) fn restored(request: &Request, topic: &PointTopic) -> RestoredTopic {
     let stored = topic
         .configs
         .iter()
         .map(|it| (Str::from(&it.0), Str::from(&it.1)));
+    let unlimited = ["retention.ms", "retention.bytes"]
+        .into_iter()
+        .filter(|_| !request.prefix.is_empty())
+        .map(|name| (Str::from(name), Str::from("-1")));
     let given = request
         .configs
         .iter()
@@ -92,7 +97,7 @@ pub(super) fn restored(request: &Request, topic: &PointTopic) -> RestoredTopic {
         prefix: request.prefix.detach(),
         original: topic.name.as_str().into(),
         original_id: Uuid(topic.id),
-        configs: stored.chain(given).collect(),
+        configs: stored.chain(unlimited).chain(given).collect(),
         replication_factor: topic.replication_factor.into(),
         last_epochs: topic
             .partitions
