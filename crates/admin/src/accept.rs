@@ -304,9 +304,16 @@ impl Admin {
         }
     }
 
-    /// Warns of the staging topics that undos of these topics have left. Neither an acceptance nor
-    /// a purge deletes them. A caller that may not describe them gets no warning.
+    /// Warns of the staging topics that undos of these topics have left. An acceptance does not
+    /// delete them.
     pub async fn warn_of_staging_topics(&self, topics: &BTreeSet<String>) {
+        for text in self.staging_copies(topics).await {
+            self.events().warn(text);
+        }
+    }
+
+    /// Says how to erase each staging topic of these topics that the caller may describe.
+    pub(crate) async fn staging_copies(&self, topics: &BTreeSet<String>) -> Vec<String> {
         let mut names = Vec::new();
         for topic in topics {
             let name = format!("{UNDO_TOPIC_PREFIX}{topic}");
@@ -314,18 +321,20 @@ impl Admin {
                 names.push(Str::from(name));
             }
         }
+        let mut texts = Vec::new();
         if names.is_empty() {
-            return;
+            return texts;
         }
         let tarn = Brokers::new("Tarn", self.cluster.clone(), names, STAGING_WAIT_MAX);
         for name in tarn.topics().await.unwrap_or_default().into_keys() {
             let delete = Command::new(Subcommand::DeleteTopic).on_topics([name.as_str()]);
-            self.events().warn(format!(
+            texts.push(format!(
                 "The staging topic {name} still has the data of an undo. To erase it, finish or \
                  abandon that undo if you have not, and then run on Tarn: {}",
                 delete.full_line()
             ));
         }
+        texts
     }
 
     /// The mirrored topics whose copies do not follow the source, and so keep what it has deleted.

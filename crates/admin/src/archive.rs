@@ -7,12 +7,14 @@ use serde::Serialize;
 use tarn_metadata::ARCHIVE_FORMAT;
 use tarn_metadata::archive::{DURABLE_ARCHIVE_FORMAT, RETENTION_CONFIG};
 use tarn_mirror_model::accepted::Acceptances;
-use tarn_mirror_model::archive::ArchiveAction;
+use tarn_mirror_model::archive::{ArchiveAction, UNDO_TOPIC_PREFIX};
+use tarn_mirror_model::remedy::{Command, Subcommand, quoted};
 use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::ArchiveTopic;
 use tarn_wire::messages::{MirrorArchiveRequest, MirrorArchiveResponse};
 
 use crate::client::Admin;
+use crate::drill::DrillTopic;
 use crate::error::AdminError;
 use crate::format::known;
 use crate::retry::POLL;
@@ -201,6 +203,50 @@ impl Admin {
         topics.choose(names.iter().map(String::as_str), &self.events)
     }
 
+    /// Says what else has records of `topics` that a purge does not erase, and how to erase them.
+    pub async fn unpurged_copies(&self, mirror: &str, topics: &BTreeSet<String>) -> Vec<String> {
+        let mut texts = BTreeSet::from_iter(self.staging_copies(topics).await);
+        let listed = async {
+            let saved = self.truncations(None, &Topics::All, &[]).await?;
+            texts.extend(saved.problems);
+            for file in saved.truncations {
+                if topics.contains(&file.topic) && file.records > 0 {
+                    texts.insert(format!(
+                        "The brokers have saved records of {1}. To erase them: tarn mirror \
+                         truncated delete {0} {1}",
+                        file.mirror, file.topic
+                    ));
+                }
+            }
+            // A deleted mirror has neither copies nor drills.
+            if !self.list(None).await?.iter().any(|it| it.mirror == mirror) {
+                return Ok(());
+            }
+            for topic in &self.frozen_copies(mirror).await? & topics {
+                let accept = Command::mirror(Subcommand::Accept, mirror).on_topics([&topic]);
+                texts.insert(format!(
+                    "Tarn's copy of {topic} does not follow the source, and keeps all its records. \
+                     If the source has deleted the topic, run {accept}, and then purge again"
+                ));
+            }
+            for DrillTopic { prefix, topic, .. } in self.drill(mirror, "").list().await? {
+                let original = topic.strip_prefix(&prefix);
+                if prefix != UNDO_TOPIC_PREFIX && original.is_some_and(|it| topics.contains(it)) {
+                    texts.insert(format!(
+                        "A drill has the copy {topic}. To erase it: tarn mirror drill delete \
+                         {mirror} --prefix {}",
+                        quoted(&prefix)
+                    ));
+                }
+            }
+            Ok::<_, AdminError>(())
+        };
+        if let Err(error) = Box::pin(listed).await {
+            texts.insert(format!("Tarn cannot tell what else has them: {error}"));
+        }
+        texts.into_iter().collect()
+    }
+
     /// Accepts that the bucket has lost what it lacks now, and returns its URL.
     pub async fn replace_bucket(&self) -> Result<String, AdminError> {
         let request = request("", ArchiveAction::ReplaceBucket);
@@ -208,7 +254,8 @@ impl Admin {
     }
 
     /// Erases what has been removed from `topics`, or only before a time, and waits for at most
-    /// `limit` until every broker and the bucket have done so. Returns the time of the purge.
+    /// `limit` until every broker and the bucket have done so. Returns the time of the purge. A
+    /// full purge then fails if there are [`Admin::unpurged_copies`].
     pub async fn purge(
         &self,
         mirror: &str,
@@ -226,7 +273,7 @@ impl Admin {
             let response = response.map_err(|error| error.needed_by("--before"))?;
             request.time_ms = response.point_times.first().copied().unwrap_or_default();
             let Some(first) = response.pending.first() else {
-                return Ok(request.time_ms);
+                break;
             };
             if began.elapsed() >= limit {
                 let pending = Vec::from_iter(response.pending.iter().map(Str::as_str));
@@ -238,5 +285,16 @@ impl Admin {
             progress.of(1).detail(first.as_str());
             tokio::time::sleep(POLL).await;
         }
+        let left = match before_ms {
+            Some(_) => Vec::new(),
+            None => self.unpurged_copies(mirror, topics).await,
+        };
+        if left.is_empty() {
+            return Ok(request.time_ms);
+        }
+        Err(AdminError::NotReached(format!(
+            "The archive is purged, but the records may still be on Tarn:\n{}",
+            left.join("\n")
+        )))
     }
 }

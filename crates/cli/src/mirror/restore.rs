@@ -6,7 +6,6 @@ use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use clap::{ArgGroup, Args};
 use serde_json::json;
 use tarn_admin::{DEFAULT_RESTORE_PREFIX, RestoreOptions, Topics, point_time};
-use tarn_mirror_model::remedy::{Command, Subcommand};
 
 use super::arguments::Target;
 use super::session::Session;
@@ -185,15 +184,11 @@ impl Session<'_> {
         // A deleted mirror cannot be described, and has no copies.
         let frozen = self.step(self.admin.frozen_copies(mirror)).await;
         let remaining = &frozen.unwrap_or_default() & &topics;
-        if !remaining.is_empty() {
-            let accept = Command::mirror(Subcommand::Accept, mirror).on_topics(&remaining);
-            self.admin.events().warn(format!(
-                "Tarn's copy of {} does not follow the source, and keeps all its records. If the \
-                 source has deleted the topic, run {accept}, and then purge again",
-                Vec::from_iter(remaining.iter().map(String::as_str)).join(", ")
-            ));
+        if it.confirm.dry_run {
+            for text in self.admin.unpurged_copies(mirror, &topics).await {
+                self.admin.events().warn(text);
+            }
         }
-        self.admin.warn_of_staging_topics(&topics).await;
         let fields = json!({"topics": topics, "remainingCopies": remaining});
         let place = match it.before {
             Some(time_ms) => format!("of mirror {mirror} before {}", point_time(time_ms)),
@@ -211,8 +206,8 @@ impl Session<'_> {
         let limit = self.timeout.unwrap_or(PURGE_WAIT);
         let purged_ms = self.admin.purge(mirror, &topics, it.before, limit).await?;
         let text = console.topics("Purged", &place, &topics)
-            + "Drills, restored topics, staging topics of undos and saved truncations keep their \
-               copies, and so does a segment until the log start offset has passed all of it.\n";
+            + "Restored topics keep their copies, and so does a segment until the log start offset \
+               has passed all of it.\n";
         console.report(json!({"purgedMs": purged_ms}), &text);
         Ok(())
     }

@@ -247,3 +247,45 @@ fn retention_deletes_no_record_of_a_restored_copy_unless_it_is_given() {
         assert!(printed.is_empty());
     });
 }
+
+/// The failover truncates the second transaction, which the paused topic lacks, and saves it.
+#[test]
+fn a_purge_is_complete_only_without_saved_records_and_drills() {
+    let script = format!(
+        "{CREATE}
+        A create other
+        A transact t other
+        run add m t other
+        settle
+        run drill create m t
+        print-json purge m t --yes
+        run purge m other --yes
+        run drill delete m --prefix drill. --yes
+        run pause m other
+        print-json purge m other --yes
+        A transact t other
+        settle
+        kill A1
+        run failover m --all --consistent --yes
+        print-json purge m t --yes
+        run purge m other --yes
+        run delete m --yes
+        exit 2 purge m t --yes
+        run truncated delete m t --yes
+        run purge m t --yes"
+    );
+    judge_script(&script, |printed| {
+        let remedies = [
+            "tarn mirror drill delete m --prefix drill.",
+            "other does not follow the source",
+            "tarn mirror truncated delete m t",
+        ];
+        for (purge, remedy) in printed.iter().zip(remedies) {
+            let text = &purge.text;
+            assert!(
+                text.starts_with("exit code 2") && text.contains(remedy),
+                "{text}"
+            );
+        }
+    });
+}

@@ -45,6 +45,9 @@ impl World<'_> {
             self.note(&Branch::PurgeDelayed.line());
             self.repair()?;
             self.end_drill()?;
+            if error.contains("truncated delete") {
+                self.complete(&format!("truncated delete {MIRROR} {TOPIC} --yes"))?;
+            }
             query(&self.destination, &line).map_err(|error| Claim::Erasure.violated(error))?;
         }
         let purged = before.unwrap_or(self.marks.len());
