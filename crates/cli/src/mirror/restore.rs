@@ -64,7 +64,8 @@ pub(super) struct Restore {
     /// Read this archive of another cluster in the bucket.
     #[arg(long, value_name = "ARCHIVE", value_parser = NonEmpty::new())]
     from: Option<String>,
-    /// Skip groups whose offsets cannot be set and, with --since, records that are unavailable.
+    /// Use a point that can have parts of transactions or deleted keys. Skip groups whose offsets
+    /// cannot be set and, with --since, records that are unavailable.
     #[arg(long)]
     force: bool,
     /// Print what would be done and change nothing.

@@ -289,3 +289,30 @@ fn a_purge_is_complete_only_without_saved_records_and_drills() {
         }
     });
 }
+
+#[test]
+fn a_point_with_untracked_transactions_is_restored_only_by_force() {
+    let script = format!(
+        "{CREATE} --set mirror.transactions.tracking.enable=false \
+            --set mirror.archive.point.interval.ms=1000
+        A create plain
+        A write plain 0
+        A transact t
+        run add m t plain
+        settle
+        print-json restore m t --to 0s
+        exit 1 restore m t --since 5s
+        run restore m plain --to 0s
+        B expect-distinct restore.plain 1
+        run restore m t --to 0s --force
+        A delete-records -1
+        await deletion
+        run undo m t --yes
+        A expect-distinct t 1"
+    );
+    judge_script(&script, |printed| {
+        let text = &printed[0].text;
+        assert!(text.starts_with("exit code 1"), "{text}");
+        assert!(text.contains("parts of transactions"), "{text}");
+    });
+}

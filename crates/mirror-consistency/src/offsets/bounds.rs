@@ -308,6 +308,7 @@ async fn led_here(sync: &GroupSync, request: ReadMirrorBoundsRequest) -> ReadMir
                     _ => MirrorBounds {
                         complete_until_ms: complete_until_ms(&broker.image(), &*data, key)
                             .unwrap_or(-1),
+                        has_transactions: has_transactional_producer(&log),
                         ..bounds_of(&log, key, None, false)
                     },
                 };

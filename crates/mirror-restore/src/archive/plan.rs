@@ -14,7 +14,7 @@ use tarn_controller::Ctx;
 use tarn_metadata::Image;
 use tarn_mirror_control::commands::restore::{self, RestoredTopic};
 use tarn_mirror_control::error::MirrorError;
-use tarn_mirror_model::archive::ArchiveAction;
+use tarn_mirror_model::archive::{ArchiveAction, UNDO_TOPIC_PREFIX};
 use tarn_mirror_model::words;
 use tarn_security::acl::Operation::{Describe, Read};
 use tarn_security::acl::{Resource, Rights};
@@ -244,6 +244,16 @@ fn copy_warnings(topics: &[&PointTopic]) -> Vec<String> {
         ));
     }
     warnings
+}
+
+/// Why a restore of the topic needs `--force`.
+fn inexactness(topic: &PointTopic) -> Option<Str> {
+    let why = match &topic.inconsistent_because {
+        _ if topic.awaited_repair() => "it awaited a repair, and can also have deleted keys".into(),
+        Some(why) => format!("the point can have parts of transactions ({why})"),
+        None => return None,
+    };
+    Some(format!("{why}. The point of another time may be exact").into())
 }
 
 fn described(topic: &PointTopic) -> ArchiveTopic {
@@ -668,6 +678,13 @@ impl Archive {
             warnings.extend(self.check_retention(request, topic, partitions, time_ms)?);
         }
         warnings.extend(self.plan_space(&loaded, &new, &mut partitions).await?);
+        // An undo plans restores only to read from them, and has its own rules.
+        if !request.prefix.starts_with(UNDO_TOPIC_PREFIX) {
+            let by_topic = partitions.chunk_by_mut(|a, b| a.topic_name == b.topic_name);
+            for (topic, logs) in topics.iter().zip(by_topic) {
+                logs[0].obstacle = logs[0].obstacle.take().or_else(|| inexactness(topic));
+            }
+        }
         warnings.extend(choice.warnings);
         warnings.extend(gaps::warning(&partitions));
         let (groups, hidden) = groups(rights, &request.prefix, &loaded.point, &topics);
@@ -720,6 +737,7 @@ mod tests {
                 }),
                 ..Default::default()
             };
+            assert_eq!(inexactness(&topic).is_some(), compacted_to == i64::MAX);
             let warnings = copy_warnings(&[&topic]);
             assert_eq!(warnings.len(), usize::from(expected.is_some()));
             assert!(expected.is_none_or(|words| warnings[0].contains(words)));

@@ -95,6 +95,11 @@ pub(super) fn complete(
     point.topics.retain_mut(|mirrored| {
         let topic = image.topic_by_id(&Uuid(mirrored.id));
         mirrored.details = topic.map(|topic| details(topic, lag(topic, bounds, point.time_ms)));
+        let is_plain = |key| bounds.get(&key).is_some_and(|log| !log.has_transactions);
+        // A topic that takes part in no transaction needs no consistent point.
+        if mirrored.tie.is_none() && topic.is_some_and(|topic| keys(topic).all(is_plain)) {
+            mirrored.inconsistent_because = None;
+        }
         topic.is_some() && !has_failed_over(&mirrored.name)
     });
     for (name, member) in image.members_of(mirror) {
