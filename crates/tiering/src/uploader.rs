@@ -26,6 +26,10 @@ use crate::schedule::{AuditReason, Periods};
 use crate::service::Service;
 
 const SURVEY_EVERY: Duration = Duration::from_millis(500);
+/// A broker without uploads surveys less often, so that its idle cost does not grow with the number
+/// of partitions.
+const IDLE_PAUSE_PER_PARTITION: Duration = Duration::from_micros(500);
+const IDLE_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long the buffers stay allocated after an upload.
 const BUFFERS_KEPT: Duration = Duration::from_secs(10);
 const PARTITIONS_AT_ONCE: usize = 16;
@@ -60,10 +64,13 @@ pub(crate) async fn run(service: Arc<Service>, task: Task) {
         uploader.survey = blocking(move || Survey::take(&shared, tracked)).await;
         let recorded = uploader.record_findings().await;
         if uploader.survey.due.is_empty() && uploader.running.is_empty() {
+            let mut pause = SURVEY_EVERY;
             if last_active.elapsed() > BUFFERS_KEPT {
                 service.buffers.release();
+                pause = IDLE_PAUSE_PER_PARTITION * uploader.survey.tracked.len() as u32;
             }
-            task.idle(sleep(SURVEY_EVERY)).await;
+            task.idle(sleep(pause.clamp(SURVEY_EVERY, IDLE_PAUSE_MAX)))
+                .await;
         } else {
             uploader.work().await;
             uploader.commit().await;
