@@ -155,7 +155,7 @@ export class Options {
     return [
       this.timeField('Time (UTC): the last point at or before it is used', 'timeMs', true),
       this.field('Prefix', 'prefix', 'restore.'),
-      this.field('Topic configs that replace those of that time (optional)', 'config', 'retention.ms=604800000'),
+      this.field('Topic configs that replace those of that time (optional)', 'config', 'retention.ms=-1'),
       this.checkbox('Force', 'force', 'Leave out groups whose offsets cannot be set.'),
     ];
   }
