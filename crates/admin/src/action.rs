@@ -74,6 +74,8 @@ pub struct TopicChange {
     pub consistent: bool,
     /// What the operator has said about that point.
     pub point_choice: PointChoice,
+    /// Whether an option has asked for it, instead of the mirror's config.
+    pub has_consistent_option: bool,
     /// Whether the copy has anything for the point to protect. If not, a missing point blocks
     /// nothing.
     pub needs_point: bool,
@@ -99,6 +101,7 @@ impl TopicChange {
             store_patterns: false,
             consistent: false,
             point_choice: PointChoice::Declined,
+            has_consistent_option: false,
             needs_point: false,
             offset_gap: None,
             fence: false,

@@ -90,6 +90,7 @@ impl Admin {
         Ok(TopicChange {
             consistent: needs_point || overrides.consistent == Some(true),
             point_choice,
+            has_consistent_option: overrides.consistent == Some(true),
             needs_point,
             fence: overrides.fence.unwrap_or(policy.fence),
             fence_option: overrides.fence,

@@ -60,6 +60,8 @@ pub struct RejectedFailover<'a> {
     pub mirror: &'a str,
     /// `None` if all topics were selected.
     pub topics: Option<&'a [String]>,
+    /// The command has `--consistent`.
+    pub has_consistent_option: bool,
     /// The option `--offset-gap`.
     pub offset_gap: Option<i32>,
     /// The option `--fence`.
@@ -84,6 +86,14 @@ impl RejectedFailover<'_> {
         }
     }
 
+    /// Without its `--consistent`, the mirror's config could make the command a plain failover.
+    fn retry(&self, more: &[String]) -> Command {
+        match self.has_consistent_option {
+            true => self.command(more).with("--consistent"),
+            false => self.command(more),
+        }
+    }
+
     /// The error, with a command for each way to go on.
     pub fn explain(&self, rejection: Rejection<'_>) -> String {
         let mut lines = Vec::new();
@@ -93,7 +103,7 @@ impl RejectedFailover<'_> {
                     "A consistent failover is not possible: {reason}. Nothing was changed."
                 ));
                 if !partners.is_empty() {
-                    let together = self.command(partners);
+                    let together = self.retry(partners);
                     lines.push(format!("To fail the topics over together: {together}"));
                 }
             }
@@ -108,7 +118,7 @@ impl RejectedFailover<'_> {
                 ));
             }
             Rejection::Unavailable { reason } => {
-                let again = self.command(&[]);
+                let again = self.retry(&[]);
                 lines.push(format!("The consistent point is not available: {reason}."));
                 lines.push(format!("To try again: {again}"));
             }
@@ -131,6 +141,7 @@ mod tests {
         let failover = RejectedFailover {
             mirror: "m",
             topics: Some(&topics),
+            has_consistent_option: false,
             offset_gap: Some(9),
             fence: Some(false),
         };
@@ -150,5 +161,27 @@ mod tests {
         assert_eq!(commands(no_point(&partners)), [together, plain.clone()]);
         let held = commands(Rejection::Held { reason: "" });
         assert_eq!(held, [format!("{same} --consistent"), plain]);
+    }
+
+    #[test]
+    fn a_retry_keeps_the_option_that_asks_for_the_point() {
+        let (topics, partners) = (["debits".to_owned()], ["credits".to_owned()]);
+        let failover = RejectedFailover {
+            mirror: "m",
+            topics: Some(&topics),
+            has_consistent_option: true,
+            offset_gap: None,
+            fence: None,
+        };
+        let (reason, partners) = ("", &partners[..]);
+        for rejection in [
+            Rejection::NoPoint { reason, partners },
+            Rejection::Unavailable { reason },
+        ] {
+            let text = failover.explain(rejection);
+            let lines = Vec::from_iter(text.lines());
+            assert!(lines[1].ends_with(" --consistent"), "{text}");
+            assert!(lines[2].ends_with("debits --consistent=false"), "{text}");
+        }
     }
 }

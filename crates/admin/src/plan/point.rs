@@ -22,6 +22,7 @@ impl ChangePlan {
         let failover = RejectedFailover {
             mirror: &change.mirror,
             topics: (change.topics != Topics::All).then(|| self.consistent_topics()),
+            has_consistent_option: change.has_consistent_option,
             offset_gap: change.offset_gap,
             fence: change.fence_option,
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use tarn_mirror_model::config::applications::OFFSET_GAP;
+use tarn_mirror_model::config::applications::{OFFSET_GAP, has_connect_siblings};
 use tarn_mirror_model::config::exclusions::{MIN_ISR, is_excluded_by_default};
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::policy::POLICY_FORMAT;
@@ -163,7 +163,9 @@ fn no_consistent_point(facts: &Facts) -> Option<String> {
     let connect = Patterns::new(&MirrorConfig::default().connect_offsets_topics());
     let connect = connect.unwrap_or_default();
     let has_ids = source.transactional_ids.iter().flatten().next().is_some();
-    let has_connect = facts.selected().any(|(name, _)| connect.matches(name));
+    let exists = |name: &str| source.topics.contains_key(name);
+    let is_connect = |name: &str| connect.matches(name) || has_connect_siblings(name, exists);
+    let has_connect = facts.selected().any(|(name, _)| is_connect(name));
     // A topic that is missing although it is in use is hidden, as by some hosted services.
     let is_unreadable = |name: &str, is_in_use: bool| match source.topics.get(name) {
         Some(topic) => topic.is_readable == Some(false),

@@ -50,7 +50,7 @@ pub(super) async fn find(sync: &GroupSync, mirror: &Str, is_unasked: bool) -> Si
     let topics = bounds::copied_topics(&image, mirror);
     let connect = Patterns::prepared(config.connect_offsets_topics()).await;
     let connect = connect.unwrap_or_default();
-    if (topics.iter()).any(|topic| is_connect_offsets(&image, &connect, &topic.name))
+    if (topics.iter()).any(|topic| is_connect_offsets(&image, &config, &connect, &topic.name))
         || bounds::has_local_transactions(&sync.broker, mirror)
     {
         return Sign::Found;

@@ -258,7 +258,8 @@ pub static KEYS: &[ConfigDef] = &[
          commits wait until all topics are copied."),
     key("mirror.connect.offsets.topics", List, Some(".*connect.*offset.*"), REGEXES,
         "Compacted topics in which Kafka Connect stores source offsets. A consistent failover \
-         truncates them to what the copied output covers."),
+         truncates them to what the copied output covers. If this config is not set, a topic \
+         X-offsets also counts if the compacted topics X-configs and X-status exist."),
     key("mirror.failover.consistent", Boolean, Some("true"), Any,
         "Whether a failover keeps each transaction whole. --consistent overrides it. If it is set \
          to true, a failover also accepts a point that a paused or FAILED topic holds back."),

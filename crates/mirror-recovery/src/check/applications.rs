@@ -111,7 +111,7 @@ fn topics(facts: &Facts, report: &mut Report) {
     };
     for topic in &facts.mirrored {
         let named = &[Resource::topic(topic)];
-        if is_connect_offsets(&facts.image, &offsets, topic) {
+        if is_connect_offsets(&facts.image, &facts.config, &offsets, topic) {
             let text = format_args!("Only a consistent failover moves {topic} back");
             report.add(problem, named, text);
         } else if SCHEMA_TOPICS.contains(&topic.as_str()) {

@@ -83,7 +83,7 @@ impl Facts {
     pub(super) fn has_connect_offsets(&self) -> bool {
         let patterns = Patterns::shared(&self.config.connect_offsets_topics()).unwrap_or_default();
         let mut topics = self.mirrored.iter();
-        topics.any(|topic| is_connect_offsets(&self.image, &patterns, topic))
+        topics.any(|topic| is_connect_offsets(&self.image, &self.config, &patterns, topic))
     }
 }
 

@@ -56,6 +56,7 @@ impl MirrorService {
         let failover = RejectedFailover {
             mirror: &mirror,
             topics: (!is_all).then_some(&names),
+            has_consistent_option: false,
             offset_gap: requested_gap,
             fence: None,
         };

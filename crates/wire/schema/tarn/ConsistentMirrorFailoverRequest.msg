@@ -7,7 +7,7 @@ fields
 # 0 describe the last known state, 1 update it first, 2 fail over, 3 adopt the last commits after
 # a switchover, 4 say whether a failover needs the point.
   Action int8 0+
-# Empty means all topics of the mirror.
+# Empty means all topics of the mirror. Action 4 also takes regular expressions.
   Topics []string 0+
 # The offsets that each partition skips; -1 for mirror.failover.offset.gap.
   OffsetGap int32 0+ tag=0 default=-1

@@ -62,3 +62,5 @@ fields
   NeedsPoint bool 0+ tag=5
 # Names a topic that is not being copied and holds the point back; null if none does.
   HeldBecause string 0+ null=0+ tag=6 default=null
+# The offsets that each partition skips for running consumers, because no gap was decided.
+  ConsumerGap int32 0+ tag=7

@@ -24,8 +24,11 @@ fields
     CompactionBound int64 0+ tag=2
 # With IsForArchive: the copy has what the source had at this time, in epoch ms; -1 if unknown.
     CompleteUntilMs int64 0+ tag=3 default=-1
-# With IsForArchive, after a failover: transactional producers have written to the log.
+# Transactional producers have written to the log. With IsForArchive, it is only set after a
+# failover. Otherwise it is only set with NeedsRepair, or if the log is not compared yet.
     HasTransactions bool 0+ tag=4
+# The log is compacted, and may lack markers or tombstones until it is repaired.
+    NeedsRepair bool 0+ tag=5
   Scans []ScannedLog 0+ tag=0
     TopicId uuid 0+
     Partition int32 0+

@@ -41,7 +41,7 @@ impl Selected {
         patterns.retain(|_| image.allows_format(APPLICATION_FORMAT));
         let names = compiled(config.connect_offsets_topics()).await;
         let topics = image.members_of(mirror).map(|(name, _)| name);
-        let topics = topics.filter(|it| is_connect_offsets(image, &names, it));
+        let topics = topics.filter(|it| is_connect_offsets(image, config, &names, it));
         Selected {
             offsets_topics: topics.cloned().collect(),
             two_phase: compiled(patterns.clone()).await,
