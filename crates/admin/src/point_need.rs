@@ -12,20 +12,24 @@ use crate::action::PointChoice;
 use crate::brokers::Brokers;
 use crate::client::Admin;
 use crate::error::{AdminError, ErrorKind};
+use crate::topics::Topics;
 
 /// How long the tool looks for a sign itself. A broker that hangs must not block a failover.
 const SEARCH_LIMIT: Duration = Duration::from_secs(5);
 
 impl Admin {
-    /// Whether the copy has a sign of transactions or of Kafka Connect.
+    /// Whether the copy has a sign of transactions or of Kafka Connect, or the selection of
+    /// `topics` divides transactions.
     pub(crate) async fn needs_point(
         &self,
         mirror: &str,
+        topics: &Topics,
         choice: PointChoice,
     ) -> Result<bool, AdminError> {
         let request = ConsistentMirrorFailoverRequest {
             mirror_name: mirror.into(),
             action: ConsistentAction::Assess as i8,
+            topics: topics.entries().iter().map(Str::from).collect(),
             is_unasked: choice == PointChoice::Unasked,
             ..Default::default()
         };

@@ -85,7 +85,7 @@ impl Admin {
         };
         let needs_point = match point_choice {
             PointChoice::Declined => false,
-            choice => self.needs_point(mirror, choice).await?,
+            choice => self.needs_point(mirror, &topics, choice).await?,
         };
         Ok(TopicChange {
             consistent: needs_point || overrides.consistent == Some(true),

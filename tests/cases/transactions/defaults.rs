@@ -75,7 +75,14 @@ fn a_paused_topic_takes_the_others_back_only_for_a_caller_that_has_asked() {
     assert_eq!((code, dry_run_code), (1, 1), "{of_script}{of_dry_run}");
     let of_request = remove_all(&app).unwrap();
     let of_command = rejected(&app.tarn, "failover m --all");
-    for error in [&of_script, &of_dry_run, &of_request, &of_command] {
+    let of_preview = rejected(&app.tarn, "failover m --all --dry-run");
+    for error in [
+        &of_script,
+        &of_dry_run,
+        &of_request,
+        &of_command,
+        &of_preview,
+    ] {
         assert!(error.contains(&cause), "{error}");
         let whole = command_after(error, "whole");
         assert_eq!(whole, "failover m --all --consistent");
@@ -161,6 +168,28 @@ fn a_failover_that_divides_transactions_or_cannot_save_them_is_rejected() {
     assert!(together.ends_with("--offset-gap 50"), "{together}");
     text(&app.tarn, &format!("{together} --yes"));
     assert_eq!(app.visible(), WHOLE);
+}
+
+#[test]
+fn transactions_are_not_divided_before_their_first_record_is_copied() {
+    let app = App::tracked();
+    let [debit, credit] = &app.outputs;
+    text(&app.tarn, &format!("pause m {debit} {credit}"));
+    let producer = app.producer(Client::Java, "a");
+    app.process(&producer, &app.outputs, &app.group, 1);
+    let line = format!("failover m {debit}");
+    wait::until(SOON, "the rejection", || {
+        let output = shell(&app.tarn, &format!("tarn mirror {line} --dry-run"));
+        (output.code == 1).then_some(()).ok_or(output.stdout)
+    });
+    let of_request = remove(app.tarn.port(), &[debit]).unwrap();
+    assert!(command_after(&of_request, "To fail").contains(credit));
+    let asked = rejected(&app.tarn, &format!("{line} --consistent"));
+    assert!(command_after(&asked, "To fail").ends_with(" --consistent"));
+    let unasked = rejected(&app.tarn, &line);
+    let together = command_after(&unasked, "To fail");
+    text(&app.tarn, &format!("{together} --yes"));
+    assert_eq!(app.visible(), [0, 0]);
 }
 
 #[test]

@@ -217,6 +217,9 @@ impl Session<'_> {
             return self.run(&plan, it.no_wait).await;
         }
         expected.outcome(Action::Failover)?;
+        if is_consistent && let Some(point) = &expected.consistency {
+            plan.check_point(point)?;
+        }
         if !is_consistent && expected.loss.as_ref().is_some_and(|loss| loss.is_partial) {
             let message = "The loss report is incomplete: a partition leader did not respond";
             return Err(CliError::new(ErrorKind::Incomplete, message));

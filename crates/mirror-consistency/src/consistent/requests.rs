@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tarn_metadata::DesiredState;
+use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_control::access::{need, need_broker, need_topic};
 use tarn_mirror_control::commands::{TopicResult, offset_gap, standby};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::commands::Command;
 use tarn_mirror_control::revision::Caller;
+use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::consistent::ConsistentAction;
 use tarn_mirror_model::effect::Act;
 use tarn_security::acl::Operation::{Alter, Describe};
@@ -64,6 +65,19 @@ fn hide(response: &mut Response, action: ConsistentAction, rights: &Rights) {
     }
 }
 
+/// The topics of the mirror that the names or patterns of a request select.
+async fn matching_members(image: &Image, request: &Request) -> BTreeSet<Str> {
+    if request.topics.is_empty() {
+        return BTreeSet::new();
+    }
+    let names = BTreeSet::from_iter(&request.topics);
+    let patterns = Vec::from_iter(request.topics.iter().map(Str::to_string));
+    let patterns = Patterns::prepared(patterns).await.unwrap_or_default();
+    let members = image.members_of(&request.mirror_name).map(|it| it.0);
+    let selected = members.filter(|it| names.contains(it) || patterns.matches(it));
+    selected.cloned().collect()
+}
+
 impl ConsistentPoints {
     /// Serves ConsistentMirrorFailover.
     pub async fn fail_over(
@@ -88,8 +102,9 @@ impl ConsistentPoints {
             return Err(MirrorError::UnknownMirror(mirror.to_string()));
         }
         if action == ConsistentAction::Assess {
+            let topics = matching_members(&image, &request).await;
             return Ok(Response {
-                needs_point: self.needs_point(mirror, request.is_unasked).await,
+                needs_point: self.needs_point(mirror, &topics, request.is_unasked).await,
                 ..Default::default()
             });
         }
@@ -101,7 +116,7 @@ impl ConsistentPoints {
             });
         }
         let mut response = match action {
-            ConsistentAction::Describe => self.last_known_point(mirror)?,
+            ConsistentAction::Describe => self.last_known_point(&request)?,
             _ => {
                 let command = Command::begin(&self.sync.history, caller).doing(Some(Act::FailOver));
                 let topics = self.members(&request, changes.then_some(rights))?;
@@ -118,11 +133,18 @@ impl ConsistentPoints {
         Ok(response)
     }
 
-    /// Whether the copy has a sign of transactions or of Kafka Connect that a failover must heed.
-    pub async fn needs_point(&self, mirror: &Str, is_unasked: bool) -> bool {
+    /// Whether there is a sign of transactions or of Kafka Connect that a failover of `topics` must
+    /// heed. An empty set means all topics.
+    pub async fn needs_point(
+        &self,
+        mirror: &Str,
+        topics: &BTreeSet<Str>,
+        is_unasked: bool,
+    ) -> bool {
         match signs::find(&self.sync, mirror, is_unasked).await {
             Sign::Found => true,
-            Sign::Absent if is_unasked => false,
+            Sign::Irrelevant => false,
+            Sign::Absent if is_unasked => self.divides_transactions(mirror, topics).await,
             // The coordinator also knows of transactions that have not been copied at all.
             Sign::Absent | Sign::Unanswered => {
                 (self.last_known(mirror).await).is_some_and(|it| it.needs_point)
@@ -131,6 +153,26 @@ impl ConsistentPoints {
             Sign::Unsupported => (self.last_known(mirror).await)
                 .is_some_and(|it| it.needs_point || it.unknown_because.is_none()),
         }
+    }
+
+    /// Whether the coordinator knows of transactions that connect `topics` with one that stays in
+    /// the mirror. That topic could still copy its part of them.
+    async fn divides_transactions(&self, mirror: &Str, topics: &BTreeSet<Str>) -> bool {
+        let image = self.sync.broker.image();
+        let stays = |topic: &Str| {
+            let member = image.membership(topic).filter(|it| it.mirror == *mirror);
+            !topics.contains(topic) && member.is_some_and(|it| it.desired != DesiredState::Stopped)
+        };
+        if topics.is_empty() || !image.members_of(mirror).any(|it| stays(it.0)) {
+            return false;
+        }
+        let active = topics.iter().filter(|topic| {
+            let member = image.membership(topic);
+            member.is_some_and(|it| it.desired != DesiredState::Stopped)
+        });
+        let active = Vec::from_iter(active.cloned());
+        let response = self.last_known_of(mirror, active).await;
+        response.is_some_and(|it| it.uncovered_topics.iter().any(stays))
     }
 
     /// Has the mirror's coordinator perform a failover that this broker has authorized. An error is
@@ -211,9 +253,14 @@ impl ConsistentPoints {
         }
     }
 
-    fn last_known_point(&self, mirror: &str) -> Result<Response, MirrorError> {
+    fn last_known_point(&self, request: &Request) -> Result<Response, MirrorError> {
+        let mirror = &request.mirror_name;
         let status = self.status(mirror);
         let status = status.ok_or_else(|| unavailable("the mirror's coordinator is loading"))?;
+        let selected = BTreeSet::from_iter(&request.topics);
+        let tied = status.tied_topics.into_iter();
+        let tied = tied.filter(|topics| topics.iter().any(|it| selected.contains(it)));
+        let partners = tied.flatten().filter(|it| !selected.contains(it));
         let held = status.held_groups.into_iter().take(HELD_GROUPS_MAX);
         let held = held.map(|it| HeldMirrorGroup {
             group_id: it.group,
@@ -223,6 +270,7 @@ impl ConsistentPoints {
         Ok(Response {
             unknown_because: status.point.err().map(|it| it.to_string().into()),
             held_groups: held.collect(),
+            uncovered_topics: partners.collect(),
             is_adopting: self.is_adopting(mirror),
             needs_point: status.has_transactions,
             ..Default::default()
@@ -267,8 +315,14 @@ impl ConsistentPoints {
 
     /// What the mirror's coordinator knew at its last step, if it responds.
     async fn last_known(&self, mirror: &Str) -> Option<Response> {
+        self.last_known_of(mirror, Vec::new()).await
+    }
+
+    /// The same, with the other topics that transactions connect with `topics`.
+    async fn last_known_of(&self, mirror: &Str, topics: Vec<Str>) -> Option<Response> {
         let request = Request {
             mirror_name: mirror.clone(),
+            topics,
             action: ConsistentAction::Describe as i8,
             ..Default::default()
         };
@@ -282,7 +336,7 @@ impl ConsistentPoints {
                 let response = tokio::time::timeout(DESCRIBE_LIMIT, call).await;
                 response.ok().and_then(Result::ok)
             }
-            _ => self.last_known_point(mirror).ok(),
+            _ => self.last_known_point(&request).ok(),
         }
     }
 }

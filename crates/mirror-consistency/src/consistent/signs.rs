@@ -2,7 +2,8 @@
 //!
 //! It does if the copy has a sign of transactions or of Kafka Connect. The logs show that without
 //! the source and without the mirror's coordinator, so no other failover depends on those. The
-//! coordinator is asked only if a log cannot be examined, or if the point was asked for.
+//! coordinator is asked only if a log cannot be examined, if the point was asked for, or if topics
+//! stay behind. A failover goes on without its response.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,17 +36,19 @@ fn is_consistent_by_default(image: &Image, config: &MirrorConfig) -> bool {
 pub(super) enum Sign {
     Found,
     Absent,
+    /// The failover would not heed one.
+    Irrelevant,
     /// No in-sync replica of some partition has responded.
     Unanswered,
     /// A broker of an earlier release does not say.
     Unsupported,
 }
 
-/// Looks for a sign in the copy. It is absent if the failover would not heed it.
+/// Looks for a sign in the copy.
 pub(super) async fn find(sync: &GroupSync, mirror: &Str, is_unasked: bool) -> Sign {
     let (image, config) = (sync.broker.image(), sync.broker.config(mirror));
     if is_unasked && !is_consistent_by_default(&image, &config) {
-        return Sign::Absent;
+        return Sign::Irrelevant;
     }
     let topics = bounds::copied_topics(&image, mirror);
     let connect = Patterns::prepared(config.connect_offsets_topics()).await;

@@ -46,7 +46,7 @@ impl MirrorService {
         let points = &self.recovery.points;
         if choice == Some(false)
             || topics.is_empty()
-            || !points.needs_point(&mirror, choice.is_none()).await
+            || !points.needs_point(&mirror, &topics, choice.is_none()).await
         {
             return Ok(Vec::new());
         }
