@@ -72,8 +72,8 @@ fn a_partner_outside_the_mirror_is_named_and_one_in_another_mirror_is_rejected()
     assert!(code == 0 && is_named, "{text}");
 }
 
-#[test]
-fn the_point_and_the_offsets_wait_for_an_included_topic_that_is_not_discovered() {
+/// Returns the stem of topics that the mirror includes. No refresh is due for an hour.
+fn with_rare_discovery() -> (App, String) {
     let stem = unique("undiscovered");
     let app = App::mirrored(&[
         ("mirror.metadata.refresh.interval.ms", "3600000"),
@@ -81,7 +81,7 @@ fn the_point_and_the_offsets_wait_for_an_included_topic_that_is_not_discovered()
     ]);
     app.await_point(|it| it["available"] == true);
     // A new pattern starts one refresh, which copies configs after it has looked for topics.
-    let (source, [_, mut here]) = (Kafka::shared().cluster(), app.groups());
+    let source = Kafka::shared().cluster();
     source.call(
         "alter_topic",
         json!({"topic": app.input, "set": {"segment.ms": "777777"}}),
@@ -96,16 +96,51 @@ fn the_point_and_the_offsets_wait_for_an_included_topic_that_is_not_discovered()
     await_config(source);
     set_config(&app, &format!("mirror.topics.include={stem}-.*"));
     await_config(app.tarn.cluster());
+    (app, stem)
+}
 
+/// The transaction has no offsets, because those would start a refresh.
+#[test]
+fn the_point_waits_for_an_included_topic_that_is_not_discovered() {
+    let (app, stem) = with_rare_discovery();
     let credit = sample_topic(Kafka::shared(), &stem, 1, 0);
-    let outputs = [app.outputs[0].clone(), credit.clone()];
-    app.process(&app.producer(Client::Java, "a"), &outputs, &app.group, 5);
-    app.await_copy(&outputs[0]);
-    here.await_offset(&app.group, 0);
+    let producer = app.producer(Client::Java, "a");
+    producer.begin(&app.outputs[0], &[(0, "debit")]).unwrap();
+    producer.send(&credit, &[(0, "credit")]).unwrap();
+    producer.end(true).unwrap();
+    app.await_copy(&app.outputs[0]);
     let (code, text) = app.fail_over(&ALL);
     let is_named = text.contains("have not joined") && text.contains(&credit);
     assert!(code == 0 && is_named, "{text}");
-    assert_eq!((app.visible()[0], here.offset(&app.group)), (0, 0));
+    assert_eq!(app.visible()[0], 0);
+}
+
+#[test]
+fn an_offset_waits_for_its_output_in_a_topic_that_is_not_discovered() {
+    let (app, stem) = with_rare_discovery();
+    let ([mut there, mut here], source) = (app.groups(), Kafka::shared());
+    let dead_letters = sample_topic(source, &stem, 1, 1);
+    there.commit(&app.group, 5);
+    here.await_offset(&app.group, 5);
+    assert_eq!(app.tarn.cluster().end_offset(&dead_letters, 0), 1);
+
+    let credit = [sample_topic(source, &stem, 1, 0)];
+    app.process(&app.producer(Client::Java, "a"), &credit, &app.group, 6);
+    here.await_offset(&app.group, 6);
+    assert_eq!(app.tarn.cluster().end_offset(&credit[0], 0), 2);
+}
+
+#[test]
+fn no_offset_waits_for_an_included_topic_that_cannot_join() {
+    let (app, stem) = with_rare_discovery();
+    let ([mut there, mut here], taken) = (app.groups(), format!("{stem}-taken"));
+    for cluster in [app.tarn.cluster(), Kafka::shared().cluster()] {
+        cluster.create_topic(&taken, 1, json!({}));
+        cluster.produce_many(&taken, 1, 1, 10, json!({}));
+    }
+    there.commit(&app.group, 5);
+    here.await_offset(&app.group, 5);
+    await_item(&app, "topics", "fail", &taken);
 }
 
 #[test]

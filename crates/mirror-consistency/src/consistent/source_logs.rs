@@ -32,6 +32,8 @@ const FENCED_LIST_OFFSETS: VersionRange = VersionRange::new(4..=i16::MAX);
 /// A list of all topics is reused for this time per partition in it, up to the maximum.
 const LISTING_VALID_PER_PARTITION: Duration = Duration::from_millis(1);
 const LISTING_VALID_MAX: Duration = Duration::from_secs(30);
+/// Group offsets need a new list for each of their rounds, so they pause for less.
+const GROUP_LISTING_PAUSE_PER_PARTITION: Duration = Duration::from_micros(50);
 /// The size of a Fetch response adapts to the link within these bounds. The first one fits into one
 /// round trip of a new connection, because parallel ranges begin only after it.
 const FETCH_SIZE: FetchSize = FetchSize {
@@ -49,6 +51,13 @@ pub(super) enum Listed {
     Present(Uuid, Vec<NodeId>),
     Absent(Instant),
     Denied,
+}
+
+/// The offsets that need a list of all topics. Neither kind uses up the lists of the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ListingFor {
+    Connectors,
+    Groups,
 }
 
 /// Offsets by topic and partition; `None` where no leader has responded.
@@ -113,8 +122,8 @@ pub(super) struct SourceLogs {
     topics: HashMap<Str, Listed>,
     /// Until when the last list of all topics stands for the internal topics that it lacked.
     listing_valid_until: Instant,
-    /// When [`SourceLogs::all_topics`] may ask again.
-    next_listing: Instant,
+    /// When [`SourceLogs::all_topics`] may ask again, by [`ListingFor`].
+    next_listing: [Instant; 2],
     fetch_size: FetchSize,
     /// Rotates the partitions of a Fetch, so that all get a share of the response.
     turn: usize,
@@ -127,7 +136,7 @@ impl SourceLogs {
             settings,
             topics: HashMap::new(),
             listing_valid_until: Instant::now(),
-            next_listing: Instant::now(),
+            next_listing: [Instant::now(); 2],
             fetch_size: FETCH_SIZE,
             turn: 0,
         }
@@ -260,18 +269,28 @@ impl SourceLogs {
             let now = listed(&topic, self.topics.remove(&name));
             self.topics.extend(now.map(|it| (name, it)));
         }
-        self.listing_valid_until = valid_until(&all);
+        self.listing_valid_until = valid_until(&all, LISTING_VALID_PER_PARTITION);
         Some(())
     }
 
     /// `None` unless the source responds, and while the last list is too recent for its size.
-    pub(super) async fn all_topics(&mut self) -> Option<Vec<Str>> {
-        if Instant::now() < self.next_listing {
+    pub(super) async fn all_topics(&mut self, purpose: ListingFor) -> Option<Vec<Str>> {
+        if Instant::now() < self.next_listing[purpose as usize] {
             return None;
         }
         let all = self.metadata(MetadataTopics::All).await?.topics;
-        self.next_listing = valid_until(&all);
-        Some(all.into_iter().filter_map(|topic| topic.name).collect())
+        let pause_per_partition = match purpose {
+            ListingFor::Connectors => LISTING_VALID_PER_PARTITION,
+            ListingFor::Groups => GROUP_LISTING_PAUSE_PER_PARTITION,
+        };
+        self.next_listing[purpose as usize] = valid_until(&all, pause_per_partition);
+        let usable = all.into_iter().filter(|topic| !topic.is_internal);
+        Some(usable.filter_map(|topic| topic.name).collect())
+    }
+
+    /// Lets the next [`SourceLogs::all_topics`] ask the source.
+    pub(super) fn allow_listing(&mut self, purpose: ListingFor) {
+        self.next_listing[purpose as usize] = Instant::now();
     }
 
     /// A list also omits the topics that the mirror may not describe. ListOffsets needs the same
@@ -445,9 +464,9 @@ fn fenced_epochs(
     Vec::from_iter(unchanged.map(|(key, epoch)| (key.clone(), LeaderEpoch(*epoch))))
 }
 
-fn valid_until(all: &[MetadataResponseTopic]) -> Instant {
+fn valid_until(all: &[MetadataResponseTopic], per_partition: Duration) -> Instant {
     let partitions: usize = all.iter().map(|topic| topic.partitions.len()).sum();
-    Instant::now() + LISTING_VALID_MAX.min(LISTING_VALID_PER_PARTITION * partitions as u32)
+    Instant::now() + LISTING_VALID_MAX.min(per_partition * partitions as u32)
 }
 
 fn listed(topic: &MetadataResponseTopic, before: Option<Listed>) -> Option<Listed> {

@@ -85,6 +85,8 @@ pub(crate) struct Barrier {
     topics: HashMap<Uuid, Topic>,
     /// The topics that have output, and have not joined the mirror yet.
     awaited: Vec<Str>,
+    /// The included topics that only the source has, each with the last round before it appeared.
+    undiscovered: BTreeMap<Str, Round>,
     waiting: BTreeMap<Str, BTreeMap<TopicIdPartition, VecDeque<Waiting>>>,
     len: usize,
     /// The offsets that were found in force here, and have had no successor.
@@ -131,6 +133,19 @@ impl Barrier {
     /// Sets the topics that offsets wait for although nothing of them is copied.
     pub(crate) fn set_awaited(&mut self, topics: Vec<Str>) {
         self.awaited = topics;
+    }
+
+    /// Takes the included topics that the source had after all offsets so far were read, and that
+    /// have not joined the mirror. While [`Barrier::needs_source`], it must precede each
+    /// [`Barrier::observe`]. Returns whether one of the topics is new.
+    pub(crate) fn set_undiscovered(&mut self, topics: Vec<Str>) -> bool {
+        let known = std::mem::take(&mut self.undiscovered);
+        let has_new = topics.iter().any(|name| !known.contains_key(name));
+        for name in topics {
+            let round = known.get(&name).copied().unwrap_or(self.round);
+            self.undiscovered.insert(name, round);
+        }
+        has_new
     }
 
     /// Adds an offset that the source has just reported.
@@ -233,14 +248,14 @@ impl Barrier {
         (self.waiting, self.held, self.len) = Default::default();
     }
 
-    /// Whether an offset waits for log ends that have not been read.
+    /// Whether an offset waits for log ends that have not been read, or for a topic to join.
     pub(crate) fn needs_source(&self) -> bool {
         let is_read = |it: &LogEnds| it.ahead.back().map_or(it.reached, |it| it.0) >= self.needed;
         let is_read = |it: &Topic| {
             it.absent >= self.needed
                 || !it.partitions.is_empty() && it.partitions.iter().all(is_read)
         };
-        !self.is_empty() && !self.topics.values().all(is_read)
+        !self.is_empty() && (!self.undiscovered.is_empty() || !self.topics.values().all(is_read))
     }
 
     /// Takes log ends that were requested after all offsets so far were read. A topic has an
@@ -338,6 +353,7 @@ impl Barrier {
     ) -> Offsets {
         let topics = self.topics.values().map(|it| (it.reached(), &it.name));
         let topics = topics.chain(self.awaited.iter().map(|name| (0, name)));
+        let topics = topics.chain(self.undiscovered.iter().map(|(name, round)| (*round, name)));
         let mut lagging = Vec::from_iter(topics.filter(|it| it.0 < self.needed));
         lagging.sort();
         let mut released = Offsets::new();

@@ -12,7 +12,7 @@ use tarn_types::topics::is_internal;
 use tarn_wire::Str;
 
 use super::Cycle;
-use crate::consistent::source_logs::Listed;
+use crate::consistent::source_logs::{Listed, ListingFor};
 use crate::consistent::status::NoPoint;
 use crate::consistent::tracker::Tracker;
 use crate::offsets::round::Round;
@@ -113,20 +113,35 @@ fn rejected_topics(round: &Round<'_>) -> BTreeSet<Str> {
 }
 
 impl Cycle<'_> {
-    /// Whether it is known that the source has no topic now that the mirror has yet to discover.
-    pub(super) async fn has_all_included_topics(&mut self) -> bool {
+    /// The topics that the source has now and the mirror has yet to discover, if that is known.
+    pub(super) async fn undiscovered_topics(&mut self, purpose: ListingFor) -> Option<Vec<Str>> {
         if self.view.boundary.own.include.is_empty() {
-            return true;
+            return Some(Vec::new());
         }
-        let Some(topics) = self.logs.all_topics().await else {
-            return false;
-        };
-        let (view, rejected) = (&self.view, rejected_topics(self.round));
-        !topics.iter().any(|topic| {
+        let mut topics = self.logs.all_topics(purpose).await?;
+        let (round, view) = (self.round, &self.view);
+        let rejected = LazyCell::new(|| rejected_topics(round));
+        topics.retain(|topic| {
             !view.active.contains_key(topic)
                 && view.boundary.place(&view.image, topic) == Place::ThisMirror
                 && !rejected.contains(topic)
-        })
+        });
+        Some(topics)
+    }
+
+    /// An application can have created the topic of its output just before its commit. Returns
+    /// whether the barrier knows every topic that its offsets must wait for.
+    pub(super) async fn await_new_outputs(&mut self) -> bool {
+        if !self.offsets.barrier.needs_source() {
+            return true;
+        }
+        let Some(topics) = self.undiscovered_topics(ListingFor::Groups).await else {
+            return false;
+        };
+        if self.offsets.barrier.set_undiscovered(topics) {
+            self.round.sync.refresher.refresh_soon(self.round.mirror);
+        }
+        true
     }
 
     /// Tells the tracker which topics and groups count. A topic counts from its creation, unless it

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use super::pace::Occasion;
 use super::{Blocked, Cycle};
 use crate::consistent::follower::{Broken, Internal, PlainCommit};
-use crate::consistent::source_logs::{Ends, Listed, SourceEnds, SourceLogs};
+use crate::consistent::source_logs::{Ends, Listed, ListingFor, SourceEnds, SourceLogs};
 use crate::consistent::tracker::{Committed, Tracker};
 
 /// How often missing internal topics and moved leaders are looked up while nothing else happens.
@@ -79,6 +79,7 @@ impl Cycle<'_> {
             return false;
         }
         if is_poll {
+            self.logs.allow_listing(ListingFor::Groups);
             self.unblock().await;
         }
         let has_news = self.follow(false).await;
@@ -180,7 +181,8 @@ impl Cycle<'_> {
             return;
         };
         // A connector can have created the topic of its output.
-        if self.has_all_included_topics().await
+        let undiscovered = self.undiscovered_topics(ListingFor::Connectors).await;
+        if undiscovered.is_some_and(|topics| topics.is_empty())
             && let Some(tracker) = self.tracker_mut()
         {
             tracker.observe_offsets(new);
@@ -355,9 +357,10 @@ impl Cycle<'_> {
         if scope < Scope::All {
             self.pace.listed = names.iter().map(|it| self.logs.partition_count(it)).sum();
         }
-        let is_deleted = |name: &str| is_deleted(&self.logs, &self.view.image, name);
-        names
-            .retain(|it| !is_deleted(it) && (is_tracking || self.offsets.outputs.contains_key(it)));
+        names.retain(|it| {
+            !is_deleted(&self.logs, &self.view.image, it)
+                && (is_tracking || self.offsets.outputs.contains_key(it))
+        });
         let ends = match scope {
             Scope::All => self.logs.ends(&names).await,
             // Only plain commits and snapshots need log ends.
@@ -367,9 +370,9 @@ impl Cycle<'_> {
                 leader_epochs: HashMap::new(),
             },
         };
-        if scope == Scope::All {
-            let barrier = &mut self.offsets.barrier;
-            barrier.observe(|topic| match is_deleted(topic) {
+        if scope == Scope::All && self.await_new_outputs().await {
+            let (barrier, image) = (&mut self.offsets.barrier, &self.view.image);
+            barrier.observe(|topic| match is_deleted(&self.logs, image, topic) {
                 true => Some(&[]),
                 false => ends.log_ends.of_topic(topic),
             });
