@@ -5,7 +5,7 @@ use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::words::count;
 
 use crate::action::TopicChange;
-use crate::consistent::{ApplicationEffects, some_of};
+use crate::consistent::{ApplicationEffects, Consistency, some_of};
 use crate::format::utc_ms;
 use crate::loss::Loss;
 
@@ -119,10 +119,13 @@ fn reuse_warning(loss: &Loss, gap: i32, stage: Stage) -> Option<String> {
 pub(crate) fn explain(
     loss: &mut Loss,
     change: &TopicChange,
-    effects: Option<&ApplicationEffects>,
+    point: Option<&Consistency>,
     stage: Stage,
 ) {
-    let gap = offset_gap(loss, change);
+    let effects = point.and_then(|it| it.applications.as_ref());
+    let applied = point.filter(|_| change.consistent && change.offset_gap.is_none());
+    let consumer_gap = applied.map_or(0, |it| it.consumer_gap);
+    let gap = offset_gap(loss, change).max(consumer_gap);
     let mut warnings = effects.map_or(Vec::new(), |it| it.warnings(change.consistent));
     warnings.extend(
         SCHEMA_TOPICS
@@ -130,7 +133,9 @@ pub(crate) fn explain(
             .filter_map(|it| schema_warning(loss, it)),
     );
     loss.offset_gap = gap;
-    loss.reuse_warning = reuse_warning(loss, gap, stage);
+    // A gap for running consumers covers only the truncated offsets, and not the other lost ones.
+    let decided_gap = if consumer_gap > 0 { 0 } else { gap };
+    loss.reuse_warning = reuse_warning(loss, decided_gap, stage);
     warnings.extend(loss.reuse_warning.clone());
     if let Some(requested) = change.offset_gap.filter(|requested| *requested != gap) {
         warnings.push(format!(

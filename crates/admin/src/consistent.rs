@@ -154,6 +154,9 @@ pub struct Consistency {
     /// No other group was held back.
     #[serde(skip)]
     pub(crate) held_groups_complete: bool,
+    /// The offsets that are skipped for running consumers, unless an option decides the gap.
+    #[serde(skip)]
+    pub(crate) consumer_gap: i32,
 }
 
 impl Consistency {
@@ -203,6 +206,7 @@ impl Consistency {
             applications: effects.map(ApplicationEffects::from),
             held_groups: held_groups.collect(),
             held_groups_complete: response.held_groups_complete,
+            consumer_gap: response.consumer_gap,
         }
     }
 }

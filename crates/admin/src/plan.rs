@@ -102,10 +102,8 @@ impl ChangeReport {
 
     /// Call it once the report has its consistency.
     fn set_loss(&mut self, mut loss: Loss, change: &TopicChange, stage: Stage) {
-        let effects = self.consistency.as_ref();
-        let effects = effects.and_then(|it| it.applications.as_ref());
-        applications::explain(&mut loss, change, effects, stage);
         let point = self.consistency.as_ref();
+        applications::explain(&mut loss, change, point, stage);
         loss.held_groups = point.map(|point| point.held_groups.clone());
         loss.held_groups_complete = Some(point.is_some_and(|point| point.held_groups_complete));
         self.loss = Some(loss);

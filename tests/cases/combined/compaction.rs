@@ -551,6 +551,39 @@ fn an_unfinished_repair_is_reported_survives_a_crash_and_does_not_block_a_failov
 }
 
 #[test]
+fn a_table_that_may_show_aborted_records_has_no_consistent_point() {
+    let kafka = Kafka::shared();
+    let source = kafka.cluster();
+    let topic = &create(&source, 1);
+    source.produce_many(topic, 1, 100, 10_000, json!({}));
+    open_transactional(&source, topic);
+    begin_and_put(&source, topic, "a", "aborted");
+    let tarn = mirror(&source, topic, &[]);
+    change(&tarn, "--pause");
+    source.call("txn_abort", json!({"name": topic}));
+    begin_and_put(&source, topic, "b", "committed");
+    source.call("txn_commit", json!({"name": topic}));
+    source.call("producer_close", json!({"name": topic}));
+    // The ABORT marker.
+    await_dropped(&source, topic, &kafka.partition_dir(topic, 0), 101);
+    // Enough to catch up, but the repair would take minutes.
+    alter(&tarn, "mirror.throttled.rate=2000");
+    change(&tarn, "--resume");
+    tarn.await_caught_up(&source, topic, 1, SETTLE_LIMIT);
+    let failover = ["--remove", "--mirror", "m", "--all-topics"];
+    let is_rejected = |more: &[&str]| {
+        let output = tarn.mirrors(&[&failover, more].concat());
+        let is_it = output.code == 1 && output.stderr.contains("waits for a repair");
+        is_it.then_some(()).ok_or(format!("{output:?}"))
+    };
+    wait::until(SETTLE_LIMIT, "the dry run names the repair", || {
+        is_rejected(&["--dry-run"])
+    });
+    is_rejected(&[]).unwrap();
+    change(&tarn, "--remove");
+}
+
+#[test]
 fn a_full_history_is_replaced_only_if_its_table_is_wrong_and_is_then_saved() {
     let kafka = Kafka::shared();
     let source = kafka.cluster();

@@ -441,6 +441,38 @@ fn a_plain_failover_reports_the_offsets_of_a_connector_whose_output_it_has_lost(
 }
 
 #[test]
+fn a_failover_that_cannot_move_the_offsets_of_a_connector_back_is_rejected() {
+    let source = Tarn::start();
+    let (there, record) = (source.cluster(), json!([{"key": "file", "value": "1"}]));
+    let topics = ["cdc_offsets", "cdc_configs", "cdc_statuses", "output"];
+    for topic in topics {
+        there.create_topic(topic, 1, json!({"cleanup.policy": "compact"}));
+    }
+    let tarn = mirror(&there.bootstrap, &topics, "job");
+    await_preview(&tarn, PLAIN, |it| it["available"] == true);
+    text(&tarn, "pause m output");
+    there.produce("output", record.clone(), json!({}));
+    there.produce("cdc_offsets", record, json!({}));
+    await_copy(&tarn, &there, "cdc_offsets");
+    await_preview(&tarn, CONSISTENT, |it| it["truncatedOffsets"] == 1);
+
+    text(&tarn, "config m --set mirror.transactions.max.wait.ms=1000");
+    await_preview(&tarn, PLAIN, |it| it["available"] == false);
+    let reason = "the source offsets in topic cdc_offsets may be ahead";
+    let check = shell(&tarn, "tarn mirror check m");
+    assert!(check.stdout.contains(reason), "{check:?}");
+    for line in ["failover m --all", CONSISTENT] {
+        let output = shell(&tarn, &format!("tarn mirror {line} --yes"));
+        let is_explained = output.stderr.contains(reason) && output.stderr.contains(PLAIN);
+        assert!(output.code == 1 && is_explained, "{output:?}");
+    }
+    text(&tarn, "resume m output");
+    await_preview(&tarn, PLAIN, |it| it["available"] == true);
+    text(&tarn, "failover m --all --yes");
+    assert_eq!(tarn.cluster().end_offset("output", 0), 1);
+}
+
+#[test]
 fn a_prepared_transaction_is_salvaged_only_once_tarn_has_aborted_it() {
     let kafka = Kafka::shared();
     let topic = sample_topic(kafka, "salvaged", 1, 0);

@@ -14,6 +14,7 @@ use tarn_tests::{process, tarn, wait};
 use super::failover::{App, with_torn_transfer};
 use super::producer::Client;
 use crate::fixture::{SOON, sample_topic, unique};
+use crate::recovery::groups::client::Groups;
 
 const ALL: [&str; 2] = ["--consistent", "--all-topics"];
 
@@ -248,4 +249,26 @@ fn a_running_consumer_continues_at_the_point() {
     let records = json!([{"value": "new"}]);
     app.tarn.cluster().produce(debit, records, json!({}));
     assert_eq!(next(), "new");
+}
+
+#[test]
+fn no_new_record_gets_an_offset_that_a_running_group_has_read() {
+    // The group has read to 6, and the point is at 4.
+    for (decision, next_offset) in [(None, 6), (Some("mirror.failover.offset.gap=0"), 4)] {
+        let app = with_torn_transfer(Client::Java);
+        let (debit, here) = (&app.outputs[0], app.tarn.cluster());
+        if let Some(config) = decision {
+            set_config(&app, config);
+        }
+        let mut groups = Groups::at(app.tarn.port(), debit);
+        groups.join("running");
+        groups.commit("running", here.end_offset(debit, 0));
+        let (_, preview) = app.fail_over(&["--consistent", "--all-topics", "--dry-run"]);
+        let has_gap = preview.contains("Each partition skips 2 offsets");
+        assert_eq!(has_gap, decision.is_none(), "{preview}");
+        assert_eq!(app.fail_over(&ALL).0, 0);
+        // The marker of the deposit is written again.
+        assert_eq!(here.end_offset(debit, 0), next_offset + 1);
+        assert_eq!(app.visible(), [2, 1]);
+    }
 }

@@ -12,10 +12,11 @@ use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::{Tarn, run_under};
 use tarn_tests::wait;
 
+use super::adoption::{CONSISTENT, PLAIN, await_preview};
 use super::failover::{App, NOT_FOLLOWING, tear_transfer, with_torn_transfer};
 use super::producer::{Client, Producer};
 use crate::fixture::{SOON, sample_topic, unique};
-use crate::subcommands::{on_terminal, shell, text};
+use crate::subcommands::{json, on_terminal, shell, text};
 
 /// The records of both outputs after [`with_torn_transfer`], which includes a deposit.
 const WHOLE: [usize; 2] = [2, 1];
@@ -298,6 +299,35 @@ fn every_broker_applies_the_default() {
     let visible = topics.map(|topic| clients.consume(&topic, 0, true).len());
     assert_eq!(visible, [3, 3]);
     cluster.check_healthy();
+}
+
+#[test]
+fn a_leaderless_topic_without_transactions_does_not_hold_up_the_others() {
+    let (source, mut cluster) = (Kafka::shared(), TarnCluster::start(&[]));
+    let [debit, lone] = ["debit", "lone"].map(|stem| sample_topic(source, stem, 1, 0));
+    let tarn = &*cluster.node(1);
+    tarn.create_mirror("m", &source.bootstrap(), &[]);
+    text(tarn, &format!("add m {debit} --replication-factor 3"));
+    text(tarn, &format!("add m {lone} --replication-factor 1"));
+    await_preview(tarn, PLAIN, |it| it["available"] == true);
+    let producer = Producer::open(Client::Java, &source.bootstrap(), &debit, 60_000).unwrap();
+    producer.begin(&debit, &[(0, "debit")]).unwrap();
+    producer.end(true).unwrap();
+    super::await_stable(&source.cluster(), &debit, 0);
+    tarn.await_caught_up(&source.cluster(), &debit, 1, SOON);
+    await_preview(tarn, CONSISTENT, |it| it["truncatedOffsets"] == 0);
+
+    let down = cluster.leader(&lone, 0);
+    cluster.node(down).stop();
+    let tarn = &*cluster.node(down % 3 + 1);
+    let report = json(tarn, "failover m --all --yes --no-wait");
+    assert_eq!(report["topics"], json!([debit, lone]), "{report}");
+    assert_eq!(report["consistency"]["available"], true, "{report}");
+    cluster.restart(down);
+    cluster
+        .node(down)
+        .await_state("m", "STOPPED", SOON, |_| true);
+    assert_eq!(cluster.cluster().consume(&debit, 0, true).len(), 1);
 }
 
 fn former_program() -> PathBuf {

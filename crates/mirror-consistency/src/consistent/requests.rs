@@ -9,6 +9,7 @@ use tarn_mirror_control::commands::{TopicResult, offset_gap, standby};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::commands::Command;
 use tarn_mirror_control::revision::Caller;
+use tarn_mirror_model::config::applications::OFFSET_GAP;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::consistent::ConsistentAction;
 use tarn_mirror_model::effect::Act;
@@ -202,8 +203,11 @@ impl ConsistentPoints {
         let broker = &self.sync.broker;
         let config = broker.config(&request.mirror_name);
         let requested = Some(request.offset_gap).filter(|gap| *gap != -1);
+        let image = broker.image();
+        let is_decided =
+            requested.is_some() || config.is_set(OFFSET_GAP) || config.offset_gap(&image).is_none();
         Ok(Question {
-            offset_gap: offset_gap(&broker.image(), &config, requested)?,
+            offset_gap: is_decided.then_some(offset_gap(&image, &config, requested)?),
             is_unasked: request.is_unasked,
             ..Question::new(action, topics)
         })

@@ -315,7 +315,10 @@ async fn led_here(sync: &GroupSync, request: ReadMirrorBoundsRequest) -> ReadMir
                 response.partitions.push(bounds);
                 continue;
             }
-            let (bounds, end) = read_bounds(&log, key, standing);
+            let (mut bounds, end) = read_bounds(&log, key, standing);
+            bounds.needs_repair = log.is_suspect();
+            bounds.has_transactions =
+                (bounds.needs_repair || end.is_none()) && has_transactional_producer(&log);
             if let (Some(end), Ok(at)) = (end, requested.binary_search_by_key(&key, key_of)) {
                 let is_final = matches!(standing, Standing::Finished(_));
                 let scan = scanner.scan(&log, &requested[at], end);

@@ -16,6 +16,7 @@ use tarn_wire::messages::consistent_mirror_failover_response::ApplicationEffects
 use super::Cycle;
 use super::boundary::compiled;
 use crate::consistent::checkpoint;
+use crate::consistent::status::NoPoint;
 use crate::consistent::tracker::Tracker;
 use crate::consistent::tracker::handover::{Adoptions, Effects, Scope};
 use crate::consistent::tracker::table::Commits;
@@ -126,6 +127,29 @@ impl Cycle<'_> {
         effects.prepared_ids.truncate(NAMES_MAX);
         effects.aborted_ids.truncate(NAMES_MAX);
         (adoptions, effects)
+    }
+
+    /// As [`Cycle::check`]. A failover also needs an offset to which it can move connectors back.
+    pub(super) fn check_failover(
+        &self,
+        selected: &impl Fn(&str) -> bool,
+    ) -> Result<&Tracker, NoPoint> {
+        let tracker = self.check(selected)?;
+        let mut topics = self.view.applications.offsets_topics.iter();
+        let ahead = topics.find(|topic| {
+            self.has_applications()
+                && self.view.active.contains_key(*topic)
+                && selected(topic)
+                && tracker.may_be_ahead(topic, true)
+        });
+        match ahead {
+            None => Ok(tracker),
+            Some(topic) => Err(NoPoint::NotEstablished(format!(
+                "the source offsets in topic {topic} may be ahead of their output until all topics \
+                 have caught up. If you fail it over with --consistent=false, rewind the source \
+                 connectors"
+            ))),
+        }
     }
 
     pub(super) fn describe_effects(

@@ -24,13 +24,14 @@ use super::Cycle;
 use super::local::CHECKPOINT_UNREAD;
 use super::pace::Occasion;
 use super::source::group_offset;
+use super::truncation::check_log;
 use crate::consistent::status::NoPoint;
 use crate::consistent::tracker::handover::{Adoptions, Effects};
 use crate::consistent::tracker::point::PartitionPoint;
 use crate::consistent::tracker::{LogId, Tracker};
 use crate::offsets::barrier::Offsets;
+use crate::offsets::plan;
 use crate::offsets::round::{BothSides, Summary};
-use crate::offsets::{bounds, plan};
 use crate::topics::naming_leader;
 
 /// How long a source that was responding gets for a last step. The report of a plain failover
@@ -51,7 +52,8 @@ pub(in crate::consistent) struct Question {
     /// Members of the mirror.
     pub topics: BTreeSet<Str>,
     pub action: ConsistentAction,
-    pub offset_gap: i32,
+    /// `None` if neither an option nor a config has decided it, and the cluster can skip offsets.
+    pub offset_gap: Option<i32>,
     /// A failover must not accept a point that is held back.
     pub is_unasked: bool,
 }
@@ -61,7 +63,7 @@ impl Question {
         Question {
             topics,
             action,
-            offset_gap: 0,
+            offset_gap: Some(0),
             is_unasked: false,
         }
     }
@@ -260,6 +262,10 @@ impl Cycle<'_> {
         if commits && request.is_unasked && response.held_because.is_some() {
             return Ok(response);
         }
+        if request.offset_gap.is_none() {
+            response.consumer_gap = self.consumer_gap(&response.partitions).await;
+            failover.offset_gap = response.consumer_gap;
+        }
         let handover = self.handover(topics, true);
         (response.effects).push(self.describe_effects(&handover.1, topics, true));
         if commits {
@@ -344,7 +350,9 @@ impl Cycle<'_> {
             );
             return Ok(Err(NoPoint::Unproven(text)));
         }
-        let tracker = match self.check(&selected) {
+        let unrelated = self.unrelated(topics);
+        let needs_point = |topic: &str| selected(topic) && !unrelated.topics.contains(topic);
+        let tracker = match self.check_failover(&needs_point) {
             Ok(tracker) => tracker,
             Err(why) => {
                 let partners = self.tracker().map(|it| it.unselected_partners(&selected));
@@ -363,19 +371,15 @@ impl Cycle<'_> {
         let mut points = BTreeMap::new();
         for it in tracker.point(&selected) {
             let id = self.view.active.get(it.topic).copied().unwrap_or_default();
-            let (key, name) = (
-                TopicIdPartition::new(id, it.partition),
-                (it.topic, it.partition),
-            );
-            let log = self.bounds.get(&key);
-            let log = log.ok_or_else(|| unscanned(image, &it, problems))?;
-            if bounds::stable_offset(log).is_none() {
-                let text = format!("{}-{} is being compared with the source", name.0, name.1);
-                return Ok(Err(NoPoint::Unproven(text)));
+            let key = TopicIdPartition::new(id, it.partition);
+            if !unrelated.partitions.contains(&key) {
+                let log = self.bounds.get(&key);
+                let log = log.ok_or_else(|| unscanned(image, &it, problems))?;
+                if let Err(why) = check_log(log, it.topic) {
+                    return Ok(Err(why));
+                }
+                (response.partitions).extend(truncated(&it, log.log_end_offset));
             }
-            response
-                .partitions
-                .extend(truncated(&it, log.log_end_offset));
             let point = ConsistentPoint {
                 offset: it.offset,
                 is_exact: it.is_exact,
@@ -390,7 +394,7 @@ impl Cycle<'_> {
             metadata_offset: image.offset(),
             topics: topics.clone(),
             points,
-            offset_gap: request.offset_gap,
+            offset_gap: request.offset_gap.unwrap_or(0),
         }))
     }
 

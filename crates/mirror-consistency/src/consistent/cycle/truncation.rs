@@ -1,17 +1,103 @@
-//! What speaks against the truncation to a consistent point, before anything is changed.
+//! What the truncation to a consistent point needs, and what speaks against it, before anything is
+//! changed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tarn_mirror_control::error::{MirrorError, unavailable};
+use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 use tarn_mirror_model::task::join_all;
+use tarn_types::TopicIdPartition;
+use tarn_wire::Str;
 use tarn_wire::messages::ReadMirrorBoundsRequest;
 use tarn_wire::messages::consistent_mirror_failover_response::ConsistentPartition;
 use tarn_wire::messages::read_mirror_bounds_request::PlannedTruncation;
+use tarn_wire::messages::read_mirror_bounds_response::MirrorBounds;
+use tokio::time::timeout;
 
 use super::Cycle;
-use crate::offsets::bounds;
+use crate::consistent::status::NoPoint;
+use crate::consistent::tracker::Tracker;
+use crate::offsets::{bounds, plan};
+
+/// How long a failover waits for the group coordinators to name the running consumers.
+const CONSUMERS_WAIT: Duration = Duration::from_secs(2);
+
+/// The partitions that cannot be examined and have no sign of transactions or of Kafka Connect. A
+/// failover of only their topics would need no point, so they do not hold up the others.
+#[derive(Default)]
+pub(super) struct Unrelated<'a> {
+    pub partitions: BTreeSet<TopicIdPartition>,
+    /// The topics that have no other partitions.
+    pub topics: BTreeSet<&'a str>,
+}
+
+/// Fails unless the outcome of every transaction in a log is the source's.
+pub(super) fn check_log(log: &MirrorBounds, topic: &str) -> Result<(), NoPoint> {
+    let problem = if bounds::stable_offset(log).is_none() {
+        "is being compared with the source"
+    } else if log.needs_repair && log.has_transactions {
+        "waits for a repair, so its aborted records can look committed"
+    } else {
+        return Ok(());
+    };
+    let partition = log.partition;
+    Err(NoPoint::Unproven(format!("{topic}-{partition} {problem}")))
+}
 
 impl Cycle<'_> {
+    pub(super) fn unrelated<'t>(&self, topics: &'t BTreeSet<Str>) -> Unrelated<'t> {
+        let transactional = self.tracker().map(Tracker::transactional_topics);
+        let (transactional, mut found) = (transactional.unwrap_or_default(), Unrelated::default());
+        for name in topics {
+            let is_related = transactional.contains(name.as_str())
+                || self.view.applications.offsets_topics.contains(name);
+            let Some(topic) = self.view.image.topic(name).filter(|_| !is_related) else {
+                continue;
+            };
+            let before = found.partitions.len();
+            for (index, partition) in (0..).zip(&topic.partitions) {
+                let key = TopicIdPartition::new(topic.id, index);
+                // A comparison ends by itself while the source responds.
+                let is_stuck = match self.bounds.get(&key) {
+                    Some(log) if log.has_transactions => false,
+                    Some(log) => self.pace.is_source_down && bounds::stable_offset(log).is_none(),
+                    None => !partition.leader.is_known(),
+                };
+                found.partitions.extend(is_stuck.then_some(key));
+            }
+            if found.partitions.len() - before == topic.partitions.len() {
+                found.topics.insert(name.as_str());
+            }
+        }
+        found
+    }
+
+    /// The offset gap that keeps new records off the `truncated` offsets, if a group with members
+    /// reads one of those partitions. A consumer that ignores leader epochs would skip the records.
+    pub(super) async fn consumer_gap(&self, truncated: &[ConsistentPartition]) -> i32 {
+        let key = |it: &ConsistentPartition| {
+            let id = self.view.active.get(&it.topic)?;
+            Some(TopicIdPartition::new(*id, it.partition))
+        };
+        let keys = BTreeSet::from_iter(truncated.iter().filter_map(key));
+        let mut ids = Vec::from_iter(keys.iter().map(|key| key.topic_id));
+        ids.dedup();
+        if ids.is_empty() {
+            return 0;
+        }
+        let here = timeout(CONSUMERS_WAIT, self.round.coordinators.read(&ids)).await;
+        let groups = here.iter().flat_map(|here| here.groups.values());
+        let mut offsets = groups
+            .filter(|it| it.has_members)
+            .flat_map(|it| &it.offsets);
+        if !offsets.any(|it| keys.contains(&plan::key(it))) {
+            return 0;
+        }
+        let lengths = truncated.iter().map(|it| it.end_offset - it.offset);
+        lengths.fold(0, i64::max).min(OFFSET_GAP_MAX.into()) as i32
+    }
+
     /// Names a paused or FAILED topic that the `truncated` partitions wait for. Such a point can be
     /// hours old, although the other topics are up to date.
     pub(super) fn held_because(&self, truncated: &[ConsistentPartition]) -> Option<String> {

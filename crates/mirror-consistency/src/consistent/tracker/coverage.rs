@@ -295,11 +295,14 @@ impl Tracker {
         (coverage.reached, coverage.covered) = (Some(known), covered);
     }
 
-    /// Gives up moving Connect's offsets back to before `since_ms`, so that they are compacted.
+    /// Gives up moving Connect's offsets back to before `since_ms`, so that they are compacted. A
+    /// partition without later offsets stays covered.
     pub(super) fn limit_coverage(&mut self, since_ms: i64) {
-        let coverage = &mut self.applications.coverage;
+        let (coverage, logs) = (&mut self.applications.coverage, &self.logs);
         if (coverage.pending.front()).is_some_and(|it| it.known.time_ms < since_ms) {
-            self.has_moved |= !std::mem::take(&mut coverage.covered).is_empty();
+            let count = coverage.covered.len();
+            (coverage.covered).retain(|id, end| logs.get(id).is_some_and(|it| it.copied <= *end));
+            self.has_moved |= coverage.covered.len() < count;
         }
     }
 

@@ -93,6 +93,13 @@ impl Tracker {
         sets.map(move |set| set.into_iter().map(move |topic| self.topic_name(topic)))
     }
 
+    /// The topics that transactions are known to read or to write.
+    pub(crate) fn transactional_topics(&self) -> BTreeSet<&str> {
+        let written = self.data_logs().filter(|(_, log)| log.has_transactions);
+        let written = written.map(|(id, _)| self.topic_of(id));
+        written.chain(self.tied_topics().flatten()).collect()
+    }
+
     /// The topics that have no part in the point, each with a `selected` topic that it is tied to.
     pub(crate) fn partners(&self, selected: &impl Fn(&str) -> bool) -> BTreeMap<&str, &str> {
         let is_tracked =
