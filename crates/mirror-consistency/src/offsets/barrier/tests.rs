@@ -86,6 +86,27 @@ fn an_offset_stops_waiting_for_output_that_the_source_has_lost() {
 }
 
 #[test]
+fn an_undiscovered_topic_holds_only_later_offsets_of_groups_that_may_write_to_it() {
+    for (rules, released) in [(&[][..], 10), (&["g;new"], 10), (&["g;out"], 20)] {
+        let mut barrier = barrier();
+        commit(&mut barrier, 10, 100);
+        commit(&mut barrier, 20, 200);
+        // As if the source had listed it between the two commits.
+        barrier.round -= 1;
+        assert!(barrier.set_undiscovered(vec!["new".into()]));
+        barrier.round += 1;
+        assert!(!barrier.set_undiscovered(vec!["new".into()]));
+        barrier.copied(OUT, 200);
+        assert_eq!(release(&mut barrier, rules, Some(0)), Some(released));
+        if released < 20 {
+            assert!(barrier.held()["g"].0 == "new" && barrier.needs_source());
+            barrier.set_undiscovered(Vec::new());
+            assert_eq!(release(&mut barrier, rules, Some(10)), Some(20));
+        }
+    }
+}
+
+#[test]
 fn rules_name_the_outputs() {
     for (rule, released) in [
         ("g;", Some(10)),
