@@ -210,6 +210,45 @@ fn a_paused_topic_holds_back_only_the_groups_that_may_write_to_it() {
     here.await_offset(&unscoped, 20);
 }
 
+#[test]
+fn a_full_window_releases_no_offset_whose_output_is_beyond_the_point() {
+    // Each partition of a transaction takes two of the window's 100,000 entries.
+    const PARTITIONS: i32 = 100;
+    const TRANSACTIONS: usize = 550;
+    let app = App::mirrored(&[("mirror.groups.sync.interval.ms", "250")]);
+    let ([mut there, mut here], [debit, credit]) = (app.groups(), &app.outputs);
+    let wide = sample_topic(Kafka::shared(), "wide", PARTITIONS, 0);
+    let [worker, reader] = ["worker", "reader"].map(unique);
+    let rules = format!("mirror.groups.outputs=[{worker};{debit},{reader};]");
+    app.tarn
+        .mirrors_ok(&["--alter", "--mirror", "m", "--add-config", &rules]);
+    app.tarn.add_topics("m", &wide);
+    let producer = app.producer(Client::Librdkafka, "a");
+    app.process(&producer, &app.outputs, &app.group, 1);
+    there.commit(&worker, 1);
+    here.await_offset(&worker, 1);
+
+    app.change("--pause", credit);
+    app.process(&producer, &app.outputs, &app.group, 2);
+    there.commit(&worker, 2);
+    let records = Vec::from_iter((0..PARTITIONS).map(|it| (it, "filler")));
+    for _ in 0..TRANSACTIONS {
+        producer.begin(&wide, &records).unwrap();
+        producer.send(credit, &[(0, "filler")]).unwrap();
+        producer.end(true).unwrap();
+    }
+    let source = Kafka::shared().cluster();
+    app.tarn.await_caught_up(&source, &wide, PARTITIONS, SOON);
+    // Each of these commits needs another round of the sync.
+    for offset in 1..=10 {
+        there.commit(&reader, offset);
+        here.await_offset(&reader, offset);
+    }
+    let (code, text) = app.fail_over(&["--consistent", "--all-topics"]);
+    assert_eq!((code, app.visible()), (0, [1, 1]), "{text}");
+    assert_eq!(here.offset(&worker), 1);
+}
+
 /// Transfer 1 is copied, transfer 2 lacks its credit, and between them lies a deposit.
 pub(super) fn with_torn_transfer(client: Client) -> App {
     tear_transfer(App::tracked(), client)

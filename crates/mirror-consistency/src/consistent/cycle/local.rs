@@ -415,8 +415,7 @@ impl Cycle<'_> {
     ) {
         summary.problems.extend(here.problems.iter().cloned());
         self.offsets.count_here = here.groups.values().map(|it| it.offsets.len()).sum();
-        let tracker = self.follower.as_mut().map(|it| &mut it.tracker);
-        let mut tracker = tracker.filter(|it| it.frontier_ms().is_none());
+        let mut tracker = self.follower.as_mut().map(|it| &mut it.tracker);
         for (key, log) in selected_bounds.as_ref().unwrap_or(&self.bounds) {
             let topic = self.view.image.topic_by_id(&key.topic_id);
             let Some((topic, stable)) = topic.zip(bounds::stable_offset(log)) else {
