@@ -248,7 +248,7 @@ fn retention_deletes_no_record_of_a_restored_copy_unless_it_is_given() {
     });
 }
 
-/// The failover truncates the second transaction, which the paused topic lacks, and saves it.
+/// The paused topic lacks the second transaction, so the failover truncates and saves what follows.
 #[test]
 fn a_purge_is_complete_only_without_saved_records_and_drills() {
     let script = format!(
@@ -264,6 +264,7 @@ fn a_purge_is_complete_only_without_saved_records_and_drills() {
         run pause m other
         print-json purge m other --yes
         A transact t other
+        A write t 0
         settle
         kill A1
         run failover m --all --consistent --yes

@@ -256,6 +256,18 @@ fn inexactness(topic: &PointTopic) -> Option<Str> {
     Some(format!("{why}. The point of another time may be exact").into())
 }
 
+/// Gives each topic that is not exact an obstacle. An undo plans restores only to read from them,
+/// and has its own rules.
+fn mark_inexact(request: &Request, topics: &[&PointTopic], logs: &mut [RestoredPartition]) {
+    if request.prefix.starts_with(UNDO_TOPIC_PREFIX) {
+        return;
+    }
+    let by_topic = logs.chunk_by_mut(|a, b| a.topic_name == b.topic_name);
+    for (topic, logs) in topics.iter().zip(by_topic) {
+        logs[0].obstacle = logs[0].obstacle.take().or_else(|| inexactness(topic));
+    }
+}
+
 fn described(topic: &PointTopic) -> ArchiveTopic {
     let configs = topic.configs.iter().map(|(name, value)| ArchivedConfig {
         name: name.into(),
@@ -678,13 +690,7 @@ impl Archive {
             warnings.extend(self.check_retention(request, topic, partitions, time_ms)?);
         }
         warnings.extend(self.plan_space(&loaded, &new, &mut partitions).await?);
-        // An undo plans restores only to read from them, and has its own rules.
-        if !request.prefix.starts_with(UNDO_TOPIC_PREFIX) {
-            let by_topic = partitions.chunk_by_mut(|a, b| a.topic_name == b.topic_name);
-            for (topic, logs) in topics.iter().zip(by_topic) {
-                logs[0].obstacle = logs[0].obstacle.take().or_else(|| inexactness(topic));
-            }
-        }
+        mark_inexact(request, &topics, &mut partitions);
         warnings.extend(choice.warnings);
         warnings.extend(gaps::warning(&partitions));
         let (groups, hidden) = groups(rights, &request.prefix, &loaded.point, &topics);
