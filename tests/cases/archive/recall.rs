@@ -7,7 +7,7 @@ use tarn_tests::settings::Settings;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{segments, wait};
 
-use super::tiering::{ONLY_TIERING, small_disk};
+use super::tiering::{TIERING, small_disk};
 use super::{await_output, directory_bucket, quick, succeeds};
 
 /// Waits for a condition on the base offsets of the batches on a node's disk.
@@ -40,7 +40,7 @@ fn every_replica_gets_its_remote_records_back_before_any_is_repaired_or_compacte
     let bucket = Scratch::new("bucket");
     let mut nodes = TarnCluster::start(&small_disk(directory_bucket(bucket.path())).pairs());
     let at = &nodes.bootstrap();
-    let options = format!("{ONLY_TIERING} --set mirror.metadata.refresh.interval.ms=1000");
+    let options = format!("{TIERING} --set mirror.metadata.refresh.interval.ms=1000");
     succeeds(
         at,
         &format!("create m --source {} {options}", source.bootstrap),
@@ -134,7 +134,7 @@ fn the_repair_of_a_formerly_compacted_topic_covers_its_remote_records() {
     let at = &nodes.bootstrap();
     succeeds(
         at,
-        &format!("create m --source {} {ONLY_TIERING}", source.bootstrap),
+        &format!("create m --source {} {TIERING}", source.bootstrap),
     );
     succeeds(at, "add m t --replication-factor 3");
     let await_tiered = || {

@@ -25,7 +25,7 @@ use crate::share_consumers::configure;
 
 pub(super) const TIERING: &str = "--set mirror.remote.storage.enable=true";
 /// Tiering without an archive, so that the bucket has only the log.
-pub(super) const ONLY_TIERING: &str = "--set mirror.remote.storage.enable=true \
+const ONLY_TIERING: &str = "--set mirror.remote.storage.enable=true \
     --set mirror.archive.retention.ms=0";
 const CORRUPT_MESSAGE: i16 = 2;
 const KAFKA_STORAGE_ERROR: i16 = 56;
@@ -101,7 +101,7 @@ fn every_reader_gets_the_remote_offsets() {
         &unique("t"),
         Scratch::new("bucket"),
     );
-    let mut tarn = tiered_mirror(&bucket, &source, topic, ONLY_TIERING);
+    let mut tarn = tiered_mirror(&bucket, &source, topic, TIERING);
     tarn.kill();
     tarn.restart();
     let (at, here) = (&tarn.bootstrap(), tarn.cluster());
@@ -329,7 +329,7 @@ fn compacted_topics_stay_local() {
         json!({"segment.bytes": "1048576", "cleanup.policy": "compact"}),
     );
     source.produce_many(table, 1, 4_000, 1_000, json!({}));
-    let tarn = tiered_mirror(&bucket, &source, topic, ONLY_TIERING);
+    let tarn = tiered_mirror(&bucket, &source, topic, TIERING);
     succeeds(&tarn.bootstrap(), &format!("add m {table}"));
     tarn.await_caught_up(&source, table, 1, SOON);
     source.produce_many(topic, 1, 3_000, 1_000, json!({}));

@@ -14,7 +14,7 @@ use tarn_tests::process::Scratch;
 use tarn_tests::raw::RawClient;
 use tarn_tests::{segments, wait};
 
-use super::tiering::{ONLY_TIERING, small_disk};
+use super::tiering::{TIERING, small_disk};
 use super::{directory_bucket, succeeds};
 use crate::fixture::unique;
 
@@ -70,10 +70,7 @@ fn a_new_leader_that_missed_a_truncation_keeps_the_remote_part() {
     source.produce_many(topic, 1, MIRRORED as u32, 1_000, json!({}));
     let (at, from) = (&nodes.bootstrap(), &source.bootstrap);
     let consent = "--set mirror.allow.full.truncation=true";
-    succeeds(
-        at,
-        &format!("create m --source {from} {ONLY_TIERING} {consent}"),
-    );
+    succeeds(at, &format!("create m --source {from} {TIERING} {consent}"));
     succeeds(at, &format!("add m {topic} --replication-factor 3"));
     await_end(&nodes, topic, MIRRORED);
     // The mirror's state must be writable without the follower.
