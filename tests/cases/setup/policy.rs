@@ -92,15 +92,24 @@ fn set_up(standby: &Standby, source: &str) {
         &format!("{setup} --output out/other.yaml --offset-gap 0"),
     );
     standby.exits(0, "tarn mirror apply out/other.yaml");
-    wait::until(SOON * 2, "only the user is missing", || {
+    // The sync does not copy a wildcard that would open the topic `local`.
+    let wildcard = "tarn acl create --topic '*' --principal User:shop --operation write";
+    assert!(await_unready(standby, "credentials, acls").contains(wildcard));
+    standby.exits(0, wildcard);
+    await_unready(standby, "credentials");
+}
+
+/// Waits until only these `items` fail the strict check, and returns its error output.
+fn await_unready(standby: &Standby, items: &str) -> String {
+    wait::until(SOON * 2, items, || {
         let error = standby
             .shell("tarn mirror check prod --strict --wait 1s")
             .stderr;
-        error
-            .ends_with("not ready: credentials\n")
-            .then_some(())
-            .ok_or(error)
-    });
+        match error.ends_with(&format!("not ready: {items}\n")) {
+            true => Ok(error),
+            false => Err(error),
+        }
+    })
 }
 
 fn promote_without_a_user(standby: &Standby) {

@@ -87,7 +87,8 @@ fn each_fault_is_refused_at_create_told_at_run_time_and_heals() {
         }
         settings.set("connections.max.reauth.ms", 3000)
     });
-    let good = pair.scram("SECURE");
+    // Some faults remove the login, and Tarn then cannot learn that Kafka has no authorizer.
+    let good = pair.scram("SECURE").set("mirror.acl.sync.enable", false);
     pair.mirror("m", &good);
     pair.write_token(-600);
     for (keys, words) in faults(&pair) {
