@@ -153,6 +153,7 @@ impl PartitionLog {
         // Not `offset`: nothing is there yet that bears it out.
         self.forget_synced_above(w, 0)?;
         self.begin_at(offset)?;
+        self.clear_epochs(w)?;
         self.note_transactional(offset);
         self.set_segments(Vec::new());
         self.end.store(LogEnd {
@@ -176,7 +177,22 @@ impl PartitionLog {
         if !segments.is_empty() || offset > 0 {
             self.make_first_segment(w, offset, now)?;
         }
-        self.change_epochs(w, |c| c.clear())
+        Ok(())
+    }
+
+    /// Precedes the first segment of a restarted log. A recovery keeps the epochs of the file that
+    /// begin before that segment, although their batches are gone.
+    ///
+    /// Guards L-11.
+    fn clear_epochs(&self, w: &mut Writer) -> Result<(), LogError> {
+        self.change_epochs(w, |c| c.clear())?;
+        if !w.epochs_unsynced {
+            return Ok(());
+        }
+        match self.write_epochs(true) {
+            Err(e) if e.is_shortage() => Ok(()),
+            done => done,
+        }
     }
 
     /// Before bytes above `offset` go away: no recovery point, in memory or on disk, may cover them

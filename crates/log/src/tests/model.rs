@@ -437,6 +437,13 @@ fn an_epoch_survives_a_roll_at_the_recovery_point_and_a_power_cut() {
 }
 
 #[test]
+fn no_epoch_survives_a_full_truncation_and_a_power_cut() {
+    let write = Op::Leader { count: 1, bytes: 0 };
+    let ops = [write, Op::Flush, Op::Restart { offset: 50 }, Op::PowerCut];
+    assert_eq!(run(&ops, true), None);
+}
+
+#[test]
 fn a_roll_above_the_recovery_point_leaves_the_sync_of_the_epochs_to_the_next_flush() {
     let home = Home::new();
     let log = home.open(&LogConfig {
