@@ -27,16 +27,8 @@ pub(crate) const DURATION: Syntax<Duration> = Syntax {
 };
 /// In epoch ms.
 pub(crate) const TIME: Syntax<i64> = Syntax {
-    expected: "an age such as 2h, or a time such as 2026-12-24T18:00:00Z",
-    parse: time_ms,
-};
-/// As [`TIME`], but a time of day is rejected. Released options must keep accepting it.
-pub(crate) const STRICT_TIME: Syntax<i64> = Syntax {
     expected: "an age such as 2h, or a time with its date and zone such as 2026-12-24T18:00:00Z",
-    parse: |text| match is_time_of_day(text) {
-        true => None,
-        false => time_ms(text),
-    },
+    parse: time_ms,
 };
 /// In millionths.
 pub(crate) const SHARE: Syntax<i32> = Syntax {
@@ -62,21 +54,12 @@ pub(crate) const VERIFY_START: Syntax<VerifyStart> = Syntax {
     },
 };
 
-/// `14:30:00` is also a valid duration.
-fn is_time_of_day(text: &str) -> bool {
-    text.contains(':') && parse_duration(text).is_some()
-}
-
 /// An age such as `2h`, or a time, as epoch ms.
 fn time_ms(text: &str) -> Option<i64> {
-    if is_time_of_day(text) {
-        eprintln!(
-            "Warning: {text} is read as an age, not as a time of day. Write an age as 2h30m, and \
-             a time as 2026-12-24T18:00:00Z"
-        );
-    }
     match text.parse::<jiff::Timestamp>() {
         Ok(time) => Some(time.as_millisecond()),
+        // A time of day, such as `14:30:00`, is also a valid duration.
+        Err(_) if text.contains(':') => None,
         Err(_) => Some(now_ms() - i64::try_from(parse_duration(text)?.as_millis()).ok()?),
     }
 }
@@ -107,14 +90,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_released_options_read_a_time_of_day_as_an_age() {
+    fn a_time_of_day_is_not_read_as_an_age() {
         for (text, is_valid) in [
             ("14:30:00", false),
             ("2h", true),
             ("2026-12-24T18:00:00Z", true),
         ] {
-            assert!((TIME.parse)(text).is_some(), "{text}");
-            assert_eq!((STRICT_TIME.parse)(text).is_some(), is_valid, "{text}");
+            assert_eq!((TIME.parse)(text).is_some(), is_valid, "{text}");
+            assert_eq!((VERIFY_START.parse)(text).is_some(), is_valid, "{text}");
         }
     }
 

@@ -11,7 +11,7 @@ use super::table::table;
 use crate::error::CliError;
 use crate::options::Confirm;
 use crate::render::Layout;
-use crate::values::{OFFSET, STRICT_TIME};
+use crate::values::{OFFSET, TIME};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -51,13 +51,8 @@ fn reset_target(text: &str) -> Result<ResetTarget, String> {
         _ => (OFFSET.parse)(text).map(ResetTarget::Offset),
     };
     target
-        .or_else(|| (STRICT_TIME.parse)(text).map(ResetTarget::Time))
-        .ok_or_else(|| {
-            format!(
-                "expected earliest, latest, an offset, {}",
-                STRICT_TIME.expected
-            )
-        })
+        .or_else(|| (TIME.parse)(text).map(ResetTarget::Time))
+        .ok_or_else(|| format!("expected earliest, latest, an offset, {}", TIME.expected))
 }
 
 fn topic_or_partition(text: &str) -> Result<(String, Option<i32>), &'static str> {

@@ -8,7 +8,7 @@ use tarn_admin::audit::{RETENTION_MS, ReportPeriod};
 
 use super::session::Session;
 use crate::error::CliError;
-use crate::values::STRICT_TIME;
+use crate::values::TIME;
 
 /// Write an HTML page of the RPO, outages, drills and verifications.
 #[derive(Debug, clap::Args)]
@@ -20,10 +20,10 @@ pub(super) struct Report {
     mirror: String,
     /// The start: an age such as 30d, or a time such as 2026-10-01T00:00:00Z [default: 90 days
     /// before the end].
-    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser())]
+    #[arg(long, value_name = "TIME", value_parser = TIME.parser())]
     since: Option<i64>,
     /// The end [default: now].
-    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser())]
+    #[arg(long, value_name = "TIME", value_parser = TIME.parser())]
     until: Option<i64>,
     /// Write the page to this file instead of standard output.
     #[arg(long, value_name = "FILE")]

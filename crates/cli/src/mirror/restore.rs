@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::options::{Confirm, TopicList};
 use crate::render;
 use crate::terminal::Interrupts;
-use crate::values::{STRICT_TIME, TIME, key_value};
+use crate::values::{TIME, key_value};
 
 /// How long a purge waits without `--timeout`.
 const PURGE_WAIT: Duration = Duration::from_secs(120);
@@ -50,7 +50,7 @@ pub(super) struct Restore {
     to: Option<i64>,
     /// Also restore what was deleted after the last restore point before this time, and use the
     /// configs of that point. Without --to, the copies end now.
-    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser(), requires = "which")]
+    #[arg(long, value_name = "TIME", value_parser = TIME.parser(), requires = "which")]
     since: Option<i64>,
     /// Show the restore points and the space that they take.
     #[arg(long, conflicts_with_all = ["to", "since", "prefix", "config", "force", "dry_run"])]
@@ -86,7 +86,7 @@ pub(super) struct Purge {
     #[command(flatten)]
     target: Target,
     /// Only give up the points before this time, and the segments and objects that only they need.
-    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser())]
+    #[arg(long, value_name = "TIME", value_parser = TIME.parser())]
     before: Option<i64>,
     #[command(flatten)]
     confirm: Confirm,

@@ -9,7 +9,7 @@ use super::session::Session;
 use crate::error::CliError;
 use crate::options::Confirm;
 use crate::terminal::Interrupts;
-use crate::values::STRICT_TIME;
+use crate::values::TIME;
 use crate::{properties, render};
 
 /// Return deleted records, a deleted topic or the earlier values of a table to the source.
@@ -31,15 +31,15 @@ pub(super) struct Undo {
     pub(super) target: Target,
     /// Return what was deleted after the last restore point before this time: an age such as 2h, or
     /// a time such as 2026-12-24T18:00:00Z.
-    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser())]
+    #[arg(long, value_name = "TIME", value_parser = TIME.parser())]
     #[arg(conflicts_with_all = ["to", "keep_after"])]
     since: Option<i64>,
     /// Give each key of a compacted topic that was written after this time its value of this time.
     /// A key is spared if the time of its write or that value is unknown. The exit code is then 2.
-    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser())]
+    #[arg(long, value_name = "TIME", value_parser = TIME.parser())]
     to: Option<i64>,
     /// With --to, keep the values that were written after this time.
-    #[arg(long, value_name = "TIME", value_parser = STRICT_TIME.parser(), requires = "to")]
+    #[arg(long, value_name = "TIME", value_parser = TIME.parser(), requires = "to")]
     keep_after: Option<i64>,
     /// Another address of the source [default: the mirror's bootstrap.servers]
     #[arg(long, value_name = "HOST:PORT")]

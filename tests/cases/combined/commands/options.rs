@@ -31,6 +31,7 @@ fn empty_ignored_and_misspelt_options_change_nothing() {
         ("--recover --topic typo", "'typo'"),
         ("--cut export --topic typo", "'typo'"),
         ("--cut export --mirror bakc", "Mirror 'bakc' not found"),
+        ("--history --since 14:30:00", "with its date and zone"),
         ("--verify --from 5000", "--from is past the end"),
     ] {
         run(&tarn, line, 1, &[phrase]);
