@@ -21,6 +21,9 @@ const ESTABLISHED: [Item; 5] = [
 ];
 /// The remedies of problems that can end without a change, as after a restart or an election.
 const TEMPORARY: [Remedy<'static>; 3] = [Remedy::Wait, Remedy::StartNodes, Remedy::RestoreSource];
+/// What overrides the check and nothing else. `--force` also overrides the other guards.
+const OVERRIDES: &str = "To accept a finding, list its name in mirror.check.ignore.names. To \
+                         promote without a passing check, set mirror.promote.require.check=false";
 
 /// What a promotion does about the check, from the mildest to the strictest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,8 +124,7 @@ impl Gate {
     /// What a promotion must wait for, if anything.
     pub(super) fn awaited(&self) -> Option<String> {
         let reason = self.reasons.first()?;
-        (self.reaction == Reaction::Wait)
-            .then(|| format!("{reason}. To promote without a passing check, add --force"))
+        (self.reaction == Reaction::Wait).then(|| format!("{reason}. {OVERRIDES}"))
     }
 
     /// Fails if the check rejects the promotion.
@@ -132,7 +134,7 @@ impl Gate {
         }
         Err(AdminError::NotReady(format!(
             "Not promoted: mirror {mirror} is not ready.\n  {}\nNothing was changed. tarn mirror \
-             check {mirror} shows the remedies. To promote anyway, add --force.",
+             check {mirror} shows the remedies. {OVERRIDES}.",
             self.reasons.join("\n  ")
         )))
     }
@@ -213,5 +215,7 @@ mod tests {
         let reason = "Check item credentials fails. Summary (detail)";
         assert_eq!((gate.reaction, gate.warnings.len()), (Reject, 3));
         assert_eq!(gate.reasons, [reason]);
+        let error = gate.check("m").unwrap_err().to_string();
+        assert!(error.contains("require.check=false") && !error.contains("--force"));
     }
 }

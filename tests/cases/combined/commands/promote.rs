@@ -300,7 +300,7 @@ fn a_promote_compares_the_tails_before_it_commits() {
     let segment = std::fs::File::options().write(true).open(path).unwrap();
     segment.write_all_at(b"corrupt", 100).unwrap();
     run(&tarn, "--verify", 3, &["DIFFERENT"]);
-    promote(&tarn, "--topic t", 4, &["verify fails", "--force"]);
+    promote(&tarn, "--topic t", 4, &["verify fails", "require.check"]);
     let unchecked = format!("--alter --add-config {}={}", NO_CHECK.0, NO_CHECK.1);
     run(&tarn, &unchecked, 0, &[]);
     promote(&tarn, "--topic t", 1, &["t-0", "--force"]);
