@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tarn_client::{Cluster, MetadataTopics};
-use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::{Request, Str, Uuid, messages as m};
@@ -404,11 +404,7 @@ impl<'a> Promotion<'a> {
     }
 
     async fn source_ends(&self) -> Result<Ends, AdminError> {
-        let ends = Ends::new(&self.list_source_ends().await?.partitions);
-        if let Some(text) = ends.unknown_log_end() {
-            self.warn([Finding::warning(FindingKind::Other, text)].into());
-        }
-        Ok(ends)
+        Ok(Ends::new(&self.list_source_ends().await?.partitions))
     }
 
     async fn rows(&self) -> Result<Vec<PartitionRow>, AdminError> {
@@ -580,7 +576,9 @@ impl<'a> Promotion<'a> {
             .map(|it| ((it.topic.to_string(), it.partition_index), it.end_offset))
             .collect();
         let mut late = Vec::new();
-        for (key, source) in self.source_ends().await?.0 {
+        let ends = self.source_ends().await?;
+        self.warn(ends.unknown_log_end().into_iter().collect());
+        for (key, source) in ends.0 {
             let end = source.end();
             // The destination has nothing of a partition that was created since.
             let first = copied.get(&key).copied().unwrap_or(0);

@@ -109,7 +109,7 @@ impl Promotion<'_> {
 
     async fn catch_up(&self) -> Result<(), AdminError> {
         loop {
-            let ends = self.until(|| self.source_ends()).await?;
+            let ends = self.until(|| self.complete_ends()).await?;
             let known = Instant::now();
             let reached = || async {
                 let behind = known.elapsed();
@@ -170,7 +170,7 @@ impl Promotion<'_> {
             return here;
         }
         let asked = Instant::now();
-        let ends = self.source_ends().await?;
+        let ends = self.complete_ends().await?;
         let observed =
             quiet
                 .lock()

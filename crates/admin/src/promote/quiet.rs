@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use tarn_client::{PartitionEnd, Undrained};
+use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::NodeId;
 use tarn_wire::messages::list_source_ends_response::SourcePartitionEnd;
@@ -33,14 +34,15 @@ impl Ends {
         Ends(response.iter().map(entry).collect())
     }
 
-    /// A warning if unreplicated records would go unnoticed.
-    pub(super) fn unknown_log_end(&self) -> Option<String> {
+    /// A blocker if unreplicated records would go unnoticed.
+    pub(super) fn unknown_log_end(&self) -> Option<Finding> {
         let ((topic, index), _) = self.0.iter().find(|(_, end)| end.log_end.is_none())?;
-        Some(format!(
+        let text = format!(
             "Cannot read the source's log end of {topic}-{index}: the source rejects that, or a \
-             broker of the destination runs an earlier release. The promote does not wait for \
-             records that the source has not replicated"
-        ))
+             broker of the destination runs an earlier release. Records that the source has not \
+             replicated would be lost, so make sure that its replicas are in sync"
+        );
+        Some(Finding::blocker(FindingKind::Other, text))
     }
 
     /// Fails with the first partition in which more records can become visible.
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn unreplicated_records_are_awaited_and_an_unknown_log_end_is_a_warning() {
+    fn unreplicated_records_are_awaited_and_an_unknown_log_end_blocks() {
         let stalled = with_log_end(100, 0, 0);
         let reason = stalled.check_drained().unwrap_err().to_string();
         assert!(
@@ -171,7 +173,8 @@ mod tests {
         );
         assert_eq!(stalled.unknown_log_end(), None);
         let unknown = with_log_end(-1, 7, 7);
-        assert!(unknown.check_drained().is_ok() && unknown.unknown_log_end().is_some());
+        assert!(unknown.unknown_log_end().is_some_and(|it| it.blocking));
+        assert!(unknown.check_drained().is_ok(), "--force must get through");
     }
 
     #[test]

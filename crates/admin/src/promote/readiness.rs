@@ -8,6 +8,7 @@ use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::promotion::PromoteAction;
 
 use super::gate::Gate;
+use super::quiet::Ends;
 use super::{CHECK_LIMIT, Promotion, without_source};
 use crate::error::AdminError;
 use crate::findings::{self, brief_finding_lines, finding_lines};
@@ -86,7 +87,21 @@ impl Promotion<'_> {
         match self.validate_findings().await {
             Err(error) if !error.is_retriable() && !error.is_unknown_action() => Err(error),
             outcome => self.check_unjoined(preview).and(outcome),
+        }?;
+        // A run waits for ends that are not available now.
+        match tokio::time::timeout(VALIDATION_RETRY, self.source_ends()).await {
+            Ok(Ok(ends)) => self.reject_blockers(&Findings::from_iter(ends.unknown_log_end())),
+            _ => Ok(()),
         }
+    }
+
+    /// The ends of the source. Fails if they cannot show that its logs are drained.
+    pub(super) async fn complete_ends(&self) -> Result<Ends, AdminError> {
+        let ends = self.source_ends().await?;
+        let found = Findings::from_iter(ends.unknown_log_end());
+        self.reject_blockers(&found)?;
+        self.warn(found);
+        Ok(ends)
     }
 
     /// The groups that the promote would divide, for its preview. If the brokers do not find them

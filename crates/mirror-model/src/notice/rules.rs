@@ -199,7 +199,7 @@ causes! {
         attention: Attention::Fact,
         check: Some((Item::Rpo, CheckStatus::Pass)),
         summary: "The source rejects requests for its log end offsets",
-        advice: "Before a promote, make sure that its replicas are in sync.",
+        advice: "A promote needs --force. Before it, make sure that its replicas are in sync.",
         remedy: Remedy::RestoreSource,
     }
     RefreshStep = "refresh-step" {
