@@ -350,22 +350,28 @@ impl Promotions {
             topics: found.fenceable(&run.topics),
             ..run.clone()
         };
+        let before = self.broker.image();
         // The fence is stored before it is set, so that no kill leaves one that nobody lifts.
         self.promotion_step(STORE_PROMOTION, &fenced, PromoteTopics::hold_fences)
             .await?;
-        let mut writable = Vec::from_iter(fenced.topics.iter().cloned());
-        writable.retain(|topic| !found.is_fenced(topic));
-        let acls = found.acls_of(writable.iter());
+        let mut unset = Vec::from_iter(fenced.topics.iter().cloned());
+        unset.retain(|it| found.needs_acls(it, stored_denial(&before, &run.mirror, it)));
+        let acls = found.acls_of(unset.iter());
         if !acls.is_empty() {
             let source = self.running_source(&run.mirror).map_err(unanswered)?;
             if let Err(error) = within(PREFLIGHT_MS_MAX, source.create_acls(acls)).await {
                 return failed(error);
             }
-            self.claim_denials(&run.mirror, Fence::Held, &writable)
-                .await;
-            let topics = words::count(fenced.topics.len(), "topic");
-            let text = format!("fenced {topics} at the source");
-            self.note_promotion(&run.mirror, text);
+            self.claim_denials(&run.mirror, Fence::Held, &unset).await;
+            let was_released = |it| Fence::of(&before, &run.mirror, it) == Some(Fence::Released);
+            if unset
+                .iter()
+                .any(|it| !found.is_fenced(it) || was_released(it.as_str()))
+            {
+                let topics = words::count(fenced.topics.len(), "topic");
+                let text = format!("fenced {topics} at the source");
+                self.note_promotion(&run.mirror, text);
+            }
             // An abort may have overtaken this request. After an error `leases` tries again.
             let _ = self.lift_released(&run.mirror).await;
         }

@@ -49,6 +49,21 @@ fn a_promotion_is_whole_or_leaves_everything_as_before() {
     tarn.check_healthy();
 }
 
+/// The lift that follows an abort can reach the source after the next run has set its fence.
+#[test]
+fn a_promotion_ends_with_its_fence_although_a_late_lift_has_deleted_it() {
+    let tarn = Tarn::start_with(&RIGHTS);
+    let scene = Scene::new(&tarn, &[]);
+    let topics = scene.topics();
+    let mut tool = scene.promote(&topics, "--quiet-period 2s --lease 5m");
+    tool.freeze_after("fence");
+    scene.assert_fenced(&topics);
+    late_fence::delete_denials(scene.source.port(), &topics[0]);
+    let (code, said) = tool.end();
+    assert_eq!(code, 0, "{said}");
+    scene.assert_fenced(&topics);
+}
+
 fn a_fence_is_not_copied_and_ends_with_its_lease(
     scene: &Scene,
     tarn: &mut Tarn,

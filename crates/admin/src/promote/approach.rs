@@ -65,6 +65,11 @@ impl Promotion<'_> {
             self.until(|| self.check_quiet(&quiet)).await?;
             let quiet_ms = self.plan.options.quiet_period.as_millis() as i64;
             self.report(Phase::Quiet { quiet_ms });
+            if self.plan.options.fence {
+                // The lift of an earlier, aborted run may have arrived after this run's fence.
+                self.until(|| self.send(&self.admin.cluster, PromoteAction::Fence))
+                    .await?;
+            }
             let synced = self.unless_forced(|| self.sync_groups()).await?;
             self.require(|| self.findings(PromoteAction::FinalSync))
                 .await?;

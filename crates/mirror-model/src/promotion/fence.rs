@@ -158,6 +158,12 @@ impl SourceFences {
         }
     }
 
+    /// Whether setting a fence creates its ACLs. Those of the mirror are created again even if they
+    /// are listed, because a broker of the source still lists them just after their deletion.
+    pub fn needs_acls(&self, topic: &Str, stored: Option<Denial>) -> bool {
+        self.denial(topic, stored) != Some(Denial::Foreign)
+    }
+
     /// The ACLs that lifting this mirror's fence deletes. The mark comes last, because it may be
     /// the only proof that the denial is the mirror's own.
     pub fn acls_to_lift(&self, topic: &Str, stored: Option<Denial>) -> Vec<Acl> {
@@ -231,6 +237,21 @@ mod tests {
             let case = format!("{at_source:?} {stored:?}");
             assert_eq!(fences.denial(&topic, stored), expected, "{case}");
             assert_eq!(fences.acls_to_lift(&topic, stored), acls(deleted), "{case}");
+        }
+    }
+
+    #[test]
+    fn only_a_foreign_denial_replaces_the_acls_of_a_new_fence() {
+        let cases: [(&[&str], bool); 5] = [
+            (&[], true),
+            (&[MARK], true),
+            (&[DENIAL, MARK], true),
+            (&[DENIAL], false),
+            (&[DENIAL, OTHER], false),
+        ];
+        for (listed, expected) in cases {
+            let fences = SourceFences::new("cluster", "m", acls(listed));
+            assert_eq!(fences.needs_acls(&"t".into(), None), expected, "{listed:?}");
         }
     }
 

@@ -210,7 +210,9 @@ impl Fencer<'_> {
         let mut changes = Vec::new();
         let mut outcome = Ok(());
         for ((topic, from), conflict) in requested.into_iter().zip(conflicts) {
-            let acls = if found.is_fenced(&topic) {
+            // Its own ACLs prove a fence only after the request that creates them.
+            let is_proven = from == Fence::Setting || !found.needs_acls(&topic, None);
+            let acls = if found.is_fenced(&topic) && is_proven {
                 Acls::Fenced
             } else if fenceable.contains(&topic) {
                 Acls::Fenceable

@@ -100,7 +100,7 @@ fn denials_filter(topic: &str, principal: Option<&str>) -> Value {
 }
 
 /// As an operator does with `kafka-acls.sh`.
-fn delete_denials(port: u16, topic: &str) {
+pub(super) fn delete_denials(port: u16, topic: &str) {
     delete_denials_of(port, topic, None);
     await_acls(port, topic, 1);
 }
