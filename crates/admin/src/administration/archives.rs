@@ -42,13 +42,25 @@ fn last_copies(saved: &[Truncation], drained: &[i32]) -> Vec<Effect> {
 
 impl ClusterAdmin {
     /// The effects of retiring the `drained` brokers on the records that they have saved.
-    pub(super) async fn saved_record_effects(&self, drained: &[i32]) -> Vec<Effect> {
+    pub async fn saved_record_effects(&self, drained: &[i32]) -> Vec<Effect> {
         let read = self.briefly(async {
             let Some(admin) = self.mirror_client().await? else {
                 return Ok(Vec::new());
             };
             let saved = admin.truncations(None, &Topics::All, &[]).await?;
-            Ok(last_copies(&saved.truncations, drained))
+            let mut effects = last_copies(&saved.truncations, drained);
+            let running = admin.brokers().await?;
+            let stopped = drained.iter().filter(|id| !running.contains(&NodeId(**id)));
+            if !saved.problems.is_empty() && !admin.list(None).await?.is_empty() {
+                effects.extend(stopped.map(|id| {
+                    EffectKind::LastCopy.with(format!(
+                        "Broker {id} is stopped, and may have the last copy of salvaged or \
+                         truncated records. Unless you have exported those, start it and see tarn \
+                         mirror truncated list"
+                    ))
+                }));
+            }
+            Ok(effects)
         });
         read.await.unwrap_or_else(|error| {
             let text = format!("Cannot check for saved records on the drained brokers: {error}");

@@ -226,6 +226,7 @@ async fn unregister(
     admin.check_retired(broker).await?;
     let console = &session.console;
     console.add_effects(admin.archive_effects(broker).await);
+    console.add_effects(admin.saved_record_effects(&[broker]).await);
     let plan = format!("Will unregister broker {broker}.\n");
     if session.ask(admin, confirm, json!({"broker": broker}), &plan)? {
         let changed = admin.unregister(broker).await?;
