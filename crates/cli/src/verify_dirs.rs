@@ -49,6 +49,15 @@ pub(crate) fn run<'a>(
     all.retain(|(topic, _), _| !topic.starts_with("__") || is_named(topic));
     let chosen = topics.choose(all.keys().map(|key| key.0.as_str()), &events)?;
     all.retain(|key, _| chosen.contains(&key.0));
+    for key @ (topic, partition) in all.keys() {
+        if let Some(side) = directories.awaiting_replay(key) {
+            return Err(CliError::failed(format!(
+                "Cannot compare {topic}-{partition}: some of its records are only in the journal \
+                 of {}. Start that node and stop it cleanly, or name other topics",
+                roots[side].display()
+            )));
+        }
+    }
     if compacted {
         chosen
             .iter()

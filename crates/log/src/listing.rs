@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use crate::journal::Replay;
 use crate::partition_metadata::PartitionMetadata;
 use crate::{checkpoint, names};
 
@@ -20,9 +21,11 @@ pub struct ListedLog {
     pub start_offset: i64,
     /// Kafka's cleaner has worked on it.
     pub is_cleaned: bool,
+    /// The journal has records that its segments lack, until its node starts again.
+    pub awaits_replay: bool,
 }
 
-/// The logs in `root` by topic and partition. Error: a folder cannot be listed.
+/// The logs in `root` by topic and partition. Error: a folder or the journal cannot be read.
 pub fn list_logs(root: &Path) -> io::Result<BTreeMap<(String, i32), ListedLog>> {
     let offsets = |name: &str| {
         let text = fs::read_to_string(root.join(name)).unwrap_or_default();
@@ -51,8 +54,13 @@ pub fn list_logs(root: &Path) -> io::Result<BTreeMap<(String, i32), ListedLog>> 
             start_offset: noted.max(segments.keys().next().copied()).unwrap_or(0),
             segments: segments.into_values().collect(),
             is_cleaned: cleaned.contains_key(&key),
+            awaits_replay: false,
         };
         logs.insert(key, log);
+    }
+    let journal = Replay::read(root).map_err(io::Error::other)?;
+    for key in journal.iter().flat_map(Replay::unapplied) {
+        logs.entry(key.clone()).or_default().awaits_replay = true;
     }
     Ok(logs)
 }

@@ -107,6 +107,27 @@ impl Replay {
         both.is_some_and(|(journaled, wanted)| journaled != wanted)
     }
 
+    /// The logs whose segments lack bytes of their entries. Writes nothing.
+    pub(crate) fn unapplied(&self) -> impl Iterator<Item = &Key> {
+        let logs = self.logs.iter();
+        logs.filter(|(key, appends)| !self.is_applied(key, appends).unwrap_or(false))
+            .map(|(key, _)| key)
+    }
+
+    fn is_applied(&self, key: &Key, appends: &Appends) -> io::Result<bool> {
+        let folder = self.dir.join(names::partition_dir(&key.0, key.1));
+        for &(extent, index, at) in &appends.extents {
+            let [mut journaled, mut stored] = [(); 2].map(|()| vec![0; extent.bytes as usize]);
+            self.files[index].read_exact_at(&mut journaled, at)?;
+            let segment = names::segment_file(&folder, extent.segment_base, names::LOG);
+            File::open(segment)?.read_exact_at(&mut stored, extent.position)?;
+            if stored != journaled {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Writes the entries of one log to its segments. `was_flushed` tells whether the partition is
     /// known to have had a directory.
     pub(crate) fn apply(

@@ -268,6 +268,19 @@ fn large_appends_bypass_the_journal_and_a_disabled_journal_has_no_files() {
 }
 
 #[test]
+fn a_listing_names_the_logs_whose_records_only_the_journal_has() {
+    let awaits_replay = |home: &Home| {
+        let logs = crate::list_logs(home.root()).unwrap();
+        Vec::from_iter(logs.values().map(|log| log.awaits_replay))
+    };
+    let (home, _) = crashed();
+    assert_eq!(awaits_replay(&home), [true]);
+    let broker = Broker::start(&home);
+    broker.write(&broker.log(0), 100);
+    assert_eq!(awaits_replay(&home), [false]);
+}
+
+#[test]
 fn a_clean_shutdown_leaves_no_journal() {
     let home = Home::new();
     let broker = Broker::start(&home);

@@ -92,6 +92,12 @@ impl Directories {
         all
     }
 
+    /// The index of a directory in which only the journal has some records of a partition.
+    pub fn awaiting_replay(&self, key: &(String, i32)) -> Option<usize> {
+        let mut sides = self.logs.iter();
+        sides.position(|logs| logs.get(key).is_some_and(|log| log.awaits_replay))
+    }
+
     /// The bytes of the segments that comparisons have come to.
     pub fn opened_bytes(&self) -> u64 {
         self.opened_bytes.load(Ordering::Relaxed)
