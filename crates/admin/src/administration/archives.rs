@@ -12,6 +12,7 @@ use tarn_wire::{ErrorCode, VersionRange};
 use super::connection::{ClusterAdmin, check};
 use crate::archive::request;
 use crate::brokers::Result;
+use crate::describe::PartitionRow;
 use crate::effects::{Effect, EffectKind};
 use crate::topics::Topics;
 use crate::truncated::Truncation;
@@ -49,10 +50,16 @@ impl ClusterAdmin {
             };
             let saved = admin.truncations(None, &Topics::All, &[]).await?;
             let mut effects = last_copies(&saved.truncations, drained);
+            if saved.problems.is_empty() {
+                return Ok(effects);
+            }
             let running = admin.brokers().await?;
-            let stopped = drained.iter().filter(|id| !running.contains(&NodeId(**id)));
-            if !saved.problems.is_empty() && !admin.list(None).await?.is_empty() {
-                effects.extend(stopped.map(|id| {
+            let mut stopped = drained.to_vec();
+            stopped.retain(|id| !running.contains(&NodeId(*id)));
+            // A failover saves what it truncates, and a salvage follows it.
+            let has_failed_over = |rows: Vec<PartitionRow>| rows.iter().any(|it| it.is_removed());
+            if !stopped.is_empty() && has_failed_over(admin.describe(None).await?.rows) {
+                effects.extend(stopped.iter().map(|id| {
                     EffectKind::LastCopy.with(format!(
                         "Broker {id} is stopped, and may have the last copy of salvaged or \
                          truncated records. Unless you have exported those, start it and see tarn \
