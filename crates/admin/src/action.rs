@@ -68,7 +68,8 @@ pub struct TopicChange {
     pub exclude: Vec<String>,
     /// For the topics that an add creates.
     pub replication_factor: Option<i16>,
-    /// Whether an add also stores its patterns, so that future topics join.
+    /// Whether an add also stores its patterns, so that future topics join, and a failover removes
+    /// them, as in the KIP.
     pub store_patterns: bool,
     /// Whether a failover goes back to the consistent point.
     pub consistent: bool,

@@ -521,12 +521,7 @@ impl<'a> Promotion<'a> {
         .await?;
         drop(progress);
         self.report(Phase::Writable { partitions });
-        let PromotePlan {
-            mirror, requested, ..
-        } = self.plan;
-        self.admin
-            .remove_stored_patterns(mirror, requested, false)
-            .await;
+        let mirror = &self.plan.mirror;
         let adopted = async {
             // This makes the mirror's coordinator read the last commits of the source.
             let (admin, topics) = (self.admin, &Vec::from_iter(self.plan.topics.clone()));

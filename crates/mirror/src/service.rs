@@ -439,7 +439,7 @@ impl MirrorService {
         let lists = self.wanted.lock().of(image, &self.broker.settings);
         let (mirror, _) = lists
             .iter()
-            .find(|(_, (include, exclude))| include.matches(topic) && !exclude.matches(topic))?;
+            .find(|(mirror, lists)| lists.reserves(image, mirror, topic))?;
         Some(mirror.clone())
     }
 

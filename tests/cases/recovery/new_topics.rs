@@ -69,3 +69,33 @@ fn topics_are_created_automatically_from_a_failover_until_mirroring_resumes() {
     await_value(metrics_port, WITHHELD, 2);
     tarn.check_healthy();
 }
+
+#[test]
+fn a_pattern_outlasts_the_failover_of_its_topics_and_reserves_no_name_meanwhile() {
+    let source = Tarn::start_with(&[("mirror.enable", "false")]);
+    let tarn = Tarn::start_with(&[("auto.create.topics.enable", "true")]);
+    let configs = [
+        ("mirror.topics.include", "orders-.*,bills-.*,stock-.*"),
+        ("mirror.metadata.refresh.interval.ms", "500"),
+    ];
+    tarn.create_mirror("m", &source.bootstrap(), &configs);
+    let create_at_source = |topic: &str| {
+        source.cluster().create_topic(topic, 1, json!({}));
+        tarn.await_state("m", "MIRRORING", SOON, |row| row["topic"] == topic);
+    };
+    for topic in ["orders-1", "bills-1", "stock-1"] {
+        create_at_source(topic);
+    }
+    text(&tarn, "failover m --regex 'orders-.*' --yes");
+    text(
+        &tarn,
+        "promote m --regex 'bills-.*' --quiet-period 100ms --yes",
+    );
+    assert!(!is_unknown_to_a_producer(&tarn, "orders-retries"));
+    assert!(is_unknown_to_a_producer(&tarn, "stock-retries"));
+
+    text(&tarn, "add m orders-1 bills-1");
+    assert!(is_unknown_to_a_producer(&tarn, "orders-new"));
+    create_at_source("orders-new");
+    create_at_source("bills-new");
+}

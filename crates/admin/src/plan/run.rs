@@ -173,7 +173,9 @@ impl Admin {
         let ChangePlan { change, absent, .. } = plan;
         let verdict = plan.expected.verdict.as_ref();
         before.may_reach_source = verdict.is_some_and(MirrorVerdict::may_reach_source);
-        if change.action == Action::Failover && !report.topics.is_empty() {
+        // In Tarn, a topic that has failed over stays a member, so no pattern adds it again.
+        let removes_patterns = change.store_patterns || !self.is_tarn();
+        if change.action == Action::Failover && removes_patterns && !report.topics.is_empty() {
             let (mirror, topics) = (&change.mirror, &change.topics);
             self.remove_stored_patterns(mirror, topics, false).await;
         }

@@ -44,6 +44,7 @@ pub(super) async fn run_matched(
     if let Topics::Patterns(entries) | Topics::Names(entries) = &mut change.topics {
         entries.retain(|entry| !unmatched.contains(entry));
     }
+    change.store_patterns = true;
     run(style, options, admin, change).await?;
     let rest = Topics::Patterns(unmatched.clone());
     let stored = admin.remove_stored_patterns(&mirror, &rest, options.dry_run);

@@ -154,7 +154,7 @@ fn each_command_works_with_exactly_its_documented_permissions() {
     assert!(text.contains("ALTER_CONFIGS on every topic"), "{text}");
     stderr("--describe --config", 1);
     let configs = run(tarn, "--describe --config --json", 0, &[]);
-    assert!(configs.contains(r#""x-.*,kept-.*""#), "{configs}");
+    assert!(configs.contains(r#""x-.*,y-.*,kept-.*""#), "{configs}");
 }
 
 /// kafka-python 3.0.0 to 3.0.11 send ReplicaId 0.
