@@ -291,6 +291,12 @@ impl PartitionRow {
         self.state == MirrorState::Failed
     }
 
+    /// Whether the source has another topic of this name, of which nothing is copied.
+    pub(crate) fn is_recreated(&self) -> bool {
+        let error = self.error_message.as_deref().unwrap_or_default();
+        self.is_failed() && error.starts_with(tarn_mirror_model::notice::RECREATED_TEXT)
+    }
+
     /// Whether the topic has failed over, or is doing so.
     pub fn is_removed(&self) -> bool {
         self.desired_state == Some(MirrorState::Stopped)

@@ -27,6 +27,7 @@ use crate::verdict::MirrorVerdict;
 mod brief;
 mod point;
 mod preview;
+mod recreated;
 mod run;
 
 pub use self::run::{BeforeChange, Limits};
@@ -153,6 +154,8 @@ pub struct ChangePlan {
     absent: BTreeSet<String>,
     /// Topics whose fence at the source is set or pending.
     fenced: BTreeSet<String>,
+    /// The error about selected topics that a failover leaves out.
+    left_out: Option<AdminError>,
 }
 
 impl ChangePlan {
@@ -248,16 +251,9 @@ impl Admin {
                 candidates.remove(&row.topic);
             }
         }
-        let names = candidates
-            .keys()
-            .map(String::as_str)
-            .chain(members.keys().copied());
-        let chosen = match change.topics.choose(names, &self.events) {
-            Err(AdminError::UnknownTopics(names)) if action == Action::Add => {
-                Err(AdminError::NotAtSource(names))
-            }
-            chosen => chosen,
-        }?;
+        let names = candidates.keys().map(String::as_str);
+        let mut chosen = self.choose(&change, names.chain(members.keys().copied()))?;
+        let left_out = self.leave_out_recreated(&change, rows.unwrap_or_default(), &mut chosen)?;
         let excluded = patterns::select(chosen.iter().map(String::as_str), &change.exclude, &[]);
         let (mut expected, mut absent) = (ChangeReport::default(), BTreeSet::new());
         for topic in chosen
@@ -293,9 +289,23 @@ impl Admin {
             expected,
             absent,
             fenced,
+            left_out,
         };
         self.drop_missing_point(&mut plan).await;
         Ok(plan)
+    }
+
+    fn choose<'a>(
+        &self,
+        change: &TopicChange,
+        names: impl Iterator<Item = &'a str>,
+    ) -> Result<BTreeSet<String>, AdminError> {
+        match change.topics.choose(names, &self.events) {
+            Err(AdminError::UnknownTopics(names)) if change.action == Action::Add => {
+                Err(AdminError::NotAtSource(names))
+            }
+            chosen => chosen,
+        }
     }
 
     /// Only a failover has a verdict, and only a failover goes on without a description.

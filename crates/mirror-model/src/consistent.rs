@@ -70,7 +70,7 @@ pub struct RejectedFailover<'a> {
 
 impl RejectedFailover<'_> {
     /// The same failover of these topics too. It keeps the options that cannot be added later.
-    fn command(&self, more: &[String]) -> Command {
+    pub fn command(&self, more: &[String]) -> Command {
         let mut command = Command::mirror(Subcommand::Failover, self.mirror);
         command = match self.topics {
             Some(topics) => command.on_topics([topics, more].concat()),

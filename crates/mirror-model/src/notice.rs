@@ -175,6 +175,9 @@ impl From<Notice> for MirrorNotice {
     }
 }
 
+/// Begins the stored error of a partition whose topic has been replaced by another at the source.
+pub const RECREATED_TEXT: &str = "The source topic was re-created";
+
 /// What to do about a topic that the source has lost. It discards the records of neither cluster.
 pub fn lost_topic_remedy(mirror: &str, topic: &str) -> String {
     format!(

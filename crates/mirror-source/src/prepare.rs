@@ -415,9 +415,8 @@ impl Preparation<'_> {
             (Some(ours), Some(theirs)) if ours != theirs => Err(Stop::Fail(
                 FailureKind::Permanent,
                 format!(
-                    "topic {} was recreated at the source: its id was {ours} and is now {theirs}. \
-                     {}",
-                    name.topic,
+                    "{}: its id was {ours} and is now {theirs}. {}",
+                    tarn_mirror_model::notice::RECREATED_TEXT,
                     tarn_mirror_model::notice::lost_topic_remedy(&name.mirror, &name.topic)
                 ),
             )),

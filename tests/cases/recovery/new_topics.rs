@@ -99,3 +99,37 @@ fn a_pattern_outlasts_the_failover_of_its_topics_and_reserves_no_name_meanwhile(
     create_at_source("orders-new");
     create_at_source("bills-new");
 }
+
+#[test]
+fn a_pattern_of_the_script_leaves_a_recreated_topic_out_and_the_standby_takes_over() {
+    let mut source = Tarn::start_with(&[("mirror.enable", "false")]);
+    let tarn = Tarn::start_with(&[("auto.create.topics.enable", "true")]);
+    for topic in ["t", "u"] {
+        source.cluster().create_topic(topic, 1, json!({}));
+    }
+    let configs = [
+        ("mirror.topics.include", ".*"),
+        ("mirror.metadata.refresh.interval.ms", "500"),
+    ];
+    tarn.create_mirror("m", &source.bootstrap(), &configs);
+    for topic in ["t", "u"] {
+        tarn.await_state("m", "MIRRORING", SOON, |row| row["topic"] == topic);
+    }
+    let recreation = shell(&source, "tarn topic delete t --yes && tarn topic create t");
+    assert_eq!(recreation.code, 0, "{recreation:?}");
+    wait::until(SOON, "the mirror reports the recreation", || {
+        let status = shell(&tarn, "tarn mirror status m --json").stdout;
+        let is_reported = status.contains("re-created") && status.contains("lost-topic");
+        is_reported.then_some(()).ok_or(status)
+    });
+    source.kill();
+
+    let removed = tarn.mirrors(&["--remove", "--mirror", "m", "--topic", "[tu]", "--wait"]);
+    assert_eq!(removed.code, 1, "{removed:?}");
+    assert!(removed.stderr.contains("failover m t\n"), "{removed:?}");
+    assert_eq!(append(&tarn, "u"), 0);
+    assert!(!is_unknown_to_a_producer(&tarn, "retries"));
+    tarn.await_state("m", "FAILED", SOON, |row| row["topic"] == "t");
+    tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", "t", "--wait"]);
+    assert_eq!(append(&tarn, "t"), 0);
+}

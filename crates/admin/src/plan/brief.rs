@@ -346,6 +346,7 @@ mod tests {
             change,
             absent: BTreeSet::new(),
             fenced: BTreeSet::new(),
+            left_out: None,
         }
     }
 
@@ -417,6 +418,7 @@ mod tests {
             change: TopicChange::new("m", Action::Failover, Topics::All),
             absent: BTreeSet::new(),
             fenced: BTreeSet::new(),
+            left_out: None,
         };
         for (topic, has_error, expected) in [
             (None, true, ""),
@@ -442,6 +444,7 @@ mod tests {
                 change,
                 absent: BTreeSet::new(),
                 fenced: BTreeSet::new(),
+                left_out: None,
             };
             let run = [plan.brief_preview(), plan.brief_result(&result)].concat();
             // This plan has no verdict, which would take one more line.

@@ -44,10 +44,12 @@ pub struct BeforeChange {
 impl Admin {
     /// Changes the topics of the plan. See [`ChangeReport::outcome`] for further errors.
     pub async fn run(&self, plan: &ChangePlan, limits: Limits) -> Result<ChangeReport, AdminError> {
-        match plan.change.consistent {
-            true => self.apply_consistent(plan, limits).await,
-            false => Ok(self.apply(plan, limits.wait).await),
-        }
+        let mut report = match plan.change.consistent {
+            true => self.apply_consistent(plan, limits).await?,
+            false => self.apply(plan, limits.wait).await,
+        };
+        report.error = report.error.or(plan.check_complete().err());
+        Ok(report)
     }
 
     /// Call it before a change, and [`Admin::settle`] after it.

@@ -220,6 +220,7 @@ impl Session<'_> {
         if is_consistent && let Some(point) = &expected.consistency {
             plan.check_point(point)?;
         }
+        plan.check_complete()?;
         if !is_consistent && expected.loss.as_ref().is_some_and(|loss| loss.is_partial) {
             let message = "The loss report is incomplete: a partition leader did not respond";
             return Err(CliError::new(ErrorKind::Incomplete, message));

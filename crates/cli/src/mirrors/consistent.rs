@@ -1,4 +1,4 @@
-//! A `--remove` that is consistent or fences the source, and therefore needs a plan.
+//! A `--remove` that needs a plan: it is consistent, fences the source or leaves topics out.
 
 use std::time::Duration;
 
@@ -93,7 +93,7 @@ async fn run(
             let cost = render::failover::cost(expected, is_consistent, Layout::Script);
             eprint!("{}{cost}", render::failover::lead(expected));
         }
-        return Ok(previewed?);
+        return Ok(previewed.and(plan.check_complete())?);
     }
     let wait = options.wait;
     let mut report = admin.run(&plan, Limits { wait, retry }).await?;

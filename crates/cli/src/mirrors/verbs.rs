@@ -33,8 +33,9 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
             offset_gap: None,
         };
         let change = admin.failover_change(mirror, options.selected(), overrides);
-        let change = change.await?;
-        if (change.consistent || change.fence)
+        let (change, leaves_out) = tokio::join!(biased; change, admin.has_recreated_topics(mirror));
+        let change = change?;
+        if (change.consistent || change.fence || leaves_out)
             && let Some(unmatched) = consistent::unmatched_patterns(admin, &change).await?
         {
             return consistent::run_matched(style, options, admin, change, unmatched).await;

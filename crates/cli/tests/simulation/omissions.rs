@@ -195,6 +195,47 @@ fn only_its_name_returns_a_topic_that_the_source_had_deleted() {
     });
 }
 
+/// The topic shares a transaction with the other one, and is first known to be only deleted.
+const RECREATION: &str = "
+A transact t tmp-1
+settle
+A delete tmp-1
+await deletion
+A create tmp-1
+settle
+settle
+kill A1
+settle
+";
+
+const FAILOVER_AFTER_RECREATION: &str = "
+print failover m --regex tmp.* --dry-run
+print failover m --all --dry-run
+print-json failover m --all --yes
+B write t 1
+print-json failover m tmp-1 --consistent=false --yes
+B write tmp-1 1
+";
+
+#[test]
+fn only_its_name_fails_over_a_topic_that_the_source_has_recreated() {
+    for restart in ["", "kill B1\nstart B1\nsettle"] {
+        let script = [CREATE, RECREATION, restart, FAILOVER_AFTER_RECREATION].concat();
+        judge_script(&script, |printed| {
+            let [alone, preview, all, named] = printed else {
+                panic!("{printed:?}");
+            };
+            for left_out in [alone, preview, all] {
+                assert_prints(left_out, "exit code 1");
+                assert_prints(left_out, "tarn mirror failover m tmp-1 --consistent=false");
+            }
+            assert_eq!(document(all)["topics"], json!(["t"]));
+            assert_prints(named, "exit code 0");
+            assert_eq!(document(named)["topics"], json!(["tmp-1"]));
+        });
+    }
+}
+
 const DELETION_OF_ALL: &str = "
 run config m --set mirror.source.topic.deletion.policy=stop --yes
 A delete t

@@ -12,6 +12,7 @@ use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE};
 use tarn_mirror_model::failback::Omission;
 use tarn_wire::Str;
 
+use super::standby::{Move, mirrored_topics};
 use crate::error::{MirrorError, unavailable};
 
 fn is_matched(image: &Image, mirror: &str, topic: &str) -> bool {
@@ -63,6 +64,25 @@ pub(crate) fn note_loss(image: &Image, mirror: &str, topic: &str, is_lost: bool)
     let is_news = is_mirrored && state != FailbackState::of(image, mirror, topic);
     let can_store = image.allows_format(LOST_TOPIC_FORMAT);
     (is_news && can_store).then(|| state.to_record(image, mirror, topic))
+}
+
+/// Whether the source has lost a topic that has not failed over.
+pub(super) fn is_lost(image: &Image, mirror: &str, topic: &str) -> bool {
+    FailbackState::of(image, mirror, topic).differences == Omission::Lost as i16
+}
+
+/// The records of [`note_loss`] for each topic. A lost topic holds up no failover, but losing the
+/// last mirrored topic must not complete an earlier failover of the others.
+pub(crate) fn note_losses(image: &Image, mirror: &str, news: &[(Str, bool)]) -> Vec<Record> {
+    let record = |(topic, is_lost): &(Str, bool)| note_loss(image, mirror, topic, *is_lost);
+    let mut records = Vec::from_iter(news.iter().filter_map(record));
+    let mut mirrored = mirrored_topics(image, mirror).peekable();
+    let loses_last = mirrored.peek().is_some()
+        && mirrored.all(|topic| news.iter().any(|it| it.0 == *topic && it.1));
+    if loses_last && !records.is_empty() && !moved_topics(image, mirror).is_empty() {
+        records.extend(Move::Automatic.to_record(image, mirror));
+    }
+    records
 }
 
 /// Completes `records` that change the desired states of topics that have not failed over. A loss

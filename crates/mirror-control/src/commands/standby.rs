@@ -128,7 +128,7 @@ impl Stage {
         let left = Vec::from_iter(mirrored_topics(image, mirror).cloned());
         let stopping = image
             .members_of(mirror)
-            .filter(|(_, member)| !member.stopped && !member.is_wanted());
+            .filter(|(_, member)| member.desired == DesiredState::Stopped && !member.stopped);
         let stopping = Vec::from_iter(stopping.map(|(topic, _)| topic.clone()));
         match (is_held, left.is_empty()) {
             (true, true) => Stage::Held,
@@ -140,12 +140,13 @@ impl Stage {
     }
 }
 
-/// The topics of the mirror that exist and have not failed over.
+/// The topics of the mirror that exist and have not failed over, unless the source has lost them.
 pub fn mirrored_topics<'a>(image: &'a Image, mirror: &'a str) -> impl Iterator<Item = &'a Str> {
     image
         .members_of(mirror)
         .filter(|(_, member)| member.desired != DesiredState::Stopped && !member.is_wanted())
         .map(|(topic, _)| topic)
+        .filter(move |topic| !omissions::is_lost(image, mirror, topic))
 }
 
 /// The topics that have failed over and not returned. A topic can occur twice.

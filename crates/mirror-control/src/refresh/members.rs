@@ -15,7 +15,7 @@ use tracing::warn;
 use super::plan::RefreshPlan;
 use super::problems::Found;
 use super::{Refresher, Running, WantedStatus, ask};
-use crate::commands::omissions::note_loss;
+use crate::commands::omissions::{note_loss, note_losses};
 use crate::commands::standby::Move;
 use crate::commands::{
     AddTopic, Change, ChangeTopics, Decision, Planner, adopt_source_id, change_topics,
@@ -89,9 +89,7 @@ impl Refresher {
         for news in news.chunks(LOSSES_PER_DECISION_MAX) {
             let (name, news) = (mirror.clone(), news.to_vec());
             let decide = move |image: &Image, _: &mut dyn Planner| {
-                let record = |(topic, is_lost): &(Str, _)| note_loss(image, &name, topic, *is_lost);
-                let records = news.iter().filter_map(record);
-                Ok(Decision::without_topics(records.collect()))
+                Ok(Decision::without_topics(note_losses(image, &name, &news)))
             };
             if let Err(error) = self.decide(durable::STORE_FAILBACK, mirror, decide).await {
                 warn!(%mirror, %error, "cannot store lost topics; retrying at the next refresh");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tarn_metadata::{DesiredState, Image, Membership};
 use tarn_mirror_model::config::DeletionPolicy;
-use tarn_mirror_model::notice::lost_topic_remedy;
+use tarn_mirror_model::notice::{RECREATED_TEXT, lost_topic_remedy};
 use tarn_mirror_model::words::count;
 use tarn_mirror_source::seam::{SourceTopic, TopicAnswer};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
@@ -147,7 +147,7 @@ pub(crate) fn plan(
                 };
                 if plan.is_missing(name, absences, rule) {
                     let text = format!(
-                        "The source topic was re-created: it now has only {}. {}",
+                        "{RECREATED_TEXT}: it now has only {}. {}",
                         count(topic.partitions.len(), "partition"),
                         lost_topic_remedy(mirror, name)
                     );
@@ -180,8 +180,7 @@ fn present(image: &Image, member: &Membership, topic: &SourceTopic, plan: &mut R
             plan.fail.push((
                 member.topic_id,
                 format!(
-                    "The source topic was re-created: its id is now {id} and was {} when it was \
-                     added. {}",
+                    "{RECREATED_TEXT}: its id is now {id} and was {} when it was added. {}",
                     member.source_topic_id,
                     lost_topic_remedy(&member.mirror, &member.topic)
                 ),

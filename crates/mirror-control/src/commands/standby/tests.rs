@@ -76,7 +76,7 @@ fn records(image: &Image, step: Step) -> Vec<Record> {
         Promote(topic) => change(topic, Change::Remove, Move::Switchover),
         Exclude(topic) => change(topic, Change::Remove, Move::Automatic),
         SetExclusions(list) => vec![config_record("m", TOPICS_EXCLUDE, Some(list))],
-        Lose(topic, is_lost) => Vec::from_iter(omissions::note_loss(image, "m", topic, is_lost)),
+        Lose(topic, is_lost) => omissions::note_losses(image, "m", &[(topic.into(), is_lost)]),
         Stop(topic) => vec![members::stopped(image.membership(topic).unwrap())],
         Delete(topic) => vec![Record::from(RemoveTopicRecord {
             topic_id: id(topic),
@@ -251,6 +251,29 @@ fn only_the_topics_of_the_latest_switchover_have_a_final_state() {
 fn nothing_is_stored_before_the_upgrade_is_finalized() {
     check(4, &[A, B], &Stage::NotFinalized);
     check(4, &[A, B, &[Format(STANDBY_FORMAT)]], &Stage::Due);
+}
+
+#[test]
+fn a_lost_topic_holds_up_no_failover_and_completes_none() {
+    let lose: &[Step] = &[Lose("b", true), Advance];
+    let cases: [(&[&[Step]], Stage); 5] = [
+        (&[lose, A], Stage::Open),
+        (
+            &[lose, &[Lose("b", false)], A],
+            Stage::Partial(vec!["b".into()]),
+        ),
+        (&[lose, &[Lose("a", true), Advance]], Stage::Mirroring),
+        (&[A, lose], Stage::Held),
+        (&[A, lose, B], Stage::Open),
+    ];
+    for (steps, stage) in cases {
+        let image = check(LOST_TOPIC_FORMAT, steps, &stage);
+        assert_eq!(
+            has_taken_over(&image, "m"),
+            stage == Stage::Open,
+            "{steps:?}"
+        );
+    }
 }
 
 #[test]
