@@ -19,6 +19,7 @@ fn error(change: &TopicChange, topics: &[String]) -> AdminError {
     let failover = RejectedFailover {
         mirror: &change.mirror,
         topics: Some(topics),
+        has_consistent_option: false,
         offset_gap: change.offset_gap,
         fence: None,
     };
@@ -62,7 +63,7 @@ impl Admin {
         }
         // The scripts have only patterns.
         let entries = change.topics.entries();
-        let is_named = |topic| entries.contains(topic) || entries.contains(&exactly(topic));
+        let is_named = |it: &String| entries.contains(it) || entries.contains(&exactly(it));
         let recreated = rows
             .iter()
             .filter(|it| it.is_recreated() && !it.is_removed());
