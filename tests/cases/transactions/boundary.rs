@@ -253,22 +253,25 @@ fn a_running_consumer_continues_at_the_point() {
 
 #[test]
 fn no_new_record_gets_an_offset_that_a_running_group_has_read() {
-    // The group has read to 6, and the point is at 4.
-    for (decision, next_offset) in [(None, 6), (Some("mirror.failover.offset.gap=0"), 4)] {
+    // The group has read to 16, and the point is at 4.
+    for (decision, gap_end) in [(None, 16), (Some("mirror.failover.offset.gap=0"), 4)] {
         let app = with_torn_transfer(Client::Java);
         let (debit, here) = (&app.outputs[0], app.tarn.cluster());
+        let source = Kafka::shared().cluster();
+        source.produce_many(debit, 1, 10, 10, json!({}));
+        app.await_copy(debit);
         if let Some(config) = decision {
             set_config(&app, config);
         }
         let mut groups = Groups::at(app.tarn.port(), debit);
         groups.join("running");
-        groups.commit("running", here.end_offset(debit, 0));
+        groups.commit("running", 16);
         let (_, preview) = app.fail_over(&["--consistent", "--all-topics", "--dry-run"]);
-        let has_gap = preview.contains("Each partition skips 2 offsets");
+        let has_gap = preview.contains("Each partition skips 12 offsets");
         assert_eq!(has_gap, decision.is_none(), "{preview}");
         assert_eq!(app.fail_over(&ALL).0, 0);
-        // The marker of the deposit is written again.
-        assert_eq!(here.end_offset(debit, 0), next_offset + 1);
+        // New records follow the markers of the deposit and of the torn transfer.
+        assert_eq!(here.end_offset(debit, 0), gap_end + 2);
         assert_eq!(app.visible(), [2, 1]);
     }
 }
