@@ -20,7 +20,7 @@ use crate::loss::Loss;
 use crate::topics::Topics;
 
 /// The kinds of events that this release records.
-pub const EVENT_KINDS: [&str; 19] = [
+pub const EVENT_KINDS: [&str; 20] = [
     "command",
     "transition",
     "failure",
@@ -37,6 +37,7 @@ pub const EVENT_KINDS: [&str; 19] = [
     "drill",
     "failback",
     "deletion",
+    "compaction",
     "archive",
     "split-brain",
     "dropped",

@@ -10,7 +10,7 @@ const [EVENTS_STEP, EVENTS_MAX] = [100, 1_000];
 const FILTERS = {
   'All events': '',
   Commands: 'command',
-  Problems: 'failure,skip,cut,deletion,split-brain,dropped',
+  Problems: 'failure,skip,cut,deletion,compaction,split-brain,dropped',
   'Failovers and promotes': 'failover,loss,promote',
   'Verifications and drills': 'verify,repair,drill',
   'State changes': 'transition',

@@ -69,6 +69,8 @@ pub enum EventKind {
     Failback,
     /// The source deleted records that their retention would have kept.
     Deletion,
+    /// The source's `cleanup.policy` of a log has gained `compact`.
+    Compaction,
     /// Topics were restored or purged, or the archive discarded points to stay within its bounds.
     Archive,
 }

@@ -46,11 +46,12 @@ pub enum Act {
     Truncate = 13,
     /// The source no longer had the next offsets. It counts them.
     Skip = 14,
-    /// The source deleted records that its retention would have kept.
+    /// The source deleted records that its retention would have kept. In place of a count, it has
+    /// the epoch ms at which the deletion began.
     ReportDeletion = 15,
     /// A run of an undo began.
     BeginUndo = 16,
-    /// An undo was finished.
+    /// An undo was finished. In place of a count, it has the epoch ms of its `--since`.
     FinishUndo = 17,
     /// An undo was abandoned.
     AbandonUndo = 18,

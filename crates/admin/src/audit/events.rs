@@ -21,6 +21,7 @@ pub(super) const FAILOVER_KINDS: &[&str] = &[
     "skip",
     "cut",
     "deletion",
+    "compaction",
     "archive",
     DROPPED,
 ];

@@ -7,9 +7,6 @@ use tarn_replica::Partition;
 
 use super::{Archive, time_text};
 
-/// The start of the event's text, by which [`super::recorded`] knows it.
-pub(super) const GAINED_COMPACT: &str = "its cleanup.policy has gained compact";
-
 impl Archive {
     /// The partition was not compacted at `before_ms`. Only the leader of a topic's first partition
     /// records the change, so that it has one notice. The notice outlasts the correction of the
@@ -20,12 +17,12 @@ impl Archive {
             let mirror = &member.mirror;
             let topic = partition.topic();
             let text = format!(
-                "{GAINED_COMPACT}, and no undo can return what compaction removes. If that was a \
-                 mistake, correct the policy. For a copy with the earlier records: tarn mirror \
-                 restore {mirror} {topic} --to {}",
+                "its cleanup.policy has gained compact, and no undo can return what compaction \
+                 removes. If that was a mistake, correct the policy. For a copy with the earlier \
+                 records: tarn mirror restore {mirror} {topic} --to {}",
                 time_text(undo_since_ms(before_ms))
             );
-            let event = Event::of_topic(mirror, topic, EventKind::Archive, text);
+            let event = Event::of_topic(mirror, topic, EventKind::Compaction, text);
             self.history.record(event.dated(before_ms).warning());
         }
     }

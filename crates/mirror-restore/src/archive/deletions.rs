@@ -29,7 +29,7 @@ use tarn_wire::{Str, Uuid};
 
 use self::earlier::{EarlierLimits, EarlierPoints};
 use self::limits::{BySize, Fetched, Highest, Sample};
-use super::{Archive, recorded, since, time_text};
+use super::{Archive, since, time_text};
 
 pub(super) const MEMORY_MS: i64 = DELETION_MEMORY_MS;
 const MANIFEST_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
@@ -71,7 +71,7 @@ impl KeptBy {
 
 impl Deletion {
     /// Whether it is recent and not accepted, and its topic still exists. Its time means nothing to
-    /// a later topic of the same name, whose undo it would block. [`recorded`] reports older ones.
+    /// a later topic of the same name, whose undo it would block. The history has older ones.
     pub(super) fn is_open(&self, image: &Image, mirror: &str, now_ms: i64) -> bool {
         let is_accepted = Acceptance::of(image, mirror, self.topic_id).is_some_and(|accepted| {
             let mut ends = self.ends.iter();
@@ -526,9 +526,10 @@ impl Archive {
         if self.groups.store.is_name_coordinator(mirror) {
             for topic in &request.topics {
                 let author = caller.author();
-                let text = recorded::finished_undo_text(&author, request.since_ms);
+                let text = format!("undo finished by {author}");
                 let event = Event::of_topic(mirror, topic, EventKind::Archive, text);
-                let effect = Effect::new(Act::FinishUndo, &author);
+                let since_ms = request.since_ms.max(1);
+                let effect = Effect::new(Act::FinishUndo, &author).count(topic, since_ms);
                 self.history.record(event.with_effect(effect));
             }
         }
@@ -631,7 +632,8 @@ impl Archive {
             EventKind::Deletion,
             this.text(&name.mirror, &name.topic),
         );
-        let event = event.with_effect(Effect::new(Act::ReportDeletion, ""));
+        let effect = Effect::new(Act::ReportDeletion, "").count(&name.topic, this.first_ms);
+        let event = event.with_effect(effect);
         // An undo begins before this time, and the judgement can have waited.
         let event = event.dated(suspect.noticed_ms).warning();
         match all.get_mut(&(name.mirror.clone(), name.topic.clone())) {

@@ -7,13 +7,11 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use tarn_coordinator::{CoordinatorError, LedPartition, ReplicaStore, Store};
 use tarn_metadata::Image;
 use tarn_mirror_consistency::topics::{PARTITION, decode};
 use tarn_mirror_control::history::EventKind;
 use tarn_mirror_model::accepted::Acceptance;
-use tarn_mirror_model::archive::undo_since_ms;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::notice::{Cause, Notice};
@@ -24,13 +22,9 @@ use tarn_wire::messages::MirrorEventValue;
 use tarn_wire::{Str, Uuid};
 
 use super::Archive;
-use super::compacted::GAINED_COMPACT;
 use super::deletions::MEMORY_MS;
 
 const READ_BYTES: usize = 128 << 10;
-const UNDO_FINISHED: &str = "undo finished by";
-/// The event of a deletion has its start only in the command that it advises.
-const SINCE: &str = "--since ";
 
 /// A deletion or a change to `compact`. All times are in epoch ms.
 #[derive(Clone, Debug)]
@@ -51,27 +45,17 @@ impl Recorded {
     }
 }
 
-/// The text of the event of an undo that has returned the deletions from `since_ms` on, if any.
-pub(super) fn finished_undo_text(author: &str, since_ms: i64) -> String {
-    match Timestamp::from_millisecond(since_ms) {
-        Ok(time) => format!("{UNDO_FINISHED} {author}, with {SINCE}{time}"),
-        Err(_) => format!("{UNDO_FINISHED} {author}"),
-    }
-}
-
-fn since_in(text: &str) -> Option<i64> {
-    let word = text.rsplit_once(SINCE)?.1.split(' ').next()?;
-    Some(word.parse::<Timestamp>().ok()?.as_millisecond())
+/// The time at which a deletion began, or from which an undo has returned the deleted records.
+fn since_ms(event: &MirrorEventValue) -> Option<i64> {
+    let since_ms = event.affected_topics.first()?.count;
+    (since_ms > 0).then_some(since_ms)
 }
 
 /// The notice that an event begins.
 fn notice_of(event: &MirrorEventValue) -> Option<Notice> {
     let (cause, since_ms) = if event.kind == EventKind::Deletion.name() {
-        // The latest time for which the status advises the same command.
-        let advised_ms = since_in(&event.text)?;
-        let first_ms = advised_ms + (advised_ms - undo_since_ms(advised_ms)) + 999;
-        (Cause::Deletion, first_ms.min(event.time_ms))
-    } else if event.text.starts_with(GAINED_COMPACT) {
+        (Cause::Deletion, since_ms(event)?)
+    } else if event.kind == EventKind::Compaction.name() {
         (Cause::Compacted, event.time_ms)
     } else {
         return None;
@@ -82,15 +66,14 @@ fn notice_of(event: &MirrorEventValue) -> Option<Notice> {
 
 /// Whether an event of its mirror ends an earlier notice.
 fn ends(event: &MirrorEventValue, recorded: &Recorded) -> bool {
-    let is_undone = || {
-        let since_ms = since_in(&event.text).filter(|_| event.text.starts_with(UNDO_FINISHED));
-        since_ms.is_some_and(|since_ms| recorded.is_undone(&(since_ms..=event.time_ms)))
-    };
     match Act::from_wire(event.act) {
         Some(Act::DeleteMirror) => true,
         _ if event.topic != recorded.notice.item => false,
         Some(Act::Accept) => recorded.time_ms <= event.time_ms,
-        _ => is_undone(),
+        Some(Act::FinishUndo) => {
+            since_ms(event).is_some_and(|since_ms| recorded.is_undone(&(since_ms..=event.time_ms)))
+        }
+        _ => false,
     }
 }
 
@@ -102,7 +85,12 @@ fn read_events(
     offset: i64,
 ) -> Result<(Vec<(Str, MirrorEventValue)>, i64), CoordinatorError> {
     let (start, end) = store.bounds(led)?;
-    let kinds = [EventKind::Deletion.name(), EventKind::Archive.name()];
+    let kinds = [
+        EventKind::Deletion,
+        EventKind::Compaction,
+        EventKind::Archive,
+    ]
+    .map(EventKind::name);
     let mut events = Vec::new();
     let mut offset = offset.max(start);
     while offset < end {
@@ -249,39 +237,43 @@ impl Archive {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::archive::time_text;
+    use tarn_mirror_model::effect::Effect;
 
-    #[test]
-    fn a_recorded_deletion_keeps_its_command_and_ends_only_with_an_undo_that_covers_it() {
-        const FIRST_MS: i64 = 100_500;
-        let event = |kind: EventKind, time_ms, text: String| MirrorEventValue {
+    use super::*;
+
+    fn event(kind: EventKind, act: Act, since_ms: i64, time_ms: i64) -> MirrorEventValue {
+        let mut event = MirrorEventValue {
             kind: kind.name(),
             topic: "t".into(),
             time_ms,
-            text: text.into(),
             ..Default::default()
         };
-        let text = format!(
-            "undo --since {} --dry-run",
-            time_text(undo_since_ms(FIRST_MS))
-        );
+        let effect = Effect::new(act, "").count("t", since_ms);
+        effect.write_to(&mut event);
+        event
+    }
+
+    #[test]
+    fn a_recorded_deletion_keeps_its_start_and_ends_only_with_an_undo_that_covers_it() {
+        const FIRST_MS: i64 = 100_500;
+        let deletion =
+            |first_ms| event(EventKind::Deletion, Act::ReportDeletion, first_ms, 200_000);
+        assert!(notice_of(&deletion(0)).is_none());
         let recorded = Recorded {
             mirror: "m".into(),
             topic_id: Uuid::ZERO,
-            notice: notice_of(&event(EventKind::Deletion, 200_000, text)).unwrap(),
+            notice: notice_of(&deletion(FIRST_MS)).unwrap(),
             time_ms: 200_000,
         };
-        let advised_ms = recorded.notice.since_ms.map(undo_since_ms);
-        assert_eq!(advised_ms, Some(undo_since_ms(FIRST_MS)));
+        assert_eq!(recorded.notice.since_ms, Some(FIRST_MS));
         for (since_ms, finished_ms, is_ended) in [
             (FIRST_MS, 300_000, true),
             (150_000, 300_000, false),
             (FIRST_MS, 150_000, false),
             (i64::MAX, 300_000, false),
+            (0, 300_000, false),
         ] {
-            let text = finished_undo_text("User:ann", since_ms);
-            let undo = event(EventKind::Archive, finished_ms, text);
+            let undo = event(EventKind::Archive, Act::FinishUndo, since_ms, finished_ms);
             assert_eq!(ends(&undo, &recorded), is_ended, "{undo:?}");
         }
     }
