@@ -213,8 +213,8 @@ fn a_paused_topic_holds_back_only_the_groups_that_may_write_to_it() {
 #[test]
 fn a_full_window_releases_no_offset_whose_output_is_beyond_the_point() {
     // Each partition of a transaction takes two of the window's 100,000 entries.
-    const PARTITIONS: i32 = 100;
-    const TRANSACTIONS: usize = 550;
+    const PARTITIONS: i32 = 250;
+    const TRANSACTIONS: usize = 220;
     let app = App::mirrored(&[("mirror.groups.sync.interval.ms", "250")]);
     let ([mut there, mut here], [debit, credit]) = (app.groups(), &app.outputs);
     let wide = sample_topic(Kafka::shared(), "wide", PARTITIONS, 0);
@@ -223,7 +223,7 @@ fn a_full_window_releases_no_offset_whose_output_is_beyond_the_point() {
     app.tarn
         .mirrors_ok(&["--alter", "--mirror", "m", "--add-config", &rules]);
     app.tarn.add_topics("m", &wide);
-    let producer = app.producer(Client::Librdkafka, "a");
+    let producer = app.producer(Client::Java, "a");
     app.process(&producer, &app.outputs, &app.group, 1);
     there.commit(&worker, 1);
     here.await_offset(&worker, 1);
