@@ -197,7 +197,7 @@ impl RestorePlan {
             );
             if !self.force {
                 return Err(AdminError::Precondition(format!(
-                    "{text}. --force continues without them"
+                    "{text}. --force continues with what there is"
                 )));
             }
             self.warnings.push(text);

@@ -89,7 +89,16 @@ impl<'a> World<'a> {
             line += " --config remote.storage.enable=true";
         }
         let topic = format!("{prefix}{TOPIC}");
-        let restored = match query(cluster, &line) {
+        let mut outcome = query(cluster, &line);
+        // Tarn cannot prove that such a point is exact, and the history then shows whether it is.
+        let doubts = ["not tracked after a failover", "awaited a repair"];
+        if let Err(error) = &outcome
+            && doubts.iter().any(|doubt| error.contains(doubt))
+        {
+            self.note(&format!("  {error}"));
+            outcome = query(cluster, &format!("{line} --force"));
+        }
+        let restored = match outcome {
             Ok(plan) => Ok(Restored {
                 point_ms: plan["pointMs"]
                     .as_i64()
