@@ -156,7 +156,7 @@ export class Options {
       this.timeField('Time (UTC): the last point at or before it is used', 'timeMs', true),
       this.field('Prefix', 'prefix', 'restore.'),
       this.field('Topic configs that replace those of that time (optional)', 'config', 'retention.ms=-1'),
-      this.checkbox('Force', 'force', 'Leave out groups whose offsets cannot be set.'),
+      this.checkbox('Force', 'force', 'Use a point that is not exact, and leave out groups whose offsets cannot be set.'),
     ];
   }
 
