@@ -182,7 +182,8 @@ impl Site {
         assert_eq!(self.group_offset(&here, prefix), Ok(json!(1234)));
         let expired = format!("{prefix}{}", self.expired);
         let configs = here.call("topic_config", json!({"topic": expired}));
-        assert_eq!(configs["configs"]["retention.ms"], "86400000");
+        let retention_ms = if prefix.is_empty() { "86400000" } else { "-1" };
+        assert_eq!(configs["configs"]["retention.ms"], retention_ms);
         here.produce_many(&expired, 1, 1, 10, json!({}));
         assert_eq!(here.consume(&expired, 0, true).len(), 81);
     }
