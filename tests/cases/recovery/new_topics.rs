@@ -115,7 +115,10 @@ fn a_pattern_of_the_script_leaves_a_recreated_topic_out_and_the_standby_takes_ov
     for topic in ["t", "u"] {
         tarn.await_state("m", "MIRRORING", SOON, |row| row["topic"] == topic);
     }
-    let recreation = shell(&source, "tarn topic delete t --yes && tarn topic create t");
+    let recreation = shell(
+        &source,
+        "$TARN topic delete t --yes && $TARN topic create t",
+    );
     assert_eq!(recreation.code, 0, "{recreation:?}");
     wait::until(SOON, "the mirror reports the recreation", || {
         let status = shell(&tarn, "tarn mirror status m --json").stdout;
