@@ -19,6 +19,7 @@ pub mod bounds;
 pub(crate) mod coordinators;
 mod final_sync;
 mod gate;
+mod outputs;
 pub mod plan;
 pub mod promotion;
 pub mod protocols;

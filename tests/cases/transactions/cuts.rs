@@ -17,6 +17,7 @@ use super::adoption::{CONSISTENT, PLAIN, await_preview, mirror};
 use super::protocol::Raw;
 use super::{SETTINGS, await_stable, committed};
 use crate::fixture::{SOON, sample_topic};
+use crate::recovery::groups::client::Groups;
 use crate::subcommands::{shell, text};
 
 const SWITCHOVER: &str = "promote m --all --abort-transactions --quiet-period 0s";
@@ -419,6 +420,8 @@ fn a_switchover_aborts_only_ordinary_transactions_on_its_topics() {
     let mut unselected = begin("unselected", "stays");
     let two_phase = ["listed-sink", "flink-0-7"].map(|id| begin(id, "moves"));
     let ordinary = begin("ordinary", "moves");
+    // The open transaction in the other topic does not hold this offset either.
+    Groups::at(source.port(), "moves").commit("g", 1);
     let promote = "promote m moves --abort-transactions --quiet-period 0s";
     let plan = text(&tarn, &format!("{promote} --dry-run"));
     assert!(plan.contains("Open transactions are aborted"), "{plan}");
@@ -440,5 +443,6 @@ fn a_switchover_aborts_only_ordinary_transactions_on_its_topics() {
         committed(&tarn.bootstrap(), "moves", 0),
         ["listed-sink", "flink-0-7"]
     );
+    assert_eq!(Groups::at(tarn.port(), "moves").offset("g"), 1);
     assert_eq!(unselected.end(3, true), 0);
 }

@@ -70,3 +70,75 @@ fn a_switchover_ends_with_the_offset_that_has_waited_for_its_own_topic() {
     ";
     judge_script(&format!("{RETRIES}{switchover}"), |_| {});
 }
+
+/// The group has committed 2 in `t` after a write to `out`, which is paused.
+const PAUSED_OUTPUT: &str = "
+run create m --config-file mirror.properties
+run config m --set mirror.check.min.disk.free.percent=0 --yes
+A create out
+A write t 0
+A write t 0
+A write t 0
+A consumer commit g t 1
+run add m t
+run add m out
+B consumer expect g t 1
+run pause m out
+settle
+A write out 0
+A consumer commit g t 2
+";
+const PROMOTE_INPUT: &str = "promote m t --quiet-period 1s --timeout 30s --yes";
+
+#[test]
+fn a_switchover_of_the_input_waits_for_the_output_before_it_fences() {
+    for remedy in [
+        "resume m out",
+        "config m --set mirror.groups.outputs=g; --yes",
+    ] {
+        let script = format!(
+            "{PAUSED_OUTPUT}
+            print-json {PROMOTE_INPUT}
+            B consumer expect g t 1
+            run {remedy}
+            run {PROMOTE_INPUT}
+            B consumer expect g t 2"
+        );
+        judge_script(&script, |printed| {
+            let text = &printed[0].text;
+            assert!(text.starts_with("exit code 2"), "{text}");
+            assert!(text.contains("output in topic out"), "{text}");
+            assert!(!text.contains("catch-up"), "{text}");
+        });
+    }
+}
+
+#[test]
+fn a_forced_switchover_keeps_the_last_offset_whose_output_is_copied() {
+    for trial in ["", "B consumer commit g t 3"] {
+        let script = format!(
+            "{PAUSED_OUTPUT}{trial}
+            print-json {PROMOTE_INPUT} --force
+            settle
+            B consumer expect g t 1"
+        );
+        judge_script(&script, |printed| {
+            let text = &printed[0].text;
+            assert!(text.starts_with("exit code 0"), "{text}");
+            assert!(text.contains("Group g keeps older offsets"), "{text}");
+        });
+    }
+}
+
+#[test]
+fn a_switchover_waits_for_no_topic_that_has_failed_over() {
+    let script = format!(
+        "{PAUSED_OUTPUT}
+        run failover m out --yes
+        A write out 0
+        A consumer commit g t 3
+        run {PROMOTE_INPUT}
+        B consumer expect g t 3"
+    );
+    judge_script(&script, |_| {});
+}

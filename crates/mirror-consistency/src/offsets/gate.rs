@@ -1,7 +1,8 @@
 //! The [`Barrier`] for a single sync outside of the coordinator's loop: the final sync of a
-//! failover, or one that a tool requests. Offsets whose output is not copied are left out.
+//! failover or a promote, or one that a tool requests. Offsets whose output is not copied are left
+//! out.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,12 +10,13 @@ use tarn_metadata::{DesiredState, Image, MIRROR_PARTITION_FORMAT};
 use tarn_mirror_model::config::output_rules::OutputRules;
 use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_wire::Str;
+use tarn_wire::messages::read_mirror_bounds_response::MirrorBounds;
 use tokio::time::{Instant, timeout_at};
 
 use super::barrier::Barrier;
 use super::bounds;
 use super::coordinators::GroupsHere;
-use super::round::{Round, Summary};
+use super::round::{Round, Summary, Topics};
 
 /// The groups of the source, and how far their output is copied.
 #[derive(Default)]
@@ -30,13 +32,27 @@ impl Gate {
     pub(super) async fn new(
         round: &Round<'_>,
         image: &Image,
+        source: SourceGroups,
+        deadline: Instant,
+    ) -> Result<Gate, String> {
+        let has_ends = image.allows_format(MIRROR_PARTITION_FORMAT);
+        let topics = round.topics(image, |it| has_ends || !it.stopped);
+        let mut gate = Gate::closed(round, image, &topics, source, deadline).await?;
+        gate.read_copies(round, &topics, bounds::stable_offset, deadline)
+            .await;
+        Ok(gate)
+    }
+
+    /// Makes the offsets wait for the ends that `topics` now have at the source.
+    pub(super) async fn closed(
+        round: &Round<'_>,
+        image: &Image,
+        topics: &Topics,
         mut source: SourceGroups,
         deadline: Instant,
     ) -> Result<Gate, String> {
         let (mut barrier, rules) = (Barrier::default(), round.output_rules().await?);
-        let has_ends = image.allows_format(MIRROR_PARTITION_FORMAT);
-        let topics = round.topics(image, |it| has_ends || !it.stopped);
-        barrier.set_topics(&topics);
+        barrier.set_topics(topics);
         for (group, state) in &mut source.groups {
             if let SourceGroup::Offsets(offsets) = state {
                 for (key, offset) in std::mem::take(offsets) {
@@ -61,17 +77,39 @@ impl Gate {
                 ends[partition as usize] = Some(end);
             }
             barrier.observe(|topic| ends.get(topic).map(Vec::as_slice));
-            let (ids, problems) = (Vec::from_iter(topics.into_values()), &mut BTreeSet::new());
-            let copied = bounds::of_cluster(round.sync, round.mirror, &ids, problems);
-            for (key, log) in timeout_at(deadline, copied).await.unwrap_or_default() {
-                barrier.copied(key, bounds::stable_offset(&log).unwrap_or(-1));
-            }
         }
         Ok(Gate {
             source,
             barrier,
             rules,
         })
+    }
+
+    /// Finds out how far `topics` are copied, which is up to the `end` of each log.
+    pub(super) async fn read_copies(
+        &mut self,
+        round: &Round<'_>,
+        topics: &Topics,
+        end: fn(&MirrorBounds) -> Option<i64>,
+        deadline: Instant,
+    ) {
+        if self.barrier.is_empty() {
+            return;
+        }
+        let ids = Vec::from_iter(topics.values().copied());
+        let problems = &mut BTreeSet::new();
+        let copied = bounds::of_cluster(round.sync, round.mirror, &ids, problems);
+        for (key, log) in timeout_at(deadline, copied).await.unwrap_or_default() {
+            self.barrier.copied(key, end(&log).unwrap_or(-1));
+        }
+    }
+
+    /// The groups of which [`Gate::open`] leaves offsets out, each with a topic that it waits for.
+    pub(super) fn held(&self, here: &GroupsHere) -> BTreeMap<Str, Str> {
+        let mut barrier = self.barrier.clone();
+        barrier.release(&self.rules, here, Duration::MAX);
+        let held = barrier.held().iter();
+        held.map(|(id, it)| (id.clone(), it.0.clone())).collect()
     }
 
     /// The source's groups with the offsets that [`Barrier::release`] lets replace those `here`.

@@ -153,6 +153,17 @@ pub(crate) fn exact(
     (Some(&new) != here.map(unchanged).as_ref()).then_some(new)
 }
 
+/// What a promote syncs while the source's offset is held, if a client's commit here would make the
+/// group skip records: the last offset that the source had before.
+pub(super) fn before_trial(source: &GroupOffset, here: &StoredOffset) -> Option<GroupOffset> {
+    let skips = !here.mirrored && source.offset < here.offset;
+    (skips && here.source_offset >= 0).then_some(GroupOffset {
+        offset: here.source_offset,
+        leader_epoch: here.source_leader_epoch,
+        metadata: Str::EMPTY,
+    })
+}
+
 /// As [`truncate`], for a topic that was writable before. A commit from that time stays only until
 /// the source has an offset for the group, which may be lower after a reset.
 pub(super) fn supersede(here: &StoredOffset, log: &MirrorBounds) -> Option<WrittenOffset> {

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use tarn_client::text_cut;
 use tarn_metadata::Image;
@@ -18,7 +19,7 @@ use super::ahead::{self, AheadOffset, GroupHarm};
 use super::bounds::{Bounds, precedes_copy};
 use super::requests::{in_turn, round};
 use super::round::{BothSides, SOURCE_LIMIT, Summary};
-use super::{GroupSync, HIDDEN, plan};
+use super::{GroupSync, HIDDEN, outputs, plan};
 
 const NO_GROUPS: &str = "No group with offsets on these topics is visible at the \
     source. If there are any, check mirror.groups.include and the mirror's DESCRIBE permission";
@@ -91,6 +92,8 @@ pub enum Purpose {
     Readiness,
     /// Would the final sync work?
     Preview,
+    /// As a preview, before the fence. It also waits for the groups' output.
+    Check,
     /// The final sync itself.
     FinalSync,
 }
@@ -106,6 +109,8 @@ pub enum Risk {
     MayDiffer,
     /// A group cannot get its offsets.
     NotSynced,
+    /// A group's output may not be copied yet, so it keeps older offsets.
+    Held,
     /// The source may be hiding all groups.
     Hidden,
 }
@@ -124,6 +129,8 @@ impl From<GroupFinding> for Finding {
     fn from(finding: GroupFinding) -> Finding {
         match finding.risk {
             Risk::NotSynced | Risk::Hidden => Finding::blocker(FindingKind::Group, finding.text),
+            // The tools of all releases wait for a blocker of this kind, and reject any other.
+            Risk::Held => Finding::blocker(FindingKind::Repair, finding.text),
             Risk::None | Risk::Pending | Risk::MayDiffer => {
                 Finding::warning(FindingKind::Group, finding.text)
             }
@@ -144,16 +151,29 @@ pub async fn run(
     let topics = round.topics(&image, |it| run.topics.contains(&it.topic));
     let mut problems = BTreeSet::new();
     let work = async {
-        let (sides, bounds) = round.gather(topics, SOURCE_LIMIT, &mut problems).await?;
+        let gathered = round.gather(topics.clone(), SOURCE_LIMIT, &mut problems);
+        let (mut sides, mut bounds) = gathered.await?;
+        let held = match purpose {
+            Purpose::Readiness | Purpose::Preview => None,
+            Purpose::Check | Purpose::FinalSync => {
+                let read = (&mut sides, &mut bounds);
+                outputs::wait(&round, &image, &topics, read, &mut problems).await
+            }
+        };
         let names = image.clone();
         let planned = blocking(move || {
+            let mut findings = findings(&names, &sides, &bounds, &rights, purpose);
+            if let Some(held) = held {
+                let waiting = held.topics.iter();
+                findings.extend(waiting.map(|(id, topic)| held_finding(&rights, id, topic)));
+                sides.source = Arc::new(held.source);
+            }
             let mut is_waiting = false;
             let writes = sides.writes(&mut Summary::default(), |key, pair| {
                 let (source, log) = (pair.source?, bounds.get(&key).filter(|it| it.mirroring));
                 is_waiting |= log.is_none();
                 plan::exact(source, pair.here, log?)
             });
-            let findings = findings(&names, &sides, &bounds, &rights, purpose);
             (findings, writes, is_waiting)
         });
         let (findings, groups, is_waiting) = planned.await;
@@ -240,7 +260,7 @@ fn obstacle(sides: &BothSides, bounds: &Bounds, purpose: Purpose, id: &str) -> O
     });
     let local_commits = match purpose {
         Purpose::Readiness => local_commits(sides, bounds, id),
-        Purpose::Preview | Purpose::FinalSync => BTreeSet::new(),
+        Purpose::Preview | Purpose::Check | Purpose::FinalSync => BTreeSet::new(),
     };
     match sides.source.groups.get(id) {
         Some(SourceGroup::Denied) => Some(DENIED),
@@ -314,6 +334,28 @@ fn outdated(image: &Image, sides: &BothSides, id: &str) -> Option<GroupHarm> {
     })
 }
 
+fn shown<'a>(rights: &Rights, resource: Resource<'a>) -> &'a str {
+    let name = resource.name;
+    match rights.may(Describe, resource) {
+        true => text_cut(name),
+        false => "(name hidden: you lack DESCRIBE on it)",
+    }
+}
+
+fn held_finding(rights: &Rights, id: &str, topic: &str) -> GroupFinding {
+    let group = shown(rights, Resource::group(id));
+    let topic = shown(rights, Resource::topic(topic));
+    GroupFinding {
+        risk: Risk::Held,
+        text: format!(
+            "Group {group} keeps older offsets and would repeat records, because it may have \
+             output in topic {topic} that is not copied. Let that topic catch up, or name the \
+             group's output topics in mirror.groups.outputs"
+        ),
+        harms: Vec::new(),
+    }
+}
+
 fn finding(
     image: &Image,
     sides: &BothSides,
@@ -344,10 +386,7 @@ fn finding(
         ),
         _ => return None,
     };
-    let name = match rights.may(Describe, Resource::group(id)) {
-        true => text_cut(id),
-        false => "(name hidden: you lack DESCRIBE on it)",
-    };
+    let name = shown(rights, Resource::group(id));
     let text = format!("Group {name} is not synced: {reason}");
     let harms = match &obstacle {
         Some(obstacle) => harms(image, sides, bounds, id, obstacle),

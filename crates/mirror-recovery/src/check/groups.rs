@@ -116,6 +116,7 @@ pub(super) fn groups(facts: &Facts, report: &mut Report) {
                     Risk::None => Groups.note(),
                     Risk::Pending => DIFFERENT.advising("Wait for the next sync.", Remedy::Wait),
                     Risk::MayDiffer => DIFFERENT,
+                    Risk::Held => HELD,
                     Risk::NotSynced => NOT_SYNCED,
                     Risk::Hidden => hidden(),
                 };

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tarn_metadata::Image;
-use tarn_mirror_consistency::offsets;
+use tarn_mirror_consistency::offsets::promotion::{self, Purpose};
 use tarn_mirror_control::commands::promotion::PromoteTopics;
 use tarn_mirror_control::commands::rejoin::has_rejoined;
 use tarn_mirror_control::commands::{carried_configs, synced_keys};
@@ -74,8 +74,7 @@ impl Promotions {
         others.take_notices(mirror, &mut notices);
         findings.extend(notices.iter().filter_map(failover_finding));
         findings.extend(self.readiness.access_findings(rights, run.topics.iter()));
-        let is_final = action == PromoteAction::FinalSync;
-        findings.extend(self.group_findings(rights, run, is_final).await?);
+        findings.extend(self.group_findings(rights, run, action).await?);
         // The tool decides whether its patterns select a topic that is not in the mirror.
         findings.retain(|it| {
             it.kind == FindingKind::Join
@@ -99,16 +98,17 @@ impl Promotions {
         &self,
         rights: &Rights,
         run: &PromoteTopics,
-        is_final: bool,
+        action: PromoteAction,
     ) -> Result<Vec<Finding>, MirrorError> {
-        let purpose = match is_final {
-            true => offsets::promotion::Purpose::FinalSync,
-            false => offsets::promotion::Purpose::Preview,
+        let purpose = match action {
+            PromoteAction::Validate => Purpose::Preview,
+            PromoteAction::FinalSync => Purpose::FinalSync,
+            _ => Purpose::Check,
         };
-        let synced = offsets::promotion::run(&self.groups, rights, run, purpose).await?;
+        let synced = promotion::run(&self.groups, rights, run, purpose).await?;
         let mut findings = Vec::from_iter(synced.into_iter().map(Finding::from));
         // Producers wait during the final sync, so it does not ask the source again.
-        if !is_final {
+        if purpose != Purpose::FinalSync {
             let (mirror, topics) = (&run.mirror, &run.topics);
             let source = self.running_source(mirror).map_err(unanswered)?;
             let divided = self.checks.divided_groups(mirror, &*source, topics, rights);
