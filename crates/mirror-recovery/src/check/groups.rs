@@ -5,7 +5,9 @@ use tarn_mirror_consistency::consistent::status::NoPoint;
 use tarn_mirror_consistency::offsets::promotion::Risk;
 use tarn_mirror_model::config::patterns::{Patterns, escaped};
 use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::remedy::allow;
 use tarn_mirror_model::words::subject;
+use tarn_mirror_source::seam::SourceError;
 use tarn_security::acl::{Operation, Resource};
 use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
@@ -35,6 +37,12 @@ const NOT_COMPARED: Problem<'_> = Groups.unknown(
     "The offsets of the two clusters cannot be compared",
     "Check again when the source and all brokers respond.",
     Remedy::Wait,
+);
+const MAY_BE_HIDDEN: Problem<'_> = Groups.unknown(
+    "The source may be hiding groups from the mirror",
+    "Grant the mirror's principal DESCRIBE on the source cluster, or name the groups that need \
+     their offsets in mirror.groups.include.",
+    Remedy::ConfigureSource,
 );
 const STALE: Problem<'_> = Groups.warn(
     "The last complete sync is overdue",
@@ -132,6 +140,7 @@ pub(super) fn groups(facts: &Facts, report: &mut Report) {
         let text = format!("The last complete sync was {} ago", span(age_ms));
         report.add(problem, &[], text);
     }
+    unlisted(facts, report);
     unselected(facts, report);
     let held = facts.sync_status.iter().flat_map(|it| &it.held_groups);
     for it in held.filter(|it| !facts.ignored.matches(&it.group)) {
@@ -143,6 +152,18 @@ pub(super) fn groups(facts: &Facts, report: &mut Report) {
             &[Resource::group(group), Resource::topic(topic)],
             format_args!("Group {group} has waited {held_for}: {reason}"),
         );
+    }
+}
+
+/// Without DESCRIBE on the cluster, which the ACLs need too, Kafka lists only the groups that the
+/// mirror may describe. A mirror that is meant to sync all groups then cannot know that it does.
+fn unlisted(facts: &Facts, report: &mut Report) {
+    let includes_all = facts.config.group_lists().0.iter().any(|it| it == ".*");
+    if includes_all && matches!(facts.survey.acls.error, Some(SourceError::Denied(_))) {
+        let own = report.principal();
+        let acl = own.map(|own| allow(own, Operation::Describe, Resource::CLUSTER));
+        let text = "A group that the mirror may not describe has no offsets after a failover";
+        report.add(MAY_BE_HIDDEN.with(grants::remedy(acl.as_ref())), &[], text);
     }
 }
 

@@ -51,14 +51,16 @@ fn await_verdicts(tarn: &Tarn, expected: [&str; 2]) {
 }
 
 #[test]
-fn a_mirror_from_which_kafka_may_hide_every_group_is_neither_healthy_nor_ready() {
+fn a_mirror_from_which_kafka_may_hide_groups_is_not_ready() {
     let theirs = guarded(&["mirror"]);
     let source = Kafka::start_with(jars::KAFKA_CURRENT, &theirs.pairs());
     let mut admin = RawClient::connect(source.port()).unwrap();
     grant(&mut admin, "mirror", &["allow all topic t"]);
     create_topic(&mut admin, "t");
     write_one(&mut admin, "t");
-    Groups::at(source.port(), "t").commit("billing", 1);
+    for group in ["billing", "payroll"] {
+        Groups::at(source.port(), "t").commit(group, 1);
+    }
     let (tarn, public) = (Tarn::start(), ("mirror.acl.sync.enable", "false"));
     mirror_as_user(&tarn, &theirs.bootstrap("USERS"), &[public]);
     text(&tarn, "config m --set mirror.check.interval.ms=0 --yes");
@@ -83,9 +85,21 @@ fn a_mirror_from_which_kafka_may_hide_every_group_is_neither_healthy_nor_ready()
     await_verdicts(&tarn, ["healthy", "pass"]);
     text(&tarn, "config m --unset mirror.groups.include --yes");
     await_verdicts(&tarn, ["problems", "fail"]);
-    let on_groups = ["allow describe group *", "allow describe_configs group *"];
-    grant(&mut admin, "mirror", &on_groups);
+
+    // Kafka now hides only one of the two groups.
+    let on_one = [
+        "allow describe group billing",
+        "allow describe_configs group *",
+    ];
+    grant(&mut admin, "mirror", &on_one);
     Groups::at(tarn.port(), "t").await_offset("billing", 1);
+    await_verdicts(&tarn, ["healthy", "unknown"]);
+    text(&tarn, "config m --set mirror.groups.include=billing --yes");
+    await_verdicts(&tarn, ["healthy", "pass"]);
+    text(&tarn, "config m --unset mirror.groups.include --yes");
+    grant(&mut admin, "mirror", &["allow describe group payroll"]);
+    grant(&mut admin, "mirror", &["allow describe cluster"]);
+    Groups::at(tarn.port(), "t").await_offset("payroll", 1);
     await_verdicts(&tarn, ["healthy", "pass"]);
 }
 
