@@ -7,6 +7,7 @@ use tarn_tests::wait;
 
 use super::nodes::SMALL;
 use super::{ANY_DISK, NO_GAP, Tool};
+use crate::recovery::groups::client::Groups;
 use crate::security::acls::{call_until, produce};
 use crate::subcommands::shell;
 
@@ -57,8 +58,8 @@ fn a_group_that_is_reset_on_the_destination_fails_the_check_until_it_is_restored
 }
 
 #[test]
-fn a_failover_names_a_group_that_was_deleted_at_the_source() {
-    let (mut source, _tarn, tool) = mirrored();
+fn a_failover_keeps_and_names_a_group_that_was_deleted_at_the_source() {
+    let (mut source, tarn, tool) = mirrored();
     let named = "Group g resumes at offsets that the source no longer had";
     let preview = tool.run("failover m --all --dry-run");
     assert!(!format!("{preview:?}").contains(named), "{preview:?}");
@@ -70,6 +71,7 @@ fn a_failover_names_a_group_that_was_deleted_at_the_source() {
         result.code == 0 && format!("{result:?}").contains(named),
         "{result:?}"
     );
+    assert_eq!(Groups::at(tarn.port(), "t").offset("g"), 1);
 }
 
 #[test]

@@ -1,6 +1,10 @@
 //! Keeps synced offsets from expiring, by writing them again as they are. Until its topic fails
 //! over, an offset expires only if the source has said that it is gone. A pause, a failed
 //! partition, an outage and a missing permission say nothing about that.
+//!
+//! An offset that is gone is not deleted. The disaster itself can wipe the source's offsets, and a
+//! group without one skips its whole backlog under the default `auto.offset.reset`. The offset that
+//! stays is one that the group did reach, and a failover names the group.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
