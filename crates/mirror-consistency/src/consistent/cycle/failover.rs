@@ -276,10 +276,8 @@ impl Cycle<'_> {
         } else if commits {
             self.is_undecided = true;
             let decide = move |image: &_| failover.records(image);
-            let broker = self.round.broker;
-            broker
-                .decide_records(durable::CHANGE_TOPICS, decide)
-                .await?;
+            let (broker, step) = (self.round.broker, durable::CHANGE_TOPICS);
+            broker.decide_records(step, decide).await?;
             (response.committed, response.torn_count) = (true, 0);
             (response.unmatched_commits, response.torn) = (0, Vec::new());
         }
