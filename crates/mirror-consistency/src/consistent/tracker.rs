@@ -239,6 +239,8 @@ pub(crate) struct Tracker {
     awaited: BTreeSet<u32>,
     #[serde(skip)]
     deleted: BTreeSet<u32>,
+    /// The deleted topics that [`Tracker::set_lost`] has named.
+    lost: BTreeSet<u32>,
     #[serde(skip)]
     excluded: BTreeSet<String>,
     /// The partition of `__consumer_offsets` with the latest transactional offset of each group.
@@ -277,6 +279,7 @@ impl Default for Tracker {
             has_moved: false,
             awaited: BTreeSet::new(),
             deleted: BTreeSet::new(),
+            lost: BTreeSet::new(),
             excluded: BTreeSet::new(),
             group_partitions: BTreeMap::new(),
             history_inputs: LastCommits::default(),

@@ -4,9 +4,11 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tarn_metadata::failback::FailbackState;
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::notice::Cause;
 use tarn_types::topics::is_internal;
 use tarn_wire::Str;
@@ -154,6 +156,9 @@ impl Cycle<'_> {
         let (round, view, logs) = (self.round, &self.view, &self.logs);
         let rejected = LazyCell::new(|| rejected_topics(round));
         let tracker = &mut follower.tracker;
+        tracker.set_lost(|topic| {
+            FailbackState::of(&view.image, round.mirror, topic).differences == Omission::Lost as i16
+        });
         tracker.await_topics(|topic| {
             view.boundary.place(&view.image, topic) == Place::ThisMirror
                 && logs.listed(topic) != Some(&Listed::Denied)

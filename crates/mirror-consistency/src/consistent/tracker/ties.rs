@@ -181,7 +181,19 @@ impl Tracker {
     pub(crate) fn set_deleted(&mut self, is_deleted: impl Fn(&str) -> bool) {
         let topics = self.topics.keys().chain(&self.awaited).copied();
         let deleted = topics.filter(|topic| is_deleted(self.topic_name(*topic)));
-        self.deleted = deleted.collect();
+        self.deleted = deleted.chain(self.lost.iter().copied()).collect();
+    }
+
+    /// As [`Tracker::set_deleted`], for the losses that the metadata has. Those are known without
+    /// the source, and without a transaction that waits.
+    pub(crate) fn set_lost(&mut self, is_lost: impl Fn(&str) -> bool) {
+        let mut lost = BTreeSet::from_iter(self.topics.keys().copied());
+        lost.retain(|topic| !self.stopped.contains(topic) && is_lost(self.topic_name(*topic)));
+        for topic in self.lost.difference(&lost) {
+            self.deleted.remove(topic);
+        }
+        self.deleted.extend(lost.iter().copied());
+        self.lost = lost;
     }
 
     /// Whether the mirror selects a partition that only the source has yet.
