@@ -60,7 +60,7 @@ impl Refresher {
     /// Copies the source's new ACLs if one of `topics` is about to be created, and refuses each
     /// such topic that they would not protect.
     ///
-    /// Guards M-110.
+    /// Guards M-94.
     pub async fn protect_new_topics(
         &self,
         mirror: &Str,
