@@ -324,8 +324,7 @@ fn principals(world: &mut World) {
     of_cluster["ResourceTypeFilter"] = json!(4);
     let filters = json!({"Filters": [of_cluster]});
     call_until(&mut world.at_source, 0, "DeleteAcls", 3, filters);
-    let report =
-        tool.expect("groups=unknown credentials=unknown acls=unknown fences=unknown configs=warn");
+    let report = tool.expect("credentials=unknown acls=unknown fences=unknown configs=warn");
     assert!(
         report.item("acls")["remedy"]
             .to_string()
