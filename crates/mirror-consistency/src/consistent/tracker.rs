@@ -240,6 +240,7 @@ pub(crate) struct Tracker {
     #[serde(skip)]
     deleted: BTreeSet<u32>,
     /// The deleted topics that [`Tracker::set_lost`] has named.
+    #[serde(skip)]
     lost: BTreeSet<u32>,
     #[serde(skip)]
     excluded: BTreeSet<String>,
