@@ -122,7 +122,7 @@ fn a_pattern_of_the_script_leaves_a_recreated_topic_out_and_the_standby_takes_ov
     assert_eq!(recreation.code, 0, "{recreation:?}");
     wait::until(SOON, "the mirror reports the recreation", || {
         let status = shell(&tarn, "tarn mirror status m --json").stdout;
-        let is_reported = status.contains("re-created") && status.contains("lost-topic");
+        let is_reported = status.contains("re-created") && status.contains("has lost it");
         is_reported.then_some(()).ok_or(status)
     });
     source.kill();
@@ -131,7 +131,13 @@ fn a_pattern_of_the_script_leaves_a_recreated_topic_out_and_the_standby_takes_ov
     assert_eq!(removed.code, 1, "{removed:?}");
     assert!(removed.stderr.contains("failover m t\n"), "{removed:?}");
     assert_eq!(append(&tarn, "u"), 0);
-    assert!(!is_unknown_to_a_producer(&tarn, "retries"));
+    // The notice can precede the stored loss.
+    wait::until(SOON, "the standby has taken over", || {
+        let is_created = !is_unknown_to_a_producer(&tarn, "retries");
+        is_created
+            .then_some(())
+            .ok_or("the name is reserved".to_owned())
+    });
     tarn.await_state("m", "FAILED", SOON, |row| row["topic"] == "t");
     tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", "t", "--wait"]);
     assert_eq!(append(&tarn, "t"), 0);

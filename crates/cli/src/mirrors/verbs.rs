@@ -19,10 +19,8 @@ use crate::{CliError, properties, terminal};
 pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
     let security = properties::command_config(options.command_config.as_deref())?;
     // Read before any request is sent, so that an invalid file changes nothing.
-    let config = options
-        .mirror_config
-        .as_deref()
-        .map(properties::mirror_config);
+    let file = options.mirror_config.as_deref();
+    let config = file.map(properties::mirror_config);
     let mut config = config.transpose()?.unwrap_or_default();
     let admin = &connect(style, options, &security).await?;
     let mirror = options.mirror.as_deref().unwrap_or_default();
