@@ -107,7 +107,7 @@ impl Uploader {
             }
             for &key in &abandoned {
                 // While the topic exists, the next leader deletes the garbage.
-                if image.topic_by_id(&key.topic_id).is_none() && image.archive(key).is_none() {
+                if image.topic_by_id(&key.topic_id).is_none() && image.lacks_upload(key) {
                     changes.push(PartitionArchive::with_garbage(key, now_ms));
                 }
             }

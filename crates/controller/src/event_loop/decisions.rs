@@ -97,7 +97,8 @@ impl EventLoop {
         let next_offset = self.journal.end_offset() + group.batches.offsets();
         let mut ctx = Ctx::new(TimeMs(now), next_offset, self.rules.clone(), Uuid::random);
         let name = waiting.decision.name();
-        let records = waiting.decision.decide(&leading.image, &mut ctx);
+        let mut records = waiting.decision.decide(&leading.image, &mut ctx);
+        records.extend(leading.image.abandon_first_uploads(&records, now));
         if waiting.decision.needs_turn() {
             self.turn = waiting.decision.sender().map(Turn::of);
         }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tarn_types::TimeMs;
-use tarn_wire::messages::{ConfigRecord, MirrorMembershipRecord};
+use tarn_wire::messages::{
+    ConfigRecord, MirrorMembershipRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
+};
 
 use super::ArchiveState::{Borrowed, Closed, Empty, Open};
 use super::*;
@@ -317,5 +319,70 @@ fn every_change_survives_its_encoding() {
             panic!("{change:?} has another record type");
         };
         assert_eq!(ArchiveChange::from(&record), change);
+    }
+}
+
+/// A cluster whose topic `t` has four partitions, of which the last has a committed upload.
+fn uploading_image(identity: Option<Identity>, is_tiered: bool) -> Image {
+    let mut records = feature_records(FORMAT_VERSION, FORMAT_LATEST);
+    records.push(Record::from(TopicRecord {
+        name: "t".into(),
+        topic_id: TOPIC,
+        ..Default::default()
+    }));
+    records.extend((0..4).map(|partition_id| {
+        Record::Partition(PartitionRecord {
+            partition_id,
+            topic_id: TOPIC,
+            replicas: vec![1],
+            isr: vec![1],
+            leader: 1,
+            ..Default::default()
+        })
+    }));
+    records.push(Record::from(ConfigRecord {
+        resource_type: ResourceType::TOPIC.0,
+        resource_name: "t".into(),
+        name: "remote.storage.enable".into(),
+        value: Some(is_tiered.to_string().into()),
+        ..Default::default()
+    }));
+    records.extend(identity.map(|it| ArchiveChange::Identity(it).into()));
+    records.push(ArchiveChange::Partition(uploaded(Open, 1, 20)).into());
+    Image::default().apply(&records, 9, 1).unwrap().0
+}
+
+#[test]
+fn a_deletion_marks_only_first_uploads_that_are_known_to_be_uncommitted() {
+    let bucket = |recovered_ms| Identity {
+        id: OTHER,
+        recovered_ms,
+        ..Default::default()
+    };
+    let delete = |topic_id| {
+        Record::from(RemoveTopicRecord {
+            topic_id,
+            ..Default::default()
+        })
+    };
+    let commit = || Record::from(ArchiveChange::Partition(uploaded(Open, 2, 30)));
+    for (identity, is_tiered, mut decision, marked) in [
+        (Some(bucket(0)), true, vec![delete(TOPIC)], 3),
+        (Some(bucket(0)), true, vec![delete(OTHER)], 0),
+        (Some(bucket(0)), true, vec![commit(), delete(TOPIC)], 0),
+        (Some(bucket(0)), false, vec![delete(TOPIC)], 0),
+        (Some(bucket(5)), true, vec![delete(TOPIC)], 0),
+        (None, true, vec![delete(TOPIC)], 0),
+    ] {
+        let image = uploading_image(identity, is_tiered);
+        let marks = image.abandon_first_uploads(&decision, 77);
+        assert_eq!(marks.len(), marked, "{identity:?} {decision:?}");
+        if marked > 0 {
+            decision.extend(marks);
+            let image = image.apply(&decision, 20, 1).unwrap().0;
+            let key = |index| TopicIdPartition::new(TOPIC, index);
+            assert!((0..3).all(|it| image.lacks_upload(key(it))) && !image.lacks_upload(key(3)));
+            assert_eq!(image.archive(key(0)).unwrap().contents.sequence, 77);
+        }
     }
 }

@@ -12,7 +12,7 @@ use crate::archive::{
     ArchiveChange, DURABLE_ARCHIVE_FORMAT, Identity, PartitionArchive, Purge, RETENTION_CONFIG,
     Retention, Window,
 };
-use crate::{ARCHIVE_FORMAT, Delta};
+use crate::{ARCHIVE_FORMAT, Delta, Record};
 
 /// The default and the largest value of `mirror.archive.point.interval.ms`.
 const POINT_INTERVAL_MS_MAX: i64 = 60_000;
@@ -320,6 +320,46 @@ impl Image {
                 archives.partitions.remove(&key);
             }
         }
+    }
+
+    /// Whether the metadata has nothing of a partition but, at most, the mark of its garbage.
+    pub fn lacks_upload(&self, key: TopicIdPartition) -> bool {
+        self.archive(key).is_none_or(|archive| {
+            **archive == PartitionArchive::with_garbage(key, archive.contents.sequence)
+        })
+    }
+
+    /// The records that must follow `decision`, so that the uncommitted first uploads of the topics
+    /// that it deletes leave the bucket. Only their leaders know of those, and a leader can crash.
+    pub fn abandon_first_uploads(&self, decision: &[Record], now_ms: i64) -> Vec<Record> {
+        // After a recovery of the quorum, a missing state does not prove that nothing is committed.
+        let knows_all = self
+            .archive_identity()
+            .is_some_and(|it| it.recovered_ms == 0);
+        if !knows_all || decision.iter().any(|it| matches!(it, Record::Archive(_))) {
+            return Vec::new();
+        }
+        let deleted = decision.iter().filter_map(|record| match record {
+            Record::RemoveTopic(removal) => self.topic_by_id(&removal.topic_id),
+            _ => None,
+        });
+        let mut records = Vec::new();
+        for topic in deleted.filter(|topic| self.may_upload(&topic.name)) {
+            let indexes = 0..topic.partition_count();
+            let keys = indexes.map(|index| TopicIdPartition::new(topic.id, index));
+            for key in keys.filter(|key| self.archive(*key).is_none()) {
+                let garbage = PartitionArchive::with_garbage(key, now_ms);
+                records.push(ArchiveChange::Partition(garbage).into());
+            }
+        }
+        records
+    }
+
+    fn may_upload(&self, topic: &str) -> bool {
+        let configs = self.topic_configs(topic);
+        let tiering = configs.and_then(|configs| configs.get("remote.storage.enable"));
+        self.membership(topic).is_some()
+            || tiering.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
     /// Follows the deletion of a topic.

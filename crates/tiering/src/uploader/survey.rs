@@ -120,7 +120,7 @@ impl Survey {
             if let Some(request) = ended.running {
                 request.abort();
             }
-            if ended.last_attempt.is_some() && image.archive(key).is_none() {
+            if ended.last_attempt.is_some() && image.lacks_upload(key) {
                 survey.abandoned.push(key);
             }
         }
