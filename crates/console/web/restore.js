@@ -64,7 +64,7 @@ export function restoreTab({ mirror, verdict }) {
   /** @type {import('./poll.js').Resource<Archive>} */
   const archive = use(mirrorPath(mirror, 'archive'), EVERY_MS);
   /** @type {import('./poll.js').Resource<MirrorHistory>} */
-  const history = use(`${mirrorPath(mirror, 'history')}?kind=deletion,archive&limit=20`, EVERY_MS);
+  const history = use(`${mirrorPath(mirror, 'history')}?kind=deletion,compaction,archive&limit=20`, EVERY_MS);
   return [
     card('Restore points', archive.data?.points ? actionButton('restore', mirror, 'plain', restorePreset(archive.data, verdict.undo)) : null, loaded(archive, points)),
     card('Deletions, restores and purges', actionButton('undo', mirror, 'plain', { all: false, topics: verdict.undo?.topics, sinceMs: verdict.undo?.sinceMs ?? undefined }), loaded(history, timeline)),
