@@ -238,6 +238,9 @@ fn a_full_window_releases_no_offset_whose_output_is_beyond_the_point() {
         producer.end(true).unwrap();
     }
     let source = Kafka::shared().cluster();
+    for partition in 0..PARTITIONS {
+        super::await_stable(&source, &wide, partition);
+    }
     app.tarn.await_caught_up(&source, &wide, PARTITIONS, SOON);
     // Each of these commits needs another round of the sync.
     for offset in 1..=10 {
