@@ -122,7 +122,7 @@ pub struct Consistency {
     pub available: bool,
     /// Why there is none.
     pub unknown_because: Option<String>,
-    /// Names a paused or FAILED topic that holds the point back.
+    /// Why a failover must ask for the point, such as a paused topic that holds it back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_because: Option<String>,
     /// When the oldest truncated transaction was committed, by the source's clock.

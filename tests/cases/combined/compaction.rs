@@ -551,7 +551,7 @@ fn an_unfinished_repair_is_reported_survives_a_crash_and_does_not_block_a_failov
 }
 
 #[test]
-fn a_table_that_may_show_aborted_records_has_no_consistent_point() {
+fn a_table_that_may_show_aborted_records_fails_over_only_by_choice() {
     let kafka = Kafka::shared();
     let source = kafka.cluster();
     let topic = &create(&source, 1);
@@ -580,7 +580,9 @@ fn a_table_that_may_show_aborted_records_has_no_consistent_point() {
         is_rejected(&["--dry-run"])
     });
     is_rejected(&[]).unwrap();
-    change(&tarn, "--remove");
+    let output = tarn.mirrors(&[&failover[..], &["--consistent", "--wait"]].concat());
+    let has_warned = output.stderr.contains("repair");
+    assert!(output.code == 0 && has_warned, "{output:?}");
 }
 
 #[test]

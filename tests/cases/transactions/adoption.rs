@@ -457,17 +457,20 @@ fn a_failover_that_cannot_move_the_offsets_of_a_connector_back_is_rejected() {
     await_preview(&tarn, CONSISTENT, |it| it["truncatedOffsets"] == 1);
 
     text(&tarn, "config m --set mirror.transactions.max.wait.ms=1000");
-    await_preview(&tarn, PLAIN, |it| it["available"] == false);
     let reason = "the source offsets in topic cdc_offsets may be ahead";
+    // It exits with 0, because a plain failover would be no better.
+    await_preview(&tarn, CONSISTENT, |it| {
+        it["heldBecause"].to_string().contains(reason)
+    });
     let check = shell(&tarn, "tarn mirror check m");
     assert!(check.stdout.contains(reason), "{check:?}");
-    for line in ["failover m --all", CONSISTENT] {
-        let output = shell(&tarn, &format!("tarn mirror {line} --yes"));
-        let is_explained = output.stderr.contains(reason) && output.stderr.contains(PLAIN);
-        assert!(output.code == 1 && is_explained, "{output:?}");
-    }
+    let output = shell(&tarn, "tarn mirror failover m --all --yes");
+    let ways_on = [PLAIN, &format!("{CONSISTENT}\n")];
+    let is_explained = ways_on.iter().all(|it| output.stderr.contains(it));
+    assert!(output.stderr.contains(reason) && is_explained, "{output:?}");
+    assert_eq!(output.code, 1);
     text(&tarn, "resume m output");
-    await_preview(&tarn, PLAIN, |it| it["available"] == true);
+    await_preview(&tarn, CONSISTENT, |it| it["heldBecause"].is_null());
     text(&tarn, "failover m --all --yes");
     assert_eq!(tarn.cluster().end_offset("output", 0), 1);
 }

@@ -129,26 +129,27 @@ impl Cycle<'_> {
         (adoptions, effects)
     }
 
-    /// As [`Cycle::check`]. A failover also needs an offset to which it can move connectors back.
-    pub(super) fn check_failover(
-        &self,
-        selected: &impl Fn(&str) -> bool,
-    ) -> Result<&Tracker, NoPoint> {
-        let tracker = self.check(selected)?;
+    /// Names a `selected` topic whose connectors no failover can move back behind their output.
+    pub(super) fn uncovered_offsets(&self, selected: &impl Fn(&str) -> bool) -> Option<String> {
+        let tracker = self.tracker().filter(|_| self.has_applications())?;
         let mut topics = self.view.applications.offsets_topics.iter();
-        let ahead = topics.find(|topic| {
-            self.has_applications()
-                && self.view.active.contains_key(*topic)
+        let topic = topics.find(|topic| {
+            self.view.active.contains_key(*topic)
                 && selected(topic)
                 && tracker.may_be_ahead(topic, true)
-        });
-        match ahead {
+        })?;
+        Some(format!(
+            "the source offsets in topic {topic} may be ahead of their output, so you would have \
+             to rewind the source connectors"
+        ))
+    }
+
+    /// As [`Cycle::check`], but it also fails if there are [`Cycle::uncovered_offsets`].
+    pub(super) fn check_readiness(&self) -> Result<&Tracker, NoPoint> {
+        let tracker = self.check(&|_| true)?;
+        match self.uncovered_offsets(&|_| true) {
             None => Ok(tracker),
-            Some(topic) => Err(NoPoint::NotEstablished(format!(
-                "the source offsets in topic {topic} may be ahead of their output until all topics \
-                 have caught up. If you fail it over with --consistent=false, rewind the source \
-                 connectors"
-            ))),
+            Some(why) => Err(NoPoint::NotEstablished(why)),
         }
     }
 

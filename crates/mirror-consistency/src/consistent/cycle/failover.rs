@@ -24,14 +24,13 @@ use super::Cycle;
 use super::local::CHECKPOINT_UNREAD;
 use super::pace::Occasion;
 use super::source::group_offset;
-use super::truncation::check_log;
 use crate::consistent::status::NoPoint;
 use crate::consistent::tracker::handover::{Adoptions, Effects};
 use crate::consistent::tracker::point::PartitionPoint;
 use crate::consistent::tracker::{LogId, Tracker};
 use crate::offsets::barrier::Offsets;
-use crate::offsets::plan;
 use crate::offsets::round::{BothSides, Summary};
+use crate::offsets::{bounds, plan};
 use crate::topics::naming_leader;
 
 /// How long a source that was responding gets for a last step. The report of a plain failover
@@ -258,7 +257,7 @@ impl Cycle<'_> {
                 return Ok(response);
             }
         };
-        response.held_because = self.held_because(&response.partitions).map(Str::from);
+        response.held_because = self.needs_consent(topics, &response.partitions);
         if commits && request.is_unasked && response.held_because.is_some() {
             return Ok(response);
         }
@@ -350,7 +349,7 @@ impl Cycle<'_> {
         }
         let unrelated = self.unrelated(topics);
         let needs_point = |topic: &str| selected(topic) && !unrelated.topics.contains(topic);
-        let tracker = match self.check_failover(&needs_point) {
+        let tracker = match self.check(&needs_point) {
             Ok(tracker) => tracker,
             Err(why) => {
                 let partners = self.tracker().map(|it| it.unselected_partners(&selected));
@@ -373,8 +372,10 @@ impl Cycle<'_> {
             if !unrelated.partitions.contains(&key) {
                 let log = self.bounds.get(&key);
                 let log = log.ok_or_else(|| unscanned(image, &it, problems))?;
-                if let Err(why) = check_log(log, it.topic) {
-                    return Ok(Err(why));
+                if bounds::stable_offset(log).is_none() {
+                    let (topic, index) = (it.topic, it.partition);
+                    let text = format!("{topic}-{index} is being compared with the source");
+                    return Ok(Err(NoPoint::Unproven(text)));
                 }
                 (response.partitions).extend(truncated(&it, log.log_end_offset));
             }

@@ -154,9 +154,7 @@ impl Cycle<'_> {
             || self.has_open_transaction;
         tied_topics.retain(|it| it.len() > 1);
         self.shared.lock().status = Some(SyncStatus {
-            point: self
-                .check_failover(&|_| true)
-                .map(|it| ago(it.waited_ms(now_ms))),
+            point: self.check_readiness().map(|it| ago(it.waited_ms(now_ms))),
             oldest_wait: tracker.and_then(Tracker::oldest_wait),
             hanging: tracker.map(Tracker::hanging).unwrap_or_default(),
             has_transactions,

@@ -12,11 +12,9 @@ use tarn_wire::Str;
 use tarn_wire::messages::ReadMirrorBoundsRequest;
 use tarn_wire::messages::consistent_mirror_failover_response::ConsistentPartition;
 use tarn_wire::messages::read_mirror_bounds_request::PlannedTruncation;
-use tarn_wire::messages::read_mirror_bounds_response::MirrorBounds;
 use tokio::time::timeout;
 
 use super::Cycle;
-use crate::consistent::status::NoPoint;
 use crate::consistent::tracker::Tracker;
 use crate::offsets::{bounds, plan};
 
@@ -30,19 +28,6 @@ pub(super) struct Unrelated<'a> {
     pub partitions: BTreeSet<TopicIdPartition>,
     /// The topics that have no other partitions.
     pub topics: BTreeSet<&'a str>,
-}
-
-/// Fails unless the outcome of every transaction in a log is the source's.
-pub(super) fn check_log(log: &MirrorBounds, topic: &str) -> Result<(), NoPoint> {
-    let problem = if bounds::stable_offset(log).is_none() {
-        "is being compared with the source"
-    } else if log.needs_repair && log.has_transactions {
-        "waits for a repair, so its aborted records can look committed"
-    } else {
-        return Ok(());
-    };
-    let partition = log.partition;
-    Err(NoPoint::Unproven(format!("{topic}-{partition} {problem}")))
 }
 
 impl Cycle<'_> {
@@ -98,9 +83,36 @@ impl Cycle<'_> {
         lengths.fold(0, i64::max).min(OFFSET_GAP_MAX.into()) as i32
     }
 
+    /// Why only an operator may choose the point for `topics`. A plain failover has the same
+    /// defects and also tears transactions, so these are no reason to withhold the point.
+    pub(super) fn needs_consent(
+        &self,
+        topics: &BTreeSet<Str>,
+        truncated: &[ConsistentPartition],
+    ) -> Option<Str> {
+        let reason = self.uncovered_offsets(&|topic| topics.contains(topic));
+        let reason = reason.or_else(|| self.unrepaired(topics));
+        reason
+            .or_else(|| self.held_because(truncated))
+            .map(Str::from)
+    }
+
+    /// Names a partition of `topics` that may lack the marker of a transaction.
+    fn unrepaired(&self, topics: &BTreeSet<Str>) -> Option<String> {
+        let logs = self.bounds.iter();
+        let mut suspect = logs.filter(|(_, log)| log.needs_repair && log.has_transactions);
+        suspect.find_map(|(key, _)| {
+            let name = &self.view.image.topic_by_id(&key.topic_id)?.name;
+            topics.contains(name).then(|| {
+                let index = key.partition;
+                format!("{name}-{index} waits for a repair, so aborted records can look committed")
+            })
+        })
+    }
+
     /// Names a paused or FAILED topic that the `truncated` partitions wait for. Such a point can be
     /// hours old, although the other topics are up to date.
-    pub(super) fn held_because(&self, truncated: &[ConsistentPartition]) -> Option<String> {
+    fn held_because(&self, truncated: &[ConsistentPartition]) -> Option<String> {
         let truncated = BTreeSet::from_iter(truncated.iter().map(|it| it.topic.as_str()));
         let awaited = self.tracker()?.topics_awaited_by(&truncated);
         let halted = self.bounds.iter().filter(|(_, log)| !log.mirroring);
