@@ -195,6 +195,16 @@ fn a_wildcard_of_one_source_opens_no_topic_of_another() {
 }
 
 #[test]
+fn a_drill_withholds_no_wildcard() {
+    let [source, node] = [(); 2].map(|()| Secured::start(&[]));
+    mirror(source.tarn.port(), &node.tarn, &["news"], &[QUICK_REFRESH]);
+    as_admin(&node.tarn, "drill create m --all", 0, &[]);
+    assert_eq!(node.fetch_error("bob", "news"), DENIED);
+    source.grant("bob", &["allow read topic *"]);
+    node.await_fetch_error("bob", "news", 0);
+}
+
+#[test]
 fn a_user_who_may_not_alter_acls_neither_gets_the_sync_nor_steers_it() {
     let (source, node) = (Secured::start(&[]), Secured::start(&[OPEN]));
     let (tarn, address) = (&node.tarn, source.tarn.bootstrap());

@@ -21,6 +21,7 @@ use tarn_wire::{Str, Uuid};
 
 use super::failback::ReverseRules;
 use super::plan::{AclChange, copy_id};
+use crate::commands::drill;
 use crate::commands::omissions::moved_topics;
 
 /// Once no topic is mirrored, nothing that happens at the source changes a permission.
@@ -40,6 +41,7 @@ pub(super) fn moved_from_source(image: &Image, mirror: &str) -> BTreeSet<Str> {
 }
 
 /// The topics that are writable here, or that are copied from another source than that of `mirror`.
+/// Its drills do not count, because they have the source's records.
 fn other_topics(image: &Image, mirror: &str) -> BTreeSet<Str> {
     let source_of = |mirror: &str| image.mirror(mirror)?.get(SOURCE_CLUSTER_ID);
     let is_from_source = |topic: &Str| {
@@ -48,7 +50,9 @@ fn other_topics(image: &Image, mirror: &str) -> BTreeSet<Str> {
                 && source_of(&member.mirror) == source_of(mirror)
         })
     };
-    let topics = image.topics().iter().map(|topic| topic.name.clone());
+    let drills = BTreeSet::from_iter(drill::list(image, mirror).iter().map(|it| it.topic.id));
+    let topics = image.topics().iter().filter(|it| !drills.contains(&it.id));
+    let topics = topics.map(|topic| topic.name.clone());
     let others = topics.filter(|topic| !is_internal(topic) && !is_from_source(topic));
     others.collect()
 }
