@@ -198,7 +198,7 @@ fn a_wildcard_of_one_source_opens_no_topic_of_another() {
 fn a_drill_withholds_no_wildcard() {
     let [source, node] = [(); 2].map(|()| Secured::start(&[]));
     mirror(source.tarn.port(), &node.tarn, &["news"], &[QUICK_REFRESH]);
-    as_admin(&node.tarn, "drill create m --all", 0, &[]);
+    as_admin(&node.tarn, "drill create m", 0, &[]);
     assert_eq!(node.fetch_error("bob", "news"), DENIED);
     source.grant("bob", &["allow read topic *"]);
     node.await_fetch_error("bob", "news", 0);
