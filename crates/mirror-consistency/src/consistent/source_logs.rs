@@ -22,6 +22,8 @@ use tokio::time::{Instant, timeout};
 
 /// How long a broker has for one request, including the connection.
 const REQUEST_LIMIT: Duration = Duration::from_secs(4);
+/// The same for a list of all topics, which can be far larger than that of the mirrored ones.
+const LISTING_LIMIT: Duration = Duration::from_secs(30);
 /// A broker that has just started reports existing topics as unknown.
 const ABSENCE_MIN: Duration = Duration::from_secs(5);
 /// Metadata of Kafka 2.8 and later. Earlier brokers create an internal topic that is requested by
@@ -231,7 +233,11 @@ impl SourceLogs {
                 false => cluster.metadata(&topics).await,
             }
         };
-        let response = timeout(REQUEST_LIMIT, request).await.ok()?.ok();
+        let limit = match topics {
+            MetadataTopics::All => LISTING_LIMIT,
+            _ => REQUEST_LIMIT,
+        };
+        let response = timeout(limit, request).await.ok()?.ok();
         // The epochs of the internal topics are not stored, so nothing else shows a deposed leader.
         response.filter(|_| !leaders.is_unconfirmed())
     }
@@ -278,13 +284,17 @@ impl SourceLogs {
         if Instant::now() < self.next_listing[purpose as usize] {
             return None;
         }
+        let began = Instant::now();
         let all = self.metadata(MetadataTopics::All).await?.topics;
         let pause_per_partition = match purpose {
             ListingFor::Connectors => LISTING_VALID_PER_PARTITION,
             ListingFor::Groups => GROUP_LISTING_PAUSE_PER_PARTITION,
         };
-        self.next_listing[purpose as usize] = valid_until(&all, pause_per_partition);
-        let usable = all.into_iter().filter(|topic| !topic.is_internal);
+        // Nothing else is read meanwhile, so a slow link must leave time for the transactions.
+        let rested = Instant::now() + began.elapsed();
+        self.next_listing[purpose as usize] = valid_until(&all, pause_per_partition).max(rested);
+        // A topic without partitions, such as one whose deletion is stuck, never joins.
+        let usable = (all.into_iter()).filter(|it| !it.is_internal && !it.partitions.is_empty());
         Some(usable.filter_map(|topic| topic.name).collect())
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tarn_metadata::failback::FailbackState;
 use tarn_metadata::{DesiredState, Image};
+use tarn_mirror_control::refresh::MirrorStatus;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::failback::Omission;
@@ -108,10 +109,17 @@ impl Boundary {
 
 /// The included topics that cannot join the mirror.
 fn rejected_topics(round: &Round<'_>) -> BTreeSet<Str> {
-    let status = round.sync.refresher.status(round.mirror);
+    rejected_in(&round.sync.refresher.status(round.mirror))
+}
+
+fn rejected_in(status: &MirrorStatus) -> BTreeSet<Str> {
     let keys = status.problems.iter().map(|(key, _)| key);
     let joins = keys.filter(|(kind, _)| *kind == Cause::Unjoined);
-    joins.map(|(_, topic)| topic.clone()).collect()
+    // A wanted topic that the source lacked at the last refresh may exist by now.
+    let wanted = status.wanted.iter();
+    let refused = wanted.filter(|(_, it)| it.partitions.is_some() && it.error.is_some());
+    let topics = joins.map(|it| &it.1).chain(refused.map(|it| it.0));
+    topics.cloned().collect()
 }
 
 impl Cycle<'_> {
@@ -193,5 +201,30 @@ impl Cycle<'_> {
             )));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_mirror_control::refresh::WantedStatus;
+
+    use super::*;
+
+    #[test]
+    fn nothing_waits_for_a_wanted_topic_whose_creation_was_refused() {
+        let wanted = [
+            ("refused", Some(1), Some("it would close a loop")),
+            ("absent", None, Some("the source has no such topic")),
+            ("due", Some(1), None),
+        ];
+        let wanted = wanted.map(|(topic, partitions, error)| {
+            let error = error.map(String::from);
+            (Str::from(topic), WantedStatus { partitions, error })
+        });
+        let status = MirrorStatus {
+            wanted: wanted.into(),
+            ..Default::default()
+        };
+        assert_eq!(rejected_in(&status), [Str::from("refused")].into());
     }
 }
