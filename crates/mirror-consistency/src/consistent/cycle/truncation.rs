@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::Cycle;
 use crate::consistent::tracker::Tracker;
+use crate::offsets::coordinators::GroupsHere;
 use crate::offsets::{bounds, plan};
 
 /// How long a failover waits for the group coordinators to name the running consumers.
@@ -28,6 +29,17 @@ pub(super) struct Unrelated<'a> {
     pub partitions: BTreeSet<TopicIdPartition>,
     /// The topics that have no other partitions.
     pub topics: BTreeSet<&'a str>,
+}
+
+/// Whether a group with members may read one of the partitions. That includes the groups of a
+/// coordinator that has not responded.
+fn may_be_read(here: Option<&GroupsHere>, keys: &BTreeSet<TopicIdPartition>) -> bool {
+    let Some(here) = here.filter(|it| it.problems.is_empty()) else {
+        return true;
+    };
+    let running = here.groups.values().filter(|it| it.has_members);
+    let mut offsets = running.flat_map(|it| &it.offsets);
+    offsets.any(|it| keys.contains(&plan::key(it)))
 }
 
 impl Cycle<'_> {
@@ -72,11 +84,7 @@ impl Cycle<'_> {
             return 0;
         }
         let here = timeout(CONSUMERS_WAIT, self.round.coordinators.read(&ids)).await;
-        let groups = here.iter().flat_map(|here| here.groups.values());
-        let mut offsets = groups
-            .filter(|it| it.has_members)
-            .flat_map(|it| &it.offsets);
-        if !offsets.any(|it| keys.contains(&plan::key(it))) {
+        if !may_be_read(here.ok().as_ref(), &keys) {
             return 0;
         }
         let lengths = truncated.iter().map(|it| it.end_offset - it.offset);
@@ -166,5 +174,39 @@ impl Cycle<'_> {
             }
         }
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tarn_wire::Uuid;
+    use tarn_wire::messages::read_group_offsets_response::{StoredGroup, StoredOffset};
+
+    use super::*;
+
+    #[test]
+    fn only_a_complete_response_rules_out_a_running_consumer() {
+        let truncated = BTreeSet::from([TopicIdPartition::new(Uuid::ZERO, 0)]);
+        for (has_members, partition, problem, expected) in [
+            (true, 0, None, true),
+            (true, 1, None, false),
+            (false, 0, None, false),
+            (false, 0, Some("a coordinator is loading"), true),
+        ] {
+            let offset = StoredOffset {
+                partition,
+                ..Default::default()
+            };
+            let group = StoredGroup {
+                has_members,
+                offsets: vec![offset],
+                ..Default::default()
+            };
+            let mut here = GroupsHere::default();
+            here.groups.insert("g".into(), group);
+            here.problems.extend(problem.map(String::from));
+            assert_eq!(may_be_read(Some(&here), &truncated), expected);
+        }
+        assert!(may_be_read(None, &truncated));
     }
 }
