@@ -207,8 +207,8 @@ impl Session<'_> {
         let limit = self.timeout.unwrap_or(PURGE_WAIT);
         let purged_ms = self.admin.purge(mirror, &topics, it.before, limit).await?;
         let text = console.topics("Purged", &place, &topics)
-            + "Restored topics keep their copies, and so does a segment until the log start offset \
-               has passed all of it.\n";
+            + "Restored topics keep their copies, and so does a segment until a retention check \
+               finds all of it below the log start offset.\n";
         console.report(json!({"purgedMs": purged_ms}), &text);
         Ok(())
     }

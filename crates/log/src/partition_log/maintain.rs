@@ -368,7 +368,9 @@ impl PartitionLog {
             if end > self.high_watermark() {
                 break;
             }
-            let below_start = at + 1 < segments.len() && end <= self.local_start_offset();
+            // Without a retention of its own, nothing else ends the active segment of an idle log.
+            let may_go = at + 1 < segments.len() || rule == RetentionRule::LogStart && s.size() > 0;
+            let below_start = may_go && end <= self.local_start_offset();
             let by_size = s.size() > 0 && excess >= s.size();
             let by_time =
                 delete && self.is_expired(s, config.retention_ms, TimeMs(now_ms), outcome)?;

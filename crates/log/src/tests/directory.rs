@@ -299,6 +299,25 @@ fn retention_by_log_start_ignores_age_and_size() {
 }
 
 #[test]
+fn a_log_that_follows_its_start_keeps_no_byte_once_all_records_are_deleted() {
+    let home = Home::new();
+    let log = home.open(&LogConfig::default());
+    let builder = BatchBuilder::new().add(NOW, None, Some(b"erased"), &[]);
+    let mut batch = builder.build().unwrap();
+    log.append_as_leader(&mut batch, LeaderEpoch(1), AppendOrigin::Client, NOW)
+        .unwrap();
+    log.set_high_watermark(1);
+    let by_start = || log.retention_by(RetentionRule::LogStart, NOW).unwrap();
+    assert_eq!(by_start(), RetentionOutcome::default());
+    log.advance_log_start(1).unwrap();
+    // As in Kafka, a log with its own retention keeps the segment until that has passed.
+    assert_eq!(log.retention(NOW).unwrap(), RetentionOutcome::default());
+    assert_eq!((by_start().segments, log.size_bytes()), (1, 0));
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (1, 1));
+    assert_eq!(by_start(), RetentionOutcome::default());
+}
+
+#[test]
 fn retention_goes_by_time_size_and_log_start() {
     let config = LogConfig {
         segment_bytes: 200,
