@@ -190,6 +190,23 @@ fn a_deletion_is_reported_whichever_broker_is_lost() {
 }
 
 #[test]
+fn a_purge_ends_the_report_of_a_recent_deletion() {
+    let script = format!(
+        "{CREATE}
+        A write t 0
+        A write t 1
+        A write t 2
+        run add m t
+        settle
+        A delete-records 2
+        await deletion
+        run purge m t --yes
+        await healthy"
+    );
+    judge_script(&script, |printed| assert!(printed.is_empty()));
+}
+
+#[test]
 fn a_deletion_that_has_left_the_window_is_no_longer_reported() {
     let window = "--set mirror.archive.retention.ms=30000 \
         --set mirror.archive.point.interval.ms=1000";

@@ -70,8 +70,9 @@ impl KeptBy {
 }
 
 impl Deletion {
-    /// Whether it is recent and not accepted, and its topic still exists. Its time means nothing to
-    /// a later topic of the same name, whose undo it would block. The history has older ones.
+    /// Whether it is recent, neither accepted nor purged, and its topic still exists. Its time
+    /// means nothing to a later topic of the same name, whose undo it would block. The history has
+    /// older ones.
     pub(super) fn is_open(&self, image: &Image, mirror: &str, now_ms: i64) -> bool {
         let is_accepted = Acceptance::of(image, mirror, self.topic_id).is_some_and(|accepted| {
             let mut ends = self.ends.iter();
@@ -79,6 +80,7 @@ impl Deletion {
         });
         now_ms - self.last_ms < MEMORY_MS
             && !is_accepted
+            && image.purged_ms(self.topic_id) < self.last_ms
             && image.topic_by_id(&self.topic_id).is_some()
     }
 

@@ -223,6 +223,7 @@ impl Archive {
             });
         let accepted = Acceptance::of(image, mirror, *topic_id);
         (is_archived || now_ms - time_ms < MEMORY_MS)
+            && image.purged_ms(*topic_id) < *time_ms
             && accepted.is_none_or(|accepted| accepted.time_ms < *time_ms)
             && image.topic_by_id(topic_id).is_some()
     }
