@@ -20,8 +20,8 @@ use tokio::time::Instant;
 
 use super::{Checks, survey};
 
-/// How long the source has for each of the three questions.
-const SOURCE_WAIT: Duration = Duration::from_secs(8);
+/// How long the source has for the three questions together. The list of all topics can take most.
+const SOURCE_WAIT: Duration = Duration::from_secs(24);
 /// Stands for a name that the caller may not describe.
 const HIDDEN: &str = "(hidden)";
 
@@ -94,13 +94,14 @@ impl Checks {
             let desired = image.membership(topic).map(|member| member.desired);
             desired != Some(DesiredState::Stopped) && !ignored.matches(topic)
         };
-        let wait_ms = SOURCE_WAIT.as_millis() as u64;
-        let topics = within(wait_ms, survey::topics(&self.broker, source)).await?;
+        let deadline = Instant::now() + SOURCE_WAIT;
+        let left_ms = || (deadline - Instant::now()).as_millis() as u64;
+        let topics = within(left_ms(), survey::topics(&self.broker, source)).await?;
         let mut others = topics.keys().filter(|topic| !promoted.contains(*topic));
         if !others.any(|topic| stays(topic)) {
             return Ok(Vec::new());
         }
-        let mut groups = survey::groups(source, &topics, Instant::now() + SOURCE_WAIT).await?;
+        let mut groups = survey::groups(source, &topics, deadline).await?;
         groups.retain(|group, _| !ignored.matches(group) && !excluded.matches(group));
         let divided = groups.iter();
         let divided = Vec::from_iter(divided.filter_map(|it| Divided::of(it, promoted, stays)));
@@ -108,7 +109,7 @@ impl Checks {
             return Ok(Vec::new());
         }
         let ids = BTreeSet::from_iter(divided.iter().map(|it| it.group.clone()));
-        let active = within(wait_ms, source.groups_with_members(ids)).await?;
+        let active = within(left_ms(), source.groups_with_members(ids)).await?;
         let finding = |it: &Divided<'_>| it.finding(active.contains(it.group), rights);
         Ok(divided.iter().map(finding).collect())
     }
