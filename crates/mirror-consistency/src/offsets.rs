@@ -65,9 +65,9 @@ use self::truncations::Truncations;
 const REQUESTED_ROUNDS_MAX: usize = 2;
 
 /// Describes a source that may be hiding all of its groups.
-const HIDDEN: &str = "the mirror sees no group and lacks DESCRIBE on the source cluster, so groups \
-    may have no offsets after a failover. Grant it DESCRIBE on the cluster and on the groups, or \
-    set mirror.groups.include to an empty list";
+const HIDDEN: &str = "the mirror sees no group and lacks DESCRIBE on the source cluster or on its \
+    groups, so groups may have no offsets after a failover. Grant it DESCRIBE on both, or set \
+    mirror.groups.include to an empty list";
 
 /// The sync of group offsets on this broker.
 pub struct GroupSync {

@@ -136,7 +136,7 @@ async fn poll(
     let source = round.ask_source(&selection, topics.clone(), Vec::new(), began + limit);
     let source = source.await;
     if source.problems.is_empty() {
-        let are_hidden = source.are_hidden;
+        let are_hidden = source.are_hidden || source.are_all_denied();
         groups.are_hidden.store(are_hidden, Ordering::Relaxed);
     }
     let _ = polls

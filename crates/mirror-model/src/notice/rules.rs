@@ -359,7 +359,7 @@ causes! {
         follows_source_fault: true,
         failover: Some(FindingKind::Group),
         promote: Promote::Warns,
-        summary: "The source lists no group, and may be hiding them from the mirror",
+        summary: "The source may be hiding all groups from the mirror",
         advice: "Grant the mirror DESCRIBE on the source's cluster and groups. If no group needs \
                  its offsets, set mirror.groups.include to an empty list.",
         remedy: Remedy::ConfigureSource,

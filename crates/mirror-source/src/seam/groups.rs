@@ -74,3 +74,14 @@ pub struct SourceGroups {
     /// Why groups or offsets may be missing. Names no group.
     pub problems: BTreeSet<String>,
 }
+
+impl SourceGroups {
+    /// Whether the source lists selected groups, but has denied the offsets of all of them.
+    pub fn are_all_denied(&self) -> bool {
+        let groups = self.groups.values();
+        let mut selected = groups
+            .filter(|it| **it != SourceGroup::NotSelected)
+            .peekable();
+        selected.peek().is_some() && selected.all(|it| *it == SourceGroup::Denied)
+    }
+}

@@ -104,6 +104,40 @@ fn a_mirror_from_which_kafka_may_hide_groups_is_not_ready() {
 }
 
 #[test]
+fn a_mirror_that_may_list_groups_but_describe_none_is_unhealthy() {
+    let theirs = guarded(&["mirror"]);
+    let source = Kafka::start_with(jars::KAFKA_CURRENT, &theirs.pairs());
+    let mut admin = RawClient::connect(source.port()).unwrap();
+    grant(
+        &mut admin,
+        "mirror",
+        &["allow all topic t", "allow describe cluster"],
+    );
+    create_topic(&mut admin, "t");
+    write_one(&mut admin, "t");
+    Groups::at(source.port(), "t").commit("billing", 1);
+    let configs = [
+        ("mirror.acl.sync.enable", "false"),
+        ("mirror.check.interval.ms", "0"),
+        ("mirror.groups.sync.interval.ms", "250"),
+    ];
+    let tarn = Tarn::start();
+    mirror_as_user(&tarn, &theirs.bootstrap("USERS"), &configs);
+    // No check runs, so only the sync can report it.
+    let await_report = |is_reported: bool| {
+        wait::until(SOON, "the notice of hidden groups", || {
+            let status = shell(&tarn, "tarn mirror status m --json").stdout;
+            let is_it = status.contains(HIDDEN) == is_reported;
+            is_it.then_some(()).ok_or(status)
+        });
+    };
+    await_report(true);
+    grant(&mut admin, "mirror", &["allow describe group billing"]);
+    Groups::at(tarn.port(), "t").await_offset("billing", 1);
+    await_report(false);
+}
+
+#[test]
 fn offsets_are_synced_and_shown_only_of_groups_that_may_be_described() {
     let (theirs, ours) = (guarded(&["mirror"]), guarded(&["ann"]));
     let source = Kafka::start_with(jars::KAFKA_CURRENT, &theirs.pairs());
