@@ -34,6 +34,7 @@ pub use self::cycle::CurrentPoint;
 use self::cycle::{Context, Shared};
 pub use self::source_transactions::SourceTransactions;
 use self::status::SyncStatus;
+use crate::offsets::bounds::Bounds;
 use crate::offsets::round::Round;
 use crate::offsets::{GroupSync, LocalGroups, MirrorGroups, schedule};
 use crate::topics::RecordTopics;
@@ -148,12 +149,18 @@ impl ConsistentPoints {
         Some(self.mirrors.lock().get(mirror)?.shared.clone())
     }
 
-    /// The mirror's topics after the next step of its loop.
-    pub async fn current(&self, mirror: &str) -> Result<CurrentPoint, MirrorError> {
-        let (sender, receiver) = oneshot::channel();
+    /// The mirror's topics after the next step of its loop. The loop reads the logs again, unless
+    /// the caller has just `seen` that they are unchanged.
+    pub async fn current(
+        &self,
+        mirror: &str,
+        seen: Arc<Bounds>,
+    ) -> Result<CurrentPoint, MirrorError> {
+        let (response, receiver) = oneshot::channel();
+        let request = cycle::CurrentRequest { seen, response };
         let requests = self.shared(mirror).and_then(|it| it.lock().current.clone());
         let moving = || unavailable("the mirror's coordinator is moving or loading");
-        let sent = requests.ok_or_else(moving)?.send(sender).await;
+        let sent = requests.ok_or_else(moving)?.send(request).await;
         sent.map_err(|_| moving())?;
         receiver.await.map_err(|_| moving())
     }

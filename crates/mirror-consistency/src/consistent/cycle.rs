@@ -21,8 +21,8 @@ mod switchover;
 mod truncation;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,13 +34,14 @@ use tarn_mirror_model::config::output_rules::OutputRules;
 use tarn_types::TopicIdPartition;
 use tarn_types::topics::MIRROR_CHECKPOINTS;
 use tarn_wire::{Str, Uuid};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use self::adoption::Adopting;
 use self::applications::Selected;
 use self::boundary::Boundary;
 pub use self::current::CurrentPoint;
+pub(super) use self::current::CurrentRequest;
 use self::failover::PointRequest;
 use self::held::HeldOffset;
 use self::holds::Holds;
@@ -82,7 +83,7 @@ pub(super) struct Shared {
     pub status: Option<SyncStatus>,
     pub requests: Option<mpsc::Sender<PointRequest>>,
     /// Takes the requests of the archive.
-    pub current: Option<mpsc::Sender<oneshot::Sender<CurrentPoint>>>,
+    pub current: Option<mpsc::Sender<CurrentRequest>>,
     /// Transactions are being adopted, as of the image with this offset.
     pub adoption: Option<(bool, i64)>,
 }
@@ -109,6 +110,8 @@ struct View {
     active: Topics,
     mirroring: Topics,
     partitions: usize,
+    /// The compacted ones of the active topics. Only a restore point needs them.
+    compacted: OnceLock<BTreeSet<Str>>,
 }
 
 /// The state of one term as the coordinator.
@@ -206,6 +209,7 @@ impl View {
             applications: Selected::new(&image, round.mirror, &config).await,
             mirroring: round.topics(&image, |it| it.desired == DesiredState::Mirroring),
             partitions: topics.map(|it| it.partitions.len()).sum(),
+            compacted: OnceLock::new(),
             image,
             config,
             rules,
@@ -297,7 +301,9 @@ impl<'a> Cycle<'a> {
             }
             self.step(occasion, poll, request, &mut requests).await;
             if let Some(current) = current.filter(|_| !self.stored.is_restoring()) {
-                let _ = current.send(self.current_point().await);
+                let _ = current
+                    .response
+                    .send(self.current_point(&current.seen).await);
             }
             self.adopt();
             self.find_flink_jobs(false);
@@ -423,6 +429,10 @@ impl<'a> Cycle<'a> {
         }
         let (image, known) = (self.round.broker.image(), &self.view.image);
         if image.offset() == known.offset() {
+            return Ok(());
+        }
+        if !image.has_changed_since(known) {
+            self.view.image = image;
             return Ok(());
         }
         let next = View::new(self.round, Some(&self.view)).await?;

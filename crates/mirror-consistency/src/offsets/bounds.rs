@@ -326,6 +326,9 @@ async fn led_here(sync: &GroupSync, request: ReadMirrorBoundsRequest) -> ReadMir
             }
             response.partitions.push(bounds);
         }
+        if request.is_for_archive {
+            return response;
+        }
         // After the scans, so that the deletion that caused a gap is known.
         let starts = data.source_log_starts(&request.mirror_name);
         let assumed = assumed_source_start(&broker.image(), &request.mirror_name);

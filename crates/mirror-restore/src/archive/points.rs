@@ -130,7 +130,7 @@ impl Archive {
     ) -> Result<CurrentPoint, MirrorError> {
         let image = self.broker.image();
         if !image.allows_format(DURABLE_ARCHIVE_FORMAT) {
-            return self.consistent.current(mirror).await;
+            return self.consistent.current(mirror, Arc::default()).await;
         }
         let extras = Extras {
             is_for_archive: true,
@@ -139,11 +139,12 @@ impl Archive {
         // The point records the partitions whose leaders do not respond.
         let problems = &mut BTreeSet::new();
         let (bounds, _) = with_extras(&self.groups, mirror, topic_ids, extras, problems).await;
+        let bounds = Arc::new(bounds);
         let is_mirroring = image
             .members_of(mirror)
             .any(|(_, member)| member.desired != DesiredState::Stopped);
         let mut current = match is_mirroring {
-            true => self.consistent.current(mirror).await?,
+            true => self.consistent.current(mirror, bounds.clone()).await?,
             false => CurrentPoint {
                 time_ms: self.broker.now_ms(),
                 ..CurrentPoint::default()

@@ -2,15 +2,18 @@
 //! consistent point, which end at their high watermarks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tarn_archive::point::{PointOffset, PointPartition, PointTopic};
 use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
 use tarn_wire::messages::read_mirror_bounds_response::MirrorBounds;
+use tokio::sync::oneshot;
 
 use super::Cycle;
+use crate::consistent::tracker::Tracker;
 use crate::consistent::tracker::point::PartitionPoint;
-use crate::offsets::bounds;
+use crate::offsets::bounds::{self, Bounds};
 
 /// An offset that a kept transaction has committed.
 #[derive(Debug)]
@@ -32,6 +35,26 @@ pub struct CurrentPoint {
     pub omitted_topics: Vec<String>,
     /// The group offsets that belong to the point.
     pub offsets: Vec<KeptGroupOffset>,
+}
+
+/// Asks the loop for its [`CurrentPoint`].
+pub(in crate::consistent) struct CurrentRequest {
+    /// The logs as the caller has just read them. It may be empty.
+    pub seen: Arc<Bounds>,
+    pub response: oneshot::Sender<CurrentPoint>,
+}
+
+/// Whether the logs that were `seen` later are still as the `scanned` copies were.
+fn is_unchanged(scanned: &Bounds, seen: &Bounds) -> bool {
+    let state = |(key, log): (&TopicIdPartition, &MirrorBounds)| {
+        let offsets = [log.log_start_offset, log.high_watermark, log.log_end_offset];
+        (*key, offsets, log.last_epoch, log.compaction_bound)
+    };
+    !seen.is_empty()
+        && scanned.iter().map(state).eq(seen.iter().map(state))
+        && scanned
+            .values()
+            .all(|log| bounds::stable_offset(log).is_some())
 }
 
 /// `None` if a new leader does not show the end of the point yet.
@@ -98,8 +121,19 @@ impl Cycle<'_> {
         found
     }
 
-    pub(super) async fn current_point(&mut self) -> CurrentPoint {
-        self.scan(false, &mut BTreeSet::new()).await;
+    fn compacted_topics(&self) -> &BTreeSet<Str> {
+        let (view, replicas) = (&self.view, &self.round.broker.replicas);
+        view.compacted.get_or_init(|| {
+            let names = view.active.keys();
+            let compacted = names.filter(|name| replicas.is_compacted(&view.image, name));
+            compacted.cloned().collect()
+        })
+    }
+
+    pub(super) async fn current_point(&mut self, seen: &Bounds) -> CurrentPoint {
+        if self.tracker().is_some_and(Tracker::needs_scan) || !is_unchanged(&self.bounds, seen) {
+            self.scan(false, &mut BTreeSet::new()).await;
+        }
         let (time_ms, image, ties) = (self.round.broker.now_ms(), &self.view.image, self.ties());
         let inconsistent = self.inconsistent(&ties);
         let is_consistent = |topic: &str| !inconsistent.contains_key(topic);
@@ -114,7 +148,7 @@ impl Cycle<'_> {
         let tie_of = BTreeMap::from_iter(tie_of);
         let topics = self.view.active.iter().filter_map(|(name, id)| {
             let topic = image.topic_by_id(id)?;
-            let is_compacted = self.round.broker.replicas.is_compacted(image, name);
+            let is_compacted = self.compacted_topics().contains(name);
             let partitions = (0..topic.partition_count()).map(|index| {
                 let log = self.bounds.get(&TopicIdPartition::new(*id, index))?;
                 let point = points.get(&(name.as_str(), index)).copied();
@@ -170,6 +204,36 @@ impl Cycle<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_change_of_a_log_needs_another_scan() {
+        let copy = MirrorBounds {
+            high_watermark: 90,
+            stable_offset: 90,
+            ..Default::default()
+        };
+        let bounds = |log: &MirrorBounds| {
+            let key = TopicIdPartition::new(log.topic_id, log.partition);
+            Bounds::from([(key, log.clone())])
+        };
+        assert!(is_unchanged(&bounds(&copy), &bounds(&copy)));
+        assert!(!is_unchanged(&Bounds::new(), &Bounds::new()));
+        let changes: [fn(&mut MirrorBounds); 7] = [
+            |log| log.partition += 1,
+            |log| log.log_start_offset += 1,
+            |log| log.high_watermark += 1,
+            |log| log.log_end_offset += 1,
+            |log| log.last_epoch += 1,
+            |log| log.compaction_bound += 1,
+            // It was not compared with the source yet.
+            |log| (log.stable_offset, log.mirroring) = (-1, false),
+        ];
+        for change in changes {
+            let mut scanned = copy.clone();
+            change(&mut scanned);
+            assert!(!is_unchanged(&bounds(&scanned), &bounds(&copy)));
+        }
+    }
 
     #[test]
     fn the_records_of_a_transaction_that_a_restore_aborts_must_not_have_replaced_any() {
