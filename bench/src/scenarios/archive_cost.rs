@@ -25,8 +25,11 @@ const CREATED_AT_ONCE: i32 = 1_000;
 const COPIED_BYTES: u64 = 2_000_000_000;
 /// For the next checkpoint, which syncs the new logs.
 const SETTLE_MS: u64 = 75_000;
-/// Two intervals of the restore points.
-const IDLE_MS: u64 = 120_000;
+/// Five intervals of the restore points.
+const IDLE_MS: u64 = 300_000;
+/// The idle CPU of two equal nodes differs by more than the goal, because their timers fall into
+/// different phases.
+const IDLE_NODES_PER_SIDE: usize = 3;
 /// The configs of the mirror without an archive, and of the one with the default.
 const CONFIGS: [&[(&str, &str)]; 2] = [&[("mirror.archive.retention.ms", "0")], &[]];
 
@@ -48,10 +51,11 @@ impl Scenario for ArchiveCost {
     }
 
     fn about(&self) -> &'static str {
-        "A new node with mirror.archive.retention.ms=0, and then one with the default, mirror \
-         10,000 partitions of a Tarn, in topics of ten partitions with a record in each. 75 s \
-         after the copy has caught up, the CPU of the node is measured for 120 s. Two more such \
-         nodes copy 2 GB in 8 partitions from a Kafka. No node has a bucket."
+        "Three new nodes with mirror.archive.retention.ms=0, and three with the default, mirror \
+         10,000 partitions of a Tarn at the same time, in topics of ten partitions with a record \
+         in each. 75 s after the copies have caught up, the CPU of the nodes is measured for \
+         300 s. Two more such nodes copy 2 GB in 8 partitions from a Kafka, one after the other. \
+         No node has a bucket."
     }
 
     fn disk_bytes(&self, ctx: &Ctx) -> u64 {
@@ -100,19 +104,34 @@ fn await_ends(tarn: &Tarn, topics: &[Topic], ends: &[i64]) -> Result<()> {
 }
 
 impl Sources {
-    /// In percent of a core.
-    fn idle_cpu(&self, ctx: &Ctx, configs: &[(&str, &str)]) -> Result<f64> {
+    fn idle_node(&self, ctx: &Ctx, configs: &[(&str, &str)]) -> Result<Tarn> {
         let ends = wire::log_ends(&mut RawClient::connect(self.tarn.port())?, &self.idle)?;
-        let mut tarn = ctx.tarn(&[]);
+        let tarn = ctx.tarn(&[]);
         let configs = [configs, &[("mirror.topics.include", "idle.*")]].concat();
         tarn.create_mirror("m", &self.tarn.bootstrap(), &configs);
         await_ends(&tarn, &self.idle, &ends)?;
+        Ok(tarn)
+    }
+
+    /// For each of [`CONFIGS`], in percent of a core per node.
+    fn idle_cpu(&self, ctx: &Ctx) -> Result<[f64; 2]> {
+        let mut sides = [Vec::new(), Vec::new()];
+        for _ in 0..IDLE_NODES_PER_SIDE {
+            for (nodes, configs) in sides.iter_mut().zip(CONFIGS) {
+                nodes.push(self.idle_node(ctx, configs)?);
+            }
+        }
         disk::sync()?;
         thread::sleep(Duration::from_millis(ctx.scaled(SETTLE_MS, 1_000)));
-        let meter = Meter::start(&[tarn.process().id()]);
+        let meters = sides.each_mut().map(|nodes| {
+            let ids = nodes.iter_mut().map(|node| node.process().id());
+            Meter::start(&Vec::from_iter(ids))
+        });
         thread::sleep(Duration::from_millis(ctx.scaled(IDLE_MS, 1_000)));
-        let (cpu_s, wall_s) = meter.read();
-        Ok(100.0 * cpu_s / wall_s)
+        Ok(meters.map(|meter| {
+            let (cpu_s, wall_s) = meter.read();
+            100.0 * cpu_s / wall_s / IDLE_NODES_PER_SIDE as f64
+        }))
     }
 
     /// In seconds for a gigabyte.
@@ -135,7 +154,7 @@ impl Sources {
 impl Rounds for Sources {
     fn round(&mut self, ctx: &Ctx, _: Side) -> Result<Vec<Sample>> {
         let [without, with] = CONFIGS;
-        let idle = [self.idle_cpu(ctx, without)?, self.idle_cpu(ctx, with)?];
+        let idle = self.idle_cpu(ctx)?;
         let copy = [self.copy_cpu(ctx, without)?, self.copy_cpu(ctx, with)?];
         let figures = [
             (measure::PERCENT_OF_A_CORE, idle),
