@@ -302,7 +302,8 @@ fn retention_by_log_start_ignores_age_and_size() {
 fn a_log_that_follows_its_start_keeps_no_byte_once_all_records_are_deleted() {
     let home = Home::new();
     let log = home.open(&LogConfig::default());
-    let builder = BatchBuilder::new().add(NOW, None, Some(b"erased"), &[]);
+    let mut builder = BatchBuilder::new();
+    builder.add(NOW, None, Some(b"erased"), &[]);
     let mut batch = builder.build().unwrap();
     log.append_as_leader(&mut batch, LeaderEpoch(1), AppendOrigin::Client, NOW)
         .unwrap();
