@@ -424,10 +424,11 @@ impl Tracker {
         self.restart_cause.as_ref()
     }
 
-    /// Restarts if the point is stuck. Call it only while the source responds, because the point of
-    /// a dead source must last.
+    /// Forgets old ties, and restarts if the point is stuck. Call it only while the source
+    /// responds, because the point of a dead source must last.
     pub(crate) fn expire(&mut self, wait_max: Duration, now_ms: i64) -> Option<Restart> {
         let wait_ms_max = i64::try_from(wait_max.as_millis()).unwrap_or(i64::MAX);
+        self.ties.retain(|_, at_ms| now_ms - *at_ms < TIE_MS);
         self.limit_gaps();
         self.limit_coverage(now_ms.saturating_sub(wait_ms_max));
         let mut ambiguous = None;
@@ -445,10 +446,9 @@ impl Tracker {
         Some(reason)
     }
 
-    /// Forgets old ties and empty groups. Returns false if too much remains.
-    pub(crate) fn tidy(&mut self, now_ms: i64) -> bool {
+    /// Forgets empty groups. Returns false if too much remains.
+    pub(crate) fn tidy(&mut self) -> bool {
         self.applications.ids.owners.forget_old();
-        self.ties.retain(|_, at_ms| now_ms - *at_ms < TIE_MS);
         let pending = self.logs.values().flat_map(Log::pending_offsets);
         let pending = BTreeSet::from_iter(pending.map(|it| &it.group));
         self.offsets

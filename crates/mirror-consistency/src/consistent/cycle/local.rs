@@ -307,13 +307,7 @@ impl Cycle<'_> {
 
     /// Stores the checkpoint if the point has moved, or if `is_due` and anything has changed.
     pub(super) async fn store_point(&mut self, is_due: bool) -> Result<(), String> {
-        let now_ms = self.round.broker.now_ms();
-        if is_due
-            && self
-                .follower
-                .as_mut()
-                .is_some_and(|it| !it.tracker.tidy(now_ms))
-        {
+        if is_due && self.follower.as_mut().is_some_and(|it| !it.tracker.tidy()) {
             self.give_up_for_size();
         }
         if self.tracker_mut().is_some_and(Tracker::take_moved) {

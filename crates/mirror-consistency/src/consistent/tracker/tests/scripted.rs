@@ -262,6 +262,24 @@ fn a_topic_that_never_joins_is_waited_for_until_it_is_deleted_or_the_wait_is_ove
 }
 
 #[test]
+fn topics_stay_tied_until_the_source_has_shown_a_week_without_a_common_transaction() {
+    const MONTH_MS: i64 = 30 * 24 * 3_600_000;
+    let mut script = Script::new();
+    script.transact(&["debit", "credit"], 1);
+    script.settle(&NAMES);
+    let tracker = &mut script.tracker;
+    let is_tied = |it: &Tracker| {
+        let partners = it.unselected_partners(&|topic| topic == "debit");
+        partners.contains("credit")
+    };
+    // These are the steps without a source.
+    tracker.advance(MONTH_MS);
+    assert!(tracker.tidy() && is_tied(tracker));
+    tracker.expire(WAIT_MAX, MONTH_MS);
+    assert!(!is_tied(tracker));
+}
+
+#[test]
 fn a_deleted_topic_does_not_hold_the_point() {
     let mut script = Script::new();
     script.append("debit", None);
