@@ -344,7 +344,8 @@ fn pending_offsets(port: u16, topic: &str, mut reload: impl FnMut()) {
 
 #[test]
 fn late_requests_and_pending_offsets_get_kafkas_answers() {
-    let (kafka, mut tarn, topic) = (Kafka::shared(), Tarn::start_with(&SETTINGS), unique("late"));
+    // A shared Kafka can answer an old request with the error code of another client's version.
+    let (kafka, mut tarn, topic) = (Kafka::start(), Tarn::start_with(&SETTINGS), unique("late"));
     let port = tarn.port();
     for (cluster, port) in [(kafka.cluster(), kafka.port()), (tarn.cluster(), port)] {
         cluster.create_topic(&topic, 1, json!({}));
