@@ -101,18 +101,9 @@ fn raw_garbage_on_every_port_harms_nobody() {
             );
         }
     }
-    let mut seed = 0x2545_f491_4f6c_dd1d_u64;
+    let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..300 {
-        samples.push(
-            (0..200)
-                .map(|_| {
-                    seed ^= seed << 13;
-                    seed ^= seed >> 7;
-                    seed ^= seed << 17;
-                    seed as u8
-                })
-                .collect(),
-        );
+        samples.push((0..200).map(|_| random.u8(..)).collect());
     }
     for port in tarn.ports() {
         for sample in &samples {

@@ -1,10 +1,7 @@
 //! Runs the requests for many topics, partitions or groups concurrently, so that they share their
 //! round trips. Requests to one broker are pipelined on its connection.
 
-use std::collections::VecDeque;
-use std::future::poll_fn;
-use std::task::Poll;
-
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tarn_types::BoxFuture;
 
 use crate::error::AdminError;
@@ -21,38 +18,13 @@ where
     F: Future<Output = Result<T, AdminError>> + Send + 'a,
 {
     let boxed = |job| -> Job<'a, T> { Box::pin(job) };
-    run(Box::new(jobs.into_iter().map(boxed).fuse()))
+    run(Box::new(jobs.into_iter().map(boxed)))
 }
 
 fn run<'a, T: Send + 'a>(
-    mut jobs: Box<dyn Iterator<Item = Job<'a, T>> + Send + 'a>,
+    jobs: Box<dyn Iterator<Item = Job<'a, T>> + Send + 'a>,
 ) -> Job<'a, Vec<T>> {
-    let mut running = VecDeque::new();
-    let mut results = Vec::new();
-    let all = poll_fn(move |context| {
-        loop {
-            let room = OVERLAP_MAX - running.len();
-            running.extend(jobs.by_ref().take(room).map(|job| (job, Poll::Pending)));
-            if running.is_empty() {
-                return Poll::Ready(Ok(std::mem::take(&mut results)));
-            }
-            for (job, outcome) in &mut running {
-                if outcome.is_pending() {
-                    *outcome = job.as_mut().poll(context);
-                }
-            }
-            let ready = running.iter().take_while(|(_, outcome)| outcome.is_ready());
-            let count = ready.count();
-            if count == 0 {
-                return Poll::Pending;
-            }
-            for (_, outcome) in running.drain(..count) {
-                if let Poll::Ready(result) = outcome {
-                    results.push(result?);
-                }
-            }
-        }
-    });
+    let all = stream::iter(jobs).buffered(OVERLAP_MAX).try_collect();
     // With tokio's budget, the later jobs would miss the request that the earlier ones share.
     Box::pin(tokio::task::unconstrained(all))
 }

@@ -30,12 +30,7 @@ impl FromStr for HostPort {
         let bad = || ClientError::BadAddress(text.to_string());
         let trimmed = text.trim();
         let bare = trimmed.rsplit_once("://").map_or(trimmed, |(_, rest)| rest);
-        let (host, port) = bare.rsplit_once(':').ok_or_else(bad)?;
-        let host = host
-            .strip_prefix('[')
-            .and_then(|h| h.strip_suffix(']'))
-            .unwrap_or(host);
-        let port: u16 = port.parse().map_err(|_| bad())?;
+        let (host, port) = HostPort::split(bare).ok_or_else(bad)?;
         if host.is_empty() || port == 0 || host.chars().any(char::is_whitespace) {
             return Err(bad());
         }
@@ -47,6 +42,16 @@ impl FromStr for HostPort {
 }
 
 impl HostPort {
+    /// The host, without its brackets, and the port. The host may be empty, and the port 0.
+    pub fn split(text: &str) -> Option<(&str, u16)> {
+        let (host, port) = text.rsplit_once(':')?;
+        let host = match host.strip_prefix('[') {
+            Some(inner) => inner.strip_suffix(']')?,
+            None => host,
+        };
+        Some((host, port.trim().parse().ok()?))
+    }
+
     /// Whether this is the `HOST:PORT` of a pattern, in which the host may be `*.DOMAIN` and the
     /// port `*`.
     pub fn matches(&self, pattern: &str) -> bool {
@@ -182,7 +187,7 @@ mod tests {
             let got: HostPort = text.parse().unwrap();
             assert_eq!((&*got.host, got.port), (host, port));
         }
-        for text in ["", "a", "a:", ":1", "a:0", "a:70000", "a b:1"] {
+        for text in ["", "a", "a:", ":1", "a:0", "a:70000", "a b:1", "[::1:80"] {
             assert!(text.parse::<HostPort>().is_err(), "{text}");
         }
         assert_eq!(HostPort::parse_list("a:1,,b:2").unwrap().len(), 2);

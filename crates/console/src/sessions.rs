@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tarn_admin::ErrorKind;
 use tarn_client::{ClientError, Connection, ConnectionOptions, HostPort, Peer};
+use tarn_security::sasl::{Mechanism, jaas_with_password};
 use tarn_security::{ClientSecurity, Login, LoginRules, Properties, Secret};
 use tarn_server::ConsoleSettings;
 use tarn_wire::Uuid;
@@ -82,11 +83,16 @@ fn client(settings: &ConsoleSettings, login: Option<(&str, Login)>) -> Client {
     }
 }
 
-fn jaas_config(it: &Credentials) -> String {
-    let quoted = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
-    let (user, password) = (quoted(&it.user), quoted(&it.password));
-    let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
-    format!("{module} required username=\"{user}\" password=\"{password}\";")
+impl Credentials {
+    /// `None` if the mechanism cannot log in with them.
+    fn login(&self, mechanism: Mechanism) -> Option<Login> {
+        let jaas = jaas_with_password(mechanism, &self.user, &self.password)?;
+        let properties = Properties::from_iter([
+            ("sasl.mechanism", mechanism.name()),
+            ("sasl.jaas.config", &jaas),
+        ]);
+        Login::new(&properties, &LoginRules::default()).ok()
+    }
 }
 
 impl Sessions {
@@ -178,11 +184,7 @@ impl Sessions {
         };
         let address: HostPort = self.settings.bootstrap.parse().map_err(unavailable)?;
         for mechanism in &self.settings.mechanisms {
-            let properties = Properties::from_iter([
-                ("sasl.mechanism", mechanism.name()),
-                ("sasl.jaas.config", &jaas_config(credentials)),
-            ]);
-            let Ok(login) = Login::new(&properties, &LoginRules::default()) else {
+            let Some(login) = credentials.login(*mechanism) else {
                 continue;
             };
             let client = client(&self.settings, Some((&credentials.user, login)));
@@ -214,11 +216,7 @@ mod tests {
             user: user.into(),
             password: password.into(),
         };
-        let properties = Properties::from_iter([
-            ("sasl.mechanism", "PLAIN"),
-            ("sasl.jaas.config", &jaas_config(&credentials)),
-        ]);
-        let login = Login::new(&properties, &LoginRules::default()).unwrap();
+        let login = credentials.login(Mechanism::Plain).unwrap();
         let (_, message) = login.begin("host").await.unwrap();
         assert_eq!(message.expose(), format!("\0{user}\0{password}").as_bytes());
     }

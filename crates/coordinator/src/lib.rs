@@ -23,7 +23,6 @@ mod clock_steps;
 mod error;
 mod event_loop;
 mod growth;
-mod hash;
 mod leadership;
 mod peers;
 mod runtime;
@@ -36,7 +35,6 @@ mod tests;
 
 pub use error::CoordinatorError;
 pub use growth::{INTERNAL_REPLICAS, missing_replicas};
-pub use hash::{java_string_hash, partition_for_key};
 pub use leadership::Leadership;
 pub use peers::fence::LateRequestFence;
 pub use peers::network::NetworkPeers;

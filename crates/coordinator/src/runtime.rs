@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use tarn_metadata::Image;
 use tarn_replica::{Marker, VerificationGuard};
-use tarn_types::{Clock, NodeId};
+use tarn_types::{Clock, NodeId, partition_for_key};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -17,7 +17,6 @@ use tracing::info;
 
 use crate::error::CoordinatorError;
 use crate::event_loop::{Append, Event, EventLoop, Phase, Submitted};
-use crate::hash::partition_for_key;
 use crate::leadership::Leadership;
 use crate::shard::{CoordinatorRecord, Outcome, Shard};
 use crate::store::Store;

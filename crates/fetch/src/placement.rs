@@ -71,9 +71,7 @@ impl Placement {
 /// Kafka's own rule: its remainder by the number of fetchers for a broker says which one serves the
 /// partition. Not negative.
 fn partition_hash(topic: &str, partition: i32) -> i32 {
-    let hash = topic
-        .encode_utf16()
-        .fold(0i32, |h, c| h.wrapping_mul(31).wrapping_add(i32::from(c)));
+    let hash = tarn_types::java_string_hash(topic);
     let mixed = hash.wrapping_mul(31).wrapping_add(partition);
     mixed.checked_abs().unwrap_or(0)
 }

@@ -1,8 +1,7 @@
 //! Which partition of `__mirror_state` keeps a key (docs/development/stored-state.md), and the
 //! rules for mirror names. Pure.
 
-use tarn_coordinator::partition_for_key;
-use tarn_types::TopicIdPartition;
+use tarn_types::{TopicIdPartition, partition_for_key};
 
 use crate::error::MirrorError;
 

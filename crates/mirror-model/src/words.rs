@@ -22,6 +22,24 @@ pub fn utc(ms: i64) -> String {
         .map_or_else(|_| format!("{ms} ms"), |t| t.to_string())
 }
 
+/// The time of a restore point. It is rounded up, so that a restore to it finds the point.
+pub fn point_time(ms: i64) -> String {
+    utc(ms.saturating_add(999))
+}
+
+/// Milliseconds as one word, or `-` for a negative number, which means unknown.
+pub fn span(ms: i64) -> String {
+    let (seconds, hours) = (ms / 1000, ms / 3_600_000);
+    match ms {
+        ..0 => "-".into(),
+        0..1000 => format!("{ms}ms"),
+        1000..60_000 => format!("{seconds}.{}s", ms % 1000 / 100),
+        60_000..3_600_000 => format!("{}m{:02}s", seconds / 60, seconds % 60),
+        3_600_000..172_800_000 => format!("{hours}h{:02}m", seconds % 3600 / 60),
+        _ => format!("{}d{:02}h", hours / 24, hours % 24),
+    }
+}
+
 /// How plurals are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wording {
@@ -58,6 +76,12 @@ impl Wording {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_span_is_one_word() {
+        let words = [-1, 999, 1250, 61_000, 7_260_000, 183_600_000].map(span);
+        assert_eq!(words, ["-", "999ms", "1.2s", "1m01s", "2h01m", "2d03h"]);
+    }
 
     #[test]
     fn nouns_and_verbs_agree_with_their_number() {

@@ -21,6 +21,7 @@ use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::failback::{CHECKPOINT_GROUP_PREFIX, FailbackAction};
 use tarn_mirror_model::notice::{Cause, Notice};
+use tarn_mirror_model::words::span;
 use tarn_security::acl::Operation::{Alter, Describe, Read};
 use tarn_security::acl::{Resource, Rights};
 use tarn_types::topics::is_internal;
@@ -262,12 +263,4 @@ pub(crate) fn new_topic_notices(broker: &Broker, mirror: &str) -> Vec<Notice> {
         }
     }
     notices
-}
-
-fn span(ms: i64) -> String {
-    const DAY_MS: i64 = 86_400_000;
-    match ms / DAY_MS {
-        days @ 2.. if ms % DAY_MS == 0 => format!("{days} days"),
-        _ => format!("{ms} ms"),
-    }
 }

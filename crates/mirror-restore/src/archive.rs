@@ -90,12 +90,6 @@ pub struct Archive {
     last_extended_point: Mutex<Option<Arc<LoadedPoint>>>,
 }
 
-/// A time in epoch ms, as `--to` accepts it. It is rounded up, to select a point of that time.
-fn time_text(ms: i64) -> String {
-    let time = jiff::Timestamp::from_second(ms.saturating_add(999) / 1000);
-    time.map_or_else(|_| format!("{ms} ms"), |it| it.to_string())
-}
-
 impl Archive {
     /// Starts the tasks of the archive. Without `remote`, nothing is uploaded.
     pub fn start(

@@ -130,11 +130,9 @@ fn parse_voters(text: &str, listener: &Listener) -> Result<Vec<InitialVoter>, St
         let parse = || {
             let (id, rest) = item.split_once('@')?;
             let (address, directory) = rest.rsplit_once(':')?;
-            let (host, port) = address.rsplit_once(':')?;
-            let host = host.trim_start_matches('[').trim_end_matches(']');
+            let (host, port) = tarn_client::HostPort::split(address)?;
             let id = NodeId(id.parse().ok()?).known()?;
             let directory_id: Uuid = directory.parse().ok()?;
-            let port: u16 = port.parse().ok()?;
             let is_whole = !host.is_empty() && port > 0 && !directory_id.is_zero();
             is_whole.then(|| InitialVoter {
                 id,

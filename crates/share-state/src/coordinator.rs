@@ -7,13 +7,13 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tarn_coordinator::{
     CoordinatorError, InternalTopic, Outcome, PeerClient, ReplicaStore, Runtime, RuntimeConfig,
-    TopicCreator, partition_for_key,
+    TopicCreator,
 };
 use tarn_metadata::group_config::ShareCoordinatorDefaults;
 use tarn_metadata::{Change, Delta, Image, SHARE_VERSION};
 use tarn_replica::ReplicaManager;
 use tarn_types::topics::SHARE_GROUP_STATE;
-use tarn_types::{Clock, NodeId};
+use tarn_types::{Clock, NodeId, partition_for_key};
 use tarn_wire::{ApiKey, ErrorCode, Str, Uuid};
 
 use crate::api::{Answer, Item, Operation, StateRequest};

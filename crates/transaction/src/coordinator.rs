@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use tarn_coordinator::{
     CoordinatorError, Outcome, PeerClient, ReplicaStore, Runtime, RuntimeConfig, TopicCreator,
-    partition_for_key,
 };
 use tarn_group::GroupCoordinator;
 use tarn_metadata::{Delta, Image, PARTIAL_FAILURE_FORMAT, TRANSACTION_VERSION};
 use tarn_replica::{Producer, ReplicaManager};
-use tarn_types::{Clock, NodeId, topics};
+use tarn_types::{Clock, NodeId, partition_for_key, topics};
 use tarn_wire::{ErrorCode, Str};
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -20,6 +20,11 @@ pub fn escape_text(text: &str) -> String {
     escaped
 }
 
+/// Replaces each control character with a space. Only a function that writes lines calls this.
+pub fn one_line(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,10 +3,15 @@
 use std::fmt;
 use std::str::FromStr;
 
+use base64::Engine as _;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+
 use crate::WireError;
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-const TEXT_LEN: usize = 22;
+/// Like Java, it ignores the four bits of the last digit that are not a part of the id.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// A 128 bit id (topic, cluster, directory, producer incarnation, …). Its text is unpadded
 /// base64url, 22 characters.
@@ -26,7 +31,7 @@ impl Uuid {
     pub fn random() -> Uuid {
         loop {
             let id = Uuid(*uuid::Uuid::new_v4().as_bytes());
-            if u128::from_be_bytes(id.0) >= Uuid::RESERVED && id.digit(0) != b'-' {
+            if u128::from_be_bytes(id.0) >= Uuid::RESERVED && !id.to_string().starts_with('-') {
                 return id;
             }
         }
@@ -41,24 +46,11 @@ impl Uuid {
     pub fn from_halves(most: u64, least: u64) -> Uuid {
         Uuid((u128::from(most) << 64 | u128::from(least)).to_be_bytes())
     }
-
-    fn digit(&self, at: usize) -> u8 {
-        // 22 digits carry 132 bits, so the last one is padded with four zero bits.
-        let value = u128::from_be_bytes(self.0);
-        let low = 122 - 6 * at as i32;
-        let bits = if low >= 0 {
-            value >> low
-        } else {
-            value << -low
-        };
-        ALPHABET[(bits & 63) as usize]
-    }
 }
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text: [u8; TEXT_LEN] = std::array::from_fn(|at| self.digit(at));
-        f.pad(std::str::from_utf8(&text).unwrap_or_default())
+        f.pad(&BASE64.encode(self.0))
     }
 }
 
@@ -72,22 +64,8 @@ impl FromStr for Uuid {
     type Err = WireError;
 
     fn from_str(text: &str) -> Result<Uuid, WireError> {
-        let digits = text
-            .as_bytes()
-            .strip_suffix(b"==")
-            .unwrap_or(text.as_bytes());
-        if digits.len() != TEXT_LEN {
-            return Err(WireError::InvalidUuid);
-        }
-        let mut value: u128 = 0;
-        for (at, digit) in digits.iter().enumerate() {
-            let bits = ALPHABET
-                .iter()
-                .position(|c| c == digit)
-                .ok_or(WireError::InvalidUuid)? as u128;
-            let low = 122 - 6 * at as i32;
-            value |= if low >= 0 { bits << low } else { bits >> -low };
-        }
-        Ok(Uuid(value.to_be_bytes()))
+        let bytes = BASE64.decode(text.strip_suffix("==").unwrap_or(text)).ok();
+        let id = bytes.and_then(|bytes| bytes.try_into().ok());
+        id.map(Uuid).ok_or(WireError::InvalidUuid)
     }
 }

@@ -349,7 +349,7 @@ fn configs_disk_and_certificates(world: &World) {
     let details = [
         ("configs", "internal.segment.bytes: unknown"),
         ("disk", "MiB free"),
-        ("certificates", "listener TLS on broker 1 expires in 6 days"),
+        ("certificates", "listener TLS on broker 1 expires in 6d"),
     ];
     tool.expect_details("configs=warn disk=warn certificates=warn", &details);
     fs::write(file, good).unwrap();

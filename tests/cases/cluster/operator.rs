@@ -169,19 +169,13 @@ enum Stranger {
 impl Stranger {
     /// Answers one connection until it ends.
     fn talk(self, mut connection: TcpStream) {
-        let mut seed: u32 = 1;
+        let mut random = fastrand::Rng::with_seed(1);
         let mut buffer = [0; 4096];
         while matches!(connection.read(&mut buffer), Ok(count) if count > 0) {
             let answer = match self {
                 Self::Silent => Vec::new(),
                 Self::Http => b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n".to_vec(),
-                Self::Noise => {
-                    let mut next = || {
-                        seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-                        (seed >> 24) as u8
-                    };
-                    (0..1000).map(|_| next()).collect()
-                }
+                Self::Noise => (0..1000).map(|_| random.u8(..)).collect(),
             };
             let sent = connection.write_all(&answer);
             if sent.is_err() || matches!(self, Self::Http) {

@@ -54,7 +54,7 @@ fn tombstones_are_kept_for_the_failback_and_a_missing_one_is_found() {
     }
     run(&tarn, &format!("failback m {released} --release --yes"));
     let notices = json!(notices(&tarn, "tombstones")).to_string();
-    assert!(notices.contains("kept 30 days longer"), "{notices}");
+    assert!(notices.contains("kept 30d00h longer"), "{notices}");
     assert!(notices.contains(&held) && !notices.contains(&released));
 
     for topic in [&held, &released] {

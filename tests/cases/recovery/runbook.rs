@@ -342,7 +342,7 @@ fn steady(output: &str) -> Vec<String> {
         let kinds = [
             r"\d{4}-\d\d-\d\dT[\d:.]+Z",
             r"\b\d{13}\b",
-            r"\b\d+h\d\dm\b",
+            r"\b(\d+d\d\dh|\d+h\d\dm)\b",
             r"\d+ +\d+ +NO_DIFFERENCE",
             r"did not respond: .*",
             r"\((producer|cluster) [\w-]+\)",

@@ -6,6 +6,7 @@ mod epochs;
 use serde::Serialize;
 use tarn_client::Bound;
 use tarn_records::Record;
+use tarn_types::partition_for_key;
 use tarn_types::topics::TRANSACTION_STATE;
 use tarn_wire::messages::describe_producers_response::ProducerState;
 use tarn_wire::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -164,7 +165,7 @@ impl ClusterAdmin {
         let Some((name, topic)) = leaders.topics().await?.pop_first() else {
             return Ok(None);
         };
-        let keys = [(name, log_partition(id, topic.partitions))];
+        let keys = [(name, partition_for_key(id, topic.partitions))];
         let start = leaders.offsets(&keys, Bound::LogStart).await?[0];
         let end = leaders.offsets(&keys, Bound::HighWatermark).await?[0];
         let mut next = start.max(end.saturating_sub(LOG_OFFSETS_MAX));
@@ -188,13 +189,6 @@ impl ClusterAdmin {
         scan.await?;
         Ok(search.decision.filter(|_| next == end))
     }
-}
-
-/// Kafka places a transactional id by its Java hash code.
-fn log_partition(id: &str, partitions: i32) -> i32 {
-    let step = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(unit.into());
-    let hash = id.encode_utf16().fold(0, step);
-    hash.checked_abs().unwrap_or(0) % partitions.max(1)
 }
 
 fn log_value(record: &Record) -> Option<TransactionLogValue> {

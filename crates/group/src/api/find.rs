@@ -26,7 +26,7 @@ impl GroupCoordinator {
         let topic = image
             .topic(topics::CONSUMER_OFFSETS)
             .ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        let partition = tarn_coordinator::partition_for_key(group, topic.partition_count());
+        let partition = tarn_types::partition_for_key(group, topic.partition_count());
         topic
             .partition(partition)
             .and_then(|partition| partition.leader.known())

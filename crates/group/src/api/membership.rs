@@ -7,8 +7,9 @@ use tarn_wire::messages::{
     HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
     LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use tarn_wire::{ErrorCode, Str, Uuid};
+use tarn_wire::{ErrorCode, Str};
 use tokio::sync::oneshot;
+use uuid::Uuid;
 
 use crate::classic::{JoinReply, JoinRequest, LeaveRequest, SyncReply, SyncRequest};
 use crate::coordinator::{GroupCoordinator, Refused, RequestContext};
@@ -74,7 +75,7 @@ impl GroupCoordinator {
         let stem = instance_id.as_ref().unwrap_or(&context.client_id);
         let join = JoinRequest {
             member_id: request.member_id.detach(),
-            fresh_member_id: Str::from(format!("{stem}-{}", random_id())),
+            fresh_member_id: Str::from(format!("{stem}-{}", Uuid::new_v4())),
             instance_id: instance_id.clone(),
             client_id: context.client_id.detach(),
             client_host: context.client_host.detach(),
@@ -236,21 +237,4 @@ impl GroupCoordinator {
         });
         left.await.map_err(|error| Refused(error.code))
     }
-}
-
-/// A random id in the 8-4-4-4-12 form Kafka's member ids end with.
-fn random_id() -> String {
-    let hex: String = Uuid::random()
-        .0
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
-    format!(
-        "{}-{}-{}-{}-{}",
-        &hex[..8],
-        &hex[8..12],
-        &hex[12..16],
-        &hex[16..20],
-        &hex[20..]
-    )
 }

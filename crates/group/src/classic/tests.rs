@@ -559,17 +559,15 @@ fn a_restored_group_goes_on_where_it_was() {
 fn every_token_is_answered_exactly_once() {
     // A deterministic storm of joins, syncs, leaves and time.
     let mut group = ClassicGroup::new(0);
-    let (mut open, mut token, mut seed, mut now) = (BTreeSet::new(), 0u64, 7u64, 0i64);
+    let (mut open, mut token, mut now) = (BTreeSet::new(), 0u64, 0i64);
+    let mut random = fastrand::Rng::with_seed(7);
     for _ in 0..20_000 {
-        seed = seed
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        let kind = (seed >> 33) % 8;
+        let kind = random.u8(..8);
         let ids: Vec<&Str> = group.members().keys().collect();
         let member = ids
-            .get((seed >> 40) as usize % 6)
+            .get(random.usize(..6))
             .map_or("ghost".to_owned(), |id| id.to_string());
-        now += ((seed >> 50) % 400) as i64;
+        now += random.i64(0..400);
         let generation = group.generation;
         let effects = match kind {
             0 | 1 => {

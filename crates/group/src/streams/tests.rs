@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fastrand::Rng;
 use tarn_metadata::Image;
 use tarn_wire::messages::streams_group_heartbeat_request::{
     CopartitionGroup, Endpoint, Subtopology, TaskIds, TopicInfo, Topology as SentTopology,
@@ -19,25 +20,13 @@ use crate::managed::test_metadata::add_partition;
 use crate::managed::{Managed, ManagedType, Stored, Turn};
 use crate::{GroupConfig, RequestContext};
 
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % bound
-    }
-
-    fn list<T>(&mut self, bound: usize, mut item: impl FnMut(&mut Random) -> T) -> Vec<T> {
-        (0..self.below(bound)).map(|_| item(self)).collect()
-    }
+fn list<T>(random: &mut Rng, bound: usize, item: impl Fn(&mut Rng) -> T) -> Vec<T> {
+    (0..random.usize(..bound)).map(|_| item(random)).collect()
 }
 
-fn for_seeds(count: u64, run: fn(&mut Random)) {
+fn for_seeds(count: u64, run: fn(&mut Rng)) {
     for seed in 0..count {
-        let result = std::panic::catch_unwind(|| run(&mut Random(seed)));
+        let result = std::panic::catch_unwind(|| run(&mut Rng::with_seed(seed)));
         assert!(result.is_ok(), "seed {seed}");
     }
 }
@@ -55,15 +44,15 @@ fn assignments_are_complete_balanced_and_sticky() {
         let ids = ["0", "1", "2"].map(Str::from);
         let work = ids.each_ref().map(|subtopology| Work {
             subtopology,
-            tasks: 1 + random.below(9) as i32,
-            stateful: random.below(3) > 0,
+            tasks: 1 + random.usize(..9) as i32,
+            stateful: random.usize(..3) > 0,
         });
-        let (standbys, mut members) = (random.below(3), Vec::<(Str, Tasks)>::new());
+        let (standbys, mut members) = (random.usize(..3), Vec::<(Str, Tasks)>::new());
         for _ in 0..12 {
-            let joins = members.len() < 2 || random.below(3) > 0;
+            let joins = members.len() < 2 || random.usize(..3) > 0;
             match joins {
-                true => members.push((random.below(4).to_string().into(), Tasks::default())),
-                false => drop(members.remove(random.below(members.len()))),
+                true => members.push((random.usize(..4).to_string().into(), Tasks::default())),
+                false => drop(members.remove(random.usize(..members.len()))),
             }
             let targets = run_assignor(&members, &work, standbys);
             let processes: BTreeSet<&Str> = members.iter().map(|it| &it.0).collect();
@@ -137,26 +126,25 @@ fn the_task_of_a_lost_member_moves_to_its_standby() {
     }
 }
 
-fn random_topology(random: &mut Random) -> SentTopology {
-    let name =
-        |prefix: &str, random: &mut Random| Str::from(format!("{prefix}{}", random.below(3)));
-    let index = |random: &mut Random| [0, 0, 0, 0, 1, -1][random.below(6)];
-    let subtopologies = random.list(4, |random| Subtopology {
-        subtopology_id: random.below(30).to_string().into(),
-        source_topics: random.list(3, |random| name("s", random)),
-        repartition_sink_topics: random.list(4, |random| name("r", random)),
-        repartition_source_topics: random.list(3, |random| TopicInfo {
+fn random_topology(random: &mut Rng) -> SentTopology {
+    let name = |prefix: &str, random: &mut Rng| Str::from(format!("{prefix}{}", random.usize(..3)));
+    let index = |random: &mut Rng| [0, 0, 0, 0, 1, -1][random.usize(..6)];
+    let subtopologies = list(random, 4, |random| Subtopology {
+        subtopology_id: random.usize(..30).to_string().into(),
+        source_topics: list(random, 3, |random| name("s", random)),
+        repartition_sink_topics: list(random, 4, |random| name("r", random)),
+        repartition_source_topics: list(random, 3, |random| TopicInfo {
             name: name("r", random),
-            partitions: [0, 0, 0, 0, 2, 3, -1, i32::MAX][random.below(8)],
+            partitions: [0, 0, 0, 0, 2, 3, -1, i32::MAX][random.usize(..8)],
             ..Default::default()
         }),
-        state_changelog_topics: random.list(2, |random| TopicInfo {
+        state_changelog_topics: list(random, 2, |random| TopicInfo {
             name: name("c", random),
             ..Default::default()
         }),
-        copartition_groups: random.list(2, |random| CopartitionGroup {
-            source_topics: random.list(3, index),
-            repartition_source_topics: random.list(3, index),
+        copartition_groups: list(random, 2, |random| CopartitionGroup {
+            source_topics: list(random, 3, index),
+            repartition_source_topics: list(random, 3, index),
             ..Default::default()
         }),
         ..Default::default()
@@ -169,13 +157,13 @@ fn random_topology(random: &mut Random) -> SentTopology {
 
 #[test]
 fn a_random_topology_is_rejected_or_gets_its_topics_in_one_round() {
-    let (mut random, mut ready) = (Random(1), 0);
+    let (mut random, mut ready) = (Rng::with_seed(1), 0);
     for _ in 0..20_000 {
         let Ok(topology) = Topology::from_request(&random_topology(&mut random)) else {
             continue;
         };
         let mut topics: BTreeMap<Str, i32> = ["s0", "s1", "s2"]
-            .map(|it| (it.into(), 2 + random.below(2) as i32))
+            .map(|it| (it.into(), 2 + random.usize(..2) as i32))
             .into();
         if let Err(NotReady::MissingInternal(missing)) = Layout::new(&topology, topics.clone()) {
             assert!(
@@ -359,8 +347,8 @@ fn no_task_has_two_owners_and_the_group_converges() {
             ..Client::default()
         }));
         for _ in 0..300 {
-            let client = &mut clients[random.below(5)];
-            match random.below(20) {
+            let client = &mut clients[random.usize(..5)];
+            match random.usize(..20) {
                 0 => {
                     client.reset();
                     let request = StreamsGroupHeartbeatRequest {
@@ -374,7 +362,7 @@ fn no_task_has_two_owners_and_the_group_converges() {
                 2 => world.reload(),
                 3 | 4 => drop(world.send(&client.request())),
                 5..=7 => {
-                    world.now_ms += random.below(8_000) as i64;
+                    world.now_ms += random.usize(..8_000) as i64;
                     world.turn(|group, turn| group.on_deadline(turn));
                     assert!(
                         world

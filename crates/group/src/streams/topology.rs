@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_coordinator::java_string_hash;
 use tarn_metadata::check_topic_name;
-use tarn_types::topics;
+use tarn_types::{java_string_hash, topics};
 use tarn_wire::Str;
 use tarn_wire::messages::streams_group_heartbeat_request as request;
 use tarn_wire::messages::streams_group_topology_value::{

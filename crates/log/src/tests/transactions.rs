@@ -62,11 +62,9 @@ fn a_scan_lists_transactions_across_segments_and_reports_missing_records() {
 #[test]
 fn regular_scans_find_what_a_scan_of_the_segments_finds() {
     let home = Home::new();
-    let (log, mut from, mut seed) = (home.open(&LogConfig::default()), 0, 1_u32);
-    let mut below = |limit: u32| {
-        seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        (seed >> 16) % limit
-    };
+    let (log, mut from) = (home.open(&LogConfig::default()), 0);
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut below = |limit: u32| random.u32(..limit);
     for round in 0..300 {
         for _ in 0..below(if round % 50 == 49 { 900 } else { 8 }) {
             let (producer, end) = (i64::from(below(3)), log.log_end_offset());

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_client::Backoff;
-use tarn_coordinator::partition_for_key;
 use tarn_mirror_control::access::need_broker;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::task::join_all;
-use tarn_types::BoxFuture;
 use tarn_types::topics::TRANSACTION_STATE;
+use tarn_types::{BoxFuture, partition_for_key};
 use tarn_wire::messages::adopt_transactions_request::{AdoptedPartition, AdoptedTransaction};
 use tarn_wire::messages::{AdoptTransactionsRequest, AdoptTransactionsResponse};
 use tarn_wire::{ErrorCode, Str};

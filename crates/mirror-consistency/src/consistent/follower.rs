@@ -5,9 +5,9 @@ mod records;
 
 use serde::{Deserialize, Serialize};
 use tarn_client::Bound;
-use tarn_coordinator::partition_for_key;
 use tarn_fetch::Chunk;
 use tarn_mirror_source::source::is_denial;
+use tarn_types::partition_for_key;
 use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tarn_wire::{ErrorCode, Str};
 

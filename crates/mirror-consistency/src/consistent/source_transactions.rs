@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_client::Bound;
-use tarn_coordinator::partition_for_key;
+use tarn_types::partition_for_key;
 use tarn_wire::{ErrorCode, Str};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};

@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_coordinator::partition_for_key;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_model::archive::UNDO_GROUP_PREFIX;
 use tarn_mirror_model::task::join_all;
-use tarn_types::{BoxFuture, NodeId, topics};
+use tarn_types::{BoxFuture, NodeId, partition_for_key, topics};
 use tarn_wire::messages::read_group_offsets_response::StoredGroup;
 use tarn_wire::messages::write_group_offsets_request::WrittenGroup;
 use tarn_wire::messages::{

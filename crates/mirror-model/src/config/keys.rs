@@ -31,11 +31,7 @@ fn addresses(value: &ConfigValue) -> Result<(), String> {
         ));
     }
     for address in list {
-        let port = address
-            .rsplit_once(':')
-            .filter(|(host, _)| !host.is_empty())
-            .and_then(|(_, p)| p.parse::<u16>().ok());
-        if port.is_none_or(|p| p == 0) {
+        if address.parse::<tarn_client::HostPort>().is_err() {
             return Err(format!("'{address}' is not host:port"));
         }
     }

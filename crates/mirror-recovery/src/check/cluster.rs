@@ -2,13 +2,13 @@
 //! reports.
 
 use tarn_metadata::{ConfigResource, TopicImage};
-use tarn_mirror_model::words::count;
+use tarn_mirror_model::words::{count, span};
 use tarn_security::acl::Resource;
 use tarn_types::topics::{MIRROR_HISTORY, is_internal};
 
 use super::facts::Facts;
 use super::report::Item::{Brokers, Certificates, Disk, NodeIds, Replication, Verify};
-use super::report::{Problem, Remedy, Report, span};
+use super::report::{Problem, Remedy, Report};
 use super::verified::UNREAD;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";

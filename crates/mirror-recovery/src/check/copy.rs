@@ -8,12 +8,13 @@ use tarn_mirror_control::describe::DescribedPartition;
 use tarn_mirror_model::notice::{Cause, PartitionRule};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words;
+use tarn_mirror_model::words::span;
 use tarn_security::acl::Resource;
 use tarn_wire::Str;
 
 use super::facts::Facts;
 use super::report::Item::{Partitions, Rpo, Source};
-use super::report::{Problem, Remedy, Report, span};
+use super::report::{Problem, Remedy, Report};
 
 const EMPTY: Problem<'_> = Partitions.fail(
     "The mirror has no topic to fail over",

@@ -6,7 +6,7 @@ use tarn_mirror_consistency::offsets::promotion::Risk;
 use tarn_mirror_model::config::patterns::{Patterns, escaped};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::remedy::allow;
-use tarn_mirror_model::words::subject;
+use tarn_mirror_model::words::{span, subject};
 use tarn_mirror_source::seam::SourceError;
 use tarn_security::acl::{Operation, Resource};
 use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
@@ -14,7 +14,7 @@ use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use super::facts::Facts;
 use super::grants;
 use super::report::Item::{ConsistentPoint, Features, Groups};
-use super::report::{Problem, Remedy, Report, span};
+use super::report::{Problem, Remedy, Report};
 
 /// How much longer than three intervals the last complete sync may be ago.
 const SYNC_SLACK_MS: i64 = 30_000;

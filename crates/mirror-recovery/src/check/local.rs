@@ -8,6 +8,7 @@ use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_model::config::check::CheckSettings;
 use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_mirror_model::words::span;
 use tarn_security::acl::Authorizer;
 use tarn_types::NodeId;
 use tarn_wire::ApiKey;
@@ -15,7 +16,7 @@ use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
 use super::facts::mirrored_topics;
 use super::report::Item::{Certificates, Configs, ConsistentPoint, Disk};
-use super::report::{Problem, Remedy, span};
+use super::report::{Problem, Remedy};
 use crate::outlook;
 
 /// With less free space than this, a log directory cannot take the writes of a failover.

@@ -306,14 +306,6 @@ impl Entry {
     }
 }
 
-/// A duration in its largest unit that gives at least 2.
-pub(super) fn span(ms: i64) -> String {
-    let units = [("days", 86_400_000), ("h", 3_600_000), ("min", 60_000)];
-    let mut units = units.into_iter().chain([("s", 1_000)]);
-    let (unit, size) = units.find(|it| ms >= 2 * it.1).unwrap_or(("ms", 1));
-    format!("{} {unit}", ms / size)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

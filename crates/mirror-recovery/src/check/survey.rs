@@ -11,6 +11,7 @@ use tarn_metadata::acl::Acl;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::refresh::ask::within;
 use tarn_mirror_model::remedy::allow;
+use tarn_mirror_model::words::span;
 use tarn_mirror_source::seam::groups::{GroupQuery, SourceGroup};
 use tarn_mirror_source::seam::{ScramMechanisms, Source, SourceError};
 use tarn_security::acl::{Operation, Resource};
@@ -18,7 +19,7 @@ use tarn_types::NodeId;
 use tarn_wire::{Str, Uuid};
 use tokio::time::Instant;
 
-use super::report::{Item, Remedy, Report, span};
+use super::report::{Item, Remedy, Report};
 
 /// How long the source has for its first response. Without one, it is asked nothing else.
 const FIRST_RESPONSE_MAX: Duration = Duration::from_secs(3);

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::check::CheckSettings;
-use tarn_mirror_model::words::subject;
+use tarn_mirror_model::words::{span, subject};
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
 use super::report::Item::Verify;
-use super::report::{Problem, Remedy, span};
+use super::report::{Problem, Remedy};
 use crate::verify::results::Verified;
 
 /// Maximum number of topics of one problem that are reported to the coordinator.

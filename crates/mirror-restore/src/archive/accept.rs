@@ -16,6 +16,7 @@ use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::accepted::{ACCEPT_AFTER, Acceptance, Acceptances, Fate};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::effect::{Act, Effect};
+use tarn_mirror_model::words::point_time;
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::Resource;
 use tarn_types::TimeMs;
@@ -23,8 +24,8 @@ use tarn_wire::messages::mirror_archive_response::TopicFate;
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 use tarn_wire::{Str, Uuid};
 
+use super::Archive;
 use super::catalog::rejected;
-use super::{Archive, time_text};
 
 /// The topics of a mirror that have a copy, and have not failed over.
 fn mirrored(image: &Image, mirror: &str) -> Vec<Membership> {
@@ -333,7 +334,7 @@ impl Archive {
             let text = match mark {
                 Mark::Waiting(since_ms) => format!(
                     "{ACCEPT_AFTER} accepts the loss of the topic at {}, unless it is undone",
-                    time_text(since_ms.saturating_add(delay_ms))
+                    point_time(since_ms.saturating_add(delay_ms))
                 ),
                 Mark::Held => format!(
                     "{ACCEPT_AFTER} does not accept the loss of the topic, because it is part of \

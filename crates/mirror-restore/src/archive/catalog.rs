@@ -12,13 +12,14 @@ use tarn_mirror_control::access::need;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::task::blocking;
+use tarn_mirror_model::words::point_time;
 use tarn_security::acl::Operation::{Alter, Describe};
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::messages::mirror_archive_response::{ArchiveBroker, ArchiveTopic};
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
-use super::{Archive, time_text};
+use super::Archive;
 
 /// A bucket that hangs must not keep a restore from the brokers' disks waiting for longer.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -63,8 +64,8 @@ async fn hint(
         Some((first, last)) => {
             format!(
                 "mirror {mirror} from {} to {}",
-                time_text(*first),
-                time_text(*last)
+                point_time(*first),
+                point_time(*last)
             )
         }
         None if !names_others => return Ok(None),

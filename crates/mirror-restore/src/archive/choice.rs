@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use tarn_archive::point::{Point, Standing};
 use tarn_mirror_control::error::MirrorError;
+use tarn_mirror_model::words::point_time;
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::{Resource, Rights};
 use tarn_wire::Str;
 use tarn_wire::messages::MirrorArchiveRequest as Request;
 
+use super::Archive;
 use super::catalog::{Catalog, FALLBACK_MS_MAX, LoadedPoint, rejected};
-use super::{Archive, time_text};
 
 /// A time may be this far ahead of the broker's clock, and a point this far before the time
 /// without a warning.
@@ -59,8 +60,8 @@ pub(super) fn available(catalog: &Catalog, mirror: &str) -> String {
     match first.zip(last) {
         Some((first, last)) => format!(
             "the available range is {} to {}{notes}",
-            time_text(first),
-            time_text(*last)
+            point_time(first),
+            point_time(*last)
         ),
         None => format!(
             "mirror {mirror} has no complete restore points; they are taken unless \
@@ -130,7 +131,7 @@ impl Archive {
         let mut times = catalog.times.range(..=request.time_ms).rev().copied();
         let is_future = request.time_ms > now_ms + TIME_TOLERANCE_MS;
         let Some(newest_ms) = times.next().filter(|_| !is_future) else {
-            let (time, range) = (time_text(request.time_ms), available(catalog, mirror));
+            let (time, range) = (point_time(request.time_ms), available(catalog, mirror));
             return Err(rejected(format!(
                 "there is no restore point for {time}; {range}"
             )));
@@ -149,7 +150,7 @@ impl Archive {
             }
         }
         let (chosen, is_old) = (
-            time_text(best.time_ms),
+            point_time(best.time_ms),
             request.time_ms.min(now_ms) - newest_ms > TIME_TOLERANCE_MS,
         );
         let warning = match newest {

@@ -3,9 +3,10 @@
 
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::archive::undo_since_ms;
+use tarn_mirror_model::words::point_time;
 use tarn_replica::Partition;
 
-use super::{Archive, time_text};
+use super::Archive;
 
 impl Archive {
     /// The partition was not compacted at `before_ms`. Only the leader of a topic's first partition
@@ -20,7 +21,7 @@ impl Archive {
                 "its cleanup.policy has gained compact, and no undo can return what compaction \
                  removes. If that was a mistake, correct the policy. For a copy with the earlier \
                  records: tarn mirror restore {mirror} {topic} --to {}",
-                time_text(undo_since_ms(before_ms))
+                point_time(undo_since_ms(before_ms))
             );
             let event = Event::of_topic(mirror, topic, EventKind::Compaction, text);
             self.history.record(event.dated(before_ms).warning());

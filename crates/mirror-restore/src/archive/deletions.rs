@@ -21,6 +21,7 @@ use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_model::undo::{self, Cause, Facts, Keeping, Loss};
+use tarn_mirror_model::words::point_time;
 use tarn_replica::{ArchiveBaseline, MirrorGuard, Partition, Revision};
 use tarn_tiering::manifest_id;
 use tarn_types::{TimeMs, TopicIdPartition};
@@ -29,7 +30,7 @@ use tarn_wire::{Str, Uuid};
 
 use self::earlier::{EarlierLimits, EarlierPoints};
 use self::limits::{BySize, Fetched, Highest, Sample};
-use super::{Archive, since, time_text};
+use super::{Archive, since};
 
 pub(super) const MEMORY_MS: i64 = DELETION_MEMORY_MS;
 const MANIFEST_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
@@ -91,7 +92,7 @@ impl Deletion {
              copy without later records: tarn mirror restore {mirror} {topic} --to {time}",
             tarn_mirror_model::words::subject(self.offsets, "offset", ["was", "were"]),
             kept_by = self.kept_by.words(),
-            time = time_text(undo_since_ms(self.first_ms))
+            time = point_time(undo_since_ms(self.first_ms))
         )
     }
 }

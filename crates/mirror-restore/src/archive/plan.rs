@@ -16,6 +16,7 @@ use tarn_mirror_control::commands::restore::{self, RestoredTopic};
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_model::archive::{ArchiveAction, UNDO_TOPIC_PREFIX};
 use tarn_mirror_model::words;
+use tarn_mirror_model::words::point_time;
 use tarn_security::acl::Operation::{Describe, Read};
 use tarn_security::acl::{Resource, Rights};
 use tarn_types::{NodeId, TopicIdPartition};
@@ -30,7 +31,7 @@ use super::catalog::{LoadedPoint, RETRY_LIMIT, rejected};
 use super::choice::{Choice, available};
 use super::gaps::{self, Probes};
 use super::sources::{self, Unavailable};
-use super::{Archive, since, time_text};
+use super::{Archive, since};
 
 const MANIFESTS_AT_ONCE: usize = 32;
 /// A restore is rejected if retention would keep less than this share of it.
@@ -50,7 +51,7 @@ pub(super) fn topic_of<'a>(
     loaded: &'a LoadedPoint,
     name: &str,
 ) -> Result<&'a PointTopic, MirrorError> {
-    let (time, name) = (time_text(loaded.time_ms), tarn_client::text_cut(name));
+    let (time, name) = (point_time(loaded.time_ms), tarn_client::text_cut(name));
     let first_ms = loaded
         .since
         .as_ref()
@@ -60,7 +61,7 @@ pub(super) fn topic_of<'a>(
             return rejected(format!(
                 "topic {name} is not in the points of both {} and {time} with the same ID; tarn \
                  mirror restore --list shows its points, and --to restores one",
-                time_text(first_ms)
+                point_time(first_ms)
             ));
         }
         rejected(format!(
@@ -71,7 +72,7 @@ pub(super) fn topic_of<'a>(
     match image.purged_ms(Uuid(topic.id)) {
         purged_ms if loaded.foreign.is_none() && purged_ms >= first_ms => Err(rejected(format!(
             "topic {name} was purged at {}; only later points can be restored",
-            time_text(purged_ms)
+            point_time(purged_ms)
         ))),
         _ => Ok(topic),
     }
@@ -235,7 +236,7 @@ fn copy_warnings(topics: &[&PointTopic]) -> Vec<String> {
     }
     if !behind.is_empty() {
         let lack = match complete_ms {
-            Some(time_ms) => format!("what the source accepted after {}", time_text(time_ms)),
+            Some(time_ms) => format!("what the source accepted after {}", point_time(time_ms)),
             None => "records of any age".to_owned(),
         };
         warnings.push(format!(
@@ -529,7 +530,7 @@ impl Archive {
                 format!(
                     "{}-{index} cannot be restored to {}: {why}",
                     topic.name,
-                    time_text(loaded.time_ms)
+                    point_time(loaded.time_ms)
                 )
             })?
         })

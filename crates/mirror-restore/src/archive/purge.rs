@@ -13,14 +13,15 @@ use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_model::words;
+use tarn_mirror_model::words::point_time;
 use tarn_tiering::borrowed_manifests;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 use tarn_wire::{Str, Uuid};
 
+use super::Archive;
 use super::catalog::rejected;
 use super::local::parse_key;
-use super::{Archive, time_text};
 
 /// What the bucket has not erased yet of the topics with these ids.
 fn pending_in_bucket(image: &Image, topics: &BTreeMap<Uuid, Str>) -> Vec<String> {
@@ -184,7 +185,7 @@ impl Archive {
         let mut time_ms = request.time_ms;
         if action == ArchiveAction::PurgeBefore {
             self.need_finalized_upgrade("--before")?;
-            let time = time_text(time_ms);
+            let time = point_time(time_ms);
             if time_ms > self.broker.now_ms() {
                 return Err(rejected(format!("{time} is in the future")));
             }

@@ -6,11 +6,12 @@ use tarn_metadata::ARCHIVE_FORMAT;
 use tarn_mirror_control::commands::undo;
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::words;
+use tarn_mirror_model::words::point_time;
 use tarn_tiering::{Failure, Operation, Remote, TieringError};
 use tarn_wire::Str;
 
+use super::Archive;
 use super::deletions::MEMORY_MS;
-use super::{Archive, time_text};
 
 /// Shorter failures come with elections, and are not reported.
 const FAILURE_MIN: Duration = Duration::from_secs(30);
@@ -140,7 +141,7 @@ impl Archive {
             problems.push(format!(
                 "points before {} may be lost, because the archive has reached \
                  archive.local.max.bytes or archive.local.min.free.percent",
-                time_text(discarded_ms)
+                point_time(discarded_ms)
             ));
         }
         let failures = self

@@ -14,14 +14,15 @@ use tarn_mirror_control::placement::validate_mirror_name;
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_model::archive::{ArchiveAction, purge_resource};
 use tarn_mirror_model::task::{blocking, join_all};
+use tarn_mirror_model::words::point_time;
 use tarn_security::acl::Operation::{Alter, Delete, Describe};
 use tarn_security::acl::Resource;
 use tarn_types::{BoxFuture, NodeId};
 use tarn_wire::messages::{MirrorArchiveRequest as Request, MirrorArchiveResponse as Response};
 
+use super::Archive;
 use super::catalog::{LoadedPoint, rejected};
 use super::plan::{restored, topic_of};
-use super::{Archive, time_text};
 use crate::drill;
 
 const BROKER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -239,7 +240,7 @@ impl Archive {
             for topic in BTreeSet::from_iter(request.partitions.iter().map(|it| &it.topic_name)) {
                 let text = format!(
                     "restored to {} as {}{topic} by {} from {}",
-                    time_text(loaded.time_ms),
+                    point_time(loaded.time_ms),
                     request.prefix,
                     caller.principal,
                     caller.address

@@ -8,6 +8,7 @@ use tarn_archive::{ArchiveFolder, Object};
 use tarn_log::LogView;
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_model::archive::ArchiveAction;
+use tarn_mirror_model::words::point_time;
 use tarn_records::BatchHeader;
 use tarn_security::acl::Rights;
 use tarn_types::TopicIdPartition;
@@ -15,7 +16,7 @@ use tarn_wire::messages::MirrorArchiveRequest as Request;
 use tarn_wire::{Str, Uuid};
 
 use super::catalog::{Catalog, LoadedPoint, Since, rejected};
-use super::{Archive, deleted_topics, time_text};
+use super::{Archive, deleted_topics};
 
 /// The newest batch of `view` below `log_start`, or an earlier one.
 pub(super) fn last_deleted_batch(view: &LogView, log_start: i64) -> Option<BatchHeader> {
@@ -219,7 +220,7 @@ impl Archive {
         later: &LoadedPoint,
     ) -> Result<(Arc<LoadedPoint>, Option<String>), MirrorError> {
         if request.since_ms > later.time_ms {
-            let end = time_text(later.time_ms);
+            let end = point_time(later.time_ms);
             return Err(rejected(format!(
                 "--since must not be after the last point, which is that of {end}"
             )));
@@ -246,7 +247,7 @@ impl Archive {
         let warning = (earlier.time_ms > request.since_ms).then(|| {
             format!(
                 "The first point is that of {}. Earlier deletions are not undone",
-                time_text(earlier.time_ms)
+                point_time(earlier.time_ms)
             )
         });
         let exact = Request {

@@ -228,18 +228,6 @@ fn under_load_the_high_watermark_waits_for_a_follower_that_is_about_to_join() {
     assert_eq!(leader.end(), Some(50), "it did not come");
 }
 
-/// xorshift: the same seed gives the same walk.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % end
-    }
-}
-
 /// The controller's truth, and what is on the way to and from it.
 struct World {
     isr: Vec<NodeId>,
@@ -251,16 +239,16 @@ struct World {
 }
 
 impl World {
-    fn decide(&mut self, random: &mut Random) {
+    fn decide(&mut self, random: &mut fastrand::Rng) {
         let Some((isr, epoch)) = self.asked.take() else {
             return;
         };
-        let is_applied = epoch == self.partition_epoch && random.below(5) > 0;
+        let is_applied = epoch == self.partition_epoch && random.u64(..5) > 0;
         if is_applied && isr != self.isr {
             self.isr.clone_from(&isr);
             self.partition_epoch += 1;
         }
-        let answer = match random.below(4) {
+        let answer = match random.u64(..4) {
             0 => Answer::Unknown,
             _ if is_applied => Answer::Accepted,
             _ => Answer::Refused,
@@ -275,7 +263,7 @@ impl World {
 fn whoever_is_in_the_isr_has_everything_below_the_high_watermark() {
     let mut joined = 0;
     for seed in 1..=3_000 {
-        let random = &mut Random(0x9E37_79B9_7F4A_7C15 ^ seed);
+        let random = &mut fastrand::Rng::with_seed(seed);
         let mut leader = Leader::new(&[1, 2, 3]);
         let mut ends = [10, 10];
         let mut world = World {
@@ -285,17 +273,17 @@ fn whoever_is_in_the_isr_has_everything_below_the_high_watermark() {
             answer: None,
         };
         for step in 0..300 {
-            leader.pass(Duration::from_millis(random.below(2_000)));
+            leader.pass(Duration::from_millis(random.u64(..2_000)));
             let now = leader.situation.now;
-            let retry_at = now + Duration::from_millis(random.below(3_000));
-            match random.below(8) {
-                0 => leader.situation.leader_end += 1 + random.below(9) as i64,
+            let retry_at = now + Duration::from_millis(random.u64(..3_000));
+            match random.u64(..8) {
+                0 => leader.situation.leader_end += 1 + random.u64(..9) as i64,
                 1..=3 => {
                     // One of them is slow.
-                    let at = usize::from(random.below(6) == 0);
+                    let at = usize::from(random.u64(..6) == 0);
                     leader.fetched(at as i32 + 2, ends[at]);
                     let behind = (leader.situation.leader_end - ends[at]) as u64;
-                    ends[at] += random.below(behind + 1).max(behind / 2) as i64;
+                    ends[at] += random.u64(..=behind).max(behind / 2) as i64;
                 }
                 4 if world.asked.is_none() && world.answer.is_none() => {
                     if let Some(isr) = leader.leadership.wanted_isr(|_| true, &leader.situation) {

@@ -54,8 +54,8 @@ impl<'a> Resource<'a> {
         Resource::new(AclResourceType::ClusterMirror, name)
     }
 
-    /// The operations that a field of authorised operations can name.
-    fn operations(self) -> &'static [Operation] {
+    /// The operations that ALL means for this type of resource.
+    pub fn operations(self) -> &'static [Operation] {
         use AclResourceType as T;
         use Operation::*;
         match self.kind {

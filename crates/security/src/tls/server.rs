@@ -15,7 +15,7 @@ use super::mapping::MappingRules;
 use super::reloading::{Loaded, Reloading};
 use super::stores::{self, KEYSTORE_LOCATION, TRUSTSTORE_LOCATION};
 use super::suites::Offer;
-use super::trust::{ClientVerifier, Trust, is_valid_for};
+use super::trust::{ClientVerifier, Trust, check_host};
 use crate::{InvalidKey, Principal, Properties};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -46,7 +46,10 @@ impl ServerTls {
     pub fn covers(&self, host: &str) -> bool {
         let server = self.0.current();
         let leaf = server.identity.cert.first();
-        leaf.is_some_and(|leaf| is_valid_for(leaf, host))
+        let host = rustls::pki_types::ServerName::try_from(host).ok();
+        leaf.zip(host).is_some_and(|(leaf, host)| {
+            check_host(std::slice::from_ref(leaf), leaf, &[], &host).is_ok()
+        })
     }
 
     /// For the next handshake.

@@ -109,47 +109,6 @@ impl Trust {
         })
     }
 
-    fn check_host(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        host: &ServerName<'_>,
-    ) -> Result<(), Error> {
-        if ParsedCertificate::try_from(leaf).is_ok_and(|own| verify_server_name(&own, host).is_ok())
-        {
-            return Ok(());
-        }
-        let own = Certificate::parse(leaf)?;
-        let names = own
-            .alternative_names()
-            .ok_or(CertificateError::BadEncoding)?;
-        let is_free = |der: &CertificateDer<'_>| {
-            Certificate::parse(der).is_ok_and(|own| !own.constrains_names())
-        };
-        let common_name = own.common_name().filter(|_| {
-            !self.truststore.is_empty()
-                && !names
-                    .iter()
-                    .any(|name| matches!(name, GeneralName::DNSName(_)))
-                && self.truststore.iter().chain(intermediates).all(is_free)
-        });
-        if let (ServerName::DnsName(host), Some(name)) = (host, common_name)
-            && covers(name, host.as_ref())
-        {
-            return Ok(());
-        }
-        let presented = names.iter().filter_map(host_of);
-        let presented = presented
-            .chain(common_name.map(|name| format!("CN={name}")))
-            .collect();
-        let expected = host.to_owned();
-        Err(CertificateError::NotValidForNameContext {
-            expected,
-            presented,
-        }
-        .into())
-    }
-
     fn check_tls12_signature(
         &self,
         message: &[u8],
@@ -192,18 +151,45 @@ fn without_repeats<'a>(intermediates: &[CertificateDer<'a>]) -> Vec<CertificateD
     kept
 }
 
-/// Whether a Java client that trusts `leaf` accepts it for `host`.
-pub(super) fn is_valid_for(leaf: &CertificateDer<'_>, host: &str) -> bool {
-    let (Ok(name), Ok(own)) = (ServerName::try_from(host), Certificate::parse(leaf)) else {
-        return false;
-    };
-    if ParsedCertificate::try_from(leaf).is_ok_and(|own| verify_server_name(&own, &name).is_ok()) {
-        return true;
+/// Checks that a client with this `truststore` accepts `leaf` for `host`.
+pub(super) fn check_host(
+    truststore: &[CertificateDer<'_>],
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    host: &ServerName<'_>,
+) -> Result<(), Error> {
+    if ParsedCertificate::try_from(leaf).is_ok_and(|own| verify_server_name(&own, host).is_ok()) {
+        return Ok(());
     }
-    let mut names = own.alternative_names().unwrap_or_default().iter();
-    matches!(name, ServerName::DnsName(_))
-        && !names.any(|name| matches!(name, GeneralName::DNSName(_)))
-        && own.common_name().is_some_and(|name| covers(name, host))
+    let own = Certificate::parse(leaf)?;
+    let names = own
+        .alternative_names()
+        .ok_or(CertificateError::BadEncoding)?;
+    let is_free =
+        |der: &CertificateDer<'_>| Certificate::parse(der).is_ok_and(|own| !own.constrains_names());
+    let common_name = own.common_name().filter(|_| {
+        !truststore.is_empty()
+            && !names
+                .iter()
+                .any(|name| matches!(name, GeneralName::DNSName(_)))
+            && truststore.iter().all(is_free)
+            && intermediates.iter().all(is_free)
+    });
+    if let (ServerName::DnsName(host), Some(name)) = (host, common_name)
+        && covers(name, host.as_ref())
+    {
+        return Ok(());
+    }
+    let presented = names.iter().filter_map(host_of);
+    let presented = presented
+        .chain(common_name.map(|name| format!("CN={name}")))
+        .collect();
+    let expected = host.to_owned();
+    Err(CertificateError::NotValidForNameContext {
+        expected,
+        presented,
+    }
+    .into())
 }
 
 /// Whether `name` is `host`, or a wildcard for its first label below at least two others.
@@ -248,7 +234,7 @@ impl ServerCertVerifier for ServerVerifier {
             verify_server_cert_signed_by_trust_anchor(&own, roots, intermediates, now, algorithms)
         })?;
         if self.verifies_host_name {
-            trust.check_host(leaf, intermediates, host)?;
+            check_host(&trust.truststore, leaf, intermediates, host)?;
         }
         Ok(ServerCertVerified::assertion())
     }

@@ -87,14 +87,8 @@ fn parse_listener(item: &str) -> Result<Listener, String> {
 
 /// `HOST:PORT`, host empty or in brackets allowed.
 pub(super) fn parse_address(address: &str) -> Option<(String, u16)> {
-    let (host, port) = address.rsplit_once(':')?;
-    let port: u16 = port.trim().parse().ok()?;
-    let host = match host.strip_prefix('[') {
-        Some(inner) => inner.strip_suffix(']')?,
-        None if host.contains(':') => return None,
-        None => host,
-    };
-    Some((host.to_owned(), port))
+    let (host, port) = tarn_client::HostPort::split(address)?;
+    (address.starts_with('[') || !host.contains(':')).then(|| (host.to_owned(), port))
 }
 
 /// Parses `NAME:PROTOCOL` pairs.

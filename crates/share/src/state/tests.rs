@@ -133,7 +133,7 @@ struct Record {
 }
 
 struct World {
-    seed: u64,
+    random: fastrand::Rng,
     now: Instant,
     log: Vec<Batch>,
     records: BTreeMap<i64, Record>,
@@ -146,8 +146,7 @@ struct World {
 
 impl World {
     fn below(&mut self, bound: u64) -> i64 {
-        self.seed = (self.seed.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1);
-        ((self.seed >> 33) % bound) as i64
+        self.random.u64(..bound) as i64
     }
 
     fn rules(&self) -> Rules {
@@ -351,7 +350,7 @@ fn every_record_is_delivered_until_it_is_finished_and_to_one_member_at_a_time() 
     let (mut confirmed, mut exhausted) = (0, 0);
     for seed in 0..200 {
         let mut world = World {
-            seed,
+            random: fastrand::Rng::with_seed(seed),
             now: Instant::now(),
             log: Vec::new(),
             records: BTreeMap::new(),

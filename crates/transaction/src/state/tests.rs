@@ -285,13 +285,8 @@ fn check_transition(before: &Transaction, after: &Transaction) {
 
 /// Returns whether the producer id was replaced.
 fn run_sequence(seed: u64) -> bool {
-    let mut random = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
-    let mut below = |bound: usize| {
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        (random >> 16) as usize % bound
-    };
+    let mut random = fastrand::Rng::with_seed(seed);
+    let mut below = |bound: usize| random.usize(..bound);
     let protocol = [V1, V2][below(2)];
     let (mut m, first) = Machine::at([0, LAST_EPOCH - below(8) as i16][below(2)]);
     let mut history = History::default();

@@ -12,7 +12,13 @@ fn an_id_prints_and_reads_as_kafka_does() {
     assert_eq!("AAECAwQFBgcICQoLDA0ODw".parse(), Ok(id));
     assert_eq!(Uuid::ZERO.to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
     assert_eq!(Uuid([0xff; 16]).to_string(), "_____________________w");
-    assert_eq!("short".parse::<Uuid>(), Err(WireError::InvalidUuid));
+    let id = |ending: &str| format!("{}{ending}", "A".repeat(21)).parse::<Uuid>();
+    for ending in ["Q", "Q==", "R", "f=="] {
+        assert_eq!(id(ending), Ok(Uuid::METADATA_TOPIC), "{ending}");
+    }
+    for ending in ["", "Q=", "Q===", "Q====", "QA", "QAA", "+", "é"] {
+        assert_eq!(id(ending), Err(WireError::InvalidUuid), "{ending}");
+    }
     for _ in 0..200 {
         let id = Uuid::random();
         assert!(!id.to_string().starts_with('-'));

@@ -6,11 +6,12 @@ use std::ops::Range;
 
 use tarn_client::Bound;
 use tarn_records::Record;
+use tarn_types::partition_for_key;
 use tarn_types::topics::TRANSACTION_STATE;
 use tarn_wire::messages::TransactionLogKey;
 use tarn_wire::{Message, Reader, RecordMessage, Str};
 
-use super::{log_partition, log_value};
+use super::log_value;
 use crate::administration::connection::ClusterAdmin;
 use crate::administration::tail::{EndGap, read};
 use crate::brokers::{Brokers, Key, Result};
@@ -96,7 +97,7 @@ impl ClusterAdmin {
         };
         let mut keys = BTreeSet::new();
         for id in ids {
-            keys.insert((name.clone(), log_partition(id, topic.partitions)));
+            keys.insert((name.clone(), partition_for_key(id, topic.partitions)));
         }
         let keys = Vec::from_iter(keys);
         let starts = leaders.offsets(&keys, Bound::LogStart).await?;

@@ -4,12 +4,11 @@
 //! errors and of the end of a partition only from its own Fetch.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::future::poll_fn;
 use std::ops::Range;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use tarn_fetch::{Chunk, RangeEnd, RangeKey, RangeRead, RangeReader};
 use tarn_mirror_model::task::join_all;
 use tarn_mirror_source::seam::DataPlane;
@@ -248,15 +247,7 @@ async fn next_of_any(
         for reader in readers.iter_mut() {
             waits.push(Box::pin(reader.next()));
         }
-        let first_ready = poll_fn(move |context| {
-            for (index, wait) in waits.iter_mut().enumerate() {
-                if let Poll::Ready(next) = wait.as_mut().poll(context) {
-                    return Poll::Ready((index, next));
-                }
-            }
-            Poll::Pending
-        });
-        let (index, next) = first_ready.await;
+        let (next, index, _) = select_all(waits).await;
         if next.is_some() {
             return next;
         }

@@ -1,9 +1,9 @@
 //! Decodes the records of the source's internal topics. Pure; the bytes are not trusted.
 
 use bytes::Bytes;
-use tarn_coordinator::partition_for_key;
 use tarn_mirror_source::seam::groups::GroupOffset;
 use tarn_records::{BatchView, ControlType, Record, RecordsError, batches, parse_control_record};
+use tarn_types::partition_for_key;
 use tarn_types::synced_offset::owns_metadata;
 use tarn_wire::messages::{
     LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue, TransactionLogKey,

@@ -4,25 +4,12 @@
 use std::collections::BTreeSet;
 
 use ring::digest::{SHA256, digest};
-use tarn_metadata::acl::Operation::{
-    self, All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
-};
+use tarn_metadata::acl::Operation::{self, All, Delete, Describe, DescribeConfigs, Read};
 use tarn_metadata::acl::{Acl, AclResourceType, PatternType, Permission, WILDCARD, synced_id};
 use tarn_metadata::{Image, Record};
 use tarn_mirror_model::archive::UNDO_TOPIC_PREFIX;
+use tarn_security::acl::Resource;
 use tarn_wire::{Str, Uuid};
-
-/// What ALL means for a topic.
-const TOPIC_OPERATIONS: [Operation; 8] = [
-    Read,
-    Write,
-    Create,
-    Delete,
-    Alter,
-    Describe,
-    DescribeConfigs,
-    AlterConfigs,
-];
 
 /// Stored in the metadata log, so the computation must not change.
 fn id(acl: &Acl) -> Uuid {
@@ -54,7 +41,7 @@ fn granted(allow: &Acl, denials: &[&Acl]) -> Vec<Operation> {
     let applying = denials.iter().filter(|it| it.shares_clients(allow));
     let denied = BTreeSet::from_iter(applying.map(|it| it.operation));
     let mut operations = match allow.operation {
-        All if !denied.is_empty() => TOPIC_OPERATIONS.to_vec(),
+        All if !denied.is_empty() => Resource::topic(&allow.resource_name).operations().to_vec(),
         operation => vec![operation],
     };
     operations.retain(|it| !denied.contains(it));

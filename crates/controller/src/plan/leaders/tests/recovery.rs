@@ -295,13 +295,8 @@ fn leadership_does_not_return_to_a_broker_that_its_followers_cannot_reach() {
 #[test]
 fn whoever_is_elected_has_every_committed_record() {
     for seed in 0..300_u64 {
-        let mut state = seed;
-        let mut below = |limit: i32| {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            (state >> 33) as i32 % limit
-        };
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut below = |limit: i32| random.i32(0..limit);
         let count = 2 + below(4);
         let (mut image, mut ends, mut committed) = (cluster(count), [0; 6], 0);
         for _ in 0..80 {

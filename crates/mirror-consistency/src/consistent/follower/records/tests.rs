@@ -187,11 +187,8 @@ fn the_history_of_a_partition_that_a_group_has_left_does_not_win() {
 
 #[test]
 fn mutated_records_cause_no_panic() {
-    let (mut seed, mut accepted) = (1_u64, 0);
-    let mut random = |limit: usize| {
-        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (seed >> 33) as usize % limit
-    };
+    let (mut generator, mut accepted) = (fastrand::Rng::with_seed(1), 0);
+    let mut random = |limit: usize| generator.usize(..limit);
     let mut tracker = Tracker::default();
     tracker.start();
     for round in 0..20_000 {
