@@ -85,9 +85,10 @@ build_deb() { # staged directory, file
   cp -r "$1/completions/bash" "$share/bash-completion/completions"
   cp -r "$1/completions/zsh" "$share/zsh/vendor-completions"
   cp -r "$1/completions/fish" "$share/fish/vendor_completions.d"
-  cp -r "$1"/{README.md,CHANGELOG.md,docs,licenses} "$share/doc/tarn"
+  cp -r "$1"/{README.md,CHANGELOG.md,docs} "$share/doc/tarn"
   cp "$1/LICENSE" "$share/doc/tarn/copyright"
-  cp -r "$1/config" "$share/tarn"
+  # Slim container images drop everything under doc but the copyright file.
+  cp -r "$1"/{config,licenses} "$share/tarn"
   ln -s ../../tarn/config "$share/doc/tarn/config"
   install -m 644 config/debian/server.properties "$root/etc/tarn"
   install -D -m 644 -t "$root/lib/systemd/system" config/debian/tarn.service

@@ -24,6 +24,7 @@ image:
 
 # Broker configs. They override the chart's defaults, and a conflict with another value fails the
 # install. Passwords and keys go to a Secret; to keep them out of your values too, see `env`.
+# Helm rounds a number of 2^53 or more, so write such a number in quotes, here and in `mirrors`.
 config:
   auto.create.topics.enable: false
   default.replication.factor: 3

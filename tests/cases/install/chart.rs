@@ -270,6 +270,30 @@ fn the_chart_rejects_mistyped_values() {
 }
 
 #[test]
+fn a_number_that_helm_would_round_needs_quotes() {
+    if !are_installed(&["helm"]) {
+        return;
+    }
+    let key = "log.message.timestamp.after.max.ms";
+    for number in [i64::MAX, (1 << 53) + 1, i64::MIN] {
+        assert_rejected(&json!({"config": {key: number}}), key);
+        for value in [json!(number), json!([number])] {
+            let mirror = json!({"source": "kafka:9092", "configs": {"some.ms": value}});
+            assert_rejected(&json!({"mirrors": {"prod": mirror}}), "some.ms");
+        }
+    }
+    let largest = (1_i64 << 53) - 1;
+    for (value, written) in [
+        (json!(largest), largest),
+        (json!(i64::MAX.to_string()), i64::MAX),
+    ] {
+        let objects = render(&json!({"config": {key: value}}));
+        let line = format!("{key}={written}");
+        assert!(properties(&objects).contains(&line.as_str()), "{line}");
+    }
+}
+
+#[test]
 fn the_chart_rejects_values_that_conflict() {
     if !are_installed(&["helm"]) {
         return;

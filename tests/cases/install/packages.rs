@@ -147,6 +147,7 @@ fn the_debian_package_runs_as_its_user_and_keeps_config_and_data() {
     assert_eq!(owners, "root:tarn 750\ntarn:tarn 700\n");
     machine.as_root("test -s /usr/share/bash-completion/completions/tarn");
     machine.as_root("test -x /usr/share/tarn/config/tutorial/create-credentials.sh");
+    machine.as_root("test -s /usr/share/tarn/licenses/tokio-1.*/LICENSE");
 
     let (port, controller) = (free_port(), free_port());
     let edit = format!("sed -i 's/:9094/:{port}/; s/:9095/:{controller}/' {CONFIG}");
