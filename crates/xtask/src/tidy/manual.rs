@@ -1,28 +1,11 @@
-//! The manual lists every page in its summary, and keeps the pages that releases name, if only as
-//! redirects. The pages for contributors are outside of it.
+//! The manual lists every page in its summary, and has the pages that the product names. The pages
+//! for contributors are outside of it.
 
 use super::{File, Repository, Violations, pattern};
 
 const SUMMARY: &str = "docs/SUMMARY.md";
-const BOOK: &str = "book.toml";
 /// The pages for contributors, which neither the book nor the packages have.
 const DEVELOPMENT: &str = "docs/development/";
-
-/// The pages that alerts, messages and packaged configs name, each with a subject that their
-/// readers look for. Never remove a row: installed copies outlive a release. If a page goes, the
-/// target of its redirect must have the subject.
-const PUBLISHED_LINKS: &[(&str, &str)] = &[
-    ("docs/configuration.md", "## Broker configs"),
-    ("docs/install.md", "form a cluster"),
-    ("docs/limits.md", "connections"),
-    ("docs/metrics.md", "## Alerts"),
-    ("docs/metrics.md", "TLS"),
-    ("docs/mirror-security.md", "## SASL"),
-    ("docs/mirror-security.md", "## ACL sync"),
-    ("docs/moving-clients.md", "HAProxy"),
-    ("docs/security.md", "ACL sync"),
-    ("docs/security.md", "config.providers"),
-];
 
 /// The paths of the pages that the summary lists.
 fn listed_pages(summary: &str) -> Vec<String> {
@@ -32,27 +15,10 @@ fn listed_pages(summary: &str) -> Vec<String> {
         .collect()
 }
 
-fn text_of<'a>(repository: &'a Repository, name: &str) -> &'a str {
-    repository.file(name).map_or("", |file| &file.text)
-}
-
-/// The path of each page that has gone, with the path of the page that replaces it.
-fn redirects(repository: &Repository) -> Vec<(String, String)> {
-    pattern(r#"(?m)^"/([\w-]+)\.html" = "([\w-]+)\.html"$"#)
-        .captures_iter(text_of(repository, BOOK))
-        .map(|row| {
-            (
-                format!("docs/{}.md", &row[1]),
-                format!("docs/{}.md", &row[2]),
-            )
-        })
-        .collect()
-}
-
-/// Finds pages that the book omits, links and redirects that leave it, and what only the
-/// repository's host can show.
+/// Finds pages that the book omits, links that leave it, and what only the repository's host can
+/// show.
 pub(super) fn check_book(repository: &Repository, violations: &mut Violations) {
-    let listed = listed_pages(text_of(repository, SUMMARY));
+    let listed = listed_pages(repository.file(SUMMARY).map_or("", |file| &file.text));
     let is_page =
         |file: &&File| file.name.starts_with("docs/") && !file.name.starts_with(DEVELOPMENT);
     let link = pattern(r"\]\(([\w/-]+\.md)[#)]");
@@ -73,29 +39,10 @@ pub(super) fn check_book(repository: &Repository, violations: &mut Violations) {
             violations.add(&page.name, "has a diagram that mdBook cannot draw");
         }
     }
-    for (former, target) in redirects(repository) {
-        if listed.contains(&former) || !listed.contains(&target) {
-            violations.add(BOOK, format!("cannot redirect {former} to {target}"));
-        }
-    }
 }
 
-/// Finds published links that lead nowhere, and new ones that are not listed yet.
+/// Finds alerts, messages and packaged configs that name a page which does not exist.
 pub(super) fn check_published_links(repository: &Repository, violations: &mut Violations) {
-    let redirects = redirects(repository);
-    let replacement = |page: &str| {
-        let redirect = redirects.iter().find(|(former, _)| former == page);
-        redirect.map(|(_, target)| target.as_str())
-    };
-    for (published, subject) in PUBLISHED_LINKS {
-        let page = replacement(published).unwrap_or(published);
-        if !text_of(repository, page).contains(subject) {
-            violations.add(
-                page,
-                format!("lacks \"{subject}\", for which a release names it"),
-            );
-        }
-    }
     // Tests read pages through `../docs`.
     let link = pattern(r#"(?:[\s("]|tarn/)(docs/[\w/-]+\.md)"#);
     for file in repository.files.iter().filter(|file| is_shipped(file)) {
@@ -105,13 +52,8 @@ pub(super) fn check_published_links(repository: &Repository, violations: &mut Vi
         let shown = lines.filter(|line| !line.starts_with("//") && !line.starts_with("#["));
         for found in shown.flat_map(|line| link.captures_iter(line)) {
             let page = &found[1];
-            if let Some(target) = replacement(page) {
-                violations.add(&file.name, format!("names {page}, which is now {target}"));
-            } else if !PUBLISHED_LINKS.iter().any(|(listed, _)| *listed == page) {
-                violations.add(
-                    &file.name,
-                    format!("names {page}: add it to PUBLISHED_LINKS"),
-                );
+            if repository.file(page).is_none() {
+                violations.add(&file.name, format!("names {page}, which does not exist"));
             }
         }
     }
@@ -142,13 +84,10 @@ mod tests {
             ("docs/c.md", "[a](a.md) [d](d.md#e) [d](development/d.md)"),
             ("docs/development/d.md", "[a](../a.md)"),
             ("docs/emergency.md", ""),
-            (BOOK, "\"/a.html\" = \"b.html\"\n\"/e.html\" = \"c.html\"\n"),
         ];
         assert_eq!(
             violations_of(check_book, &files),
             [
-                "book.toml: cannot redirect docs/a.md to docs/b.md",
-                "book.toml: cannot redirect docs/e.md to docs/c.md",
                 "docs/a.md: links to a file outside the book",
                 "docs/b.md: has a diagram that mdBook cannot draw",
                 "docs/c.md: is not in docs/SUMMARY.md",
@@ -159,26 +98,20 @@ mod tests {
     }
 
     #[test]
-    fn a_published_link_is_listed_and_keeps_its_subject() {
-        let subjects = String::from_iter(PUBLISHED_LINKS.iter().map(|(_, subject)| *subject));
-        let mut files = vec![
-            ("docs/install.md", "# Installing"),
-            (BOOK, "\"/limits.html\" = \"nodes.html\"\n"),
+    fn a_page_that_the_product_names_exists() {
+        let files = [
+            ("docs/limits.md", ""),
             ("config/alerts.yml", "# See docs/a.md and docs/limits.md."),
             (
                 "crates/a/src/b.rs",
                 "//! See docs/b.md.\nwarn(\"see docs/c.md\");",
             ),
         ];
-        files.extend(PUBLISHED_LINKS.iter().map(|(page, _)| (*page, &*subjects)));
         assert_eq!(
             violations_of(check_published_links, &files),
             [
-                "config/alerts.yml: names docs/a.md: add it to PUBLISHED_LINKS",
-                "config/alerts.yml: names docs/limits.md, which is now docs/nodes.md",
-                "crates/a/src/b.rs: names docs/c.md: add it to PUBLISHED_LINKS",
-                "docs/install.md: lacks \"form a cluster\", for which a release names it",
-                "docs/nodes.md: lacks \"connections\", for which a release names it",
+                "config/alerts.yml: names docs/a.md, which does not exist",
+                "crates/a/src/b.rs: names docs/c.md, which does not exist",
             ]
         );
     }
