@@ -256,7 +256,7 @@ impl Admin {
             ProtocolRevision::April2026 => {
                 call_raw(handle, &m::ListMirrorsRequest::default()).await?
             }
-            ProtocolRevision::July2026 | ProtocolRevision::Later => {
+            ProtocolRevision::July2026 => {
                 call_raw(handle, &m::ListClusterMirrorsRequest::default()).await?
             }
         };
@@ -372,7 +372,7 @@ impl Admin {
         }
         let (code, text) = match self.revision() {
             ProtocolRevision::April2026 => outcome!(DeleteMirrorRequest),
-            ProtocolRevision::July2026 | ProtocolRevision::Later => {
+            ProtocolRevision::July2026 => {
                 outcome!(DeleteClusterMirrorRequest)
             }
         };
@@ -537,7 +537,7 @@ impl Admin {
         }
         let mut rows: Vec<MirrorRow> = match self.revision() {
             ProtocolRevision::April2026 => rows!(ListMirrorsRequest),
-            ProtocolRevision::July2026 | ProtocolRevision::Later => {
+            ProtocolRevision::July2026 => {
                 rows!(ListClusterMirrorsRequest)
             }
         };
@@ -587,7 +587,7 @@ impl Admin {
                     }
                     self.april_rows(response, mirror, &mut notices)?
                 }
-                ProtocolRevision::July2026 | ProtocolRevision::Later => {
+                ProtocolRevision::July2026 => {
                     let request = m::DescribeClusterMirrorsRequest {
                         mirror_names: names,
                         ..Default::default()

@@ -253,10 +253,8 @@ fn known_time(ms: i64) -> Option<i64> {
 /// The state with this name in any protocol revision.
 pub(crate) fn parse_state(name: &str) -> MirrorState {
     let mut states = MirrorState::ALL.into_iter();
-    let found = states.find(|state| {
-        let revisions = [ProtocolRevision::July2026, ProtocolRevision::Later];
-        state.name() == name || revisions.iter().any(|it| state.name_for(*it) == name)
-    });
+    let found = states
+        .find(|state| state.name() == name || state.name_for(ProtocolRevision::July2026) == name);
     found.unwrap_or(MirrorState::Unknown)
 }
 
@@ -403,8 +401,6 @@ mod tests {
             MirrorState::ALL.map(|it| parse_state(it.name())),
             MirrorState::ALL
         );
-        for name in ["LOG_TRUNCATION", "LOG_ALIGNMENT"] {
-            assert_eq!(parse_state(name), MirrorState::Preparing);
-        }
+        assert_eq!(parse_state("LOG_TRUNCATION"), MirrorState::Preparing);
     }
 }

@@ -52,7 +52,7 @@ pub(crate) fn topic_text(revision: ProtocolRevision, code: i16, text: Option<&St
 
 /// Whether a code says that the mirror does not exist.
 pub(crate) fn is_unknown_mirror_code(revision: ProtocolRevision, code: i16) -> bool {
-    code == if revision.is_july_or_later() {
+    code == if revision == ProtocolRevision::July2026 {
         137
     } else {
         136
@@ -154,7 +154,7 @@ fn mirror_error(revision: ProtocolRevision, code: i16) -> Option<(&'static str, 
     let at = usize::try_from(code.checked_sub(FIRST_MIRROR_CODE)?).ok()?;
     match revision {
         ProtocolRevision::April2026 => APRIL_2026.get(at).copied(),
-        ProtocolRevision::July2026 | ProtocolRevision::Later => JULY_2026.get(at).copied(),
+        ProtocolRevision::July2026 => JULY_2026.get(at).copied(),
     }
 }
 

@@ -209,7 +209,7 @@ async fn add_topics(admin: &Admin, change: &TopicChange) -> Result<Vec<TopicResu
     let names: Vec<String> = chosen.iter().map(|t| t.name.clone()).collect();
     let results = match revision {
         ProtocolRevision::April2026 => add_april(change, admin, mirror, &chosen).await?,
-        ProtocolRevision::July2026 | ProtocolRevision::Later => {
+        ProtocolRevision::July2026 => {
             let stored = store_patterns.then_some(change);
             add_july(admin, mirror, &chosen, stored).await?
         }

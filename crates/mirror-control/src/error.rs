@@ -383,15 +383,10 @@ mod tests {
                 MirrorError::TopicNotStopped(x()),
             ),
         ] {
-            let [april, july, later] = [
-                ProtocolRevision::April2026,
-                ProtocolRevision::July2026,
-                ProtocolRevision::Later,
-            ]
-            .map(|d| error.code(d));
+            let april = error.code(ProtocolRevision::April2026);
+            let july = error.code(ProtocolRevision::July2026);
             let row = format!("| {meaning} | {april} | {july} |");
             assert!(page.contains(&row), "{row}");
-            assert_eq!(july, later);
         }
     }
 }

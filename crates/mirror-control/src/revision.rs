@@ -42,7 +42,6 @@ impl RevisionSetting {
         RevisionSetting::AUTO,
         ProtocolRevision::April2026.config_value(),
         ProtocolRevision::July2026.config_value(),
-        ProtocolRevision::Later.config_value(),
     ];
 
     /// Parses the config value.

@@ -37,14 +37,8 @@ pub enum MirrorState {
 /// Name and byte of one state in one revision.
 type NameAndByte = (&'static str, i8);
 
-/// A state, then what stands for it: in our records, in April 2026, in July 2026, and later.
-type StateRow = (
-    MirrorState,
-    NameAndByte,
-    NameAndByte,
-    NameAndByte,
-    NameAndByte,
-);
+/// A state, then what stands for it: in our records, in April 2026, and in July 2026.
+type StateRow = (MirrorState, NameAndByte, NameAndByte, NameAndByte);
 
 /// One row per state, in the order of [`MirrorState::ALL`].
 const TABLE: [StateRow; 10] = {
@@ -55,55 +49,22 @@ const TABLE: [StateRow; 10] = {
             ("PREPARING", 0),
             ("PREPARING", 0),
             ("LOG_TRUNCATION", 0),
-            ("LOG_ALIGNMENT", 0),
         ),
         (
             Mirroring,
             ("MIRRORING", 1),
             ("MIRRORING", 1),
             ("MIRRORING", 2),
-            ("MIRRORING", 3),
         ),
-        (
-            Pausing,
-            ("PAUSING", 2),
-            ("PAUSING", 2),
-            ("PAUSING", 3),
-            ("PAUSING", 4),
-        ),
-        (
-            Paused,
-            ("PAUSED", 3),
-            ("PAUSED", 3),
-            ("PAUSED", 4),
-            ("PAUSED", 5),
-        ),
-        (
-            Stopping,
-            ("STOPPING", 4),
-            ("STOPPING", 4),
-            ("STOPPING", 5),
-            ("STOPPING", 6),
-        ),
-        (
-            Stopped,
-            ("STOPPED", 5),
-            ("STOPPED", 5),
-            ("STOPPED", 6),
-            ("STOPPED", 7),
-        ),
-        (
-            Failed,
-            ("FAILED", 6),
-            ("FAILED", 6),
-            ("FAILED", 7),
-            ("FAILED", 8),
-        ),
+        (Pausing, ("PAUSING", 2), ("PAUSING", 2), ("PAUSING", 3)),
+        (Paused, ("PAUSED", 3), ("PAUSED", 3), ("PAUSED", 4)),
+        (Stopping, ("STOPPING", 4), ("STOPPING", 4), ("STOPPING", 5)),
+        (Stopped, ("STOPPED", 5), ("STOPPED", 5), ("STOPPED", 6)),
+        (Failed, ("FAILED", 6), ("FAILED", 6), ("FAILED", 7)),
         (
             EpochFencing,
             ("EPOCH_FENCING", 8),
             ("MIRRORING", 1),
-            ("EPOCH_FENCING", 1),
             ("EPOCH_FENCING", 1),
         ),
         (
@@ -111,15 +72,8 @@ const TABLE: [StateRow; 10] = {
             ("ULE_RECOVERY", 9),
             ("MIRRORING", 1),
             ("LOG_TRUNCATION", 0),
-            ("ULE_RECOVERY", 2),
         ),
-        (
-            Unknown,
-            ("UNKNOWN", 16),
-            ("UNKNOWN", 16),
-            ("UNKNOWN", -1),
-            ("UNKNOWN", -1),
-        ),
+        (Unknown, ("UNKNOWN", 16), ("UNKNOWN", 16), ("UNKNOWN", -1)),
     ]
 };
 
@@ -187,7 +141,6 @@ impl MirrorState {
         match revision {
             ProtocolRevision::April2026 => self.row().2,
             ProtocolRevision::July2026 => self.row().3,
-            ProtocolRevision::Later => self.row().4,
         }
     }
 
@@ -196,7 +149,6 @@ impl MirrorState {
         let column = |r: &StateRow| match revision {
             ProtocolRevision::April2026 => r.2.1,
             ProtocolRevision::July2026 => r.3.1,
-            ProtocolRevision::Later => r.4.1,
         };
         // Rows that share a byte are ordered so that the plain state comes first.
         TABLE
@@ -243,9 +195,9 @@ mod tests {
     #[test]
     fn names_and_bytes_are_the_documented_ones() {
         let page = include_str!("../../../docs/development/mirror-protocol.md");
-        for (_, ours, april, july, later) in TABLE {
+        for (_, ours, april, july) in TABLE {
             let cell = |(name, byte): (&str, i8)| format!("{name} | {byte}");
-            let cells = [ours, april, july, later].map(cell).join(" | ");
+            let cells = [ours, april, july].map(cell).join(" | ");
             let row = format!("| {cells} |").replace("-1", "−1");
             assert!(page.contains(&row), "{row}");
         }
@@ -273,10 +225,6 @@ mod tests {
         assert_eq!(
             MirrorState::UleRecovery.name_for(ProtocolRevision::July2026),
             "LOG_TRUNCATION"
-        );
-        assert_eq!(
-            MirrorState::Preparing.name_for(ProtocolRevision::Later),
-            "LOG_ALIGNMENT"
         );
     }
 

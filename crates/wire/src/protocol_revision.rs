@@ -11,18 +11,9 @@ pub enum ProtocolRevision {
     April2026,
     /// Renamed requests, stored patterns, the tool `kafka-cluster-mirrors.sh`.
     July2026,
-    /// What can be seen coming after that; served where it is unambiguous.
-    Later,
 }
 
 impl ProtocolRevision {
-    /// Every revision, in the order they appeared.
-    pub const ALL: [ProtocolRevision; 3] = [
-        ProtocolRevision::April2026,
-        ProtocolRevision::July2026,
-        ProtocolRevision::Later,
-    ];
-
     /// The word for it in `mirror.wire.dialect` and in the stored definition of a mirror. Operators
     /// have these words in their files and metadata logs hold them, so they stay as they were first
     /// chosen; nothing else spells them.
@@ -30,19 +21,20 @@ impl ProtocolRevision {
         match self {
             ProtocolRevision::April2026 => "early",
             ProtocolRevision::July2026 => "late",
-            ProtocolRevision::Later => "next",
         }
     }
 
-    /// Reads what [`ProtocolRevision::config_value`] wrote.
+    /// Reads what [`ProtocolRevision::config_value`] wrote. Up to 0.5.0, a mirror's definition
+    /// could also have `next`, whose requests and error codes were those of July 2026.
     pub fn from_config_value(value: &str) -> Option<ProtocolRevision> {
-        ProtocolRevision::ALL
-            .into_iter()
-            .find(|revision| revision.config_value() == value)
+        match value {
+            "early" => Some(ProtocolRevision::April2026),
+            "late" | "next" => Some(ProtocolRevision::July2026),
+            _ => None,
+        }
     }
 
-    /// Whether this is July 2026 or later: the later revision has the bodies, names and numbers of
-    /// July 2026 in all that is served.
+    /// Whether this is July 2026.
     pub const fn is_july_or_later(self) -> bool {
         !matches!(self, ProtocolRevision::April2026)
     }
@@ -53,7 +45,6 @@ impl fmt::Display for ProtocolRevision {
         f.write_str(match self {
             ProtocolRevision::April2026 => "April 2026",
             ProtocolRevision::July2026 => "July 2026",
-            ProtocolRevision::Later => "later",
         })
     }
 }
@@ -65,12 +56,12 @@ mod tests {
     /// Configuration files and metadata logs hold these words.
     #[test]
     fn the_stored_words_never_change() {
-        let words = ProtocolRevision::ALL.map(ProtocolRevision::config_value);
-        assert_eq!(words, ["early", "late", "next"]);
-        for revision in ProtocolRevision::ALL {
-            let read = ProtocolRevision::from_config_value(revision.config_value());
-            assert_eq!(read, Some(revision));
+        use ProtocolRevision::{April2026, July2026};
+        for (word, revision) in [("early", April2026), ("late", July2026)] {
+            assert_eq!(revision.config_value(), word);
+            assert_eq!(ProtocolRevision::from_config_value(word), Some(revision));
         }
+        assert_eq!(ProtocolRevision::from_config_value("next"), Some(July2026));
         assert_eq!(ProtocolRevision::from_config_value("auto"), None);
     }
 }

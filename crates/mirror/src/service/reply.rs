@@ -140,7 +140,7 @@ macro_rules! error_answer {
 /// The answer of a request that failed as a whole (or could not even be read).
 pub(super) fn refusal(key: ApiKey, revision: ProtocolRevision, error: &MirrorError) -> MirrorReply {
     let top = Top::of(Some(error), revision);
-    let july = revision.is_july_or_later();
+    let july = revision == ProtocolRevision::July2026;
     match key {
         ApiKey::LIST_MIRRORS if july => error_answer!(ListClusterMirrorsResponse, key, top),
         ApiKey::LIST_MIRRORS => error_answer!(ListMirrorsResponse, key, top),

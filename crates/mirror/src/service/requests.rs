@@ -170,8 +170,7 @@ const fn all(
 }
 
 /// What is accepted, and what each form proves. Tried from top to bottom: the first that decodes to
-/// the last byte is it. The later revision's forms differ strictly from July in nothing that is
-/// served yet.
+/// the last byte is it.
 static FORMS: &[Form] = {
     use ProtocolRevision::{April2026, July2026};
     &[
@@ -201,11 +200,6 @@ static FORMS: &[Form] = {
             })
         }),
         all(ApiKey::DESCRIBE_MIRRORS, describe, describe_tells),
-        only(
-            ProtocolRevision::Later,
-            ApiKey::DESCRIBE_MIRRORS,
-            describe_all,
-        ),
         all(
             ApiKey::READ_MIRROR_STATES,
             |b| strict(b).map(MirrorRequest::ReadStates),
@@ -246,27 +240,18 @@ impl Form {
     fn is_accepted(&self, configured: RevisionSetting) -> bool {
         match (configured, self.senders) {
             (RevisionSetting::Auto, _) | (_, Senders::All) => true,
-            (RevisionSetting::Only(ProtocolRevision::April2026), Senders::Only(revision)) => {
-                revision == ProtocolRevision::April2026
-            }
-            // The null list of a describe is harmless, and July knows everything else that the
-            // later revision sends.
-            (RevisionSetting::Only(_), Senders::Only(revision)) => revision.is_july_or_later(),
+            (RevisionSetting::Only(accepted), Senders::Only(revision)) => revision == accepted,
         }
     }
 
-    fn proof(&self, configured: RevisionSetting, request: &MirrorRequest) -> Proof {
-        let named = |revision| match configured {
-            RevisionSetting::Only(ProtocolRevision::Later) => ProtocolRevision::Later,
-            _ => revision,
-        };
+    fn proof(&self, request: &MirrorRequest) -> Proof {
         match self.senders {
-            Senders::Only(revision) => Proof::Form(named(revision)),
+            Senders::Only(revision) => Proof::Form(revision),
             Senders::All => (self.tells)(request).map_or(Proof::Nothing, |d| {
                 // A look-up can be answered in no other form.
                 match request {
-                    MirrorRequest::Describe { .. } => Proof::Form(named(d)),
-                    _ => Proof::Content(named(d)),
+                    MirrorRequest::Describe { .. } => Proof::Form(d),
+                    _ => Proof::Content(d),
                 }
             }),
         }
@@ -284,7 +269,7 @@ pub(super) fn parse(
         .filter(|f| f.key == key && f.is_accepted(configured));
     for form in forms {
         if let Some(request) = (form.read)(body) {
-            let proof = form.proof(configured, &request);
+            let proof = form.proof(&request);
             return Ok(Parsed { request, proof });
         }
     }
@@ -492,21 +477,6 @@ fn describe(body: &Bytes) -> Option<MirrorRequest> {
         lookups,
         lookups_only: r.lookups_only,
         led_here_only: r.led_here_only,
-    })
-}
-
-/// A null list (next) means all: a null array, the flag, no tags.
-fn describe_all(body: &Bytes) -> Option<MirrorRequest> {
-    let [0, operations, 0] = **body else {
-        return None;
-    };
-    Some(MirrorRequest::Describe {
-        mirrors: Vec::new(),
-        operations: operations != 0,
-        cluster_id: None,
-        lookups: Vec::new(),
-        lookups_only: false,
-        led_here_only: false,
     })
 }
 

@@ -69,15 +69,6 @@ async fn the_first_proof_decides_ambiguous_answers_and_error_numbers() {
         Body::DescribeClusterMirrorsResponse(r) if r.mirrors[0].error_code == 137
     ));
     assert!(july.knows_read_only_error() && july.proven() == Some(ProtocolRevision::July2026));
-
-    let mut later = ConnectionRevision::new(RevisionSetting::Auto);
-    let all = world
-        .raw(ApiKey::DESCRIBE_MIRRORS, hex("000000"), &mut later)
-        .await;
-    assert!(
-        matches!(all.body(), Body::DescribeClusterMirrorsResponse(_)),
-        "a null list means all"
-    );
     world.stop().await;
 }
 

@@ -16,7 +16,7 @@ fn proof(key: ApiKey, body: &str, configured: RevisionSetting) -> Option<Proof> 
 #[test]
 fn each_golden_body_proves_what_the_table_says() {
     use Proof::{Content, Form, Nothing};
-    use ProtocolRevision::{April2026, July2026, Later};
+    use ProtocolRevision::{April2026, July2026};
     let mirror = "0a6d792d6d6972726f72";
     let id = "000102030405060708090a0b0c0d0e0f";
     let rows = [
@@ -59,7 +59,6 @@ fn each_golden_body_proves_what_the_table_says() {
         (ApiKey::LIST_MIRRORS, "00".into(), Form(April2026)),
         (ApiKey::LIST_MIRRORS, "0100".into(), Form(July2026)),
         (ApiKey::DESCRIBE_MIRRORS, "010000".into(), Nothing),
-        (ApiKey::DESCRIBE_MIRRORS, "000000".into(), Form(Later)),
         (
             ApiKey::DESCRIBE_MIRRORS,
             format!("010002000404616263011702{id}020000000000"),
@@ -108,14 +107,8 @@ fn a_set_revision_accepts_its_own_forms_only() {
     let july = RevisionSetting::Only(ProtocolRevision::July2026);
     assert!(proof(ApiKey::LIST_MIRRORS, "0100", april).is_none());
     assert!(proof(ApiKey::LIST_MIRRORS, "00", july).is_none());
-    assert_eq!(
-        proof(
-            ApiKey::LIST_MIRRORS,
-            "0100",
-            RevisionSetting::Only(ProtocolRevision::Later)
-        ),
-        Some(Proof::Form(ProtocolRevision::Later))
-    );
+    let proven = Some(Proof::Form(ProtocolRevision::July2026));
+    assert_eq!(proof(ApiKey::LIST_MIRRORS, "0100", july), proven);
 }
 
 #[test]

@@ -191,9 +191,9 @@ pub(super) const KEYS: &[BrokerKey] = &[
         "Error code for writes to a mirror topic: 44 (POLICY_VIOLATION), which all clients know, \
          or 134, which the KIP-1279 prototype returns."),
     read_only("mirror.wire.dialect", String, Some("auto"), OneOf(RevisionSetting::VALUES),
-        "Revision of the mirror APIs to accept: early (April 2026), late (July 2026) or next. auto \
-         accepts all, and assumes for an ambiguous request the one last detected from that client, \
-         or else from any client."),
+        "Revision of the mirror APIs to accept: early (April 2026) or late (July 2026). auto \
+         accepts both, and assumes for an ambiguous request the one last detected from that \
+         client, or else from any client."),
     read_only("mirror.wire.dialect.callers.max", Int, Some(text::MIRROR_WIRE_DIALECT_CALLERS_MAX),
         Between(1, 1_000_000),
         "Maximum number of clients (address and client id) whose mirror API revision is \
