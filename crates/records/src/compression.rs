@@ -10,9 +10,9 @@ use crate::RecordsError;
 use crate::compressor::Compressor;
 use crate::decoder::{Decoder, StreamPace, Unpaced};
 
-/// Cap for callers without a better idea: far above any record Kafka would take, far below a
-/// machine's memory.
-pub const DECOMPRESSED_BYTES_MAX_DEFAULT: usize = 256 << 20;
+/// The most that a producer's batch may expand to. Whoever must read every batch of a log uses the
+/// same cap. Only a caller that can do without the records of a large batch passes a lower one.
+pub const DECOMPRESSED_BYTES_MAX_DEFAULT: usize = 1 << 30;
 
 pub(crate) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 pub(crate) const XERIAL_HEADER_BYTES: usize = 16;

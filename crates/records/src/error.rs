@@ -121,6 +121,14 @@ pub enum RecordsError {
         /// The cap in bytes.
         limit: usize,
     },
+    /// The records of a stored batch cannot be read.
+    #[error("batch at offset {base_offset}: {cause}")]
+    Unreadable {
+        /// Base offset.
+        base_offset: i64,
+        /// What is wrong with the records.
+        cause: Box<RecordsError>,
+    },
     /// Compressing failed (never seen with in-memory output; kept typed).
     #[error("cannot compress with {codec:?}: {reason}")]
     Compress {

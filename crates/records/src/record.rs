@@ -56,11 +56,19 @@ pub(crate) fn iter(
     payload: Bytes,
     limit: usize,
 ) -> Result<RecordIter, RecordsError> {
-    let payload = match header.compression()? {
-        Compression::None => payload,
-        codec => Bytes::from(codec.decompress(&payload, limit)?),
-    };
+    let payload = header.compression().and_then(|codec| match codec {
+        Compression::None => Ok(payload),
+        codec => codec.decompress(&payload, limit).map(Bytes::from),
+    });
+    let payload = payload.map_err(|cause| unreadable(header, cause))?;
     Ok(RecordIter::new(header, payload))
+}
+
+fn unreadable(header: &BatchHeader, cause: RecordsError) -> RecordsError {
+    RecordsError::Unreadable {
+        base_offset: header.base_offset,
+        cause: Box::new(cause),
+    }
 }
 
 impl RecordIter {
@@ -177,10 +185,11 @@ impl Iterator for RecordIter {
             }
             Err(reason) => {
                 self.over = true;
-                Some(Err(RecordsError::InvalidRecord {
+                let cause = RecordsError::InvalidRecord {
                     index: self.index,
                     reason,
-                }))
+                };
+                Some(Err(unreadable(&self.header, cause)))
             }
         }
     }

@@ -79,6 +79,23 @@ fn decompression_stops_at_the_cap() {
 }
 
 #[test]
+fn an_error_about_the_records_of_a_batch_names_its_offset() {
+    let batch = Bytes::from(sample(Compression::Zstd, 3));
+    let error = records(&batch, 10).unwrap_err().to_string();
+    assert_eq!(
+        error,
+        "batch at offset 100: decompressed data exceeds 10 bytes"
+    );
+    let header = BatchView::first(&batch).unwrap().header;
+    let mut malformed = RecordIter::new(&header, Bytes::from_static(&[0x7e]));
+    let error = malformed.next().unwrap().unwrap_err().to_string();
+    assert!(
+        error.starts_with("batch at offset 100: malformed record 0"),
+        "{error}"
+    );
+}
+
+#[test]
 fn a_snappy_length_field_reserves_nothing() {
     // Claims 4 GiB − 1 in a five-byte varint with nothing behind it.
     let bomb = [0xff, 0xff, 0xff, 0xff, 0x0f];

@@ -547,6 +547,27 @@ pub(super) mod tests {
         }
     }
 
+    /// The batch has concatenated frames, so that the test compresses only one record.
+    #[test]
+    fn a_batch_that_expands_to_hundreds_of_megabytes_is_read() {
+        const RECORDS: usize = 300;
+        let mut builder = BatchBuilder::new().compression(Compression::Zstd);
+        builder.add(0, None, Some(&vec![0; 1 << 20]), &[]);
+        let one = builder.build().unwrap();
+        let (header, frame) = one.split_at(tarn_records::HEADER_BYTES);
+        let mut bytes = [header, &frame.repeat(RECORDS)].concat();
+        let length = bytes.len() as i32 - 12;
+        bytes[8..12].copy_from_slice(&length.to_be_bytes());
+        bytes[23..27].copy_from_slice(&(RECORDS as i32 - 1).to_be_bytes());
+        bytes[57..61].copy_from_slice(&(RECORDS as i32).to_be_bytes());
+        let batch = Batch {
+            header: BatchHeader::parse(&bytes).unwrap(),
+            bytes: bytes.into(),
+            is_visible: true,
+        };
+        assert_eq!(batch.records().unwrap().flatten().count(), RECORDS);
+    }
+
     #[test]
     fn a_batch_is_sent_with_the_codec_and_the_size_that_the_target_stores() {
         let random = &mut Random(7);

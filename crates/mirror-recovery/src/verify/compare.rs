@@ -287,12 +287,8 @@ pub(super) fn check_crc(side: Option<Side>, batch: &BatchView<'_>) -> Result<(),
 
 pub(super) fn records(batch: &BatchView<'_>) -> Result<Vec<Record>, Stop> {
     let read = batch.records(DECOMPRESSED_BYTES_MAX_DEFAULT);
-    read.and_then(Iterator::collect).map_err(|e| {
-        let offset = batch.header.base_offset;
-        Stop::Unreadable(format!(
-            "the records at offset {offset} cannot be read: {e}"
-        ))
-    })
+    read.and_then(Iterator::collect)
+        .map_err(|e| Stop::Unreadable(format!("the records cannot be read: {e}")))
 }
 
 /// `None` for a batch of data, and for a control batch that is empty or cannot be read.

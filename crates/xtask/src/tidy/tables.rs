@@ -65,6 +65,7 @@ pub(super) fn check_limits(repository: &Repository, violations: &mut Violations)
         let unit = match &found[2] {
             "KiB" => " << 10",
             "MiB" => " << 20",
+            "GiB" => " << 30",
             _ => "",
         };
         let documented = evaluate(&(found[1].replace(',', "") + unit));
