@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 use tarn_metadata::WAY_BACK_FORMAT;
-use tarn_mirror_model::config::acl_rules::{ACL_INCLUDE, joined_rules_warning};
 use tarn_mirror_model::config::{self, start};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::promotion::manual_lift_command;
@@ -75,16 +74,16 @@ impl Admin {
         let mut errors = Vec::new();
         let mut others = Vec::new();
         for (key, value) in configs {
+            if let Err(error) = config::check_length(key, value) {
+                errors.push(error.to_string());
+                continue;
+            }
             match check_unit(key, value) {
                 Ok(warning) => {
                     warnings.extend(warning);
                     others.push((key.as_str(), without_unit(key, value)));
                 }
                 Err(error) => errors.push(error),
-            }
-            // A prototype cluster may accept `||` between ACL rules, but Tarn does not.
-            if self.is_tarn() && config::canonical(key) == ACL_INCLUDE {
-                warnings.extend(joined_rules_warning(value));
             }
         }
         for futile in config::MirrorConfig::new(configs.iter().cloned()).futile_patterns() {

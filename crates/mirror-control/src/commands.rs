@@ -38,10 +38,10 @@ pub use self::definition::created_ms;
 pub use self::definition::synced_keys;
 pub use self::definition::{AlterOp, CreateMirror, alter_mirror, create_mirror, creators_revision};
 pub(crate) use self::definition::{merged, set_cluster_id};
-pub use self::growth::exclude_topic;
 pub(crate) use self::growth::{
     ConfigChanges, adopt_source_id, grow_topic, set_stopped, sync_configs,
 };
+pub use self::growth::{exclude_topic, with_exclusions};
 pub(crate) use self::plan::NewTopic;
 pub use self::plan::{
     BumpRefusal, DryPlanner, LEADER_EPOCH_MAX, Planner, bump_epochs, bump_members,

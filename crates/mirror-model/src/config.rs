@@ -38,7 +38,7 @@ use tarn_metadata::archive::RETENTION_CONFIG;
 use tarn_metadata::config::{ConfigDef, ConfigValue, split_list};
 use tarn_metadata::{ConfigResource, Image, ResourceType};
 use tarn_security::properties_file::shown_key;
-use tarn_wire::Str;
+use tarn_wire::{STRING_BYTES_MAX, Str};
 
 use self::acl_rules::{ACL_INCLUDE, ACL_SYNC};
 pub use self::broker::BrokerSettings;
@@ -123,8 +123,21 @@ pub fn canonical(key: &str) -> &str {
 /// Checks one key and value of a create or alter. Gives the canonical key.
 pub fn validate(key: &str, value: &str) -> Result<&'static str, InvalidConfig> {
     let def = known(key)?;
+    check_length(key, value)?;
     def.parse(value).map_err(|e| InvalidConfig(e.to_string()))?;
     Ok(def.name)
+}
+
+/// Rejects a value that neither a request nor a metadata record can hold.
+pub fn check_length(key: &str, value: &str) -> Result<(), InvalidConfig> {
+    if value.len() <= STRING_BYTES_MAX {
+        return Ok(());
+    }
+    Err(InvalidConfig(format!(
+        "The value of {} has {} bytes, but a config may have at most {STRING_BYTES_MAX}",
+        shown_key(key),
+        value.len()
+    )))
 }
 
 /// As [`definition`], with the refusal of an unknown key.

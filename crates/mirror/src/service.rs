@@ -4,6 +4,7 @@
 mod answers;
 mod consistent;
 mod control;
+mod deletions;
 pub mod metrics;
 pub mod own;
 
@@ -13,7 +14,6 @@ mod rights;
 mod states;
 mod wanted;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,12 +22,12 @@ use parking_lot::Mutex;
 use tarn_client::ConnectionOptions;
 use tarn_controller::{AlterHook, ConfigChange, ConfigOp, Controller};
 use tarn_coordinator::{NetworkPeers, PeerClient, PeerTransport, TopicCreator};
-use tarn_metadata::{Change, Delta, Image, Membership};
+use tarn_metadata::{Change, Image};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::{self, AlterOp};
 use tarn_mirror_control::cuts::Truncations;
 use tarn_mirror_control::describe::Describer;
-use tarn_mirror_control::durable::{self, DurableWrites};
+use tarn_mirror_control::durable::DurableWrites;
 use tarn_mirror_control::epochs::EpochBumper;
 use tarn_mirror_control::error::{MirrorError, api_error};
 use tarn_mirror_control::history::History;
@@ -36,7 +36,6 @@ use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_control::refresh::Refresher;
 use tarn_mirror_control::revision::{Caller, CallerRevisions, ConnectionRevision, RevisionSetting};
 use tarn_mirror_control::store::StateStore;
-use tarn_mirror_model::accepted::{Acceptance, AcceptedKind};
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{BrokerSettings, DescribedKey, MirrorConfig};
 use tarn_mirror_model::task::{Task, Tasks};
@@ -278,52 +277,6 @@ impl MirrorService {
                  without waiting"
             );
         }
-    }
-
-    /// Keeps the patterns from bringing back the mirror topics that an operator has deleted here.
-    /// They cannot bring back one that the source has lost, and a later topic of its name is new.
-    ///
-    /// Guards M-98.
-    async fn exclude_deleted(&self, before: &Image, image: &Image, delta: &Delta) {
-        let mut deleted: BTreeMap<&Str, Vec<Membership>> = BTreeMap::new();
-        for change in delta.topics.values() {
-            if change.change == Change::Deleted
-                && let Some(member) = before.membership(&change.name)
-                && self.could_return(image, member)
-            {
-                let members = deleted.entry(&member.mirror).or_default();
-                members.push(Membership::clone(member));
-            }
-        }
-        for (mirror, members) in deleted {
-            for member in self.refresher.without_lost(mirror, members).await {
-                let decide = move |image: &Image| {
-                    Ok(commands::exclude_topic(
-                        image,
-                        &member.mirror,
-                        &member.topic,
-                    ))
-                };
-                let decided = self.broker.decide_records(durable::EXCLUDE_DELETED, decide);
-                if let Err(error) = decided.await {
-                    warn!(%error, "cannot add a deleted mirror topic to the exclude list");
-                }
-            }
-        }
-    }
-
-    /// Whether the patterns select a deleted topic whose loss at the source nobody has accepted.
-    fn could_return(&self, image: &Image, member: &Membership) -> bool {
-        let topic = &member.topic;
-        let acceptance = Acceptance::of(image, &member.mirror, member.topic_id);
-        let is_accepted = acceptance.is_some_and(|accepted| accepted.kind == AcceptedKind::Topic);
-        if member.is_wanted() || is_accepted || image.topic(topic).is_some() {
-            return false;
-        }
-        let config = MirrorConfig::of(image, &member.mirror, &self.broker.settings);
-        config
-            .topic_patterns()
-            .is_ok_and(|(include, exclude)| include.matches(topic) && !exclude.matches(topic))
     }
 
     /// Serves one request. Never fails: whatever goes wrong is in the answer, in the caller's

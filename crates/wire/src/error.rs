@@ -1,5 +1,7 @@
 //! The one error type of this crate.
 
+use crate::STRING_BYTES_MAX;
+
 /// Why bytes could not be read as a message, or a message could not be written as bytes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -99,7 +101,10 @@ pub enum WireError {
         /// Version to be written.
         version: i16,
     },
-    /// A string, array or frame is longer than its length field can say.
+    /// A string is longer than [`STRING_BYTES_MAX`].
+    #[error("a string has {0} bytes, but Kafka's protocol allows at most {STRING_BYTES_MAX}")]
+    StringTooLong(usize),
+    /// An array, a byte field or a frame is longer than its length field can say.
     #[error("value of length {0} is too long for its length field")]
     TooLong(usize),
     /// Text that is not an id in Kafka's 22 character form.

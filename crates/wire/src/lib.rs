@@ -54,3 +54,6 @@ pub use protocol_revision::ProtocolRevision;
 pub use reader::Reader;
 pub use records::Records;
 pub use writer::Writer;
+
+/// The longest string of Kafka's protocol and of its metadata records, also in the compact form.
+pub const STRING_BYTES_MAX: usize = 32_767;

@@ -165,7 +165,7 @@ impl Reader {
         };
         match len {
             None => Ok(None),
-            Some(len) if len > i16::MAX as usize => Err(WireError::InvalidLength(len as i64)),
+            Some(len) if len > crate::STRING_BYTES_MAX => Err(WireError::InvalidLength(len as i64)),
             Some(len) => Ok(Some(Str::from_utf8(self.take(len)?)?)),
         }
     }

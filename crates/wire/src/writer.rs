@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::frame::{Frame, Segment};
-use crate::{Records, WireError};
+use crate::{Records, STRING_BYTES_MAX, WireError};
 
 /// Byte fields of at least this size become a segment of their own instead of being copied.
 const SPLICE_BYTES_MIN: usize = 4096;
@@ -161,8 +161,8 @@ impl Writer {
 
     /// A nullable string; `flexible` selects the compact form.
     pub fn nullable_str(&mut self, flexible: bool, value: Option<&[u8]>) -> Result<(), WireError> {
-        if let Some(text) = value.filter(|text| text.len() > i16::MAX as usize) {
-            return Err(WireError::TooLong(text.len()));
+        if let Some(text) = value.filter(|text| text.len() > STRING_BYTES_MAX) {
+            return Err(WireError::StringTooLong(text.len()));
         }
         match (flexible, value) {
             (true, value) => self.compact_len(value.map(|text| text.len() as u64))?,

@@ -104,7 +104,7 @@ fn an_answer_that_cannot_be_encoded_names_its_partitions_and_the_error() {
     let name = Str::from("ä".repeat(20_000));
     let code = ErrorCode::UNKNOWN_SERVER_ERROR;
     let (frame, reason) = answer_frame(ApiKey::LIST_OFFSETS, 9, 1, &listed(name), code).unwrap();
-    assert_eq!(reason, Some(WireError::TooLong(40_000)));
+    assert_eq!(reason, Some(WireError::StringTooLong(40_000)));
     let bytes = frame.to_bytes().unwrap().slice(4..);
     let (header, body) = decode_response_header(bytes, 0).unwrap();
     assert_eq!(header.correlation_id, 9);

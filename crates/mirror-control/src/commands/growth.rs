@@ -174,17 +174,23 @@ pub fn exclude_topic(image: &Image, mirror: &str, topic: &str) -> Vec<Record> {
     if image.topic(topic).is_some() || image.membership(topic).is_some() {
         return Vec::new();
     }
-    let Some(stored) = image.mirror(mirror) else {
-        return Vec::new();
-    };
+    let after = with_exclusions(image, mirror, [topic]);
+    Vec::from_iter(after.map(|after| config_record(mirror, TOPICS_EXCLUDE, Some(&after))))
+}
+
+/// The mirror's exclude list with these topics, if that changes it.
+pub fn with_exclusions<'a>(
+    image: &Image,
+    mirror: &str,
+    topics: impl IntoIterator<Item = &'a str>,
+) -> Option<String> {
     let default = definition(TOPICS_EXCLUDE)
         .and_then(|d| d.default)
         .unwrap_or_default();
-    let before = stored.get(TOPICS_EXCLUDE).map_or(default, |v| v.as_str());
+    let stored = image.mirror(mirror)?.get(TOPICS_EXCLUDE);
+    let before = stored.map_or(default, |v| v.as_str());
     // As a pattern, `a.b` would fail over the member `a-b`.
-    let after = merged(before, &[exactly(topic)], &[]);
-    if split_list(before) == split_list(&after) {
-        return Vec::new();
-    }
-    vec![config_record(mirror, TOPICS_EXCLUDE, Some(&after))]
+    let entries = Vec::from_iter(topics.into_iter().map(exactly));
+    let after = merged(before, &entries, &[]);
+    (split_list(before) != split_list(&after)).then_some(after)
 }

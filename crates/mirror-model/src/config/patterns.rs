@@ -14,7 +14,8 @@ use super::unicode;
 /// Longest single pattern, in bytes.
 pub const PATTERN_LEN_MAX: usize = 4 * 1024;
 
-/// Most patterns of one list.
+/// Most patterns of one list. Only a request can reach this and the next two limits, because a
+/// config is a single string of the protocol.
 pub const PATTERNS_MAX: usize = 10_000;
 
 /// Most bytes of one list, names and expressions together.
@@ -153,7 +154,10 @@ impl Patterns {
             }
             if pattern.len() > PATTERN_LEN_MAX {
                 let start: String = pattern.chars().take(40).collect();
-                return Err(fail(&start, "longer than 4096 bytes"));
+                return Err(fail(
+                    &start,
+                    &format!("longer than {PATTERN_LEN_MAX} bytes"),
+                ));
             }
             if !patterns.names.insert(pattern.to_owned()) {
                 continue;
@@ -463,6 +467,14 @@ mod tests {
             reason.contains("the expressions of the list have 80030 bytes"),
             "{reason}"
         );
+        let reason = Patterns::new(&vec!["a"; PATTERNS_MAX + 1])
+            .unwrap_err()
+            .reason;
+        assert_eq!(reason, "more than 10000 patterns in one list");
+        let reason = Patterns::new(&["a".repeat(PATTERN_LEN_MAX + 1)])
+            .unwrap_err()
+            .reason;
+        assert_eq!(reason, "longer than 4096 bytes");
         let unicode = ["(?u)\\w", "a(?iu:b)*", "(?u:\\pL{3})"];
         for pattern in unicode {
             Patterns::new(&[pattern.repeat(300)]).unwrap();

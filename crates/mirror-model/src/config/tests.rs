@@ -5,6 +5,16 @@ use tarn_types::NodeId;
 use super::*;
 
 #[test]
+fn a_list_is_limited_only_by_the_length_of_a_string() {
+    let names = Vec::from_iter((0..10_000).map(|number| format!("t{number}"))).join(",");
+    validate(TOPICS_INCLUDE, &names[..STRING_BYTES_MAX]).unwrap();
+    assert_eq!(
+        validate(TOPICS_INCLUDE, &names).unwrap_err().to_string(),
+        "The value of mirror.topics.include has 58889 bytes, but a config may have at most 32767"
+    );
+}
+
+#[test]
 fn every_default_is_valid_and_every_alias_leads_to_a_key() {
     for def in KEYS {
         if let Some(default) = def.default {

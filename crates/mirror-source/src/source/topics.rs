@@ -28,8 +28,6 @@ use crate::seam::{
 const CONFIGS_CHUNK: usize = 200;
 /// Topics in one Metadata by name.
 pub(super) const NAMES_CHUNK: usize = 1_000;
-/// Most partitions of one topic that are believed.
-const PARTITIONS_MAX: usize = 100_000;
 /// `DescribeConfigsResponse` source of an entry that was set on the topic itself.
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 /// Longest cluster id that is believed; Kafka's own have 22 characters.
@@ -191,11 +189,8 @@ pub(crate) fn source_topic(topic: &MetadataResponseTopic) -> Result<SourceTopic,
     }
     check_topic_name(&name)
         .map_err(|e| format!("the source returned an invalid topic name: {e}"))?;
-    if topic.partitions.is_empty() || topic.partitions.len() > PARTITIONS_MAX {
-        return Err(format!(
-            "the source reports {} partitions for topic {name}",
-            topic.partitions.len()
-        ));
+    if topic.partitions.is_empty() {
+        return Err(format!("the source reports 0 partitions for topic {name}"));
     }
     let mut partitions: Vec<SourcePartition> = topic
         .partitions
@@ -330,6 +325,13 @@ mod tests {
             partitions: partitions.iter().map(partition).collect(),
             ..Default::default()
         }
+    }
+
+    /// The controller rejects it with its own limit. Left out here, it would count as missing.
+    #[test]
+    fn a_topic_with_more_partitions_than_tarn_allows_is_listed() {
+        let wide = source_topic(&topic("t", &Vec::from_iter(0..=100_000))).unwrap();
+        assert_eq!(wide.partitions.len(), 100_001);
     }
 
     #[test]

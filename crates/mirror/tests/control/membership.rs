@@ -2,7 +2,7 @@
 
 use tarn_mirror::seam::SourceMirror;
 use tarn_wire::messages as m;
-use tarn_wire::{ApiKey, Str, Uuid};
+use tarn_wire::{ApiKey, ErrorCode, Str, Uuid};
 
 use crate::scripted::{SOURCE, Scripted};
 use crate::world::{CLUSTER, MIRROR, World, source_batch};
@@ -225,6 +225,55 @@ async fn a_pause_survives_a_restart_and_every_refresh() {
     assert_eq!(world.state("t").await, "PAUSED");
     assert!(!plane.is_fetching("t", 0));
     assert!(world.produce("t").is_err(), "paused is read-only");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_is_rejected_if_the_exclude_list_has_no_room_for_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = World::start(dir.path(), Scripted::new()).await;
+    // There is room for one more name, with its comma.
+    let names = Vec::from_iter((0..2_978).map(|number| format!("name-{number:05}")));
+    let excluded = names.join(",");
+    let configs = [
+        ("bootstrap.servers", "source:9092"),
+        ("mirror.topics.include", "first,second"),
+        ("mirror.topics.exclude", excluded.as_str()),
+    ];
+    assert_eq!(world.create(MIRROR, &configs).await.error_code, 0);
+    let topics = ["first", "second"].map(Str::from);
+    for topic in &topics {
+        world.plane.topic(topic, 1);
+    }
+    world.add(&["first", "second"]).await;
+    world.until("first", "MIRRORING").await;
+    world.until("second", "MIRRORING").await;
+
+    let (service, image) = (&world.service, world.image());
+    assert!(
+        service
+            .rejected_deletions(&image, &topics[..1])
+            .await
+            .is_empty()
+    );
+    let rejected = service.rejected_deletions(&image, &topics).await;
+    assert!(rejected.keys().eq(&topics), "{rejected:?}");
+    assert!(
+        rejected[&topics[0]].contains("beyond 32767 bytes"),
+        "{rejected:?}"
+    );
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_topic_with_too_many_partitions_is_rejected_with_the_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = World::with_mirror(dir.path(), Scripted::new()).await;
+    world.plane.topic("wide", 100_001);
+    let (_, code, text) = world.add(&["wide"]).await.remove(0);
+    assert_eq!(code, ErrorCode::POLICY_VIOLATION.0, "{text:?}");
+    assert!(text.unwrap().contains("the maximum is 100000"));
+    assert!(world.image().topic("wide").is_none());
     world.stop().await;
 }
 

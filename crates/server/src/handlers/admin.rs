@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tarn_types::NodeId;
 use tarn_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
+use tarn_wire::messages::delete_topics_request::DeleteTopicState;
 use tarn_wire::messages::delete_topics_response::DeletableTopicResult;
 use tarn_wire::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterPartitionReassignmentsRequest,
@@ -33,12 +34,10 @@ pub(crate) async fn delete_topics(
     if call.version < DELETE_BY_ID_FROM {
         request.topics = std::mem::take(&mut request.topic_names)
             .into_iter()
-            .map(
-                |name| tarn_wire::messages::delete_topics_request::DeleteTopicState {
-                    name: Some(name),
-                    ..Default::default()
-                },
-            )
+            .map(|name| DeleteTopicState {
+                name: Some(name),
+                ..Default::default()
+            })
             .collect();
     }
     if !node.live.deletes_topics {
@@ -65,9 +64,43 @@ pub(crate) async fn delete_topics(
             ..DeleteTopicsResponse::default()
         };
     }
-    let response = mutation_quota::delete_topics(node, call, request).await;
+    let rejected = take_rejected_by_mirrors(node, &mut request).await;
+    let mut response = mutation_quota::delete_topics(node, call, request).await;
     node.wait_applied().await;
+    response.responses.extend(rejected);
     response
+}
+
+/// Takes the topics out of the request that their mirror would copy again after the deletion.
+async fn take_rejected_by_mirrors(
+    node: &Node,
+    request: &mut DeleteTopicsRequest,
+) -> Vec<DeletableTopicResult> {
+    let Some(mirror) = &node.mirror else {
+        return Vec::new();
+    };
+    let image = node.image();
+    let name_of = |topic: &DeleteTopicState| {
+        let by_id = || Some(image.topic_by_id(&topic.topic_id)?.name.clone());
+        topic.name.clone().or_else(by_id)
+    };
+    let names = Vec::from_iter(request.topics.iter().filter_map(name_of));
+    let reasons = mirror.service.rejected_deletions(&image, &names).await;
+    let mut rejected = Vec::new();
+    request.topics.retain(|topic| {
+        let Some(reason) = name_of(topic).and_then(|name| reasons.get(&name)) else {
+            return true;
+        };
+        rejected.push(DeletableTopicResult {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            error_code: ErrorCode::POLICY_VIOLATION.0,
+            error_message: Some(reason.clone()),
+            ..DeletableTopicResult::default()
+        });
+        false
+    });
+    rejected
 }
 
 /// CreatePartitions (37). Refused for mirror topics: their partitions follow the source.

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use tarn_admin::RestoreOptions;
 use tarn_admin::brokers::{Brokers, Key, Result};
 use tarn_admin::overlap::overlap;
+use tarn_admin::{AdminError, RestoreOptions};
 use tarn_client::Bound;
 use tarn_mirror_model::topic_definition::TopicDefinition;
 use tarn_mirror_model::undo::{Cause, KEEPING_CONFIGS, Keeping, Loss};
@@ -18,11 +18,25 @@ use crate::undo::context::STAGING_CONFIGS;
 
 /// Restores are planned under another prefix than they get, because a staging topic may be left.
 const PLANNING_PREFIX: &str = "tarn-undo.plan.";
+/// The longest name that leaves room for [`PLANNING_PREFIX`] in the name of a topic.
+const TOPIC_NAME_LEN_MAX: usize = 234;
 /// The size of the fetch from which that of a mirror partition is estimated.
 const SAMPLE_BYTES: i32 = 64 << 10;
 /// Kafka's default of `retention.ms`. The defaults of the other configs limit nothing.
 const DEFAULT_RETENTION_MS: &str = "604800000";
 const RETENTION: &str = "retention.ms";
+
+/// Rejects a topic of which no staging topic can be planned.
+pub(crate) fn check_name_length(topic: &str) -> Result<()> {
+    if topic.len() <= TOPIC_NAME_LEN_MAX {
+        return Ok(());
+    }
+    Err(AdminError::Precondition(format!(
+        "An undo needs a topic name of at most {TOPIC_NAME_LEN_MAX} characters, but {topic} has \
+         {}. Select only the other topics",
+        topic.len()
+    )))
+}
 
 pub(crate) fn restore_options(time_ms: i64, since_ms: Option<i64>) -> RestoreOptions {
     let configs = STAGING_CONFIGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -235,6 +249,17 @@ mod tests {
     use tarn_wire::messages::mirror_archive_response::ArchivedConfig;
 
     use super::*;
+
+    #[test]
+    fn an_undo_accepts_exactly_the_names_that_have_room_for_its_prefix() {
+        for length in [TOPIC_NAME_LEN_MAX, TOPIC_NAME_LEN_MAX + 1] {
+            let topic = "t".repeat(length);
+            let planned = tarn_metadata::check_topic_name(&format!("{PLANNING_PREFIX}{topic}"));
+            assert_eq!(check_name_length(&topic).is_ok(), planned.is_ok());
+        }
+        let error = check_name_length(&"t".repeat(249)).unwrap_err().to_string();
+        assert!(error.contains("at most 234 characters"), "{error}");
+    }
 
     #[test]
     fn a_policy_that_the_mirror_does_not_copy_has_not_changed() {

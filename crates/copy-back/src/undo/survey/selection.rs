@@ -9,7 +9,7 @@ use tarn_wire::Str;
 
 use crate::undo::checkpoint::Checkpoint;
 use crate::undo::context::{STAGING_PREFIX, UndoOptions, UndoScope, parse};
-use crate::undo::survey::losses::restore_options;
+use crate::undo::survey::losses::{check_name_length, restore_options};
 
 /// The state that all topics of a run are in.
 pub(crate) enum Standing {
@@ -127,6 +127,7 @@ pub(crate) async fn select(
         known.iter().chain(deleted.keys()).map(String::as_str),
         admin.events(),
     )?;
+    chosen.iter().try_for_each(|name| check_name_length(name))?;
     deleted.retain(|name, _| chosen.contains(name));
     let removed = description
         .rows
