@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::action::{PointChoice, TopicChange};
 use crate::client::Admin;
-use crate::error::{AdminError, ErrorKind};
+use crate::error::AdminError;
 use crate::format::known;
 use crate::retry::POLL;
 
@@ -261,7 +261,7 @@ impl Admin {
             let attempt = self.ask_coordinator(target, action, change);
             let attempt = timeout(ATTEMPT_LIMIT, attempt).await;
             match attempt.map_err(late).flatten() {
-                Err(e) if e.kind() == ErrorKind::Unavailable && began.elapsed() < limit => {
+                Err(e) if e.is_retriable() && began.elapsed() < limit => {
                     sleep(POLL).await;
                 }
                 done => {

@@ -1,15 +1,22 @@
 //! Why a workflow fails. Every message is complete and can be shown to an operator as it is.
 
 use serde::Serialize;
-use tarn_client::ClientError;
+use tarn_client::{ClientError, ConnectFault};
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
+
+// The numbers of the protocol revision of April 2026.
+const UNKNOWN_MIRROR: ErrorCode = ErrorCode(136);
+const MIRROR_AUTHORIZATION_FAILED: ErrorCode = ErrorCode(143);
 
 /// A failed workflow, or a failed step of one.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AdminError {
-    /// The bootstrap servers cannot be reached.
-    #[error("Cannot reach the cluster at {bootstrap}: {source}")]
+    /// The bootstrap servers cannot be reached, or they reject the login.
+    #[error(
+        "Cannot {} the cluster at {bootstrap}: {source}",
+        reach_or_log_in(source)
+    )]
     Unreachable {
         /// The addresses, as given.
         bootstrap: String,
@@ -94,6 +101,19 @@ fn topic_or_topics(names: &[String]) -> &'static str {
     if names.len() == 1 { "Topic" } else { "Topics" }
 }
 
+fn reach_or_log_in(error: &ClientError) -> &'static str {
+    if error.fault() == ConnectFault::Rejected {
+        "log in to"
+    } else {
+        "reach"
+    }
+}
+
+/// Whether the credentials or the request are at fault, and not the availability of the cluster.
+fn is_rejection(error: &ClientError) -> bool {
+    error.fault() != ConnectFault::NoResponse || error.code().is_some_and(|it| !it.is_retriable())
+}
+
 /// The class of an [`AdminError`], from which a front end derives an exit code or a status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -127,15 +147,24 @@ impl AdminError {
     pub fn kind(&self) -> ErrorKind {
         use AdminError::*;
         match self {
+            Unreachable { source, .. } | BrokerUnreachable(_, source) | Client(source)
+                if is_rejection(source) =>
+            {
+                ErrorKind::Rejected
+            }
             Unreachable { .. } | BrokerUnreachable(..) | Client(_) | Retriable(_) => {
                 ErrorKind::Unavailable
             }
             Rejected { code, .. } if code.is_retriable() => ErrorKind::Unavailable,
-            Rejected { .. } | Precondition(_) | Unsupported(_) | UnknownAction(_) => {
-                ErrorKind::Rejected
+            Rejected { code, .. } if *code == UNKNOWN_MIRROR => ErrorKind::NotFound,
+            Rejected { .. }
+            | HiddenMirror(_)
+            | Precondition(_)
+            | Unsupported(_)
+            | UnknownAction(_) => ErrorKind::Rejected,
+            UnknownMirror(_) | UnknownTopics(_) | NotAtSource(_) | NoMatch(_) | NotFound(_) => {
+                ErrorKind::NotFound
             }
-            UnknownMirror(_) | HiddenMirror(_) | UnknownTopics(_) | NotAtSource(_) | NoMatch(_)
-            | NotFound(_) => ErrorKind::NotFound,
             InvalidArgument(_) => ErrorKind::Usage,
             NotReached(_) => ErrorKind::NotReached,
             NotReady(_) => ErrorKind::NotReady,
@@ -147,7 +176,6 @@ impl AdminError {
 
     /// Whether a broker, in the protocol revision of April 2026, denied a permission.
     pub fn is_denial(&self) -> bool {
-        const MIRROR_AUTHORIZATION_FAILED: ErrorCode = ErrorCode(143);
         let denials = [
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
             ErrorCode::GROUP_AUTHORIZATION_FAILED,
@@ -165,9 +193,13 @@ impl AdminError {
         }
     }
 
-    /// Whether a retry may succeed.
+    /// Whether a workflow tries the step again. A login that has succeeded before may fail only
+    /// briefly, for example while an identity provider restarts.
     pub fn is_retriable(&self) -> bool {
-        self.kind() == ErrorKind::Unavailable
+        matches!(
+            self,
+            AdminError::Client(_) | AdminError::BrokerUnreachable(..)
+        ) || self.kind() == ErrorKind::Unavailable
     }
 
     /// For steps that are retried whatever their error is.

@@ -85,7 +85,7 @@ impl Admin {
         mirror: Option<&str>,
         topics: &Topics,
     ) -> Result<Vec<MirrorGroups>, AdminError> {
-        let mirrors = self.list(mirror).await?;
+        let mirrors = self.find(mirror).await?;
         let mut chosen = None;
         if *topics != Topics::All {
             let rows = self.describe(mirror).await?.rows;

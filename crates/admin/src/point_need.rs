@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::action::PointChoice;
 use crate::brokers::Brokers;
 use crate::client::Admin;
-use crate::error::{AdminError, ErrorKind};
+use crate::error::AdminError;
 use crate::topics::Topics;
 
 /// How long the tool looks for a sign itself. A broker that hangs must not block a failover.
@@ -40,7 +40,7 @@ impl Admin {
                 let found = timeout(SEARCH_LIMIT, self.finds_sign(mirror)).await;
                 Ok(!matches!(found, Ok(Ok(false))))
             }
-            Err(error) if error.kind() == ErrorKind::Unavailable => Err(error),
+            Err(error) if error.is_retriable() => Err(error),
             // The failover itself is rejected too, with the error of its own request.
             Err(_) => Ok(false),
         }

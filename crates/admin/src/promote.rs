@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 use tarn_client::{Cluster, MetadataTopics};
 use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::promotion::PromoteAction;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::{Request, Str, Uuid, messages as m};
 
@@ -191,7 +192,7 @@ impl Admin {
                 options.deadline, options.quiet_period
             )));
         }
-        let description = self.describe(Some(mirror)).await?;
+        let description = self.describe_existing(mirror).await?;
         let mut rows = self.select_partitions(mirror, description.rows.clone(), topics)?;
         let is_committed = rows.iter().all(PartitionRow::is_removed);
         let is_required = self.policy(mirror).await?.require_check;
@@ -601,7 +602,10 @@ impl<'a> Promotion<'a> {
 /// What to do about records that only the source has. Scripts get the released text.
 fn late_records_text(mirror: &str, is_brief: bool) -> String {
     let remedy = match is_brief {
-        true => format!("then save the records: tarn mirror salvage {mirror} --all"),
+        true => format!(
+            "then save the records: {}",
+            Command::mirror(Subcommand::Salvage, mirror).on_all_topics()
+        ),
         false => "produce the records to the destination again.".to_owned(),
     };
     format!("These offsets are only at the source. Stop their producers, and {remedy}")

@@ -221,10 +221,7 @@ impl Admin {
         mirror: Option<&str>,
         topics: &Topics,
     ) -> Result<Status, AdminError> {
-        let listed = match self.list(mirror).await {
-            Err(AdminError::UnknownMirror(name)) => return Err(self.why_unlisted(name).await),
-            listed => listed?,
-        };
+        let listed = self.find(mirror).await?;
         let mut description = self.describe(mirror).await?;
         let verdicts = overlap(listed.iter().map(|row| {
             let own = description.of_mirror(&row.mirror);
@@ -256,6 +253,23 @@ impl Admin {
             Ok::<(), AdminError>(())
         };
         let _ = tokio::time::timeout(HINT_WAIT_MAX, find).await;
+    }
+
+    /// As [`Admin::list`], but it tells a missing mirror from one that the caller may not describe.
+    pub async fn find(&self, mirror: Option<&str>) -> Result<Vec<MirrorRow>, AdminError> {
+        match self.list(mirror).await {
+            Err(AdminError::UnknownMirror(name)) => Err(self.why_unlisted(name).await),
+            listed => listed,
+        }
+    }
+
+    /// As [`Admin::describe`], which has no rows and no error for a missing or hidden mirror.
+    pub(crate) async fn describe_existing(&self, mirror: &str) -> Result<Description, AdminError> {
+        let description = self.describe(Some(mirror)).await?;
+        if description.rows.is_empty() {
+            self.find(Some(mirror)).await?;
+        }
+        Ok(description)
     }
 
     /// A list omits the mirrors that the caller may not describe. This request rejects the caller

@@ -217,6 +217,7 @@ async fn gather(
         loop {
             let page = match admin.call_own_at(broker, &request).await {
                 Ok(page) => page,
+                Err(error) if mirror.is_some() && error.is_denial() => return Err(error),
                 Err(error) => {
                     problems.push(missing(broker, &error.to_string()));
                     break;

@@ -114,7 +114,7 @@ pub async fn plan<'a>(
     options: UndoOptions,
 ) -> Result<Undo<'a>> {
     let denial = marks::probe(admin, mirror).await?;
-    let row = admin.list(Some(mirror)).await?.remove(0);
+    let row = admin.find(Some(mirror)).await?.remove(0);
     let description = admin.describe(Some(mirror)).await?;
     let mut stored = read_stored(admin, mirror, &options).await?;
     let abandoned = match options.force {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tarn_client::operations::{ResourceError, ResourceResult, Route};
-use tarn_client::{Cluster, ConnectFault, Handle, MetadataTopics, text_cut};
+use tarn_client::{Cluster, Handle, MetadataTopics, text_cut};
 use tarn_security::ClientSecurity;
 use tarn_types::NodeId;
 use tarn_wire::{ApiKey, ErrorCode, Request, Str};
@@ -95,9 +95,6 @@ impl ClusterAdmin {
                     events,
                 })
             }
-            Err(error) if error.fault() == ConnectFault::Rejected => Err(AdminError::Precondition(
-                format!("Cannot log in to the cluster at {bootstrap}: {error}"),
-            )),
             Err(error) => Err(AdminError::Unreachable {
                 bootstrap: bootstrap.into(),
                 source: error.into(),

@@ -6,7 +6,7 @@ use super::{ChangePlan, FAILOVER_DESCRIBE_LIMIT};
 use crate::action::PointChoice;
 use crate::client::Admin;
 use crate::consistent::Consistency;
-use crate::error::{AdminError, ErrorKind};
+use crate::error::AdminError;
 use crate::topics::Topics;
 
 impl ChangePlan {
@@ -53,7 +53,7 @@ impl ChangePlan {
 
     /// Adds the ways to go on to an error of the mirror's coordinator.
     pub(super) fn with_ways_on(&self, error: AdminError) -> AdminError {
-        if error.kind() != ErrorKind::Unavailable {
+        if !error.is_retriable() {
             return error;
         }
         let reason = &error.to_string();

@@ -129,7 +129,7 @@ impl Session<'_> {
     }
 
     async fn show_config(&self, mirror: &str) -> Result<(), CliError> {
-        self.step(self.admin.list(Some(mirror))).await?;
+        self.step(self.admin.find(Some(mirror))).await?;
         let mut configs = self.step(self.admin.config_rows(mirror)).await?;
         configs.retain(|it| it.is_set || self.console.layout == Layout::Full);
         configs.sort_by_key(|it| !it.is_set);

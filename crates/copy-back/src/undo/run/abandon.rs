@@ -146,7 +146,7 @@ pub async fn plan_abandonment<'a>(
     if !admin.is_tarn() {
         return Err(AdminError::Unsupported("an undo"));
     }
-    let row = admin.list(Some(mirror)).await?.remove(0);
+    let row = admin.find(Some(mirror)).await?.remove(0);
     let description = admin.describe(Some(mirror)).await?;
     let stored = read_stored(admin, mirror, &options).await?;
     let reported = marks::reported(&description);
