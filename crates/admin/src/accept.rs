@@ -295,9 +295,9 @@ impl Admin {
             };
             if began.elapsed() >= limit {
                 return Err(AdminError::NotReached(format!(
-                    "The deletion is accepted, but {} is not healthy yet. See tarn mirror status \
-                     {mirror}",
-                    open.topic
+                    "The deletion is accepted, but {} is not healthy yet. See {}",
+                    open.topic,
+                    Command::mirror(Subcommand::Status, mirror)
                 )));
             }
             tokio::time::sleep(POLL).await;

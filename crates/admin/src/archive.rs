@@ -8,7 +8,7 @@ use tarn_metadata::ARCHIVE_FORMAT;
 use tarn_metadata::archive::{DURABLE_ARCHIVE_FORMAT, RETENTION_CONFIG};
 use tarn_mirror_model::accepted::Acceptances;
 use tarn_mirror_model::archive::{ArchiveAction, UNDO_TOPIC_PREFIX};
-use tarn_mirror_model::remedy::{Command, Subcommand, quoted};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_wire::Str;
 use tarn_wire::messages::mirror_archive_response::ArchiveTopic;
 use tarn_wire::messages::{MirrorArchiveRequest, MirrorArchiveResponse};
@@ -212,9 +212,10 @@ impl Admin {
             for file in saved.truncations {
                 if topics.contains(&file.topic) && file.records > 0 {
                     texts.insert(format!(
-                        "The brokers have saved records of {1}. To erase them: tarn mirror \
-                         truncated delete {0} {1}",
-                        file.mirror, file.topic
+                        "The brokers have saved records of {}. To erase them: {}",
+                        file.topic,
+                        Command::mirror(Subcommand::DeleteTruncated, &file.mirror)
+                            .on_topics([&file.topic])
                     ));
                 }
             }
@@ -233,9 +234,10 @@ impl Admin {
                 let original = topic.strip_prefix(&prefix);
                 if prefix != UNDO_TOPIC_PREFIX && original.is_some_and(|it| topics.contains(it)) {
                     texts.insert(format!(
-                        "A drill has the copy {topic}. To erase it: tarn mirror drill delete \
-                         {mirror} --prefix {}",
-                        quoted(&prefix)
+                        "A drill has the copy {topic}. To erase it: {}",
+                        Command::mirror(Subcommand::DeleteDrill, mirror)
+                            .option("--prefix", &prefix)
+                            .full_line()
                     ));
                 }
             }

@@ -6,6 +6,7 @@ use std::fmt;
 use tarn_mirror_model::notice::{Attention, Cause, Notice, SourceRule, Subject};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::subject;
+use tarn_types::one_line;
 
 use crate::describe::{NoticeRow, PartitionRow};
 use crate::format::{known, utc};
@@ -75,7 +76,7 @@ impl Problem {
     fn new(mirror: &str, text: &str) -> Problem {
         Problem {
             mirror: mirror.into(),
-            text: text.replace(char::is_control, " "),
+            text: one_line(text),
         }
     }
 

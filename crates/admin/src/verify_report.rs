@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use tarn_mirror_model::verify::{SIDES, Totals, difference_text};
 use tarn_records::BatchHeader;
+use tarn_types::one_line;
 use tarn_wire::ErrorCode;
 use tarn_wire::messages::verify_mirror_response::{BatchDifference, VerifiedPartition};
 
@@ -134,8 +135,7 @@ impl VerifyReport {
                 }
                 different.push(text);
             } else if it.error_code != 0 {
-                let reason = it.error_message.as_deref().unwrap_or_default();
-                let reason = reason.replace(char::is_control, " ");
+                let reason = one_line(it.error_message.as_deref().unwrap_or_default());
                 incomplete.push(format!("{name} could not be compared: {reason}"));
             }
         }

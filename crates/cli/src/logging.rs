@@ -7,8 +7,12 @@ use std::io::IsTerminal;
 
 use tarn_admin::AdminError;
 use tarn_security::ClientSecurity;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, fmt, layer::SubscriberExt as _, reload};
+
+use crate::output::escape_controls;
 
 /// Environment variable with a filter such as `info,tarn_mirror=debug`; it overrides the level that
 /// the command asks for.
@@ -30,6 +34,18 @@ pub(crate) enum LogFormat {
     Json,
 }
 
+/// Writes the message and the fields of an event so that no value can begin a line or control a
+/// terminal. A log statement therefore escapes nothing.
+struct EscapedFields;
+
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'w>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        out.write_str(&escape_controls(&text, &[]))
+    }
+}
+
 /// Sets up the log of the process. `level` applies unless [`FILTER_VARIABLE`] holds a valid filter;
 /// the levels can be changed later. A second call changes nothing.
 pub(crate) fn start(format: LogFormat, level: &str) {
@@ -41,7 +57,11 @@ pub(crate) fn start(format: LogFormat, level: &str) {
     let outcome = match format {
         LogFormat::Text => Registry::default()
             .with(filter)
-            .with(lines.with_ansi(std::io::stderr().is_terminal()))
+            .with(
+                lines
+                    .with_ansi(std::io::stderr().is_terminal())
+                    .fmt_fields(EscapedFields),
+            )
             .try_init(),
         LogFormat::Json => Registry::default()
             .with(filter)
@@ -95,6 +115,21 @@ mod tests {
     use tracing::Level;
 
     use super::*;
+
+    #[test]
+    fn no_value_can_forge_a_line_of_the_log() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = fmt::layer().with_writer(file.reopen().unwrap());
+        let lines = lines.with_ansi(false).fmt_fields(EscapedFields);
+        tracing::subscriber::with_default(Registry::default().with(lines), || {
+            let id = "a\nFORGED\r\u{1b}[2J";
+            let _span = tracing::info_span!("group", %id).entered();
+            tracing::info!(member = %id, quoted = id, "{id} expired");
+        });
+        let log = std::fs::read_to_string(file.path()).unwrap();
+        assert!(!log.trim_end().contains(char::is_control), "{log}");
+        assert_eq!(log.matches(r"a\nFORGED").count(), 4, "{log}");
+    }
 
     /// Whether the filter passes the debug events of the offsets and of the archive.
     fn debug_events(filter: &str) -> (bool, bool) {

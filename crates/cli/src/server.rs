@@ -63,7 +63,9 @@ pub(crate) fn main(arguments: &ServerArguments) -> ExitCode {
             config
         }
         Err(e) => {
-            tracing::error!("{e}");
+            for problem in e.to_string().lines() {
+                tracing::error!("{problem}");
+            }
             return ExitCode::from(1);
         }
     };

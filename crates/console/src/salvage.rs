@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tarn_admin::salvage::{SalvageOptions, SalvageReport};
 use tarn_admin::{Admin, AdminError, Topics};
+use tarn_mirror_model::remedy::Command;
 
 use crate::action::ActionRequest;
 use crate::error::ApiError;
@@ -51,8 +52,8 @@ pub(crate) async fn run(
     *report = summary(&salvaged);
     if salvaged.records > 0 {
         report["nextSteps"] = json!([format!(
-            "The saved records are not replicated. Export them: tarn mirror truncated export \
-             {mirror} --salvaged --output FILE"
+            "The saved records are not replicated. Export them: {}",
+            Command::export_salvaged(mirror)
         )]);
     }
     salvaged.outcome()

@@ -1,6 +1,7 @@
 //! What would be missing or different after a failover, apart from the lag. A promote stops at a
 //! blocking finding; a disaster failover only reports it.
 
+use tarn_types::one_line;
 use tarn_wire::Str;
 use tarn_wire::messages::describe_mirror_loss_response::FailoverFinding;
 use tarn_wire::messages::promote_mirror_topics_response::PromotionFinding;
@@ -90,7 +91,7 @@ impl Finding {
         Finding {
             kind,
             topic: None,
-            text: text.as_ref().replace(char::is_control, " "),
+            text: one_line(text.as_ref()),
             blocking: false,
         }
     }

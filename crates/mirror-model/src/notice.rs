@@ -10,13 +10,14 @@ mod page;
 mod rules;
 
 use tarn_security::acl::Resource;
-use tarn_types::NodeId;
+use tarn_types::{NodeId, one_line};
 use tarn_wire::Str;
 use tarn_wire::messages::describe_mirrors_response::MirrorNotice;
 
 pub use self::interruptions::{PartitionRule, SourceRule};
 pub use self::rules::{Attention, Cause, Promote, Rule, Visibility};
 use crate::findings::{Finding, FindingKind};
+use crate::remedy::{Command, Subcommand};
 
 /// What a notice is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,7 +120,7 @@ impl Notice {
             (_, Subject::Partition(..)) => format!("Partition {item}"),
             (_, Subject::Mirror(_) | Subject::Broker(_)) => format!("{item} ({})", self.kind),
         };
-        format!("{label}: {}", self.text).replace(char::is_control, " ")
+        one_line(&format!("{label}: {}", self.text))
     }
 
     /// What a caller must be allowed to describe to see the text in a readiness check.
@@ -181,7 +182,7 @@ pub const RECREATED_TEXT: &str = "The source topic was re-created";
 /// What to do about a topic that the source has lost. It discards the records of neither cluster.
 pub fn lost_topic_remedy(mirror: &str, topic: &str) -> String {
     format!(
-        "Tarn has the only copy of its records. To see what an undo would return: tarn mirror undo \
-         {mirror} {topic} --dry-run"
+        "Tarn has the only copy of its records. To see what an undo would return: {}",
+        Command::mirror(Subcommand::Undo, mirror).on_topics([topic])
     )
 }

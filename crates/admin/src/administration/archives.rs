@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use tarn_mirror_model::archive::ArchiveAction;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 use tarn_types::NodeId;
 use tarn_wire::messages::MirrorArchiveRequest;
@@ -28,13 +29,14 @@ fn last_copies(saved: &[Truncation], drained: &[i32]) -> Vec<Effect> {
     }
     records.retain(|_, records| *records > 0);
     let effects = records.into_iter().map(|((mirror, is_salvaged), records)| {
-        let (noun, option) = match is_salvaged {
-            true => ("salvaged record", " --salvaged"),
-            false => ("truncated record", ""),
+        let export = Command::mirror(Subcommand::ExportTruncated, mirror);
+        let (noun, export) = match is_salvaged {
+            true => ("salvaged record", export.with("--salvaged")),
+            false => ("truncated record", export),
         };
         EffectKind::LastCopy.with(format!(
             "Only the drained brokers have {} of mirror {mirror}, which a drain does not move. \
-             Before you stop them, save those with tarn mirror truncated export {mirror}{option}",
+             Before you stop them, save those with {export}",
             count(records, noun)
         ))
     });

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use tarn_mirror_model::brief::{LISTED_MAX, by_topic, names};
 use tarn_mirror_model::words::count;
+use tarn_types::one_line;
 
 use super::{ClusterPlan, GroupBounds, ResourceKind, TopicRecords};
 use crate::format::span;
@@ -119,7 +120,7 @@ impl ClusterPlan {
             lines.push(format!("To start: {command}"));
         }
         // Names come from other clusters.
-        let printable = lines.iter().map(|line| line.replace(char::is_control, " "));
+        let printable = lines.iter().map(|line| one_line(line));
         Vec::from_iter(printable).join("\n  ") + "\n"
     }
 

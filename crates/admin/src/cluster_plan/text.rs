@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use tarn_mirror_model::words::count;
+use tarn_types::one_line;
 
 use super::{Append, ClusterPlan, GroupBounds, ResourceKind, Space, TopicRecords};
 use crate::format::span;
@@ -22,7 +23,7 @@ struct Lines {
 impl Lines {
     /// Names come from other clusters, so control characters become spaces.
     fn push(&mut self, line: &str) {
-        self.lines.push(line.replace(char::is_control, " "));
+        self.lines.push(one_line(line));
     }
 
     /// Adds a sentence for each of the first rows, and counts the others.
@@ -112,7 +113,7 @@ impl ClusterPlan {
     /// The heading and the indented [`ClusterPlan::lines`], or a single line for a brief plan.
     pub fn text(&self, rows_max: usize) -> String {
         let separator = if self.is_brief { " " } else { "\n  " };
-        let target = self.target.replace(char::is_control, " ");
+        let target = one_line(&self.target);
         let lines = self.lines(rows_max).join(separator);
         format!("Plan for {target}:{separator}{lines}\n")
     }

@@ -7,6 +7,7 @@ use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::acl_rules::{AclRules, Selection};
 use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_mirror_model::notice::Cause;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::state::MirrorState;
 
 use super::effect::EffectKind::{LastCopy, Protection, UndoneByMirror, Unknown};
@@ -174,8 +175,9 @@ impl Mirrors {
             if !own.is_empty() {
                 effects.push(Protection.with(format!(
                     "Mirror {name} adds {} to mirror.topics.exclude, unless the source has deleted \
-                     it too. To mirror such a topic again: tarn mirror add {name} TOPIC",
-                    listed(&own)
+                     it too. To mirror such a topic again: {}",
+                    listed(&own),
+                    Command::mirror(Subcommand::Add, name).on_topics(["TOPIC"])
                 )));
             }
             if !others.is_empty() && !mirror.has_taken_over() {
@@ -277,7 +279,8 @@ fn deleted_copy(copy: Option<(&str, CopyState)>, topics: &str) -> Effect {
         )),
         Some((mirror, CopyState::LostAtSource)) => LastCopy.with(format!(
             "This is the last copy of {topics}, which the source has lost. To see what an undo \
-             would return: tarn mirror undo {mirror} TOPIC --dry-run"
+             would return: {}",
+            Command::mirror(Subcommand::Undo, mirror).on_topics(["TOPIC"])
         )),
         Some((mirror, CopyState::FailedOver)) => LastCopy.with(format!(
             "This may be the last copy of what was written to {topics} since the failover of \

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_mirror_model::brief::{by_topic, names};
 use tarn_mirror_model::promotion::FenceState;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::{count, subject};
 
 use super::{ChangePlan, ChangeReport};
@@ -86,7 +87,9 @@ impl ChangePlan {
                 false => "For the loss and the end of the copy (LOCAL-END)",
             };
             let mirror = &self.change.mirror;
-            heading += &format!(" {content}: tarn mirror history {mirror} --kind failover --full");
+            let history =
+                Command::mirror(Subcommand::History, mirror).with("--kind failover --full");
+            heading += &format!(" {content}: {history}");
             let preview = self.expected.loss.as_ref();
             if !preview.is_some_and(|preview| loss.repeats(preview)) {
                 cost.extend(loss.brief_headline());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tarn_mirror_model::consistent::ConsistentAction;
 use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::promotion::FenceState;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tokio::time::timeout;
 
 use super::{ChangePlan, ChangeReport, NAMES_PER_REQUEST};
@@ -272,7 +273,10 @@ impl Admin {
         if report.topics.is_empty() || has_failback == Ok(true) {
             return match timeout(VERDICT_LIMIT, self.verdict(mirror)).await {
                 Ok(Ok(verdict)) => verdict.next_steps,
-                _ => vec![format!("See tarn mirror status {mirror}")],
+                _ => vec![format!(
+                    "See {}",
+                    Command::mirror(Subcommand::Status, mirror)
+                )],
             };
         }
         let steps = NextSteps {

@@ -3,7 +3,7 @@
 //! The check asks whether a failover of the whole mirror would work without the source. A promotion
 //! has the source and waits for it, so not everything that harms a failover harms a promotion.
 
-use tarn_mirror_model::remedy::Remedy;
+use tarn_mirror_model::remedy::{Command, Remedy, Subcommand};
 
 use crate::check::{CheckItem, CheckStatus, Item};
 use crate::error::AdminError;
@@ -133,9 +133,10 @@ impl Gate {
             return Ok(());
         }
         Err(AdminError::NotReady(format!(
-            "Not promoted: mirror {mirror} is not ready.\n  {}\nNothing was changed. tarn mirror \
-             check {mirror} shows the remedies. {OVERRIDES}.",
-            self.reasons.join("\n  ")
+            "Not promoted: mirror {mirror} is not ready.\n  {}\nNothing was changed. {} shows the \
+             remedies. {OVERRIDES}.",
+            self.reasons.join("\n  "),
+            Command::mirror(Subcommand::Check, mirror)
         )))
     }
 }

@@ -8,7 +8,7 @@ use tarn_mirror_model::config::exclusions::{MIN_ISR, is_excluded_by_default};
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::policy::POLICY_FORMAT;
 use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE};
-use tarn_mirror_model::remedy::quoted;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_security::acl::{self, AclResourceType};
 use tarn_types::topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
@@ -65,21 +65,21 @@ pub(super) fn grants(request: &SetupRequest, facts: &Facts) -> Vec<Grant> {
     let principal = format!("User:{}", request.user.as_deref().unwrap_or("NAME"));
     let grant = |permission: &Permission| {
         let operations = Vec::from_iter(permission.operations.iter().map(ToString::to_string));
-        let resource = match permission.resource.kind {
-            AclResourceType::Topic => "--topic '*'",
-            AclResourceType::Group => "--group '*'",
-            AclResourceType::TransactionalId => "--transactional-id '*'",
+        let create = Command::new(Subcommand::CreateAcl)
+            .option("--principal", &principal)
+            .option("--operation", &operations.join(",").to_lowercase());
+        let create = create.with(match permission.resource.kind {
+            AclResourceType::Topic => "--topic *",
+            AclResourceType::Group => "--group *",
+            AclResourceType::TransactionalId => "--transactional-id *",
             _ => "--cluster",
-        };
+        });
+        let create = create.option("-b", &request.source);
         Grant {
             purpose: permission.purpose,
-            command: format!(
-                "tarn acl create --principal {} --operation {} {resource} -b {} --command-config \
-                 source-admin.properties",
-                quoted(&principal),
-                operations.join(",").to_lowercase(),
-                quoted(&request.source),
-            ),
+            command: create
+                .with("--command-config source-admin.properties")
+                .full_line(),
         }
     };
     facts.source.denied.iter().map(grant).collect()
@@ -146,7 +146,8 @@ fn lower_min_isr(facts: &Facts) -> Option<String> {
     }
     let mut text = format!(
         "The source's brokers have a higher {MIN_ISR}, so check --strict will fail. To give the \
-         destination the same, run tarn cluster config --set {MIN_ISR}={wanted}."
+         destination the same, run {}.",
+        Command::new(Subcommand::ConfigureCluster).set(MIN_ISR, &wanted.to_string())
     );
     let mut topics = facts.selected();
     if topics.any(|(_, topic)| destination.replicas_of(topic) == wanted) {

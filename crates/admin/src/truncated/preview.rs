@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde::Serialize;
 use tarn_client::MetadataTopics;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::task::join_all;
 use tarn_types::NodeId;
 use tarn_wire::messages::PreviewMirrorCutsRequest;
@@ -89,9 +90,10 @@ impl TruncationPreview {
         if rows.any(|row| row.obstacle.is_some() && row.records > Some(0)) {
             problems.push(format!(
                 "This cluster has records that the source does not have. If they were written \
-                 after a failover, return them to Kafka first: tarn mirror failback {} --all \
-                 --dry-run",
-                self.mirror
+                 after a failover, return them to Kafka first: {}",
+                Command::mirror(Subcommand::Failback, &self.mirror)
+                    .on_all_topics()
+                    .with("--dry-run")
             ));
         }
         for row in &self.partitions {

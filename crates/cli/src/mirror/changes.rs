@@ -7,6 +7,7 @@ use tarn_admin::{
     PromoteOptions, PromotePlan, Situation, TopicChange, brief_finding_lines, finding_lines,
 };
 use tarn_mirror_model::brief;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
 use super::arguments::{Add, Failover, Promote, Reversible, Target, Unfence};
@@ -97,8 +98,8 @@ impl Session<'_> {
         text += &render::failover::cost(report, change.consistent, self.console.layout);
         if report.loss.as_ref().is_some_and(|loss| loss.is_partial) {
             let mirror = &change.mirror;
-            text +=
-                &format!("For the final report: tarn mirror history {mirror} --kind failover\n");
+            let history = Command::mirror(Subcommand::History, mirror).with("--kind failover");
+            text += &format!("For the final report: {history}\n");
         }
         text + &render::failover::next_steps(report)
     }

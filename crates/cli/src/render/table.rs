@@ -2,6 +2,7 @@
 
 use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_mirror_model::words::Wording;
+use tarn_types::one_line;
 
 /// Maximum number of rows of a table in a summary.
 const SUMMARY_ROWS_MAX: usize = 10;
@@ -64,7 +65,7 @@ impl Layout {
     ) -> String {
         let mut items = Vec::from_iter(items);
         let more = self.truncate(&mut items);
-        let line = |it: String| format!("{lead}{}\n", it.replace(char::is_control, " "));
+        let line = |it: String| format!("{lead}{}\n", one_line(&it));
         String::from_iter(items.iter().map(|it| line(it.to_string()))) + &more
     }
 
@@ -108,8 +109,12 @@ pub(crate) fn table<const N: usize>(
     let mut out = String::new();
     for cells in &lines {
         for (cell, width) in cells.iter().zip(widths) {
-            let printable = cell.chars().map(|c| if c.is_control() { ' ' } else { c });
-            out.extend(printable.chain(std::iter::repeat(' ')).take(width + 2));
+            out.extend(
+                one_line(cell)
+                    .chars()
+                    .chain(std::iter::repeat(' '))
+                    .take(width + 2),
+            );
         }
         out.truncate(out.trim_end_matches(' ').len());
         out.push('\n');

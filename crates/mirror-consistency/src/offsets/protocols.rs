@@ -3,6 +3,7 @@
 use tarn_metadata::{GROUP_VERSION, GroupType, SHARE_VERSION, STREAMS_VERSION};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words;
 
 /// The name of a protocol, and the feature that enables it.
@@ -31,7 +32,10 @@ pub(super) fn notice(broker: &Broker, kind: GroupType, count: usize) -> Option<N
         GroupType::Share => (SHARE, true),
     };
     let remedy = match broker.image().feature(feature) {
-        0 => format!("run `tarn features upgrade --feature {feature}=1`"),
+        0 => format!(
+            "run `{}`",
+            Command::new(Subcommand::UpgradeFeatures).option("--feature", &format!("{feature}=1"))
+        ),
         _ if is_configured => return None,
         _ => format!("add {name} to group.coordinator.rebalance.protocols"),
     };

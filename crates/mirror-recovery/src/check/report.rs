@@ -10,6 +10,7 @@ pub(super) use tarn_mirror_model::remedy::Remedy;
 use tarn_mirror_model::remedy::{AdviceList, Scope};
 use tarn_security::acl::Operation::{Describe, DescribeConfigs};
 use tarn_security::acl::{AclResourceType, Resource, Rights};
+use tarn_types::one_line;
 use tarn_wire::Str;
 use tarn_wire::messages::check_mirror_response::MirrorCheckItem;
 
@@ -219,7 +220,7 @@ impl Report {
             found.remedies.add(remedy, scope, advice);
         }
         if found.details.len() < DETAILS_MAX {
-            let text = text_cut(&detail.to_string()).replace(char::is_control, " ");
+            let text = one_line(text_cut(&detail.to_string()));
             found.details.push(text.into());
         }
         found

@@ -3,6 +3,7 @@
 
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::archive::undo_since_ms;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::point_time;
 use tarn_replica::Partition;
 
@@ -17,11 +18,13 @@ impl Archive {
         if let Some(member) = partition.membership().filter(|_| is_reporter) {
             let mirror = &member.mirror;
             let topic = partition.topic();
+            let time = point_time(undo_since_ms(before_ms));
+            let restore = Command::mirror(Subcommand::Restore, mirror).on_topics([topic.as_str()]);
             let text = format!(
                 "its cleanup.policy has gained compact, and no undo can return what compaction \
                  removes. If that was a mistake, correct the policy. For a copy with the earlier \
-                 records: tarn mirror restore {mirror} {topic} --to {}",
-                point_time(undo_since_ms(before_ms))
+                 records: {}",
+                restore.option("--to", &time)
             );
             let event = Event::of_topic(mirror, topic, EventKind::Compaction, text);
             self.history.record(event.dated(before_ms).warning());

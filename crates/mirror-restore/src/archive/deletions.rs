@@ -19,6 +19,7 @@ use tarn_mirror_model::compaction_pause::real_size_limit;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::partition::MirrorPartition;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_model::undo::{self, Cause, Facts, Keeping, Loss};
 use tarn_mirror_model::words::point_time;
@@ -86,13 +87,15 @@ impl Deletion {
     }
 
     pub(super) fn text(&self, mirror: &str, topic: &str) -> String {
+        let time = point_time(undo_since_ms(self.first_ms));
+        let command = |subcommand| Command::mirror(subcommand, mirror).on_topics([topic]);
         format!(
             "at least {} deleted that the topic's {kept_by} would have kept. To see what an undo \
-             would return: tarn mirror undo {mirror} {topic} --since {time} --dry-run or, for a \
-             copy without later records: tarn mirror restore {mirror} {topic} --to {time}",
+             would return: {undo} or, for a copy without later records: {restore}",
             tarn_mirror_model::words::subject(self.offsets, "offset", ["was", "were"]),
             kept_by = self.kept_by.words(),
-            time = point_time(undo_since_ms(self.first_ms))
+            undo = command(Subcommand::Undo).since(&time),
+            restore = command(Subcommand::Restore).option("--to", &time)
         )
     }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use tarn_admin::cluster_plan::{amount, grouped};
 use tarn_mirror_model::brief::names;
 use tarn_mirror_model::words::count;
+use tarn_types::one_line;
 
 use crate::undo::report::rows::UndoReport;
 
@@ -41,7 +42,7 @@ impl UndoReport {
         // Groups keep reading during the run, so their bounds can change.
         let repeats = self.brief_repeats();
         lines.extend(repeats.filter(|line| plan.brief_repeats().as_ref() != Some(line)));
-        let printable = lines.iter().map(|line| line.replace(char::is_control, " "));
+        let printable = lines.iter().map(|line| one_line(line));
         Vec::from_iter(printable).join("\n") + "\n"
     }
 

@@ -8,6 +8,7 @@ use tarn_metadata::Image;
 use tarn_metadata::acl::{Acl, AclResourceType};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::promotion::fence::drop_fences;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError};
 use tarn_wire::Str;
@@ -40,8 +41,9 @@ fn refusal(
     match copied {
         Ok(left) if left.foreign.iter().any(covers) => Some(format!(
             "an ACL that was copied from another source would grant access to it. Find it with \
-             tarn acl list --topic {topic}. Then leave it out of that mirror's mirror.acl.include, \
-             or accept it with tarn acl create"
+             {}. Then leave it out of that mirror's mirror.acl.include, or accept it with \
+             tarn acl create",
+            Command::new(Subcommand::ListAcls).option("--topic", topic)
         )),
         Ok(left) if is_open && left.withheld.iter().any(covers) => Some(
             "every client could read it: the source's ACLs for it are not copied, because they \
