@@ -10,12 +10,10 @@ mod kills;
 mod limits;
 mod logs;
 mod offsets;
-mod replacement;
 mod resume;
 mod round_trip;
 mod runs;
 mod salvage;
-mod stale_plan;
 mod state;
 mod tables;
 

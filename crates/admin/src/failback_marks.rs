@@ -6,6 +6,9 @@ use tarn_metadata::failback::FailbackPhase;
 /// The default of `--max-padding`.
 pub const MAX_PADDING_DEFAULT: i64 = 10_000_000;
 
+/// The bit among the options of a run of 0.5.0 or earlier that could replace logs on Kafka.
+pub(crate) const REPLACES_LOGS: i16 = 128;
+
 /// An option of `tarn mirror failback`, with its bit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i16)]
@@ -24,14 +27,11 @@ pub enum StoredOption {
     ResumeMirroring = 32,
     /// `--to-bootstrap-server`. The address is not stored.
     OtherAddress = 64,
-    /// `--delete-lost-records`.
-    DeleteLostRecords = 128,
 }
 
 impl StoredOption {
     /// All options, in the order in which commands list them.
-    pub const ALL: [StoredOption; 8] = [
-        Self::DeleteLostRecords,
+    pub const ALL: [StoredOption; 7] = [
         Self::ReconcileTables,
         Self::CopyNewTopics,
         Self::CopyConfigs,
@@ -44,7 +44,6 @@ impl StoredOption {
     pub(crate) fn flag(self) -> &'static str {
         match self {
             Self::ReconcileTables => "--reconcile-tables",
-            Self::DeleteLostRecords => "--delete-lost-records",
             Self::CopyNewTopics => "--copy-new-topics",
             Self::CopyConfigs => "--copy-configs",
             Self::CopyAcls => "--copy-acls",
@@ -57,9 +56,6 @@ impl StoredOption {
     /// What the option deletes or replaces on Kafka. No advised command has such an option.
     pub(crate) fn destructive_effect(self) -> Option<&'static str> {
         match self {
-            Self::DeleteLostRecords => {
-                Some("saves the records that only Kafka has, and then deletes them on Kafka")
-            }
             Self::ReconcileTables => Some("replaces Kafka's values in compacted topics"),
             Self::CopyConfigs => Some("replaces Kafka's topic configs"),
             Self::CopyAcls => Some("deletes the applications' ACLs that only Kafka has"),

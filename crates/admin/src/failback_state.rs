@@ -21,6 +21,12 @@ use crate::topics::Topics;
 /// How long a command that has failed tries to record its rejection.
 const REJECTION_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// What the operator can do about a failback that replaces logs on Kafka. Only releases up to 0.5.0
+/// can run one.
+pub const REPLACEMENT_CHOICES: &str = "\
+Only the tool of Tarn 0.5.0 can finish that failback and resume mirroring after it. To give it up \
+instead, run the failback with --release. Kafka can then have records twice";
+
 /// The group whose committed offsets hold the checkpoints of a mirror's failback.
 pub fn checkpoint_group(mirror: &str) -> Str {
     format!("{CHECKPOINT_GROUP_PREFIX}{mirror}").into()
@@ -30,10 +36,6 @@ pub fn checkpoint_group(mirror: &str) -> Str {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Checkpoint {
-    /// The records that have been read back from Kafka.
-    records: Option<i64>,
-    /// A batch that Kafka may have appended since.
-    intent: Option<IgnoredAny>,
     returned_at: Option<i64>,
     kafka_only: KafkaOnly,
     replacement: Option<Replacement>,
@@ -49,15 +51,6 @@ struct KafkaOnly {
 #[serde(rename_all = "camelCase")]
 struct Replacement {
     old_end: i64,
-    stage: ReplacementStage,
-}
-
-#[derive(Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "camelCase")]
-enum ReplacementStage {
-    Deleted,
-    #[serde(other)]
-    Unfinished,
 }
 
 /// How far the copy of a partition has got, according to its checkpoint.
@@ -95,7 +88,7 @@ impl CopyPosition {
         self.next.offset
     }
 
-    /// Whether a run has chosen to replace Kafka's log.
+    /// Whether a run of an earlier release has chosen to replace Kafka's log.
     pub(crate) fn has_replacement(&self) -> bool {
         self.replacement.is_some()
     }
@@ -110,18 +103,6 @@ impl CopyPosition {
         let has_read_later_records = self.returned_at.is_some_and(|end| self.kafka_only.to > end);
         has_read_later_records || kafka_end > Some(self.kafka_next)
     }
-}
-
-/// Whether a failback without `--delete-lost-records` can delete Kafka's old log, according to a
-/// stored checkpoint. Such a run gives up a replacement of which Kafka has no record. `None` if the
-/// checkpoint is invalid.
-pub fn has_begun_deletion(checkpoint: &str) -> Option<bool> {
-    let checkpoint: Checkpoint = serde_json::from_str(checkpoint).ok()?;
-    let stage = checkpoint.replacement.map(|replacement| replacement.stage);
-    let has_sent_nothing = checkpoint.records == Some(0)
-        && checkpoint.intent.is_none()
-        && checkpoint.returned_at.is_none();
-    Some(stage == Some(ReplacementStage::Unfinished) && !has_sent_nothing)
 }
 
 /// The offset on Kafka from which no record is lost, according to a stored checkpoint. `None` if

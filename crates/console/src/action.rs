@@ -37,7 +37,6 @@ pub(crate) enum Verb {
 pub(crate) enum FailbackOption {
     ResumeMirroring,
     ReconcileTables,
-    DeleteLostRecords,
     CopyNewTopics,
     CopyConfigs,
     CopyAcls,

@@ -3,8 +3,7 @@
 use tarn_mirror_model::remedy::quoted;
 
 use crate::action::FailbackOption::{
-    AcceptRemoval, CopyAcls, CopyConfigs, CopyNewTopics, DeleteLostRecords, ReconcileTables,
-    ResumeMirroring,
+    AcceptRemoval, CopyAcls, CopyConfigs, CopyNewTopics, ReconcileTables, ResumeMirroring,
 };
 use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
@@ -50,7 +49,6 @@ fn flags(it: &ActionRequest) -> impl Iterator<Item = String> + use<> {
         ("--force", it.force),
         ("--resume-mirroring", it.has(ResumeMirroring)),
         ("--reconcile-tables", it.has(ReconcileTables)),
-        ("--delete-lost-records", it.has(DeleteLostRecords)),
         ("--keep-offsets", it.keep_offsets == Some(true)),
         ("--keep-offsets=false", it.keep_offsets == Some(false)),
         ("--copy-new-topics", it.has(CopyNewTopics)),

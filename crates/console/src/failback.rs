@@ -9,8 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tarn_admin::{AdminError, Cancellation, Events, Topics};
 use tarn_copy_back::failback::{
-    self, DELETION_IS_DEPRECATED, FailbackOptions, FailbackReport, PartitionFailback,
-    RESTART_CLIENTS, StateItem, StateKind,
+    self, FailbackOptions, FailbackReport, PartitionFailback, RESTART_CLIENTS, StateItem, StateKind,
 };
 use tarn_mirror_model::config::tools::ignored_by_tools;
 use tarn_security::{Credentials, Properties, RemoteRules};
@@ -26,8 +25,6 @@ use crate::json::{first, plan_lines};
 pub(crate) const PREVIEW_TIME_MAX: Duration = Duration::from_secs(45);
 /// Previews and failbacks at a time. Each holds batches and tables in the node's memory.
 const RUNNING_MAX: usize = 2;
-/// The summary of a deletion or of its rewinds, and the first partitions.
-const DELETION_NOTES_MAX: usize = 7;
 
 /// What the failbacks of one node share.
 #[derive(Clone)]
@@ -120,7 +117,6 @@ impl Failbacks {
             allowed_addresses: self.source_addresses.clone(),
             resume_mirroring: request.has(FailbackOption::ResumeMirroring),
             reconcile_tables: request.has(FailbackOption::ReconcileTables),
-            delete_lost_records: request.has(FailbackOption::DeleteLostRecords),
             keep_offsets: request.keep_offsets,
             copy_new_topics: request.has(FailbackOption::CopyNewTopics),
             copy_configs: request.has(FailbackOption::CopyConfigs),
@@ -189,15 +185,7 @@ impl FailbackPlan {
 
 fn summary(report: &FailbackReport) -> Value {
     let mut warnings = report.warnings();
-    if report.is_deletion_requested {
-        warnings.push(DELETION_IS_DEPRECATED.to_owned());
-    }
-    if report.verified {
-        warnings.extend(report.deletion_notes().into_iter().take(DELETION_NOTES_MAX));
-        warnings.extend(report.rewind_notes().into_iter().take(DELETION_NOTES_MAX));
-    } else if !report.topics.is_empty() {
-        let ranges = report.ranges_to_delete();
-        warnings.extend(ranges.into_iter().take(DELETION_NOTES_MAX));
+    if !report.verified && !report.topics.is_empty() {
         warnings.extend(plan_lines(report.plan.clone()));
     }
     json!({
@@ -208,7 +196,6 @@ fn summary(report: &FailbackReport) -> Value {
         "kafkaOnlyRecords": report.kafka_only_records(),
         "created": first(&report.created),
         "activeOnKafka": first(&report.active_on_kafka),
-        "rewinds": first(&report.rewinds),
         "changes": first(&report.changes),
         "leftBehind": first(&report.left_behind),
         "warnings": warnings,

@@ -10,7 +10,6 @@ import { disclosure, loaded, table } from './widgets.js';
 export const FAILBACK_OPTIONS = [
   ['resumeMirroring', 'Resume mirroring', 'Afterwards, truncate the copied records here and mirror the topics again.'],
   ['reconcileTables', 'Reconcile tables', "Replace Kafka's value of each key of a compacted topic that differs, with this cluster's value or a tombstone."],
-  ['deleteLostRecords', 'Delete lost records (deprecated)', 'Save the records that only Kafka has, and delete them there, even if nothing has repeated them. Their partitions are copied whole, every offset changes, and groups can go back.'],
   ['copyNewTopics', 'Copy new topics', 'Also copy the selected topics that were created on this cluster.'],
   ['copyConfigs', 'Copy configs', 'Set the topic configs of this cluster on Kafka.'],
   ['copyAcls', 'Copy ACLs', "Make the applications' ACLs on Kafka equal to those here."],
@@ -95,7 +94,7 @@ export class Options {
 
   failbackFields() {
     return [
-      this.optionBoxes('resumeMirroring', 'reconcileTables', 'deleteLostRecords'),
+      this.optionBoxes('resumeMirroring', 'reconcileTables'),
       this.clientField(),
       disclosure('More options',
         this.checkbox('Keep offsets', 'keepOffsets', "Pad Kafka's logs, so that records keep their offsets. Unless you change it, an earlier run's choice applies."),

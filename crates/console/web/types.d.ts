@@ -4,7 +4,7 @@ type Tone = 'good' | 'warn' | 'bad' | 'info' | 'muted';
 type Child = Node | string | number | false | null | undefined | Child[];
 type States = Record<string, number>;
 type Verb = 'create' | 'configure' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'restore' | 'undo' | 'promote' | 'failover' | 'salvage' | 'unfence' | 'failback';
-type FailbackOption = 'resumeMirroring' | 'reconcileTables' | 'deleteLostRecords' | 'copyNewTopics' | 'copyConfigs' | 'copyAcls' | 'acceptRemoval';
+type FailbackOption = 'resumeMirroring' | 'reconcileTables' | 'copyNewTopics' | 'copyConfigs' | 'copyAcls' | 'acceptRemoval';
 type Situation = 'empty' | 'healthy' | 'needsAttention' | 'lagging' | 'paused' | 'stalled' | 'rejected' | 'credentialsUnusable'
   | 'partlyUnreachable' | 'sourceDown' | 'failedOver' | 'splitBrain' | 'failingBack' | 'failedBack';
 type CheckStatus = 'pass' | 'warn' | 'unknown' | 'fail';

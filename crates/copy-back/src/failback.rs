@@ -3,40 +3,35 @@
 //! The tool keeps no state. The mirror's metadata has the stored phase and the ID of the only run
 //! that may write. The checkpoints are committed offsets on Tarn. A missing checkpoint is rebuilt
 //! from the two logs. After a kill, the same command plans again and repeats every step, and a step
-//! does only what is left. Applications must not start on Kafka before step 8 is complete.
+//! does only what is left. Applications must not start on Kafka before step 6 is complete.
 //!
 //! The plan changes nothing. If it rejects a run, Tarn records only that (`rejection.rs`). A run
-//! has these steps, of which 2 to 8 are the phases in `phase.rs`:
+//! has these steps, of which 2 to 6 are the phases in `phase.rs`:
 //!
 //! 1. Register the run on Tarn, which stops any earlier run (`fence.rs`). A kill leaves Kafka
 //!    unchanged, and Tarn reports an unfinished failback.
 //! 2. Create the topics and partitions that Kafka lacks. With `--copy-configs`, set Tarn's topic
 //!    configs on Kafka (`plan.rs`). A kill leaves some of these changes.
-//! 3. With `--delete-lost-records`, salvage the lost records, store that choice and lower Kafka's
-//!    groups (`replace.rs`). A later run without the option gives the choice up, unless step 4 has
-//!    appended a part of a replaced log. From then on, every run completes the deletion.
-//! 4. Copy the records until the applications on Tarn have stopped (`follow.rs`, `copier.rs`). A
+//! 3. Copy the records until the applications on Tarn have stopped (`follow.rs`, `copier.rs`). A
 //!    kill leaves the first records of each partition on Kafka, which can be part of a transaction.
 //!    One more batch for each partition may still arrive.
-//! 5. Store the end of the copy, and compare the compacted topics. With `--reconcile-tables`,
+//! 4. Store the end of the copy, and compare the compacted topics. With `--reconcile-tables`,
 //!    append Tarn's values (`tables.rs`). A kill leaves some keys with Tarn's value and the others
 //!    with Kafka's. No later run replaces a value that is written to Kafka after the stored end.
-//! 6. Commit the translated group offsets on Kafka (`groups.rs`). If Tarn has new records by then,
-//!    return to step 4. A kill leaves some groups at their old offsets, from which they would
+//! 5. Commit the translated group offsets on Kafka (`groups.rs`). If Tarn has new records by then,
+//!    return to step 3. A kill leaves some groups at their old offsets, from which they would
 //!    process the copied records again.
-//! 7. Delete the old logs that step 3 has chosen (`replace.rs`). A kill leaves some of them, so
-//!    Kafka still has the mirrored records of those partitions twice.
-//! 8. With `--copy-acls`, change Kafka's ACLs (`acls.rs`). Then record on Tarn that the failback
+//! 6. With `--copy-acls`, change Kafka's ACLs (`acls.rs`). Then record on Tarn that the failback
 //!    has finished. A kill leaves some of the ACL changes, and an unfinished failback.
-//! 9. With `--resume-mirroring`, verify on Kafka again what Tarn will not save (`recheck.rs`). Then
+//! 7. With `--resume-mirroring`, verify on Kafka again what Tarn will not save (`recheck.rs`). Then
 //!    add the topics to the mirror, which truncates them on Tarn (`resume.rs`). A kill can leave
 //!    the consent to truncate these topics. **Below format level 6, it applies to the whole
 //!    mirror.** The next run completes this step, or removes the consent.
 //!
-//! The applications are stopped from the end of step 4 on. In a default failback, no later read may
-//! grow with a log, so step 4 makes those reads before it advises the stop.
+//! The applications are stopped from the end of step 3 on. In a default failback, no later read may
+//! grow with a log, so step 3 makes those reads before it advises the stop.
 //!
-//! With `--resume-mirroring`, step 4 leaves out the topics whose applications have returned to
+//! With `--resume-mirroring`, step 3 leaves out the topics whose applications have returned to
 //! Kafka (`returned.rs`).
 
 mod bounds;
@@ -49,7 +44,6 @@ mod padding;
 mod phase;
 mod plan;
 mod recorded;
-mod replacement;
 mod report;
 mod run;
 mod sections;
@@ -70,13 +64,11 @@ use self::context::{Context, Leftover, Transfer};
 pub use self::options::FailbackOptions;
 use self::phase::Activity;
 pub use self::plan::plan;
-pub use self::replacement::replaced::DELETION_IS_DEPRECATED;
 pub use self::report::advice::RESTART_CLIENTS;
 pub use self::report::resumption::Resumption;
 pub use self::report::rows::{
-    FailbackReport, GroupOutcome, GroupRewind, GroupTranslation, LimitsPlan, PaddingPlan,
-    PartitionFailback, PartitionOffsets, PartitionReplacement, Removal, Removed, ReplacedTopic,
-    StateItem, StateKind, TopicAddition,
+    FailbackReport, GroupOutcome, GroupTranslation, LimitsPlan, PaddingPlan, PartitionFailback,
+    PartitionOffsets, Removal, Removed, StateItem, StateKind, TopicAddition,
 };
 use self::run::driver::Run;
 pub use self::run::fence::check_release;

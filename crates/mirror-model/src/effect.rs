@@ -32,9 +32,9 @@ pub enum Act {
     CopyBack = 6,
     /// A failback overwrote keys on the source. It counts the keys of all runs.
     ReplaceKeys = 7,
-    /// A failback is about to delete old logs on the source.
+    /// A failback of 0.5.0 or earlier is about to delete old logs on the source.
     BeginSourceDeletion = 8,
-    /// A failback deleted old logs on the source. It counts the lost records of all runs.
+    /// Such a failback deleted old logs on the source. It counts the lost records of all runs.
     DeleteOnSource = 9,
     /// The copy of a failback was verified.
     FinishFailback = 10,

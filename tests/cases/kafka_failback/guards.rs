@@ -12,7 +12,6 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
 
 use super::*;
-use crate::archive::undo::{self, DAY_MS};
 use crate::fixture::{leave_open, mirrored, sample_topic};
 use crate::security::acls::{PASSWORD, grant, guarded};
 use crate::subcommands::{on_terminal, shell};
@@ -361,72 +360,4 @@ fn the_documented_permissions_are_enough() {
     );
     await_output(&format!("{line} --resume-mirroring"), 0, "Mirroring again");
     assert_eq!(kafka.cluster().end_offset(&topic, 0), 20);
-}
-
-#[test]
-fn lost_records_are_deleted_only_while_tarn_or_a_salvage_has_everything() {
-    const DELETING: &str = "--all --delete-lost-records";
-    let kafka = Kafka::shared();
-    let target = kafka.cluster();
-    // Offset 1 has expired, but the rest of its segment has not.
-    let topic = sample_topic(kafka, "guarded", 1, 1);
-    undo::set(&target, &topic, "retention.ms", 7 * DAY_MS);
-    undo::write_at(&target, &topic, "old", 1..2, undo::now_ms() - 8 * DAY_MS);
-    undo::write(&target, &topic, "new", 2..10);
-    let tarn = mirrored(kafka, &[(&topic, 1)]);
-    run(&tarn, "failover m --all --yes");
-    let dr = tarn.cluster();
-    dr.produce_many(&topic, 1, 10, 20, json!({}));
-    target.produce_many(&topic, 1, 5, 30, json!({}));
-    rejected(
-        &tarn,
-        &format!("{DELETING} --keep-offsets"),
-        1,
-        "it keeps its offsets",
-    );
-    dr.call("delete_records", json!({"topic": topic, "before": 2}));
-    let objection = "older records than Tarn, below offset 2, and may have their only copy";
-    let report = rejected(&tarn, DELETING, 1, objection);
-    let message = report["error"]["message"].as_str().unwrap();
-    let (_, remedy) = message.split_once(objection).unwrap();
-    assert!(!remedy.contains("delet"), "{message}");
-    let appending = format!("tarn mirror failback m {topic}");
-    assert!(remedy.ends_with(&appending), "{message}");
-    target.call("delete_records", json!({"topic": topic, "before": 1}));
-
-    // Tarn does not know this group.
-    commit(&target, &topic, (&topic, 0), 15);
-    let consumer = member(&kafka.bootstrap(), &topic, &topic);
-    let plan = failback(&tarn, &format!("{DELETING} --dry-run"));
-    assert_eq!(plan["activeOnKafka"], json!([topic]));
-    assert_eq!(plan["partitions"][0]["replacement"]["lostRecords"], 5);
-    assert_eq!(run(&tarn, "truncated list")["truncations"], json!([]));
-    assert_eq!(target.end_offset(&topic, 0), 15);
-    drop(consumer);
-
-    // The open transaction stops the first run after its copy. Then the salvage is lost.
-    leave_open(&dr, &topic, &topic, 1);
-    let mut first = start_failback(&tarn, DELETING);
-    await_end(&target, &topic, 33);
-    wait::until(SOON * 3, "the transaction is named", || {
-        let output = first.output();
-        output
-            .contains(&format!("(transactional id {topic:?})"))
-            .then_some(())
-            .ok_or(output)
-    });
-    first.kill();
-    dr.call("txn_abort", json!({"name": topic}));
-    dr.call("producer_close", json!({"name": topic}));
-    run(&tarn, "truncated delete m --all --salvaged --yes");
-    run(&tarn, "config m --set mirror.cut.max.bytes=1");
-    rejected(&tarn, "--all", 1, "mirror.cut.max.bytes");
-    assert_eq!(read(&target, &topic, 0, true).len(), 14 + 18);
-
-    run(&tarn, "config m --unset mirror.cut.max.bytes");
-    failback(&tarn, "--all");
-    let [copy, original] = [&target, &dr].map(|cluster| read(cluster, &topic, 0, true));
-    assert_eq!(content(&copy, 0), content(&original, 0));
-    assert_eq!(committed(&target, &topic, (&topic, 0)), 15 + 8);
-    assert_eq!(run(&tarn, "salvage m --all")["records"], 5);
 }

@@ -281,17 +281,18 @@ fn timestamps_that_kafka_would_reject_are_found_before_the_first_record_is_copie
     write_without_timestamp(&tarn, &topic);
     failback(&tarn, "--all --dry-run");
 
-    // Only a replacement copies the old records.
-    let report = rejected(&tarn, "--all --delete-lost-records", 1, BEFORE);
-    assert!(sufficient(&report, BEFORE) > 3 * DAY_MS);
-
     set(&standby, &topic, AFTER, 2 * DAY_MS);
     write_at(&standby, &topic, "early", 0..1, now_ms() + DAY_MS);
     let report = rejected(&tarn, "--all", 1, AFTER);
-    assert_eq!(production.end_offset(&topic, 0), 4);
     set(&production, &topic, AFTER, sufficient(&report, AFTER));
+
+    write_at(&standby, &topic, "late", 0..1, now_ms() - 3 * DAY_MS);
+    let report = rejected(&tarn, "--all", 1, BEFORE);
+    assert!(sufficient(&report, BEFORE) > 3 * DAY_MS);
+    assert_eq!(production.end_offset(&topic, 0), 4);
+    set(&production, &topic, BEFORE, 4 * DAY_MS);
     failback(&tarn, "--all");
-    assert_eq!(production.end_offset(&topic, 0), 6);
+    assert_eq!(production.end_offset(&topic, 0), 7);
 }
 
 #[test]
@@ -329,13 +330,11 @@ fn a_copy_never_fills_a_disk_of_kafka() {
     }
     assert_eq!(production.end_offset(&topic, 0), 1);
 
-    // Retention could make room for a copy, so it begins. A replacement needs room for both logs.
+    // Retention could make room for a copy, so it begins.
     production.produce_many(&topic, 1, 1, 10, json!({}));
     set(&production, &topic, "segment.bytes", 1 << 20);
     set(&production, &topic, RETENTION, 1 << 20);
     let accepting = "--all --accept-removal";
-    let deleting = format!("{accepting} --delete-lost-records");
-    rejected(&tarn, &deleting, 1, "would fill a disk of Kafka");
     rejected(&tarn, accepting, 2, "stopped before it fills a disk");
     let copied = production.end_offset(&topic, 0);
     assert!((3..i64::from(RECORDS)).contains(&copied), "{copied}");

@@ -190,7 +190,6 @@ fn skipped_records_are_announced_before_the_copy_and_a_rebuilt_topic_has_none() 
             text.contains("If an application needs the lost records"),
             "{output:?}"
         );
-        assert!(!text.contains("--delete-lost-records"), "{output:?}");
         assert!(!text.contains("delete the topics"), "{output:?}");
     }
     assert!(output.stdout.contains("on Kafka twice"), "{output:?}");

@@ -1,6 +1,5 @@
 //! A new user follows `docs/setup.md`, loses half of Kafka, and follows the verdict from then on.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -103,9 +102,10 @@ impl Shop {
     }
 
     #[track_caller]
-    fn audit(&self, ids: Range<u32>) {
+    fn audit(&self, ids: impl IntoIterator<Item = u32>) {
+        let ids = Vec::from_iter(ids);
         let fields = json!({"topic": "debits", "count": ids.len()});
-        assert_eq!(self.read("subscribe", fields), Vec::from_iter(ids));
+        assert_eq!(self.read("subscribe", fields), ids);
     }
 }
 
@@ -180,10 +180,9 @@ fn try_passwords(standby: &Standby, source: &Source) {
     }
 }
 
-/// Runs the first change that the verdict advises, and returns it. The operator knows that the
-/// shop has repeated its lost work on Tarn, and so chooses to delete the lost records in the copy.
+/// Runs the first change that the verdict advises, and returns it.
 fn follow(standby: &Standby) -> String {
-    let mut command = wait::until(SOON * 4, "advice", || {
+    let command = wait::until(SOON * 4, "advice", || {
         let mut verdict = standby.verdict();
         // Until the cause of a stall is known, the advice is a check, which gives the next one.
         if verdict["action"]["command"] == "tarn mirror check prod" {
@@ -193,17 +192,6 @@ fn follow(standby: &Standby) -> String {
         let command = verdict["action"]["command"].as_str().map(String::from);
         command.ok_or(verdict.to_string())
     });
-    assert!(!command.contains("--delete-lost-records"), "{command}");
-    if command.starts_with("tarn mirror failback") && !command.contains("--resume-mirroring") {
-        command += " --delete-lost-records";
-        let as_reader = command.replace("FILE", "mirror.properties") + " --dry-run";
-        assert!(
-            standby
-                .exits(1, &as_reader)
-                .stderr
-                .contains("DELETE on topic debits")
-        );
-    }
     let line = command.replace("FILE", "source-admin.properties");
     let asks = !line.starts_with("tarn mirror salvage");
     standby.exits(0, &(line + if asks { " --yes" } else { "" }));
@@ -217,7 +205,6 @@ fn check_report(standby: &Standby) {
         "(all topics)",
         "<td>Failed over</td>",
         "<td>Salvaged ",
-        "<td>Deleted ",
         "<dd>Mirrored again</dd>",
     ] {
         assert!(report.contains(event), "{event}: {report}");
@@ -262,7 +249,7 @@ fn five_commands_protect_a_secured_kafka_and_the_advice_leads_there_and_back() {
     on_tarn.await_ledger("debits", &[0, 1, 2, 3, 4, 5]);
     assert_eq!(follow(&standby), "tarn mirror failover prod --all");
     on_tarn.await_ledgers(&[0, 1, 2]);
-    // Of the three lost transfers, Tarn repeats two, and Kafka must repeat the third.
+    // Of the three lost transfers, Tarn repeats two, which are then on Kafka twice.
     on_tarn.transfer(&standby.tarn.cluster(), 1);
     on_tarn.audit(3..4);
     on_tarn.transfer(&standby.tarn.cluster(), 1);
@@ -275,14 +262,17 @@ fn five_commands_protect_a_secured_kafka_and_the_advice_leads_there_and_back() {
         followed.push(follow(&standby));
     }
     assert!(followed.iter().any(|command| command.contains(" unfence ")));
-    on_kafka.await_ledgers(&[0, 1, 2, 3, 4]);
+    let mut booked = vec![0, 1, 2, 3, 4, 5, 3, 4];
+    on_kafka.await_ledgers(&booked);
     for topic in LEDGERS {
         assert_eq!(salvaged(&standby, topic), ["3", "4", "5"]);
     }
     // A strict check passes only once every salvaged record is exported.
     standby.exits(0, "tarn mirror truncated export prod --salvaged");
-    on_kafka.transfer(&kafka, 7);
-    on_kafka.audit(4..12);
+    on_kafka.transfer(&kafka, 6);
+    booked.extend(6..12);
+    // The audit has read a new record on Tarn, so it continues after the lost ones.
+    on_kafka.audit([4].into_iter().chain(6..12));
     assert!(follow(&standby).contains("--resume-mirroring"));
     standby.exits(0, "tarn mirror check prod --strict --wait 2m");
     assert_eq!(standby.verdict()["action"], Value::Null);
@@ -294,7 +284,7 @@ fn five_commands_protect_a_secured_kafka_and_the_advice_leads_there_and_back() {
             .contains("CLUSTER:")
     );
     for shop in [on_kafka, on_tarn] {
-        shop.await_ledgers(&Vec::from_iter(0..12));
+        shop.await_ledgers(&booked);
     }
     standby.tarn.check_healthy();
 }

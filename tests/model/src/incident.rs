@@ -9,7 +9,6 @@ mod backlogs;
 mod claims;
 mod commands;
 mod consumers;
-mod deletion;
 mod failures;
 mod faults;
 mod generator;
@@ -34,8 +33,8 @@ use std::time::Duration;
 pub use claims::Claim;
 pub use faults::{Arrival, Faults, Interruption, KILLED, Link, TOOL, Unsynced};
 pub use plan::{
-    AfterKill, Audit, Command, Deletion, Direction, Nodes, Partial, Plan, Resumption, Shape, Step,
-    Story, Tour,
+    AfterKill, Audit, Command, Direction, Nodes, Partial, Plan, Resumption, Shape, Step, Story,
+    Tour,
 };
 pub use script::{PRINTED_FILE, Printed, SCRIPT_FILE};
 
@@ -55,9 +54,7 @@ pub fn run(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
         apply(&mut world, *step)?;
         if matches!(
             step,
-            Step::DeleteLost
-                | Step::TryDeletion(_)
-                | Step::SalvageAfterFailback
+            Step::SalvageAfterFailback
                 | Step::SalvageNotice
                 | Step::KillReconciliation(_)
                 | Step::ResumeAfterFailback(_)
@@ -107,8 +104,6 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::Salvage => world.salvage()?,
         Step::SalvageAfterFailback => world.salvage_after_failback()?,
         Step::SalvageNotice => world.follow_salvage_notice()?,
-        Step::DeleteLost => world.delete_lost()?,
-        Step::TryDeletion(deletion) => world.try_deletion(deletion)?,
         Step::KillReconciliation(after_kill) => world.kill_reconciliation(after_kill)?,
         Step::ResumeAfterFailback(resumption) => world.resume_after_failback(resumption)?,
         Step::ReturnGroups => world.return_groups()?,

@@ -101,8 +101,9 @@ pub(super) struct TopicFigures {
     /// Otherwise `lost_offsets` is a lower bound.
     pub(super) is_loss_exact: bool,
     pub(super) salvaged_records: i64,
-    /// The lost records that a failback has deleted on the source. `None` if a deletion has begun,
-    /// and its end is not on record.
+    /// The lost records that a failback of 0.5.0 or earlier has deleted on the source. `None` if a
+    /// deletion has begun, and its end is not on record.
+    #[serde(skip_serializing_if = "has_deleted_nothing")]
     pub(super) deleted_on_source_records: Option<i64>,
     pub(super) replaced_keys: i64,
     pub(super) truncated_offsets: i64,
@@ -113,6 +114,10 @@ pub(super) struct TopicFigures {
     pub(super) end_ms: Option<i64>,
     #[serde(skip)]
     partitions: BTreeMap<i32, PartitionFailover>,
+}
+
+fn has_deleted_nothing(records: &Option<i64>) -> bool {
+    *records == Some(0)
 }
 
 impl TopicFigures {

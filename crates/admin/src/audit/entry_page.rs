@@ -10,8 +10,8 @@ use super::markup::{Html, NOTE, duration, number, select, time};
 const FIGURES: &str = "\
 Lost: offsets that the source had and the failover did not keep. They include transaction markers \
 and aborted records. Salvaged: the committed records among them that were saved on this cluster \
-afterwards. Deleted on source: the lost records that a failback deleted there. Truncated: offsets \
-that this cluster removed at the failover, or in order to mirror again.";
+afterwards. Truncated: offsets that this cluster removed at the failover, or in order to mirror \
+again.";
 
 /// Failovers are the last entries that the limit of rows leaves out.
 pub(super) fn write_incidents(html: &mut Html, entries: &[Entry]) {
@@ -135,7 +135,7 @@ fn write_facts(html: &mut Html, entry: &Entry) {
 }
 
 /// The figures of some topics together. What one of them lacks makes a sum a lower bound.
-fn failover_row(name: String, topics: &[&TopicFigures], entry: &Entry) -> [Cell; 6] {
+fn failover_row(name: String, topics: &[&TopicFigures], entry: &Entry) -> [Cell; 5] {
     let sum = |figure: fn(&TopicFigures) -> Option<i64>| {
         let known = topics.iter().filter_map(|topic| figure(topic));
         known.reduce(i64::saturating_add)
@@ -149,13 +149,10 @@ fn failover_row(name: String, topics: &[&TopicFigures], entry: &Entry) -> [Cell;
     let is_recorded = entry.has_step(Act::FailOver) || entry.has_step(Act::Promote);
     let outcome = topics.iter().map(|it| it.outcome).min().unwrap_or_default();
     let is_loss_exact = topics.iter().all(|it| it.is_loss_exact);
-    let mut deletions = topics.iter().map(|it| it.deleted_on_source_records);
-    let is_deletion_exact = is_recorded && deletions.all(|records| records.is_some());
     [
         Text(name),
         cell(sum(|it| it.lost_offsets), is_loss_exact),
         cell(sum(|it| Some(it.salvaged_records)), is_recorded),
-        cell(sum(|it| it.deleted_on_source_records), is_deletion_exact),
         cell(sum(|it| Some(it.truncated_offsets)), is_recorded),
         Text(outcome_text(outcome).into()),
     ]
@@ -175,14 +172,7 @@ fn write_failover_topics(html: &mut Html, entry: &Entry) {
         let name = format!("All {} topics", number(all.len() as i64));
         rows.push(failover_row(name, &all, entry));
     }
-    let heads = [
-        "Topic",
-        "Lost",
-        "Salvaged",
-        "Deleted on source",
-        "Truncated",
-        "Outcome",
-    ];
+    let heads = ["Topic", "Lost", "Salvaged", "Truncated", "Outcome"];
     html.table(heads, rows);
 }
 

@@ -182,6 +182,15 @@ impl Facts<'_> {
             Diagnosis::Healthy if self.has_notice(Cause::LateRecords) => self.export_late(),
             Diagnosis::Healthy if self.has_notice(Cause::Salvaged) => self.export_salvaged(),
             Diagnosis::Healthy => Advice::say("No action is needed."),
+            Diagnosis::Fenced
+            | Diagnosis::FailedOver
+            | Diagnosis::FailingBack
+            | Diagnosis::TablesDiffer
+            | Diagnosis::FailedBack
+                if !self.topics_with_replacement().is_empty() =>
+            {
+                self.explain_replacement()
+            }
             Diagnosis::NewTopics => self.copy_new_topics(),
             Diagnosis::AwaitingSource => self.await_source(),
             Diagnosis::MirrorAgain => self.mirror_again(),

@@ -13,8 +13,8 @@ use crate::brokers::{Key, Offsets};
 use crate::client_access::ClientAccess;
 use crate::consistent::Consistency;
 use crate::describe::{MirrorMemory, NoticeRow, PartitionRow, topics_to_unfence};
-use crate::failback_marks::{Difference, FailbackMarks, FailbackProgress, StoredOption};
-use crate::failback_state::{CopyPosition, has_begun_deletion};
+use crate::failback_marks::{Difference, FailbackMarks, FailbackProgress};
+use crate::failback_state::CopyPosition;
 use crate::health::Health;
 use crate::loss::Loss;
 
@@ -83,8 +83,6 @@ pub(super) struct Facts<'a> {
     pub clients: ClientAccess,
     /// The keys that a failback has left with other values on Kafka, if their number is known.
     pub differing_keys: Option<i64>,
-    /// The topics whose failback checkpoints were read and are all valid.
-    pub topics_with_known_checkpoints: TopicSet<'a>,
     /// From the checkpoints of the failback. `None` if they were not read.
     pub copy_positions: Option<BTreeMap<Key, CopyPosition>>,
     /// The high watermarks on this cluster of the topics whose failback has finished.
@@ -114,7 +112,6 @@ impl<'a> Facts<'a> {
             recorded_loss: Loss::default(),
             clients: ClientAccess::default(),
             differing_keys: None,
-            topics_with_known_checkpoints: TopicSet::new(),
             copy_positions: None,
             local_ends: BTreeMap::new(),
             written_exclusions: Vec::new(),
@@ -133,35 +130,11 @@ impl<'a> Facts<'a> {
         topics
     }
 
-    /// An earlier release stores only the options of a failback's latest run, although that run
-    /// also continues the deletion that the checkpoints describe.
     pub(super) fn add_checkpoints(&mut self, checkpoints: &Offsets) {
         let positions = checkpoints.iter().filter_map(|(key, (_, checkpoint))| {
             Some((key.clone(), CopyPosition::parse(checkpoint)?))
         });
         self.copy_positions = Some(positions.collect());
-        let topics = self.topics_with_possible_checkpoints();
-        self.topics_with_known_checkpoints = topics.clone();
-        // A released run has stopped, so only its checkpoints decide what the next run deletes.
-        let released = &topics - &self.topics_with_notice(Cause::FailbackUnfinished);
-        for topic in released {
-            if let Some(marks) = self.memory.failbacks.get_mut(topic) {
-                marks.options &= !(StoredOption::DeleteLostRecords as i16);
-            }
-        }
-        for ((topic, _), (_, checkpoint)) in checkpoints {
-            if !topics.contains(topic.as_str()) {
-                continue;
-            }
-            match has_begun_deletion(checkpoint) {
-                Some(true) => {
-                    let marks = self.memory.failbacks.entry(topic.to_string()).or_default();
-                    marks.options |= StoredOption::DeleteLostRecords as i16;
-                }
-                Some(false) => {}
-                None => _ = self.topics_with_known_checkpoints.remove(topic.as_str()),
-            }
-        }
     }
 
     pub(super) fn active(&self) -> impl Iterator<Item = &'a PartitionRow> {
@@ -341,27 +314,6 @@ impl<'a> Facts<'a> {
     pub(super) fn topics_awaiting_table_choice(&self) -> TopicSet<'a> {
         let mut topics = self.topics_with_notice(Cause::FailbackVerified);
         topics.retain(|topic| self.marks_of(topic).left(Difference::Tables));
-        topics
-    }
-
-    /// The topics in which any failback may delete records on Kafka, because it finishes the
-    /// deletion that an earlier run has begun.
-    pub(super) fn topics_with_begun_deletion(&self) -> TopicSet<'a> {
-        let verified = self.topics_with_notice(Cause::FailbackVerified);
-        let mut topics = &self.failed_over_topics() - &verified;
-        topics.retain(|topic| self.marks_of(topic).has(StoredOption::DeleteLostRecords));
-        topics
-    }
-
-    /// The topics in which a failback can have begun a deletion unnoticed.
-    pub(super) fn topics_with_unknown_deletion(&self) -> TopicSet<'a> {
-        // A failback cannot delete records at a lower format level.
-        if !self.memory.records_steps {
-            return TopicSet::new();
-        }
-        let possible = self.topics_with_possible_checkpoints();
-        let mut topics = &possible - &self.topics_with_known_checkpoints;
-        topics.retain(|topic| !self.marks_of(topic).has(StoredOption::DeleteLostRecords));
         topics
     }
 

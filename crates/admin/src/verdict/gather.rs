@@ -127,8 +127,7 @@ impl Admin {
         MirrorVerdict::of(&facts)
     }
 
-    /// If the read fails, it stays unknown whether a deletion has begun, and whether Tarn has
-    /// accepted records since a copy.
+    /// If the read fails, it stays unknown whether Tarn has accepted records since a copy.
     async fn read_checkpoints(&self, facts: &mut Facts<'_>) {
         let verified = facts.topics_with_notice(Cause::FailbackVerified);
         let finished = match verified.is_empty() {

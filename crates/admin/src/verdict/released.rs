@@ -16,11 +16,15 @@ pub(super) fn command(facts: &Facts<'_>, situation: Situation) -> Option<String>
     let resume = |health| facts.on_topics(Resume, &facts.topics_with_health(health));
     let failback = |cause| facts.on_topics(Failback, &facts.topics_with_notice(cause));
     let failed_over = facts.failed_over_topics();
-    let may_delete = !facts.topics_with_begun_deletion().is_empty()
-        || !facts.topics_with_unknown_deletion().is_empty();
+    let is_replacing = !facts.topics_with_replacement().is_empty();
     let action = match situation {
-        // Even a failback without options finishes a deletion that has begun.
-        Situation::Healthy | Situation::FailedOver | Situation::FailingBack if may_delete => {
+        // The plan of a failback would be rejected.
+        Situation::Healthy
+        | Situation::FailedOver
+        | Situation::FailingBack
+        | Situation::FailedBack
+            if is_replacing =>
+        {
             return None;
         }
         Situation::Empty => of_all(Add),

@@ -372,11 +372,10 @@ fn marks(options: &[StoredOption], differences: &[Difference]) -> FailbackMarks 
 
 #[test]
 fn continuing_a_failback_that_deletes_or_replaces_is_the_operators_choice() {
-    use StoredOption::{CopyAcls, CopyConfigs, DeleteLostRecords, ReconcileTables};
+    use StoredOption::{CopyAcls, CopyConfigs, ReconcileTables};
     let rows = [row("a", MirrorState::Stopped)];
     let notices = [notice_of("a", Cause::FailbackUnfinished)];
     for (option, effect) in [
-        (DeleteLostRecords, "deletes them on Kafka"),
         (ReconcileTables, "replaces Kafka's values"),
         (CopyConfigs, "replaces Kafka's topic configs"),
         (CopyAcls, "deletes the applications' ACLs"),
@@ -393,10 +392,6 @@ fn continuing_a_failback_that_deletes_or_replaces_is_the_operators_choice() {
     }
 }
 
-const APPENDING: &str = r#"{"kafkaOnly":{"records":3}}"#;
-const DELETING: &str = r#"{"kafkaOnly":{"records":0},
-    "replacement":{"oldEnd":9,"stage":"copying"}}"#;
-
 /// The checkpoints of these topics, each in a partition of its own.
 fn checkpoints(stored: &[(&str, &str)]) -> Offsets {
     let mut offsets = Offsets::new();
@@ -404,103 +399,6 @@ fn checkpoints(stored: &[(&str, &str)]) -> Offsets {
         offsets.insert((topic.into(), partition), (0, checkpoint.into()));
     }
     offsets
-}
-
-#[test]
-fn only_the_preview_of_a_failback_is_advised_while_its_checkpoints_are_unknown() {
-    const PLAIN: Option<&str> = Some("tarn mirror failback m a");
-    const PREVIEW: Option<&str> = Some("tarn mirror failback m a --dry-run");
-    let notices = [notice_of("a", Cause::FailbackUnfinished)];
-    let read = |stored: &[(&str, &str)]| Some(checkpoints(stored));
-    // Whether the format level allows a deletion, what was read, and the advised command.
-    let cases = [
-        (true, None, PREVIEW),
-        (true, read(&[("a", "")]), PREVIEW),
-        (true, read(&[("a", "{"), ("a", APPENDING)]), PREVIEW),
-        (true, read(&[("a", "{"), ("a", DELETING)]), None),
-        (true, read(&[("a", DELETING)]), None),
-        (true, read(&[("a", APPENDING)]), PLAIN),
-        (true, read(&[("a", APPENDING), ("b", "{")]), PLAIN),
-        (true, read(&[]), PLAIN),
-        (false, None, PLAIN),
-    ];
-    for other_state in [MirrorState::Stopped, MirrorState::Mirroring] {
-        let rows = [row("a", MirrorState::Stopped), row("b", other_state)];
-        for (records_steps, stored, expected) in cases.clone() {
-            let mut facts = Facts::new("m", &rows, &notices);
-            facts.memory.records_steps = records_steps;
-            if let Some(stored) = &stored {
-                facts.add_checkpoints(stored);
-            }
-            let verdict = verdict_of(&facts);
-            let advised = verdict
-                .action
-                .as_ref()
-                .map(|action| action.command.as_str());
-            assert_eq!(advised, expected, "{stored:?}");
-            let has_reason = verdict.advice.contains("tarn-failback-m could not be read");
-            assert_eq!(has_reason, expected == PREVIEW, "{verdict}");
-            let released = verdict.released_command.as_deref();
-            assert_eq!(released, PLAIN.filter(|_| expected == PLAIN), "{stored:?}");
-            assert_eq!(verdict.next_steps.last(), Some(&verdict.advice_line()));
-        }
-    }
-}
-
-#[test]
-fn a_released_failback_is_advised_only_if_its_checkpoints_show_no_deletion() {
-    const PLAIN: Option<&str> = Some("tarn mirror failback m --all");
-    const PREVIEW: Option<&str> = Some("tarn mirror failback m --all --dry-run");
-    const CHOSEN: &str = r#"{"kafkaOnly":{"records":0},"records":0,"intent":null,
-        "replacement":{"oldEnd":9,"stage":"copying"}}"#;
-    let rows = [row("a", MirrorState::Stopped)];
-    let deleting = Some(StoredOption::DeleteLostRecords);
-    for (option, stored, expected) in [
-        (None, Some(APPENDING), PLAIN),
-        (None, Some(DELETING), None),
-        (None, Some("{"), PREVIEW),
-        (None, None, PREVIEW),
-        (deleting, Some(CHOSEN), PLAIN),
-        (deleting, Some(DELETING), None),
-        (deleting, None, None),
-    ] {
-        let mut facts = Facts::new("m", &rows, &[]);
-        facts.memory.records_steps = true;
-        facts.recorded_loss = exact_loss("a", 3, 0);
-        facts.memory.salvaged.insert("a".into());
-        let options = marks(option.as_slice(), &[]);
-        facts.memory.failbacks.insert("a".into(), options);
-        if let Some(checkpoint) = stored {
-            facts.add_checkpoints(&checkpoints(&[("a", checkpoint)]));
-        }
-        let verdict = verdict_of(&facts);
-        assert_eq!(verdict.diagnosis, Diagnosis::FailedOver);
-        let advised = verdict.action.map(|action| action.command);
-        assert_eq!(advised.as_deref(), expected, "{stored:?}");
-        let released = verdict.released_command.as_deref();
-        assert_eq!(released, PLAIN.filter(|_| expected == PLAIN), "{stored:?}");
-    }
-}
-
-#[test]
-fn stored_options_do_not_hide_that_a_deletion_is_unknown() {
-    use StoredOption::{DeleteLostRecords, ReconcileTables, ResumeMirroring};
-    let rows = [row("a", MirrorState::Stopped)];
-    let notices = [notice_of("a", Cause::FailbackUnfinished)];
-    for (option, has_action, ending) in [
-        (ResumeMirroring, true, "--resume-mirroring --dry-run"),
-        (ReconcileTables, false, "--reconcile-tables --dry-run"),
-        (DeleteLostRecords, false, "--delete-lost-records"),
-    ] {
-        let mut facts = Facts::new("m", &rows, &notices);
-        facts.memory.records_steps = true;
-        let stored = marks(&[option], &[]);
-        facts.memory.failbacks.insert("a".into(), stored);
-        let verdict = verdict_of(&facts);
-        assert_eq!(verdict.action.is_some(), has_action, "{verdict}");
-        assert!(verdict.advice_line().ends_with(ending), "{verdict}");
-        assert_eq!(verdict.released_command, None);
-    }
 }
 
 #[test]
@@ -531,7 +429,7 @@ fn tables_that_differ_are_a_choice_before_any_application_starts() {
 }
 
 /// Fails unless the command leaves the data on Kafka alone, or only appends to it.
-fn assert_keeps_kafkas_data(command: &str, has_begun_deletion: bool) {
+fn assert_keeps_kafkas_data(command: &str) {
     const FAILBACK_OPTIONS: [&str; 7] = [
         "--all",
         "--dry-run",
@@ -545,7 +443,7 @@ fn assert_keeps_kafkas_data(command: &str, has_begun_deletion: bool) {
     let mut options = words.iter().filter(|word| word.starts_with("--"));
     let is_safe = match words[2] {
         "undo" => words.contains(&"--dry-run"),
-        "failback" => !has_begun_deletion && options.all(|word| FAILBACK_OPTIONS.contains(word)),
+        "failback" => options.all(|word| FAILBACK_OPTIONS.contains(word)),
         "add" | "resume" | "config" | "check" | "promote" | "failover" | "salvage" | "unfence" => {
             true
         }
@@ -556,8 +454,6 @@ fn assert_keeps_kafkas_data(command: &str, has_begun_deletion: bool) {
 
 /// Judges the verdict on these facts with all that a failback of topic `a` can have stored.
 fn diagnoses_with_any_marks(mut facts: Facts<'_>) -> BTreeSet<usize> {
-    let is_verified = facts.has_notice(Cause::FailbackVerified);
-    let may_be_deleting = facts.failed_over_topics().contains("a") && !is_verified;
     let mut options = Vec::from_iter(StoredOption::ALL.map(|option| vec![option]));
     options.extend([Vec::new(), StoredOption::ALL.to_vec()]);
     let mut diagnoses = BTreeSet::new();
@@ -565,11 +461,10 @@ fn diagnoses_with_any_marks(mut facts: Facts<'_>) -> BTreeSet<usize> {
         for differences in [&[][..], &[Difference::Tables], &[Difference::TopicIds]] {
             let stored = marks(options, differences);
             facts.memory.failbacks.insert("a".into(), stored);
-            let has_begun_deletion = may_be_deleting && stored.has(StoredOption::DeleteLostRecords);
             let verdict = verdict_of(&facts);
             let advised = verdict.action.map(|action| action.command);
             for command in advised.iter().chain(&verdict.released_command) {
-                assert_keeps_kafkas_data(command, has_begun_deletion);
+                assert_keeps_kafkas_data(command);
             }
             diagnoses.insert(verdict.diagnosis as usize);
         }

@@ -1,7 +1,7 @@
 //! Which cluster the applications have used since a failover, and what follows from that. Pure.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use tarn_metadata::failback::FailbackPhase;
@@ -10,7 +10,7 @@ use tarn_mirror_model::usage::SourceState;
 use tarn_wire::Str;
 
 use super::facts::{Facts, TopicSet};
-use crate::failback_marks::StoredOption;
+use crate::failback_marks::{REPLACES_LOGS, StoredOption};
 use crate::failback_state::CopyPosition;
 use crate::loss::{LossState, PartitionLoss};
 
@@ -209,7 +209,7 @@ impl<'a> Facts<'a> {
             matches!(state, SourceState::LacksTopic | SourceState::MirrorsBack)
         };
         let mut topics = &self.failed_over_topics() - &self.topics_where(is_no_source);
-        topics = &topics - &self.topics_with_begun_deletion();
+        topics = &topics - &self.topics_with_replacement();
         topics.retain(|topic| self.progress_of(topic).phase < FailbackPhase::Copying);
         let usage = self.usage();
         // After a broken link, the records that count as lost include the source's later writes.
@@ -246,6 +246,27 @@ impl<'a> Facts<'a> {
             .then_some(position)
     }
 
+    /// The failed-over topics in which a failback of an earlier release has begun to replace a log
+    /// on Kafka. If the checkpoints could not be read, the stored options decide.
+    pub(super) fn topics_with_replacement(&self) -> TopicSet<'a> {
+        let mut topics = self.failed_over_topics();
+        let Some(positions) = &self.copy_positions else {
+            topics.retain(|topic| self.marks_of(topic).options & REPLACES_LOGS != 0);
+            return topics;
+        };
+        let outdated = self.recorded_loss.partitions();
+        let outdated = outdated.filter(|row| self.copy_position(row).is_none());
+        let outdated = BTreeSet::from_iter(outdated.map(|row| (row.topic.as_str(), row.partition)));
+        let mut replaced = TopicSet::new();
+        for ((topic, partition), position) in positions {
+            if position.has_replacement() && !outdated.contains(&(topic.as_str(), *partition)) {
+                replaced.insert(topic.as_str());
+            }
+        }
+        topics.retain(|topic| replaced.contains(*topic));
+        topics
+    }
+
     /// Whether the `condition` holds for a checkpoint of a failed-over partition.
     pub(super) fn has_checkpoint(&self, condition: fn(&CopyPosition) -> bool) -> bool {
         let rows = self.recorded_loss.partitions();
@@ -268,14 +289,7 @@ impl<'a> Facts<'a> {
             };
             let end = *ends.get(&(row.topic.as_str(), row.partition))?;
             let remaining = (end - position.next_offset()).max(0);
-            // Only the replacement of a log copies mirrored records too.
-            let is_replaced = self
-                .marks_of(&row.topic)
-                .has(StoredOption::DeleteLostRecords);
-            (end >= 0).then_some(match is_replaced {
-                true => remaining,
-                false => remaining.min(written),
-            })
+            (end >= 0).then_some(remaining.min(written))
         };
         let rows = self.recorded_loss.partitions();
         let rows = rows.filter(|row| is_present(row) && topics.contains(row.topic.as_str()));

@@ -17,7 +17,7 @@ use super::facts::{Facts, TopicSet};
 use super::usage::{TopicUsage, UsedSide};
 use crate::consistent::some_of;
 use crate::failback_marks::{Difference, MAX_PADDING_DEFAULT, StoredOption};
-use crate::failback_state::{CopyPosition, checkpoint_group};
+use crate::failback_state::{CopyPosition, REPLACEMENT_CHOICES};
 use crate::format::utc;
 use crate::omissions::LOST_TOPIC_CHOICES;
 use crate::table_choice::table_choice;
@@ -104,8 +104,7 @@ impl Facts<'_> {
     pub(super) fn unless_unused(&self, mut advice: Advice) -> Advice {
         let is_unused = self.usage().iter().all(|it| it.side == UsedSide::Neither)
             && !self.has_notice(Cause::NewTopic);
-        let is_source_intact = self.topics_with_begun_deletion().is_empty()
-            && self.topics_missing_at_source().is_empty()
+        let is_source_intact = self.topics_missing_at_source().is_empty()
             && self.omitted_topics(Omission::Lost).is_empty();
         if is_unused && is_source_intact {
             let topics = self.failed_over_topics();
@@ -285,28 +284,26 @@ impl Facts<'_> {
                 "Producers have written to {topics} there since the failover."
             ));
         }
-        let mut lift = "To lift the fence:".to_owned();
-        // The next verdict describes a failback that finishes a deletion as a choice.
-        if self.topics_with_begun_deletion().is_empty() {
-            let command = self.first_failback(&mut Text::default()).command();
-            lift = format!("Lift the fence only when you are about to run {command}. {lift}");
-        }
+        let command = self.first_failback(&mut Text::default()).command();
+        let lift =
+            format!("Lift the fence only when you are about to run {command}. To lift the fence:");
         text.reword(lift, "Lift the fence only just before the failback:");
         text.finish(Some(self.on_topics(Subcommand::Unfence, &fenced).into()))
     }
 
+    /// It has no action, because the plan of a failback rejects these topics.
+    pub(super) fn explain_replacement(&self) -> Advice {
+        let mut text = Text::default();
+        text.add(format!(
+            "An earlier failback has begun to replace the logs of {} on Kafka. \
+             {REPLACEMENT_CHOICES}.",
+            names(&self.topics_with_replacement())
+        ));
+        text.say()
+    }
+
     pub(super) fn fail_back(&self) -> Advice {
         let mut text = self.sides_before_failback();
-        // Releasing a failback ends its notice, but not the deletion that it has begun.
-        if !self.topics_with_begun_deletion().is_empty() {
-            let command = self.failback_on(&self.failed_over_topics(), &[]).command;
-            text.note_each(destructive_effects(&[StoredOption::DeleteLostRecords]));
-            text.add(format!(
-                "Any failback finishes a deletion that has begun. If you choose to return to \
-                 Kafka: {command}"
-            ));
-            return text.say();
-        }
         if !self.has_lost_nothing() {
             text.note(
                 "A failback leaves any lost records on Kafka, so work that the applications have \
@@ -373,13 +370,12 @@ impl Facts<'_> {
     }
 
     /// An offset gap shows that applications store offsets outside Kafka. The option is rejected
-    /// once a record has been copied without it, and by a run that gives up a replacement.
+    /// once a record has been copied without it.
     fn keep_offsets(&self, failback: &mut Failback, text: &mut Text) {
         let rows = self.recorded_loss.partitions();
         let gaps = rows.map(|row| i64::from(row.offset_gap));
         let markers = gaps.fold(0, i64::saturating_add);
-        let is_too_late = self.has_begun_copy(&self.failed_over_topics())
-            || self.has_checkpoint(CopyPosition::has_replacement);
+        let is_too_late = self.has_begun_copy(&self.failed_over_topics());
         if markers == 0 || !self.memory.records_steps || is_too_late {
             return;
         }
@@ -421,22 +417,10 @@ impl Facts<'_> {
                 utc(at_ms)
             ));
         }
-        if !topics.is_disjoint(&self.topics_with_unknown_deletion()) {
-            doubts.push(self.unknown_deletion());
-        }
         Failback {
             command: self.for_source(command),
             doubts,
         }
-    }
-
-    fn unknown_deletion(&self) -> String {
-        let group = checkpoint_group(self.mirror);
-        format!(
-            "It is unknown whether an earlier failback has begun to delete records on Kafka, \
-             because the checkpoints in the group {group} could not be read. Reading them needs \
-             DESCRIBE on that group and on the topics. The plan of a failback lists any deletion."
-        )
     }
 
     pub(super) fn repeat_failback(&self) -> Advice {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
-use tarn_copy_back::failback::{self, DELETION_IS_DEPRECATED, FailbackOptions, FailbackReport};
+use tarn_copy_back::failback::{self, FailbackOptions, FailbackReport};
 
 use super::arguments::Target;
 use super::session::Session;
@@ -20,14 +20,13 @@ const REMOVE_MEMBERS: &str = "\
 Kafka can list a crashed consumer for minutes. Remove these members only if they no longer run.
 Remove them from their groups on Kafka, instead of waiting?";
 
-const COPY_OPTIONS: [&str; 14] = [
+const COPY_OPTIONS: [&str; 13] = [
     "to_bootstrap_server",
     "to_command_config",
     "quiet_period",
     "deadline",
     "resume_mirroring",
     "reconcile_tables",
-    "delete_lost_records",
     "copy_new_topics",
     "copy_configs",
     "copy_acls",
@@ -73,11 +72,6 @@ pub(super) struct Failback {
     /// tombstone.
     #[arg(long)]
     reconcile_tables: bool,
-    /// Deprecated. Save the records that only Kafka has on Tarn, and delete them on Kafka, even if
-    /// nothing has repeated them. This copies their partitions whole, changes every offset there,
-    /// and can move groups back. It skips compacted topics.
-    #[arg(long)]
-    delete_lost_records: bool,
     /// Also copy the selected topics that are in no mirror.
     #[arg(long)]
     copy_new_topics: bool,
@@ -136,7 +130,6 @@ impl Session<'_> {
             retry_limit: self.step_limit(),
             resume_mirroring: it.resume_mirroring,
             reconcile_tables: it.reconcile_tables,
-            delete_lost_records: it.delete_lost_records,
             copy_new_topics: it.copy_new_topics,
             copy_configs: it.copy_configs,
             copy_acls: it.copy_acls,
@@ -150,9 +143,6 @@ impl Session<'_> {
             true => failback::plan(&self.admin, mirror, &topics, options).await,
             false => failback::plan_run(&self.admin, mirror, &topics, options).await,
         };
-        if it.delete_lost_records {
-            self.admin.events().warn(DELETION_IS_DEPRECATED);
-        }
         Box::pin(self.approve_and_run(it, planned?)).await
     }
 

@@ -47,9 +47,6 @@ pub(crate) fn plan(
     );
     if layout == Layout::Script {
         text += &layout.lines("", report.padding_notes());
-        text += &layout.lines("", report.deletion_notes());
-    } else {
-        text += &layout.lines("", report.ranges_to_delete());
     }
     text += &kafka_only(report, layout);
     if layout != Layout::Script {
@@ -120,8 +117,6 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
             1 => "Reconciled 1 key of a compacted topic.\n".into(),
             keys => format!("Reconciled {keys} keys of compacted topics.\n"),
         };
-        text += &layout.lines("", report.deletion_notes());
-        text += &Layout::Full.lines("", report.rewind_notes());
         text += &kafka_only(report, layout);
         if report.kafka_only_records() > 0 && layout != Layout::Script {
             text += REPEATED_WORK;

@@ -208,12 +208,6 @@ impl Limits {
         rejections
     }
 
-    /// For a log of which retention must delete nothing.
-    pub(crate) fn keeping_all(mut self) -> Limits {
-        self.local_bytes = None;
-        self
-    }
-
     /// How much of an addition is known to stay on the disk after the next retention check, if the
     /// replica has `size` bytes now.
     pub(crate) fn lasting_bytes(&self, addition: &Addition, size: i64) -> i64 {

@@ -11,7 +11,7 @@
 
 use std::ops::Range;
 
-use crate::failback::checkpoint::{Checkpoint, KafkaOnly, Replacement, ReplacementStage};
+use crate::failback::checkpoint::{Checkpoint, KafkaOnly};
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::run::partition::used_offsets;
 use crate::failback::spanning::Spanning;
@@ -82,10 +82,6 @@ pub(crate) struct Log<'a> {
     pub(crate) is_compacted: bool,
     /// The applications use Kafka, so the run does not wait for the members of a group there.
     pub(crate) has_returned: bool,
-    /// The run replaces a log, which can be another one.
-    pub(crate) may_rewind: bool,
-    /// The records that a failback can make any group receive twice.
-    pub(crate) duplicates: i64,
 }
 
 /// The most records of `only` that a group at this offset has yet to read.
@@ -105,8 +101,7 @@ impl Log<'_> {
             return Outlook::default();
         }
         let mut outlook = Outlook::default();
-        let rewound = self.rewound(reader);
-        outlook.repeats = self.twins(reader) + self.copied_again(reader) + rewound;
+        outlook.repeats = self.twins(reader) + self.copied_again(reader);
         if may_advance || is_pending {
             outlook.repeats += self.placed_too_low(reader);
         }
@@ -135,9 +130,8 @@ impl Log<'_> {
         }
 
         let is_ahead = reader.on_tarn.map(KafkaOffset::shared) > reader.on_kafka;
-        let is_changed = reader.tarn_use != TarnUse::Unused || is_ahead || rewound > 0;
-        let is_replaced = self.replacement().is_some() && reader.on_kafka.is_some();
-        outlook.commits = (may_move && is_changed) || is_replaced;
+        let is_changed = reader.tarn_use != TarnUse::Unused || is_ahead;
+        outlook.commits = may_move && is_changed;
         outlook.will_skip = self.will_skip(reader);
         outlook
     }
@@ -186,11 +180,6 @@ impl Log<'_> {
         used_offsets(offsets, &self.gap)
     }
 
-    fn replacement(&self) -> Option<Replacement> {
-        let replacement = self.state.replacement;
-        replacement.filter(|replacement| replacement.stage != ReplacementStage::Deleted)
-    }
-
     fn may_advance(&self, reader: Reader) -> bool {
         match reader.tarn_use {
             TarnUse::Unused => false,
@@ -230,15 +219,7 @@ impl Log<'_> {
             Some(offset) if passes_rest => offset.since(only.from).clamp(0, only.records),
             _ => only.records,
         };
-        // An earlier run may have lowered the offset.
-        let deleted = self.replacement().map_or(0, |replacement| {
-            let first = replacement.lost.from.min(KafkaOffset::shared(state.start));
-            match furthest >= Some(first) {
-                true => replacement.lost.records,
-                false => 0,
-            }
-        });
-        kept + deleted + self.uncounted.twins(furthest)
+        kept + self.uncounted.twins(furthest)
     }
 
     /// The copied records that Kafka has had before: those that it has lost since they were
@@ -248,20 +229,7 @@ impl Log<'_> {
         let passed = reader.on_tarn.filter(|_| reader.is_translated);
         let lost = self.gap.start - passed.unwrap_or(0).max(start);
         let spanning = start - self.spanning.first_copied().unwrap_or(start);
-        lost.max(0) + spanning + self.duplicates
-    }
-
-    /// The mirrored records by which a deletion of lost records can move the group back.
-    fn rewound(&self, reader: Reader) -> i64 {
-        let state = self.state;
-        let is_intact = state.kafka_only.records == 0 && !reader.has_moved;
-        let applies = self.replacement().is_some() || (self.may_rewind && is_intact);
-        match reader.on_tarn.zip(self.furthest_on_kafka(reader)) {
-            Some((on_tarn, on_kafka)) if applies && reader.is_translated => {
-                (on_kafka.get().min(state.start) - on_tarn).max(0)
-            }
-            _ => 0,
-        }
+        lost.max(0) + spanning + self.state.duplicates
     }
 
     /// The records that the group has read on Tarn, and that can follow its offset on Kafka.
@@ -273,10 +241,7 @@ impl Log<'_> {
             let stays_at = reader.on_kafka.map_or(0, KafkaOffset::get);
             return self.used(stays_at.min(state.start)..read_to);
         }
-        let first_copied = match state.replacement {
-            Some(_) => self.spanning.origin,
-            None => self.spanning.first_copied().unwrap_or(state.start),
-        };
+        let first_copied = self.spanning.first_copied().unwrap_or(state.start);
         let read = self.used(first_copied..read_to);
         // A translation counts the unread records, and Tarn can compact them after their copy.
         let has_read_all = reader.on_tarn >= Some(self.on_tarn.end);
@@ -306,13 +271,7 @@ impl Log<'_> {
     fn removed(&self, reader: Reader) -> i64 {
         let state = self.state;
         let uncopied_from = reader.on_tarn.unwrap_or(0).max(state.next.offset);
-        let expired = self.used(uncopied_from..self.on_tarn.start.min(self.on_tarn.end));
-        let Some(replacement) = self.replacement() else {
-            return expired;
-        };
-        let position = reader.on_kafka.map(KafkaOffset::get).max(reader.on_tarn);
-        let older = position.map_or(0, |offset| self.spanning.origin - offset);
-        expired + older.max(0) + unread(replacement.lost, reader.on_kafka)
+        self.used(uncopied_from..self.on_tarn.start.min(self.on_tarn.end))
     }
 }
 

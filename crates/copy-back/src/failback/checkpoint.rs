@@ -53,28 +53,10 @@ impl KafkaOnly {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum ReplacementStage {
-    Planned,
-    /// The lost records are saved, and no group on Kafka was left at the end of the old log.
-    Copying,
-    Deleted,
-}
-
-/// A copy of Tarn's whole log, after which Kafka's old log is deleted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Replacement {
-    pub(crate) stage: ReplacementStage,
-    /// The records of the old log that the failover has lost.
-    pub(crate) lost: KafkaOnly,
-    pub(crate) old_end: KafkaOffset,
-    /// The copy has every mirrored record from this offset on.
-    pub(crate) complete_from: i64,
-    /// The size of Tarn's committed batches when it was planned.
-    pub(crate) bytes: i64,
-}
+/// A copy of Tarn's whole log, after which Kafka's old log is deleted. Releases up to 0.5.0 made
+/// such copies. This one only recognizes them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+pub(crate) struct Replacement {}
 
 /// The progress of a copy that keeps offsets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,7 +69,7 @@ pub(crate) struct Kept {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Checkpoint {
     /// A checksum of both clusters, the topic on Kafka and the failover offset. It is inverted for
-    /// a replacement, so that an earlier release compares the logs and stops.
+    /// a replacement.
     pub(crate) target: u32,
     pub(crate) failed_over_at_ms: i64,
     pub(crate) producer_id: i64,
@@ -131,8 +113,8 @@ pub(crate) struct Checkpoint {
     /// Set if the copy has kept offsets from its first record on. Stored from format level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) kept: Option<Kept>,
-    /// Stored from format level 5. `kafka_only` then has only what follows the old log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The plan rejects a partition that has one, so no run stores it.
+    #[serde(default, skip_serializing)]
     pub(crate) replacement: Option<Replacement>,
 }
 
@@ -161,61 +143,6 @@ impl Checkpoint {
         }
     }
 
-    pub(crate) fn replacement_in(&self, stage: ReplacementStage) -> Option<Replacement> {
-        self.replacement
-            .filter(|replacement| replacement.stage == stage)
-    }
-
-    /// Whether the old log is still to be deleted.
-    pub(crate) fn is_replacing(&self) -> bool {
-        self.replacement
-            .is_some_and(|replacement| replacement.stage != ReplacementStage::Deleted)
-    }
-
-    /// Whether the offset is in a log that a replacement deletes.
-    pub(crate) fn is_in_old_log(&self, offset: KafkaOffset) -> bool {
-        self.replacement
-            .is_some_and(|replacement| offset < replacement.old_end)
-    }
-
-    /// Turns the checkpoint of a partition without a copy into that of a replacement from `origin`.
-    pub(crate) fn restart_as(&mut self, replacement: Replacement) {
-        self.target = !self.plain_target();
-        self.replacement = Some(replacement);
-        self.kafka_next = replacement.old_end;
-        self.kafka_only = KafkaOnly::default();
-        self.next = Position::without_epoch(self.origin.unwrap_or(0));
-    }
-
-    /// Reverts [`Checkpoint::restart_as`], for a replacement of which Kafka has no record. The
-    /// origin must then be chosen again.
-    pub(crate) fn give_up_replacement(&mut self) {
-        self.target = self.plain_target();
-        let Some(replacement) = self.replacement.take() else {
-            return;
-        };
-        let later = std::mem::replace(&mut self.kafka_only, replacement.lost);
-        if later.records > 0 {
-            self.kafka_only.records += later.records;
-            self.kafka_only.to = later.to;
-        }
-        self.origin = None;
-        self.next = Position::without_epoch(self.start);
-        self.expired = 0;
-        self.intent = None;
-        self.returned_at = None;
-    }
-
-    /// Continues at Tarn's log start offset, which has passed the copy.
-    pub(crate) fn skip_to(&mut self, offset: i64) {
-        if let Some(replacement) = &mut self.replacement
-            && self.next.offset < self.start
-        {
-            replacement.complete_from = replacement.complete_from.max(offset.min(self.start));
-        }
-        self.next = Position::without_epoch(offset);
-    }
-
     /// Whether the reconciling batch at `offset` may be one of this failback, which reconciles
     /// tables only after its copy. Otherwise it belongs to an earlier failover, and Tarn lacks it.
     /// `may_have_written` is whether an earlier run has reached the phase of the copy.
@@ -235,14 +162,6 @@ impl Checkpoint {
     pub(crate) fn first_unread_write(&self, position: KafkaOffset) -> Option<KafkaOffset> {
         let first = position.max(self.kafka_only.from).max(self.returned_at?);
         (first < self.kafka_only.to).then_some(first)
-    }
-
-    /// The first offset that Tarn removes when mirroring resumes.
-    pub(crate) fn first_removed(&self) -> i64 {
-        match self.replacement {
-            Some(_) => self.origin.unwrap_or(0),
-            None => self.start,
-        }
     }
 
     /// The furthest position that the checkpoint mentions.
@@ -312,7 +231,7 @@ impl Checkpoint {
 
 #[cfg(test)]
 mod tests {
-    use tarn_admin::failback_state::{CopyStart, has_begun_deletion, returned_offset};
+    use tarn_admin::failback_state::{CopyStart, returned_offset};
 
     use super::*;
 
@@ -356,35 +275,41 @@ mod tests {
         state.kept = Some(Kept::default());
         // Each of its 27 numbers may have 19 digits.
         assert!(state.to_commit().1.len() + 27 * 19 + 100 < 4096);
-        state.kept = None;
-        state.replacement = Some(replacement());
-        assert!(state.to_commit().1.len() + 27 * 19 + 100 < 4096);
     }
 
-    fn replacement() -> Replacement {
-        Replacement {
-            stage: ReplacementStage::Copying,
-            lost: stored().kafka_only,
-            old_end: on_kafka(120),
-            complete_from: 0,
-            bytes: 0,
-        }
+    /// As 0.5.0 stores a replacement of the log below offset 120, with the inverted target.
+    fn replacing(state: &Checkpoint) -> Str {
+        let mut stored = serde_json::json!(state);
+        stored["target"] = (!state.target).into();
+        stored["replacement"] = serde_json::json!({"stage": "copying", "oldEnd": 120,
+            "lost": {"records": 20, "from": 100, "to": 120}, "completeFrom": 0, "bytes": 0});
+        stored.to_string().into()
+    }
+
+    #[test]
+    fn a_stored_replacement_is_recognized_as_the_checkpoint_of_its_partition() {
+        let parsed = Checkpoint::parse_all([(0, (112, replacing(&stored())))].into());
+        assert!(parsed[&0].replacement.is_some());
+        assert_eq!(parsed[&0].plain_target(), stored().target);
+        assert_eq!(stored().replacement, None);
     }
 
     #[test]
     fn a_salvage_reads_where_the_lost_records_end() {
-        for (returned_at, replacement, later_records, expected) in [
-            (None, None, 0, None),
-            (None, Some(replacement()), 0, None),
-            (Some(130), None, 0, Some(130)),
-            (Some(130), Some(replacement()), 0, Some(120)),
-            (Some(130), Some(replacement()), 1, Some(130)),
+        for (returned_at, is_replaced, later_records, expected) in [
+            (None, false, 0, None),
+            (None, true, 0, None),
+            (Some(130), false, 0, Some(130)),
+            (Some(130), true, 0, Some(120)),
+            (Some(130), true, 1, Some(130)),
         ] {
             let mut state = stored();
             state.returned_at = returned_at.map(on_kafka);
-            state.replacement = replacement;
             state.kafka_only.records = later_records;
-            let (_, metadata) = state.to_commit();
+            let metadata = match is_replaced {
+                true => replacing(&state),
+                false => state.to_commit().1,
+            };
             assert_eq!(returned_offset(&metadata), expected, "{metadata}");
         }
     }
@@ -423,36 +348,6 @@ mod tests {
             state.returned_at = returned_at.map(on_kafka);
             let found = state.owns_reconciling_batch(on_kafka(140), may_have_written);
             assert_eq!(found, is_own, "{state:?}, {may_have_written}");
-        }
-    }
-
-    #[test]
-    fn the_status_reads_whether_a_deletion_has_begun() {
-        for (stage, expected) in [
-            (None, false),
-            (Some(ReplacementStage::Planned), true),
-            (Some(ReplacementStage::Copying), true),
-            (Some(ReplacementStage::Deleted), false),
-        ] {
-            let mut state = stored();
-            state.replacement = stage.map(|stage| Replacement {
-                stage,
-                ..replacement()
-            });
-            let (_, metadata) = state.to_commit();
-            assert_eq!(has_begun_deletion(&metadata), Some(expected), "{metadata}");
-        }
-    }
-
-    #[test]
-    fn a_replacement_notes_the_mirrored_records_that_expire_before_their_copy() {
-        for (next, log_start, complete_from) in [(0, 40, 40), (99, 105, 100), (100, 105, 0)] {
-            let mut state = stored();
-            state.origin = Some(next);
-            state.restart_as(replacement());
-            state.skip_to(log_start);
-            assert_eq!(state.replacement.unwrap().complete_from, complete_from);
-            assert_eq!((state.target, state.plain_target()), (!1, 1));
         }
     }
 

@@ -24,9 +24,6 @@ pub struct FailbackOptions {
     pub resume_mirroring: bool,
     /// Whether to make Kafka's compacted topics equal to Tarn's, key by key.
     pub reconcile_tables: bool,
-    /// Whether to salvage the records that only Kafka has, and replace the logs that have some.
-    /// This option is deprecated.
-    pub delete_lost_records: bool,
     /// Whether to copy the selected topics that are in no mirror.
     pub copy_new_topics: bool,
     /// Whether to set Tarn's topic configs on Kafka.
@@ -55,7 +52,6 @@ impl Default for FailbackOptions {
             retry_limit: Duration::from_secs(60),
             resume_mirroring: false,
             reconcile_tables: false,
-            delete_lost_records: false,
             copy_new_topics: false,
             copy_configs: false,
             copy_acls: false,
@@ -77,7 +73,6 @@ impl FailbackOptions {
     fn has(&self, option: StoredOption) -> bool {
         match option {
             StoredOption::ReconcileTables => self.reconcile_tables,
-            StoredOption::DeleteLostRecords => self.delete_lost_records,
             StoredOption::CopyNewTopics => self.copy_new_topics,
             StoredOption::CopyConfigs => self.copy_configs,
             StoredOption::CopyAcls => self.copy_acls,

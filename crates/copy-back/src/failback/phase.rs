@@ -11,12 +11,10 @@ use parking_lot::Mutex;
 pub(crate) enum RunPhase {
     #[default]
     PrepareTopics,
-    Salvage,
     Copy,
     CompareTables,
     /// If Tarn has new records afterwards, the run returns to [`RunPhase::Copy`].
     TranslateGroups,
-    DeleteOldLogs,
     /// Copies the ACLs, and records on Tarn that the failback has finished.
     Finish,
 }
@@ -72,11 +70,9 @@ impl fmt::Display for Activity {
         }
         f.write_str(match *self.phase.lock() {
             RunPhase::PrepareTopics => "the topics on Kafka",
-            RunPhase::Salvage => "the salvage of the lost records",
             RunPhase::Copy => "the copy",
             RunPhase::CompareTables => "the comparison of the compacted topics",
             RunPhase::TranslateGroups => "the translation of group offsets",
-            RunPhase::DeleteOldLogs => "the deletion of the lost records",
             RunPhase::Finish => "the ACLs on Kafka",
         })
     }

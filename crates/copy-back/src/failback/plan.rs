@@ -34,7 +34,6 @@ use crate::failback::context::{Context, Failback, Leftover, PlannedEnds, Transfe
 use crate::failback::options::FailbackOptions;
 use crate::failback::padding::keeping;
 use crate::failback::padding::markers::check_markers_allowed;
-use crate::failback::replacement::replace::Replace;
 use crate::failback::report::rows::{FailbackReport, PaddingPlan};
 use crate::failback::run::fence::Fence;
 use crate::failback::run::lanes::Lanes;
@@ -70,7 +69,6 @@ pub async fn plan<'a>(
     let mut report = FailbackReport {
         mirror: mirror.to_owned(),
         target: (options.bootstrap.clone()).unwrap_or_else(|| row.source_bootstrap.clone()),
-        is_deletion_requested: options.delete_lost_records,
         ..FailbackReport::default()
     };
     report.plan.target.clone_from(&report.target);
@@ -193,14 +191,6 @@ impl Context<'_> {
         Brokers::new(name, cluster, topics, self.options.retry_limit)
     }
 
-    pub(crate) fn replace<'a>(&'a self, kafka: &'a Brokers, lanes: &'a Lanes) -> Replace<'a> {
-        Replace {
-            context: self,
-            kafka,
-            lanes,
-        }
-    }
-
     /// The selected topics that have failed over.
     fn members(&self) -> Vec<String> {
         let mut members = self.report.topics.clone();
@@ -269,7 +259,6 @@ impl Context<'_> {
             acls,
             surveyed_at,
         };
-        self.plan_replacements(&copy).await?;
         self.check_kafka_accepts(&copy).await?;
         self.report.weaker_topics = target::weaker_topics(&copy.known.topics);
         self.report.limits = limits::plan(self, &copy).await?;
@@ -477,10 +466,6 @@ impl Context<'_> {
             let read = lanes.each(|mut lane| async move { lane.read_new().await });
             read.await?;
         }
-        if !self.options.delete_lost_records {
-            let replace = self.replace(kafka, &lanes);
-            replace.give_up_if_possible(&known.checkpoints).await?;
-        }
         let check = lanes.map(|it| {
             let writer = it
                 .other_writer
@@ -503,10 +488,6 @@ impl Context<'_> {
             if let Err(error) = result {
                 return Err(explain_open_transaction(error, kafka, &key).await);
             }
-        }
-        if self.options.delete_lost_records {
-            check_format(known, "--delete-lost-records")?;
-            self.replace(kafka, &lanes).plan().await?;
         }
         let reconciles = self.options.reconcile_tables;
         let compare =
@@ -541,9 +522,6 @@ impl Context<'_> {
                 retry.after(AdminError::Retriable(error)).await?;
             };
             let (lanes, mut absent) = self.survey(&copy.kafka, &known).await?;
-            self.replace(&copy.kafka, &lanes)
-                .check_as_planned(&copy.lanes)
-                .await?;
             self.report.padding = self.plan_padding(&copy.kafka, &lanes, &mut absent).await?;
             supersession::carry_over(&copy.lanes, &lanes).await;
             copy.known = known;

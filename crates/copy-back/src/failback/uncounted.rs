@@ -40,10 +40,6 @@ impl Uncounted {
         kafka_start: KafkaOffset,
         copied: i64,
     ) -> Uncounted {
-        // A replacement needs a complete salvage, which counts the records.
-        if state.replacement.is_some() {
-            return Uncounted::default();
-        }
         let deleted_end = match state.copy {
             Some((first, _)) => kafka_start.min(first),
             None => kafka_start,

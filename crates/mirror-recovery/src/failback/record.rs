@@ -41,6 +41,7 @@ pub(super) fn serve(
     let total = effect.counts.values().copied().fold(0, i64::saturating_add);
     let what = match act {
         Act::ReplaceKeys => format!("{} overwritten on the source", count(total, "key")),
+        // The tool of 0.5.0 sends these two when it finishes the replacement of a log.
         Act::BeginSourceDeletion => "deletion of old logs on the source begun".to_owned(),
         Act::DeleteOnSource => {
             let records = count(total, "lost record");

@@ -2,7 +2,7 @@
 //!
 //! * Mirror `plain` has the failback that the module `failback` describes.
 //! * Mirror `replacing` has salvaged its lost records for `--delete-lost-records`, and has copied a
-//!   part of its log. Kafka still has the old log.
+//!   part of its log. Kafka still has the old log. This release rejects that failback.
 //! * Mirror `keeping` has an offset gap, which `--keep-offsets` has filled on Kafka.
 //! * Mirror `undone` has returned a part of the topics `log` and `table`. An earlier undo of `log`
 //!   has finished. The undo of `table` is a rollback, which has paused its compaction. This mirror
@@ -11,7 +11,6 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
-use tarn_model::recorded::ANY;
 use tarn_tests::cluster::SETTLE_LIMIT;
 use tarn_tests::driver::Cluster;
 use tarn_tests::jars::KAFKA_CURRENT;
@@ -37,7 +36,7 @@ pub(super) const SETTINGS: [(&str, &str); 2] =
 pub(super) const UNDONE_CONFIGS: &str = "--set mirror.archive.retention.ms=3153600000000 \
     --set mirror.archive.point.interval.ms=1000 --set mirror.failover.consistent=true \
     --set mirror.failover.fence=true --set mirror.promote.require.check=true";
-/// In `replacing` and `keeping`, the offsets of the records that only Kafka had.
+/// In `replacing`, the offsets of the records that only Kafka had.
 const LOST_OFFSETS: [i64; 2] = [4, 5];
 const OFFSET_GAP: i64 = 100;
 /// An undo stops at the record with this key, which exceeds `max.message.bytes`.
@@ -67,14 +66,40 @@ fn unread(cluster: &Cluster, topic: &str) -> Value {
     json!(content_from(&records, offset))
 }
 
-/// The command has no option, so only the checkpoint can lead to the deletion.
-fn finish_replacing(tool: &Tool<'_>, kafka: &Kafka, recorded: &Value) {
+/// Only the checkpoint shows the replacement, and it outlasts a release.
+fn reject_replacing(tool: &Tool<'_>, kafka: &Kafka) {
     let topic = "replacing";
-    assert_eq!(tool.json(&failback(topic))["verified"], true);
     let source = kafka.cluster();
-    let copy = parse_records(&source.consume(topic, 0, false));
-    assert_eq!(json!(content_from(&copy, 0)), recorded["all"]);
-    assert_eq!(unread(&source, topic), recorded["unread"]);
+    let on_both = || {
+        let group = json!({"group": topic, "topic": topic});
+        [&source, &tool.node.cluster()].map(|cluster| {
+            let offset = cluster.call("group_offset", group.clone())["offset"].take();
+            json!([cluster.consume(topic, 0, false), offset])
+        })
+    };
+    let before = on_both();
+    for is_released in [false, true] {
+        if is_released {
+            tool.json(&format!("failback {topic} --all --release --yes"));
+        }
+        for options in ["", " --dry-run", " --resume-mirroring"] {
+            let output = tool.run(&(failback(topic) + options));
+            assert_eq!(output.code, 1, "{output:?}");
+            for words in ["replace the log of replacing-0", "0.5.0", "--release"] {
+                assert!(output.stdout.contains(words), "{output:?}");
+            }
+        }
+        wait::until(SETTLE_LIMIT, "the status names the way out", || {
+            let verdict = tool.json(&format!("status {topic}"))["mirrors"][0]["verdict"].take();
+            assert_ne!(verdict["action"]["kind"], "failback", "{verdict}");
+            let is_named = verdict["advice"].to_string().contains("0.5.0");
+            is_named.then_some(()).ok_or(verdict.to_string())
+        });
+    }
+    assert_eq!(on_both(), before);
+    // The copied records are not among the lost ones.
+    let salvage = tool.json(&format!("salvage {topic} --all"));
+    assert_eq!(salvage["records"], LOST_OFFSETS.len(), "{salvage}");
 
     // At format level 5, no export could end a notice about the salvaged records.
     let status = tool.json(&format!("status {topic}"));
@@ -127,28 +152,33 @@ fn finish_undos(tool: &Tool<'_>, source: &Cluster, recorded: &Value, old: Vec<St
 
 #[test]
 fn failbacks_and_undos_that_the_fifth_release_began_end_with_the_right_records() {
-    let mut recorded = fixtures::read_json(FIFTH, "copies");
-    // That release advised commands that finish the deletion of records on Kafka.
-    let verdict = &mut recorded["queries"][3]["stdout"]["verdict"];
-    assert_eq!(verdict["action"]["options"][0], "--delete-lost-records");
-    for advised in ["action", "command"] {
-        verdict[advised] = ANY.into();
-    }
-    finish(FIFTH, &recorded, LARGE_BYTES_OF_FIFTH);
+    finish(FIFTH, LARGE_BYTES_OF_FIFTH);
 }
 
 #[test]
 fn failbacks_and_undos_that_the_sixth_release_began_end_with_the_right_records() {
-    finish(SIXTH, &fixtures::read_json(SIXTH, "copies"), LARGE_BYTES);
+    finish(SIXTH, LARGE_BYTES);
 }
 
 #[test]
 fn failbacks_and_undos_that_the_seventh_release_began_end_with_the_right_records() {
-    let recorded = fixtures::read_json(SEVENTH, "copies");
-    finish(SEVENTH, &recorded, LARGE_BYTES);
+    finish(SEVENTH, LARGE_BYTES);
 }
 
-fn finish(release: &str, recorded: &Value, large_bytes: usize) {
+/// The recorded queries, without what this release no longer has.
+fn surviving_queries(recorded: &Value) -> Value {
+    let mut queries = recorded["queries"].as_array().unwrap().clone();
+    queries.retain(|query| !query["command"].to_string().contains("failback replacing"));
+    for query in &mut queries {
+        if let Some(Value::Object(resumption)) = query["stdout"].get_mut("resumption") {
+            resumption.remove("replacedPartitions");
+        }
+    }
+    queries.into()
+}
+
+fn finish(release: &str, large_bytes: usize) {
+    let recorded = &fixtures::read_json(release, "copies");
     let kafka = Kafka::start_on(fixtures::unpack(release, "copies-kafka"), &KAFKA_SETTINGS);
     let address = kafka.bootstrap();
     // The stored address may belong to another process by now.
@@ -160,12 +190,12 @@ fn finish(release: &str, recorded: &Value, large_bytes: usize) {
             "config {mirror} --set bootstrap.servers={address}"
         ));
     }
-    tool.await_queries(&recorded["queries"]);
+    tool.await_queries(&surviving_queries(recorded));
     // The samples of the timeline expire, so the report can show only that they are readable.
     tool.json("report undone");
 
     finish_and_resume(&node, &kafka, "plain", recorded);
-    finish_replacing(&tool, &kafka, &recorded["replacing"]);
+    reject_replacing(&tool, &kafka);
     finish_keeping(&tool, &kafka, &recorded["keeping"]);
     let old = old_values(large_bytes);
     finish_undos(&tool, &kafka.cluster(), &recorded["undone"], old);
@@ -210,16 +240,6 @@ fn interrupt(tool: &Tool<'_>, source: &Cluster, topic: &str, options: &str, end:
     let commit = json!({"group": topic, "topic": topic, "offset": records[7].offset});
     standby.call("commit_offset", commit);
     unread(&standby, topic)
-}
-
-fn populate_replacing(tool: &Tool<'_>, source: &Cluster) -> Value {
-    let topic = "replacing";
-    diverge(tool, source, topic, 0);
-    // The old log has 6 records, and Tarn has committed 9.
-    let unread = interrupt(tool, source, topic, "--delete-lost-records", 15);
-    assert_eq!(source.start_offset(topic, 0), 0);
-    let all = read(tool.node.port(), topic, 0, true);
-    json!({"all": content_from(&all, 0), "unread": unread})
 }
 
 fn populate_keeping(tool: &Tool<'_>, source: &Cluster) -> Value {
@@ -320,12 +340,11 @@ fn record() {
     };
     let mut recorded = json!({
         "plain": {"partitions": failback::populate(&tool, &kafka, "plain")},
-        "replacing": populate_replacing(&tool, &source),
         "keeping": populate_keeping(&tool, &source),
         "undone": populate_undone(&tool, &source),
     });
     let mut queries = vec!["config undone".to_owned(), "status keeping".to_owned()];
-    for mirror in ["plain", "replacing", "keeping"] {
+    for mirror in ["plain", "keeping"] {
         queries.push(format!("{} --dry-run", failback(mirror)));
     }
     for name in ["logUndo", "tableUndo"] {

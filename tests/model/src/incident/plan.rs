@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::faults::{Arrival, Interruption, Unsynced};
+use super::faults::{Interruption, Unsynced};
 use crate::scenario::Topology;
 use crate::state::Side;
 
@@ -141,12 +141,6 @@ pub enum Step {
     FailOverBlind,
     /// Fails over during random writes, salvages under faults, and fails back. It must be last.
     Salvage,
-    /// The same failover, and an interrupted failback that deletes the lost records. It ends the
-    /// run, because the ledgers cannot follow the new offsets.
-    DeleteLost,
-    /// Runs a failback with `--delete-lost-records`. The mirror must be empty. The step ends the
-    /// run.
-    TryDeletion(Deletion),
     /// Fails over, back, and over again before the mirror has caught up, and then salvages. The
     /// mirror must be empty, and its fetch responses small. The step ends the run.
     SalvageAfterFailback,
@@ -170,17 +164,6 @@ pub enum Step {
     Audit(Audit),
     /// Does what the verdicts advise. It must be last.
     Follow(Story),
-}
-
-/// The circumstances of a [`Step::TryDeletion`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Deletion {
-    /// The applications of one topic stay on the source, and an idle topic loses a record.
-    AfterFalseAlarm,
-    /// Groups are further on the source than on the destination.
-    WithGroupsAhead,
-    /// The run is killed with its first batch in flight, and the next run lacks the option.
-    GivenUp(Arrival),
 }
 
 /// What an application does on the source before a [`Step::KillReconciliation`] repeats its run.

@@ -1,5 +1,5 @@
 //! A failover in the middle of random writes, and salvages that must return exactly the records
-//! that consumers find at the source and not on the destination. A failback can then delete them.
+//! that consumers find at the source and not on the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::claims::Claim;
-use super::faults::{Arrival, Interruption};
+use super::faults::Interruption;
 use super::plan::{Command, Direction, Nodes};
 use super::records::{ACKS_ALL, append};
 use super::world::{Phase, World};
 use crate::cluster::{Cluster, text};
 use crate::random::Random;
 use crate::requests::{
-    Batch, End, Fault, MIRROR, Offset, Outage, Producer, Protocol, Result, TOPIC, Transaction,
+    Batch, End, Fault, MIRROR, Outage, Producer, Protocol, Result, TOPIC, Transaction,
 };
 use crate::state::Side::{self, A, B};
 
@@ -22,10 +22,6 @@ use crate::state::Side::{self, A, B};
 const IN_FLIGHT: usize = 5;
 /// The exit code of a salvage that must be repeated.
 const UNFINISHED: i32 = 2;
-/// The APIs at which a failback is interrupted, and about how often it calls them: Produce, Fetch,
-/// OffsetCommit, DeleteRecords, FailbackMirrorTopics and SalvageMirrorTopics.
-const FAILBACK_REQUESTS: [(i16, usize); 6] =
-    [(0, 8), (1, 20), (8, 30), (21, 1), (10023, 30), (10026, 6)];
 
 /// The partition, the source's offset and the id of a record.
 type Located = (usize, i64, u32);
@@ -65,27 +61,6 @@ impl<'b> World<'b> {
     pub(super) fn salvage(&mut self) -> Result {
         self.lose_records()?.salvage_repeatedly()
     }
-
-    pub(super) fn delete_lost(&mut self) -> Result {
-        let archive = format!("config {MIRROR} --set mirror.archive.retention.ms=600000");
-        self.query(&archive)?;
-        self.lose_records()?.delete_lost()
-    }
-}
-
-/// The ids in partition 0 from `offset` on.
-fn unread(records: &[Located], offset: i64) -> Vec<u32> {
-    let unread = records
-        .iter()
-        .filter(|(partition, at, _)| *partition == 0 && *at >= offset);
-    unread.map(|(.., id)| *id).collect()
-}
-
-fn without_offsets(records: &[Located]) -> Vec<(usize, u32)> {
-    records
-        .iter()
-        .map(|(partition, _, id)| (*partition, *id))
-        .collect()
 }
 
 impl Incident<'_, '_> {
@@ -243,124 +218,6 @@ impl Incident<'_, '_> {
         let kept = self.ids_on_destination()?;
         lost.retain(|(.., id)| !kept.contains(id) || self.resent.contains(id));
         Ok(lost)
-    }
-
-    fn commit(&self, side: Side, group: &str, offset: i64) -> Result {
-        let offset = Offset {
-            group: group.into(),
-            topic: TOPIC.into(),
-            offset,
-            metadata: String::new(),
-        };
-        self.world
-            .available(side, "commit an offset", |cluster| cluster.commit(&offset))
-    }
-
-    /// Returns each group with the offset on the destination from which it must continue.
-    fn place_groups(&mut self) -> Result<[(&'static str, i64); 3]> {
-        let end_of = |side| {
-            let list = |cluster: &Cluster<'_>| Ok(cluster.offsets(TOPIC)?[0].end);
-            self.world.available(side, "list offsets", list)
-        };
-        let source_end = end_of(A)?;
-        let moved = self.random.below(end_of(B)? as usize + 1) as i64;
-        let mirrored_end = self.world.available(B, "report its loss", |cluster| {
-            cluster.reported_loss()?[0].ok_or("an end offset is unknown".into())
-        })?;
-        self.commit(A, "moved", source_end)?;
-        self.commit(B, "moved", moved)?;
-        self.commit(A, "left-at-start", 0)?;
-        self.commit(A, "left-at-end", source_end)?;
-        Ok([
-            ("moved", moved),
-            ("left-at-start", 0),
-            ("left-at-end", mirrored_end),
-        ])
-    }
-
-    fn interrupt_failback(&mut self, line: &str) -> Result {
-        let index = self.world.plan.seed as usize % FAILBACK_REQUESTS.len();
-        let (api_key, requests) = FAILBACK_REQUESTS[index];
-        let how = self.random.pick([
-            Interruption::Kill,
-            Interruption::LoseResponse,
-            Interruption::KillAndDelay(Arrival::BeforeRetry),
-            Interruption::KillAndDelay(Arrival::AfterRetry),
-        ]);
-        let request = self.random.below(requests);
-        let world = &self.world;
-        world.host.count_only(api_key);
-        world.host.interrupt(Some((how, request)));
-        let code = world.execute(line, "30s")?.code;
-        world.host.interrupt(None);
-        world.note(&format!(
-            "  {how:?} at request {request} of API {api_key} gives {code}"
-        ));
-        Ok(())
-    }
-
-    /// The source ends with the destination's records, and each group at its first unread one.
-    fn delete_lost(&mut self) -> Result {
-        self.world.repair()?;
-        // The partition of the groups always loses a record.
-        let batch = self.world.next_batch(0, ACKS_ALL);
-        self.append(A, &batch)?;
-        let lost = self.final_loss()?;
-        let kept = self.records(B)?;
-        let groups = self.place_groups()?;
-        let source_before = self.records(A)?;
-        let plain = format!("failback {MIRROR} --all --quiet-period 500ms --yes");
-        let deleting = format!("{plain} --delete-lost-records --max-batch-bytes 300");
-        self.interrupt_failback(&deleting)?;
-        let replaced = BTreeSet::from_iter(lost.iter().map(|(partition, ..)| *partition));
-        let in_replaced = |mut records: Vec<Located>| {
-            records.retain(|(partition, ..)| replaced.contains(partition));
-            records
-        };
-        if in_replaced(self.records(A)?) == in_replaced(source_before) {
-            self.expect(&deleting, 0)?;
-        }
-        // Once a replaced log has changed, a run without the option finishes the deletion too.
-        self.expect(&plain, 0)?;
-        self.expect(&deleting, 0)?;
-
-        let returned = self.records(A)?;
-        let is_equal = without_offsets(&returned) == without_offsets(&kept);
-        Claim::Failback.require(is_equal, format_args!("{returned:?}, not {kept:?}"))?;
-        let logs = self
-            .world
-            .available(A, "list offsets", |cluster| cluster.offsets(TOPIC))?;
-        for (group, offset) in groups {
-            let fetch = |cluster: &Cluster<'_>| cluster.stable_offset(group, TOPIC);
-            let found = self.world.available(A, "serve an offset", fetch)?.offset;
-            let is_exact = (logs[0].start..=logs[0].end).contains(&found)
-                && unread(&returned, found) == unread(&kept, offset);
-            Claim::Positions
-                .require(is_exact, format_args!("{group} is at {found} for {offset}"))?;
-        }
-        self.check(&lost)?;
-        self.expect(&format!("{plain} --resume-mirroring"), 0)?;
-        self.await_standby(&returned)
-    }
-
-    /// The standby has only the new log, and does not take the old one for a mistaken deletion.
-    fn await_standby(&self, expected: &[Located]) -> Result {
-        self.world
-            .eventually(Claim::Mirroring, B, "copy the new log", |_| {
-                let found = self.records(B)?;
-                (found == expected)
-                    .then_some(())
-                    .ok_or(format!("{found:?}"))
-            })?;
-        self.world.host.sleep(Duration::from_secs(15));
-        self.world
-            .await_report(&format!("status {MIRROR}"), |status| {
-                status["mirrors"][0]["verdict"]["diagnosis"] == "healthy"
-            })?;
-        let preview = format!("failover {MIRROR} --all --consistent --dry-run");
-        self.world.await_report(&preview, |plan| {
-            plan["consistency"]["available"] == true && plan["consistency"]["truncatedOffsets"] == 0
-        })
     }
 
     fn salvage_repeatedly(&mut self) -> Result {

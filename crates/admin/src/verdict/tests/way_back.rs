@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tarn_metadata::failback::FailbackPhase;
 
 use super::*;
-use crate::failback_marks::{FailbackProgress, Rejection};
+use crate::failback_marks::{FailbackProgress, REPLACES_LOGS, Rejection};
 
 /// The verdict on a mirror whose topics have all failed over, and have one partition each.
 fn after_failover(
@@ -315,35 +315,56 @@ fn offsets_are_not_kept_once_a_released_run_has_copied_records() {
 }
 
 #[test]
-fn offsets_are_not_kept_by_a_run_that_gives_up_a_replacement() {
-    let chosen = serde_json::json!({"oldEnd": 50, "stage": "copying"});
-    for (replacement, options) in [(None, " --keep-offsets"), (Some(chosen), "")] {
-        let partition = MirrorLossPartition {
-            offset_gap: 1_000,
-            ..used(0, [0, 4])
-        };
+fn no_failback_is_advised_for_a_topic_whose_log_an_earlier_release_replaces() {
+    use Cause::{FailbackUnfinished, FailbackVerified};
+    let stored = |failed_over_at_ms: i64, is_replaced: bool| {
         let stored = serde_json::json!({
-            "failedOverAtMs": TIME_MS,
+            "failedOverAtMs": failed_over_at_ms,
             "next": {"offset": 0, "epoch": -1},
-            "records": 0,
             "kafkaNext": 50,
             "kafkaOnly": {"records": 0, "from": 0, "to": 0},
-            "replacement": replacement,
+            "replacement": is_replaced.then(|| serde_json::json!({"oldEnd": 50})),
         });
-        let verdict = after_failover(&[("a", partition)], &[], |facts| {
-            facts.add_checkpoints(&checkpoints(&[("a", stored.to_string().as_str())]));
-        });
-        assert_eq!(command(&verdict), format!("failback m --all{options}"));
+        Some(checkpoints(&[("a", stored.to_string().as_str())]))
+    };
+    // The stored options, the checkpoints if they could be read, and whether a run is rejected.
+    let cases = [
+        (0, stored(TIME_MS, true), true),
+        (REPLACES_LOGS, stored(TIME_MS, true), true),
+        (REPLACES_LOGS, None, true),
+        (REPLACES_LOGS, stored(TIME_MS, false), false),
+        (0, stored(TIME_MS - 1, true), false),
+        (0, None, false),
+    ];
+    // A released failback has no notice.
+    for cause in [None, Some(FailbackUnfinished), Some(FailbackVerified)] {
+        let causes = Vec::from_iter(cause.map(|cause| ("a", cause)));
+        for (options, stored, is_rejected) in &cases {
+            let verdict = after_failover(&[("a", used(0, [0, 4]))], &causes, |facts| {
+                facts
+                    .memory
+                    .failbacks
+                    .entry("a".into())
+                    .or_default()
+                    .options = *options;
+                if let Some(stored) = stored {
+                    facts.add_checkpoints(stored);
+                }
+            });
+            let case = format!("{cause:?} {options} {stored:?}: {verdict}");
+            assert_eq!(verdict.action.is_none(), *is_rejected, "{case}");
+            assert_eq!(verdict.advice.contains("0.5.0"), *is_rejected, "{case}");
+        }
     }
 }
 
 #[test]
 fn a_command_that_its_plan_has_rejected_is_not_advised_again() {
-    use StoredOption::{DeleteLostRecords, ResumeMirroring};
+    use StoredOption::{CopyAcls, ResumeMirroring};
     #[rustfmt::skip]
     let cases = [
         (None, 0, " --dry-run"),
-        (None, DeleteLostRecords as i16, ""),
+        (None, CopyAcls as i16, ""),
         (Some(Cause::FailbackUnfinished), 0, " --dry-run"),
         (Some(Cause::FailbackVerified), ResumeMirroring as i16, " --resume-mirroring --dry-run"),
     ];

@@ -38,8 +38,6 @@ fn log((state, spanning): &(Checkpoint, Spanning)) -> Log<'_> {
         progress: Progress::Behind,
         is_compacted: false,
         has_returned: false,
-        may_rewind: false,
-        duplicates: 0,
     }
 }
 
@@ -233,47 +231,6 @@ fn each_offset_counts_if_the_records_that_only_kafka_has_cannot_be_counted() {
         ..log(&partition)
     };
     assert_eq!(bounds(&purged, reader(Used, [130, 104])), [4, 0, 0]);
-}
-
-#[test]
-fn a_deletion_rewinds_groups_and_removes_unread_records() {
-    let partition = intact();
-    let untouched = Log {
-        may_rewind: true,
-        ..log(&partition)
-    };
-    assert_eq!(bounds(&untouched, reader(Unused, [10, 60])), [50, 0, 0]);
-    let running = Reader {
-        runs_on_kafka: true,
-        ..reader(Unused, [10, 10])
-    };
-    assert_eq!(bounds(&untouched, running), [90, 0, 0]);
-
-    let (mut state, mut spanning) = diverged();
-    state.origin = Some(20);
-    spanning.origin = 20;
-    state.restart_as(Replacement {
-        stage: ReplacementStage::Planned,
-        lost: state.kafka_only,
-        old_end: at(110),
-        complete_from: 20,
-        bytes: 0,
-    });
-    let partition = (state, spanning);
-    let replaced = Log {
-        on_tarn: 20..150,
-        may_rewind: true,
-        ..log(&partition)
-    };
-    for (offsets, expected) in [
-        ([90, 110], [10 + 10, 0, 0]),
-        ([90, 90], [0, 10, 0]),
-        ([5, 5], [0, 15 + 10, 0]),
-    ] {
-        let reader = reader(Unused, offsets);
-        assert_eq!(bounds(&replaced, reader), expected, "{offsets:?}");
-        assert!(replaced.outlook(reader).commits);
-    }
 }
 
 #[test]

@@ -148,12 +148,6 @@ impl Logs<'_> {
             let is_unread = self.on_tarn.contains(&offset);
             is_unread.then_some(Place::InCopy(offset))
         };
-        // A replacement moves every group into the copy.
-        if self.state.replacement.is_some() {
-            let on_kafka = reader.on_kafka.map(KafkaOffset::get);
-            let shared = on_kafka.map(|offset| offset.min(self.state.start));
-            return in_copy(reader.on_tarn.or(shared)?);
-        }
         let copy_start = self.state.copy.map(|(first, _)| first);
         let has_moved = copy_start.is_some() && reader.on_kafka > copy_start;
         if let Some(offset) = reader.on_tarn
@@ -209,9 +203,7 @@ impl SizeCheck<'_> {
         let mut near = Vec::new();
         for &pending in all {
             let state = &pending.partition.state;
-            // Kafka has records twice until such a replacement ends, so it must be able to end.
-            let must_end = state.replacement.is_some() && state.copy.is_some();
-            let Some(limit) = pending.limits.size.filter(|_| !must_end) else {
+            let Some(limit) = pending.limits.size else {
                 continue;
             };
             let end = state.kafka_next.get();
@@ -497,7 +489,6 @@ mod tests {
     use super::Need::{OnlyOnKafka, Overhead, Unread};
     use super::Place::InCopy;
     use super::*;
-    use crate::failback::checkpoint::{Replacement, ReplacementStage};
 
     /// The failover was at offset 100, and Kafka has offsets 100 to 109 alone.
     const UNCOPIED: &str = r#"{"target":1,"failedOverAtMs":2,"producerId":3,"sequence":0,
@@ -569,33 +560,6 @@ mod tests {
             let expected = needed.map(|offset| (on_kafka(offset), OnlyOnKafka));
             assert_eq!(found, expected, "{kafka_start} {files:?}");
             assert_eq!(partition.oldest_salvaged(), salvaged.map(at), "{files:?}");
-        }
-    }
-
-    #[test]
-    fn after_a_replacement_only_the_unread_part_of_the_copy_is_needed() {
-        let mut state = uncopied();
-        state.restart_as(Replacement {
-            stage: ReplacementStage::Planned,
-            lost: state.kafka_only,
-            old_end: at(110),
-            complete_from: 40,
-            bytes: 0,
-        });
-        assert_eq!(logs(&state, 50).oldest_needed(&Readers::new()), None);
-        for (on_tarn, kafka_offset, expected) in [
-            (None, Some(60), Some(InCopy(60))),
-            (None, Some(110), Some(InCopy(100))),
-            (Some(70), Some(105), Some(InCopy(70))),
-            (Some(150), None, Some(InCopy(150))),
-            (Some(200), Some(60), None),
-        ] {
-            let reader = Reader {
-                on_tarn,
-                on_kafka: kafka_offset.map(at),
-            };
-            let found = logs(&state, 50).next_read(reader);
-            assert_eq!(found, expected, "{on_tarn:?} {kafka_offset:?}");
         }
     }
 

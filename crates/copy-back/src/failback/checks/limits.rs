@@ -158,11 +158,7 @@ impl<'a> Check<'a> {
                 key: pending.key().clone(),
                 addition: pending.addition,
                 can_reject: true,
-                limits: match pending.partition.state.replacement {
-                    // Kafka must hold both logs until a replacement has deleted the old one.
-                    Some(_) => pending.limits.keeping_all(),
-                    None => pending.limits,
-                },
+                limits: pending.limits,
                 replicas: match pending.exists_on_kafka {
                     true => 0,
                     false => topic.new_replicas(brokers),

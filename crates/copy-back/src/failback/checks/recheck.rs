@@ -80,8 +80,7 @@ impl Remains {
     }
 }
 
-/// Fails unless Kafka still has the copies of the `unsaved` partitions, and of the replaced ones.
-/// Tarn never saves the mirrored part of a replaced log.
+/// Fails unless Kafka still has the copies of the `unsaved` partitions.
 pub(crate) async fn verify(lanes: &Lanes, unsaved: &BTreeSet<Key>) -> Result<()> {
     let unsaved = Arc::new(unsaved.clone());
     let verified = lanes.each(|lane| {
@@ -93,7 +92,7 @@ pub(crate) async fn verify(lanes: &Lanes, unsaved: &BTreeSet<Key>) -> Result<()>
 
 async fn verify_lane(lane: &Lane, unsaved: &BTreeSet<Key>) -> Result<()> {
     let mut partitions = Vec::from_iter(&lane.partitions);
-    partitions.retain(|it| unsaved.contains(&it.key) || it.state.replacement.is_some());
+    partitions.retain(|it| unsaved.contains(&it.key));
     for chunk in partitions.chunks(SCANNED_MAX) {
         let mut jobs = Vec::new();
         for partition in chunk {
@@ -118,15 +117,12 @@ async fn verify_partition(partition: &Partition, kafka: &Brokers) -> Result<()> 
     if remains.is_intact(log_start, partition.rules.is_compacted) {
         return Ok(());
     }
-    let mut message = format!(
+    Err(AdminError::Differs(format!(
         "Kafka no longer has all copied records of {}, so mirroring was not resumed. Nothing was \
-         truncated. Run the command again",
+         truncated. Run the command again. If this error remains, raise mirror.cut.max.bytes, so \
+         that Tarn saves them",
         label(&partition.key)
-    );
-    if partition.state.replacement.is_none() {
-        message += ". If this error remains, raise mirror.cut.max.bytes, so that Tarn saves them";
-    }
-    Err(AdminError::Differs(message))
+    )))
 }
 
 #[cfg(test)]

@@ -19,9 +19,6 @@ outside Kafka. Flink and Spark checkpoints that were taken on Tarn are not valid
 those jobs without the state of their Kafka sources and sinks, from the offsets of their groups.
 Group configs, quotas and users were not compared.";
 
-const REPLACED_OFFSETS: &str = "\
-Where lost records were deleted, offsets stored before the failover are not valid either.";
-
 const KEPT_OFFSETS: &str = "\
 Start Flink jobs without the state of their Kafka sinks, which names Tarn's producers. Delete the
 Kafka Streams state directories if a changelog is among the tables that were left behind.
@@ -50,8 +47,6 @@ the applications run there, or on Kafka after the failback. A replay into the sa
 on Kafka twice, so replay only inputs that no application has produced again. Never replay a
 compacted topic.";
 
-const KEPT_IN_TABLES: &str = "Lost records are not deleted from compacted topics.";
-
 /// `None` if there are no names.
 fn listed(text: &str, names: &[String]) -> Option<String> {
     (!names.is_empty()).then(|| format!("{text}: {}", some_of(names)))
@@ -76,7 +71,7 @@ impl FailbackReport {
         let may_skip = plan.groups.iter().any(|row| row.skips_as_it_is() > 0);
         let copies = plan.appends.iter().any(|append| append.records > 0);
         if (may_skip || copies) && self.kafka_only_records() > 0 {
-            notes.push(format!("{LOST_INPUT} {}", self.skip_choices()));
+            notes.push(format!("{LOST_INPUT} {PROCESS_SKIPPED}"));
         }
         if let Some(limit) = &self.batch_limit {
             notes.extend(limit.notes());
@@ -85,16 +80,12 @@ impl FailbackReport {
         if let Some(resumption) = &self.resumption {
             notes.extend(resumption.plan_notes());
         }
-        notes.extend(self.deletion_summary());
-        notes.extend(self.replacement_notes());
-        // No later command can show the former offset of a group, so the plan has all of them.
-        notes.extend(self.rewind_notes());
         notes
     }
 
     /// Chooses the short forms of [`FailbackReport::plan_notes`].
     pub(crate) fn abridge_notes(&self, plan: &mut ClusterPlan, resumes: bool) {
-        let lost_input = format!("{LOST_INPUT} {}", self.skip_choices());
+        let lost_input = format!("{LOST_INPUT} {PROCESS_SKIPPED}");
         plan.abridge(
             &lost_input,
             ShortForm::Sentence(LOST_INPUT_BRIEF.to_owned()),
@@ -107,73 +98,7 @@ impl FailbackReport {
     /// The first next step if groups have skipped records.
     pub fn skip_remedy(&self) -> Option<String> {
         let has_skipped = self.groups.iter().any(|row| row.passes_kafka_only);
-        has_skipped.then(|| self.skip_choices())
-    }
-
-    fn skip_choices(&self) -> String {
-        match self.is_deletion_requested {
-            true => format!("{PROCESS_SKIPPED}\n{KEPT_IN_TABLES}"),
-            false => PROCESS_SKIPPED.to_owned(),
-        }
-    }
-
-    /// The lines of a result that are about deleting lost records.
-    pub fn deletion_notes(&self) -> Vec<String> {
-        [self.deletion_summary(), self.ranges_to_delete()].concat()
-    }
-
-    /// A line for each old log that is still to be deleted.
-    pub fn ranges_to_delete(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        for row in &self.partitions {
-            if let Some(replacement) = row.replacement.filter(|it| !it.deleted) {
-                lines.push(format!(
-                    "To delete on Kafka: {}-{} below offset {}, with {} in {}-{}",
-                    row.topic,
-                    row.partition,
-                    replacement.delete_below,
-                    count(replacement.lost_records, "lost record"),
-                    replacement.lost_from,
-                    replacement.lost_to - 1
-                ));
-            }
-        }
-        lines
-    }
-
-    pub(crate) fn deletion_summary(&self) -> Vec<String> {
-        let mut deleted = 0;
-        let mut bytes = 0;
-        let mut pending: usize = 0;
-        for replacement in self.partitions.iter().filter_map(|row| row.replacement) {
-            if replacement.deleted {
-                deleted += replacement.lost_records;
-            } else {
-                bytes += replacement.copy_bytes;
-                pending += 1;
-            }
-        }
-        let mut notes = Vec::new();
-        if deleted > 0 {
-            let records = count(deleted, "lost record");
-            notes.push(format!("Saved on Tarn and deleted on Kafka: {records}."));
-        }
-        if pending > 0 {
-            notes.push(format!(
-                "Replace the log of {} on Kafka: save the lost records on Tarn, append Tarn's \
-                 whole log ({}), move the groups, and delete the old log. Every offset changes.",
-                count(pending, "partition"),
-                count(bytes, "byte")
-            ));
-        }
-        if !notes.is_empty() {
-            let export =
-                Command::mirror(Subcommand::ExportTruncated, &self.mirror).with("--salvaged");
-            notes.push(format!(
-                "The saved records are not replicated. Export them: {export}"
-            ));
-        }
-        notes
+        has_skipped.then(|| PROCESS_SKIPPED.to_owned())
     }
 
     /// The lines of a plan that are about keeping offsets.
@@ -217,10 +142,7 @@ impl FailbackReport {
         self.partitions_where(|row| row.offsets.is_some_and(applies))
     }
 
-    pub(crate) fn partitions_where(
-        &self,
-        applies: impl Fn(&PartitionFailback) -> bool,
-    ) -> Vec<String> {
+    fn partitions_where(&self, applies: impl Fn(&PartitionFailback) -> bool) -> Vec<String> {
         let rows = self.partitions.iter().filter(|row| applies(row));
         Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)))
     }
@@ -230,9 +152,6 @@ impl FailbackReport {
         let changed = self.partitions.iter().filter(|row| row.offsets.is_none());
         let mut changed = Vec::from_iter(changed.map(|row| row.topic.clone()));
         changed.dedup();
-        if self.partitions.iter().any(|row| row.replacement.is_some()) {
-            return format!("{CHANGED_OFFSETS}\n{REPLACED_OFFSETS}");
-        }
         if self.padding.is_none() {
             return CHANGED_OFFSETS.into();
         }

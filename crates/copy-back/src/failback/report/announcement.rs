@@ -188,14 +188,6 @@ impl Context<'_> {
             if append.records > 0 || append.markers > 0 {
                 plan.appends.push(append);
             }
-            if of_topic.iter().any(|it| it.state.is_replacing()) {
-                let lost = sum(lost_records);
-                let detail = format!(
-                    "the old log, with {} that the copy lacks",
-                    count(lost, "lost record")
-                );
-                plan.delete(topic, lost, detail);
-            }
             let row = |records: i64| {
                 let topic = topic.to_owned();
                 (records > 0).then_some(TopicRecords { topic, records })
@@ -207,7 +199,7 @@ impl Context<'_> {
             let whole: i64 = unmirrored.map(UnmirroredPartition::records).sum();
             plan.twice.extend(row(twice + uncounted + whole));
             if self.options.resume_mirroring && !copy.known.topics[name].is_new {
-                let truncated = sum(|it| it.used_offsets(it.state.first_removed()..it.end));
+                let truncated = sum(|it| it.used_offsets(it.state.start..it.end));
                 let truncated = truncated.max(self.measured_truncation(topic));
                 plan.truncates.extend(row(truncated));
             }
@@ -261,14 +253,6 @@ impl Context<'_> {
     }
 }
 
-/// The records that the run deletes with the old log.
-fn lost_records(partition: &Partition) -> i64 {
-    match partition.state.replacement {
-        Some(replacement) if partition.state.is_replacing() => replacement.lost.records,
-        _ => 0,
-    }
-}
-
 /// Explains why the bounds of these partitions can be far too high.
 fn uncounted_records(unfinished: &[&Partition]) -> Option<String> {
     let uncounted = unfinished.iter().filter(|it| !Uncounted::of(it).is_empty());
@@ -317,7 +301,7 @@ fn add_offset_notes(plan: &mut ClusterPlan, unfinished: &[&Partition]) {
     for partition in unfinished.iter().filter(|it| it.state.kept.is_none()) {
         let state = &partition.state;
         topics.push(partition.key.0.to_string());
-        has_begun |= state.copy.is_some() || state.intent.is_some() || state.replacement.is_some();
+        has_begun |= state.copy.is_some() || state.intent.is_some();
         gap = gap.max(partition.gap.end - partition.gap.start);
     }
     topics.dedup();

@@ -99,10 +99,6 @@ impl FailbackReport {
             lines.push(format!("Reconciled {keys}."));
         }
         lines.extend(self.brief_groups());
-        let mut effects = self.deletion_summary();
-        effects.extend(self.rewind_notes());
-        effects.retain(|effect| !plan.plan.notes.contains(effect));
-        lines.extend(effects);
         for warning in self.warnings() {
             if Some(&warning) != plan.weaker_topics.as_ref() {
                 lines.push(format!("Warning: {warning}"));
@@ -161,8 +157,7 @@ impl FailbackReport {
     }
 
     fn brief_next_steps(&self) -> Vec<String> {
-        let is_replaced = self.partitions.iter().any(|row| row.replacement.is_some());
-        let state = match self.padding.is_none() && !is_replaced {
+        let state = match self.padding.is_none() {
             true => DELETE_STATE.to_owned(),
             false => self.stored_offsets(),
         };

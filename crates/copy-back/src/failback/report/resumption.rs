@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tarn_admin::cluster_plan::{ClusterPlan, ShortForm};
 use tarn_admin::{some_of, span};
-use tarn_mirror_model::words::{count, subject};
+use tarn_mirror_model::words::count;
 
 /// For a run that only finishes what an interrupted one has begun.
 pub(crate) const UNMEASURED_RESULT: &str = "\
@@ -32,8 +32,6 @@ pub struct Resumption {
     pub bytes_per_second: i64,
     /// Whether that rate is `mirror.throttled.rate`. Otherwise it is an assumption.
     pub is_throttled: bool,
-    /// The partitions whose log on Kafka is replaced, so that Tarn discards its whole log.
-    pub replaced_partitions: usize,
     /// The partitions whose copied records do not fit among the saved ones. They are verified on
     /// Kafka again instead.
     pub unsaved_partitions: usize,
@@ -64,7 +62,6 @@ impl Resumption {
                     count(partitions, "partition")
                 ),
             });
-            notes.extend(self.replacement_note());
         }
         if self.late_records > 0 {
             notes.push(format!(
@@ -100,8 +97,7 @@ impl Resumption {
 
     /// As [`Resumption::result_notes`], in one line if Tarn has saved and copied every record.
     pub(crate) fn brief_result_notes(&self) -> Vec<String> {
-        let is_plain = self.unsaved_partitions + self.replaced_partitions == 0;
-        if self.records == 0 || self.late_records > 0 || !is_plain {
+        if self.records == 0 || self.late_records > 0 || self.unsaved_partitions > 0 {
             return self.result_notes();
         }
         vec![format!(
@@ -128,7 +124,6 @@ impl Resumption {
                 count(partitions, "partition")
             ),
         });
-        notes.extend(self.replacement_note());
         if self.late_records > 0 {
             notes.push(format!(
                 "That includes up to {} that Kafka lacks, and that Tarn cannot copy again. The \
@@ -159,16 +154,6 @@ impl Resumption {
         let rate = count(self.bytes_per_second, "byte");
         format!(", which takes about {time} at {basis} {rate} a second for each broker")
     }
-
-    fn replacement_note(&self) -> Option<String> {
-        (self.replaced_partitions > 0).then(|| {
-            format!(
-                "{} replaced on Kafka, so that includes the whole log on Tarn. Its records from \
-                 before the failover are not saved, and are verified on Kafka again instead.",
-                subject(self.replaced_partitions, "partition", ["is", "are"])
-            )
-        })
-    }
 }
 
 #[cfg(test)]
@@ -183,7 +168,6 @@ mod tests {
             seconds: Some(60),
             bytes_per_second: 100_000,
             is_throttled: true,
-            replaced_partitions: 1,
             unsaved_partitions: 2,
             ..Resumption::default()
         };
@@ -193,7 +177,6 @@ mod tests {
                 "up to 5001 records (6000000 bytes)",
                 "about 1m00s at the mirror.throttled.rate of 100000 bytes a second",
                 "The copied records of 2 partitions",
-                "1 partition is replaced on Kafka, so that includes the whole log on Tarn",
             ] {
                 assert!(text.contains(words), "{text}");
             }

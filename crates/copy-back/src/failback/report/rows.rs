@@ -1,7 +1,6 @@
 //! What a failback has done, or has found before it starts.
 
 use serde::Serialize;
-use tarn_admin::brokers::Key;
 use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_mirror_model::words::count;
 use tarn_wire::Str;
@@ -9,7 +8,6 @@ use tarn_wire::Str;
 use crate::copy::addition::Addition;
 use crate::copy::batch_limit::BatchLimit;
 use crate::copy::disks::DiskUse;
-use crate::failback::checkpoint::{Replacement, ReplacementStage};
 use crate::failback::report::resumption::{Resumption, UNMEASURED_RESULT};
 use crate::failback::run::partition::Partition;
 use crate::failback::spanning::SpanningTransaction;
@@ -52,16 +50,6 @@ pub struct FailbackReport {
     /// The warning for the topics that are created with fewer replicas, or without their tiering.
     #[serde(skip)]
     pub weaker_topics: Option<String>,
-    /// The topics whose old log was still to be deleted when the run was planned.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub replaced_topics: Vec<ReplacedTopic>,
-    /// Whether an earlier run has gone too far for the replacements to be given up.
-    #[serde(skip)]
-    pub(crate) must_finish_replacements: bool,
-    /// The offsets that go back because lost records are deleted, sorted by group, topic and
-    /// partition. They are a forecast until the run translates the groups.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub rewinds: Vec<GroupRewind>,
     /// Sorted by topic and partition.
     pub partitions: Vec<PartitionFailback>,
     /// The partitions that only Kafka has, in the topics whose failback has not finished before.
@@ -76,9 +64,6 @@ pub struct FailbackReport {
     /// What resuming costs the standby, or has cost it. Set unless mirroring cannot resume.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resumption: Option<Resumption>,
-    /// Whether the run was asked to delete lost records.
-    #[serde(skip)]
-    pub is_deletion_requested: bool,
     /// Set if any topic keeps its offsets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub padding: Option<PaddingPlan>,
@@ -142,37 +127,6 @@ impl PartitionOffsets {
             ends_higher: forecast.ends_higher,
             markers: kept.slots.filled,
         })
-    }
-}
-
-/// How the lost records of a partition are deleted on Kafka.
-#[derive(Debug, Clone, Copy, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct PartitionReplacement {
-    /// The committed records that are salvaged and deleted.
-    pub lost_records: i64,
-    /// The offset on Kafka of the first of them.
-    pub lost_from: i64,
-    /// The offset after the last of them.
-    pub lost_to: i64,
-    /// Kafka's log start offset after the deletion.
-    pub delete_below: i64,
-    /// The size of Tarn's committed batches when the first run was planned.
-    pub copy_bytes: i64,
-    /// Whether the deletion is done.
-    pub deleted: bool,
-}
-
-impl PartitionReplacement {
-    fn of(replacement: Replacement) -> PartitionReplacement {
-        PartitionReplacement {
-            lost_records: replacement.lost.records,
-            lost_from: replacement.lost.from.get(),
-            lost_to: replacement.lost.to.get(),
-            delete_below: replacement.old_end.get(),
-            copy_bytes: replacement.bytes,
-            deleted: replacement.stage == ReplacementStage::Deleted,
-        }
     }
 }
 
@@ -302,12 +256,6 @@ pub struct PartitionFailback {
     /// Set if the partition keeps its offsets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offsets: Option<PartitionOffsets>,
-    /// Set if its lost records are deleted. They are then not among `kafka_only_records`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub replacement: Option<PartitionReplacement>,
-    /// Whether the run gives up the replacement that an earlier run has chosen, and only appends.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub gives_up_replacement: bool,
     #[serde(skip)]
     pub(crate) remaining: i64,
 }
@@ -318,7 +266,7 @@ impl PartitionFailback {
         PartitionFailback {
             topic: partition.key.0.to_string(),
             partition: partition.key.1,
-            start_offset: state.replacement.and(state.origin).unwrap_or(state.start),
+            start_offset: state.start,
             next_offset: state.next.offset,
             end_offset: partition.end.max(state.next.offset),
             copied_records: state.records,
@@ -334,8 +282,6 @@ impl PartitionFailback {
             spanning_transactions: partition.spanning.transactions.clone(),
             unresolved_transactions: partition.spanning.unresolved(),
             offsets: PartitionOffsets::of(partition),
-            replacement: state.replacement.map(PartitionReplacement::of),
-            gives_up_replacement: partition.abandoned.is_some(),
             remaining: partition.used_offsets(state.next.offset..partition.end),
         }
     }
@@ -457,47 +403,4 @@ pub struct TopicAddition {
     pub estimated: bool,
     #[serde(skip)]
     pub(crate) addition: Addition,
-}
-
-/// A topic in which at least one log is replaced.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ReplacedTopic {
-    /// The topic.
-    pub topic: String,
-    /// An upper bound of the mirrored records that Kafka appends again. A reader that is not moved
-    /// into the copy receives them a second time.
-    pub repeated_records: i64,
-    /// About when `retention.ms` removes the segment with the end of the old log, whose timestamps
-    /// mislead a search by time. `None` if the topic has no such limit.
-    pub searches_fail_until_ms: Option<i64>,
-    /// Whether applications have written to the topic on Tarn since the failover.
-    pub written_on_tarn: bool,
-}
-
-/// A group that will read records again that it has read on Kafka. In a replaced partition, both
-/// offsets refer to the old log, and the group continues at the copy of `to_offset`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct GroupRewind {
-    /// The group.
-    pub group: String,
-    /// The topic.
-    pub topic: String,
-    /// The partition.
-    pub partition: i32,
-    /// The offset on Kafka before the failback.
-    pub from_offset: i64,
-    /// The offset to which the group goes back.
-    pub to_offset: i64,
-    /// An upper bound of the mirrored records that the group reads again.
-    pub repeated_records: i64,
-}
-
-impl GroupRewind {
-    /// The group and the partition.
-    pub(crate) fn position(&self) -> (Str, Key) {
-        let key = (Str::from(self.topic.as_str()), self.partition);
-        (Str::from(self.group.as_str()), key)
-    }
 }

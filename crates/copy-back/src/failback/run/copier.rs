@@ -298,7 +298,7 @@ impl Copier<'_> {
             let mut end = match (fetched.deleted_to, fetched.batches.last()) {
                 (Some(offset), _) => {
                     partition.state.expired += partition.used_offsets(from..offset);
-                    partition.state.skip_to(offset);
+                    partition.state.next = Position::without_epoch(offset);
                     partition.state.next
                 }
                 (_, Some(last)) => last.end(),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tarn_admin::brokers::Result;
-use tarn_admin::failback_marks::{Difference, FailbackMarks, StoredOption};
+use tarn_admin::failback_marks::{Difference, FailbackMarks};
 use tarn_admin::{AdminError, Cancellation, Phase, some_of};
 use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::failback::FailbackAction;
@@ -15,7 +15,6 @@ use crate::failback::checks::size_guard::{Checked, SizeGuard};
 use crate::failback::context::{Context, Transfer, checkpoints};
 use crate::failback::padding::keeping;
 use crate::failback::phase::{Activity, RunPhase};
-use crate::failback::replacement::replace::Replace;
 use crate::failback::report::rows::{GroupOutcome, StateKind};
 use crate::failback::run::follow::Follow;
 use crate::failback::run::{members, tables};
@@ -53,8 +52,6 @@ impl Run<'_, '_> {
     async fn run_phases(&mut self) -> Result<()> {
         self.activity.enter(RunPhase::PrepareTopics);
         self.prepare_topics().await?;
-        self.activity.enter(RunPhase::Salvage);
-        self.replace().begin(&self.follow()).await?;
         let mut checked = Checked::default();
         loop {
             self.activity.enter(RunPhase::Copy);
@@ -69,16 +66,11 @@ impl Run<'_, '_> {
         }
         Box::pin(self.follow().size_guard.check_limits()).await?;
         self.conclude_copy().await?;
-        self.activity.enter(RunPhase::DeleteOldLogs);
-        self.replace().finish().await?;
         self.activity.enter(RunPhase::Finish);
         self.finish().await
     }
 
     async fn prepare_topics(&mut self) -> Result<()> {
-        self.replace()
-            .check_still_abandoned(&self.copy.known.checkpoints)
-            .await?;
         if !self.context.report.active_on_kafka.is_empty() {
             while let Err(error) = self.follow().await_groups_on_kafka().await {
                 returned::yield_to_producers(&self.copy.lanes, error).await?;
@@ -154,14 +146,7 @@ impl Run<'_, '_> {
 
     async fn translate_groups(&mut self) -> Result<()> {
         let copy = &*self.copy;
-        let clusters = (&self.context.tarn, &copy.kafka);
-        let rewinds = copy
-            .groups
-            .rewinds(clusters, &copy.lanes, &|_| true)
-            .await?;
-        // The report has the former offsets even if the translation fails halfway.
-        self.context.report.record_rewinds(&rewinds);
-        self.context.report.groups = copy.translate_groups(self.context, &rewinds).await?;
+        self.context.report.groups = copy.translate_groups(self.context).await?;
         copy.lanes.save().await
     }
 
@@ -239,11 +224,6 @@ impl Run<'_, '_> {
             options: self.context.options.bits(),
             ..FailbackMarks::default()
         };
-        // Every run finishes a deletion that an earlier run has begun, whatever its own options.
-        let mut replacements = report.partitions.iter().filter_map(|row| row.replacement);
-        if replacements.any(|replacement| !replacement.deleted) {
-            marks.options |= StoredOption::DeleteLostRecords as i16;
-        }
         let has_differing_keys = report.sum(|row| row.differing_keys.unwrap_or(0)) > 0;
         // What could not be compared is not known to differ.
         for item in report.left_behind.iter().filter(|item| item.name != "*") {
@@ -264,10 +244,6 @@ impl Run<'_, '_> {
         let rows = self.context.report.groups.iter();
         let rows = rows.filter(|row| matches!(row.outcome, Committed | Unchanged));
         BTreeSet::from_iter(rows.map(|row| row.group.as_str())).len()
-    }
-
-    fn replace(&self) -> Replace<'_> {
-        self.context.replace(&self.copy.kafka, &self.copy.lanes)
     }
 
     fn follow(&self) -> Follow<'_> {

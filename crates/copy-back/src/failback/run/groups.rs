@@ -18,11 +18,11 @@ use tarn_admin::overlap::{OVERLAP_MAX, overlap};
 use tarn_client::Bound;
 use tarn_wire::Str;
 
-use crate::copy::groups::{Groups, commit_unless_active, read};
+use crate::copy::groups::{Groups, commit_unless_active};
 use crate::failback::checkpoint::{Checkpoint, TRANSLATIONS_MAX, translation_id};
 use crate::failback::context::{Context, Transfer};
 use crate::failback::kafka_offset::KafkaOffset;
-use crate::failback::report::rows::{GroupOutcome, GroupRewind, GroupTranslation};
+use crate::failback::report::rows::{GroupOutcome, GroupTranslation};
 use crate::failback::run::expiry::{ListedGroups, OffsetChanges};
 use crate::failback::run::lanes::{Lane, Lanes};
 use crate::failback::spanning::Spanning;
@@ -54,7 +54,7 @@ type Translated = BTreeMap<(Key, i64), Translation>;
 
 impl Groups {
     /// The groups that have members on Kafka and must move there: those that have read records
-    /// that are copied, or may still do so, and those that a deletion moves.
+    /// that are copied, or may still do so.
     pub(crate) async fn active_on_kafka(
         &self,
         (tarn, kafka): (&Brokers, &Brokers),
@@ -93,14 +93,6 @@ impl Groups {
             if group.has_members || offsets.iter().any(must_move) {
                 names.push(group.id.to_string());
             }
-        }
-        let replaced = lanes.replacing().await;
-        for (group, _) in readers(kafka, &replaced, &|group| group.has_members).await? {
-            names.push(group.id.to_string());
-        }
-        let is_active = |group: &Group| active.contains(&group.id);
-        for rewind in self.rewinds((tarn, kafka), lanes, &is_active).await? {
-            names.push(rewind.group);
         }
         names.sort();
         names.dedup();
@@ -141,20 +133,16 @@ impl Transfer {
         commits.await.map(drop)
     }
 
-    /// Commits the translated offsets on Kafka. Unless it is among the `rewinds`, an offset there
-    /// never moves backward: a consumer that is further has read the records in between from Kafka.
+    /// Commits the translated offsets on Kafka. An offset there never moves backward: a consumer
+    /// that is further has read the records in between from Kafka.
     /// Each offset on Tarn is translated once, so a later run does not undo a reset on Kafka.
     pub(crate) async fn translate_groups(
         &self,
         context: &Context<'_>,
-        rewinds: &[GroupRewind],
     ) -> Result<Vec<GroupTranslation>> {
         let Transfer { kafka, lanes, .. } = self;
-        let mut groups = self.groups.read(&context.tarn, &|_| true).await?;
+        let groups = self.groups.read(&context.tarn, &|_| true).await?;
         let listed = ListedGroups::new(&groups, kafka).await?;
-        let replaced = lanes.replacing().await;
-        add_readers(&mut groups, kafka, &replaced).await?;
-        let rewound = BTreeSet::from_iter(rewinds.iter().map(GroupRewind::position));
         let mut wanted: BTreeMap<Key, Vec<i64>> = BTreeMap::new();
         for (key, (offset, _)) in groups.iter().flat_map(|it| &it.1) {
             wanted.entry(key.clone()).or_default().push(*offset);
@@ -171,59 +159,13 @@ impl Transfer {
         for groups in groups.chunks(OVERLAP_MAX) {
             context.fence.confirm(&self.topics).await?;
             let applied = overlap(groups.iter().map(|(group, offsets)| {
-                apply(
-                    kafka,
-                    group,
-                    offsets.clone(),
-                    &translated,
-                    &states,
-                    &listed,
-                    &rewound,
-                )
+                apply(kafka, group, offsets.clone(), &translated, &states, &listed)
             }));
             rows.extend(applied.await?.into_iter().flatten());
         }
         remember(&rows, lanes).await;
         Ok(rows)
     }
-}
-
-/// The `wanted` groups on Kafka, mirrored or not, with their offsets in the `replaced` partitions.
-pub(crate) async fn readers(
-    kafka: &Brokers,
-    replaced: &BTreeMap<Key, Checkpoint>,
-    wanted: &(dyn Fn(&Group) -> bool + Sync),
-) -> Result<Vec<(Group, Offsets)>> {
-    if replaced.is_empty() {
-        return Ok(Vec::new());
-    }
-    read(kafka, wanted, &|key| replaced.contains_key(key)).await
-}
-
-/// Adds the offsets that only Kafka has in logs that will be deleted, as offsets on Tarn.
-async fn add_readers(
-    groups: &mut Vec<(Group, Offsets)>,
-    kafka: &Brokers,
-    replaced: &BTreeMap<Key, Checkpoint>,
-) -> Result<()> {
-    for (group, mut offsets) in readers(kafka, replaced, &|_| true).await? {
-        // A share group is never moved, so none of its offsets is a translated one.
-        offsets.retain(|key, (offset, _)| {
-            group.is_share_group || replaced[key].is_in_old_log(KafkaOffset::reported(*offset))
-        });
-        for (key, (offset, _)) in &mut offsets {
-            *offset = replaced[key].start.min(*offset);
-        }
-        match groups.binary_search_by(|(known, _)| known.id.cmp(&group.id)) {
-            Ok(index) => {
-                let (_, on_tarn) = &mut groups[index];
-                offsets.append(on_tarn);
-                *on_tarn = offsets;
-            }
-            Err(index) => groups.insert(index, (group, offsets)),
-        }
-    }
-    Ok(())
 }
 
 /// Puts the offsets that are now on Kafka into the checkpoints, as far as they fit.
@@ -303,7 +245,6 @@ async fn apply(
     translated: &Translated,
     states: &BTreeMap<Key, (Checkpoint, Spanning)>,
     listed: &ListedGroups,
-    rewound: &BTreeSet<(Str, Key)>,
 ) -> Result<Vec<GroupTranslation>> {
     let current = match group.is_share_group {
         true => Offsets::new(),
@@ -321,11 +262,7 @@ async fn apply(
         let (target, is_exact) = hold_back(translation, state, before);
         let id = translation_id(&group.id, offset);
         let has_moved = state.translated.contains(&id);
-        let is_rewound = rewound.contains(&(group.id.clone(), key.clone()));
-        let stays = |before: KafkaOffset| {
-            let is_further = before > target && !is_rewound;
-            (before == target || is_further || has_moved) && !state.is_in_old_log(before)
-        };
+        let stays = |before: KafkaOffset| before >= target || has_moved;
         let (outcome, position) = match before {
             _ if group.is_share_group => (GroupOutcome::ShareGroup, target),
             Some(before) if stays(before) => (GroupOutcome::Unchanged, before),

@@ -8,7 +8,6 @@ use tarn_wire::Str;
 
 use crate::copy::disks::DiskGuard;
 use crate::copy::lanes::{self, LANES, Meter};
-use crate::failback::checkpoint::Checkpoint;
 use crate::failback::run::connections::Connections;
 use crate::failback::run::copier::{Copier, FETCH_PARTITIONS, select};
 use crate::failback::run::fence::Fence;
@@ -87,12 +86,6 @@ impl Lanes {
         let mut all = self.map(|partition| partition.has_returned()).await;
         all.retain(|_, has_returned| *has_returned);
         all.into_keys().collect()
-    }
-
-    /// The checkpoints of the partitions whose old log is still to be deleted.
-    pub(crate) async fn replacing(&self) -> BTreeMap<Key, Checkpoint> {
-        self.filter_map(|it| it.state.is_replacing().then(|| it.state.clone()))
-            .await
     }
 
     /// Stores the checkpoints of all partitions.

@@ -63,8 +63,6 @@ pub(crate) struct Partition {
     pub(crate) compared_to: Option<i64>,
     pub(crate) sections: Sections,
     pub(crate) padding: Padding,
-    /// The checkpoint of a replacement that this run gives up.
-    pub(crate) abandoned: Option<Checkpoint>,
     /// The plan sets it if Kafka has values that the run has no consent to supersede.
     pub(crate) newer_values: OnceLock<NewerValues>,
     /// A size check sets it, unless the run may exceed `retention.bytes`.
@@ -94,12 +92,11 @@ impl Partition {
         }
     }
 
-    /// Fails if the append can make `retention.bytes` delete a needed record. Kafka has records
-    /// twice until a replacement ends, so that must be able to end.
+    /// Fails if the append can make `retention.bytes` delete a needed record.
     pub(crate) async fn admit(&self, kafka: &Brokers, append: Append) -> Result<()> {
         match self.watch.lock().await.as_mut() {
-            Some(watch) if self.state.replacement.is_none() => watch.admit(kafka, append).await,
-            _ => Ok(()),
+            Some(watch) => watch.admit(kafka, append).await,
+            None => Ok(()),
         }
     }
 
@@ -118,12 +115,6 @@ impl Partition {
     /// The number of offsets in `range` that the failover did not skip.
     pub(crate) fn used_offsets(&self, range: Range<i64>) -> i64 {
         used_offsets(range, &self.gap)
-    }
-
-    /// For a replacement, which copies every committed record, whatever its outcome on Kafka.
-    pub(crate) fn share_nothing(&mut self) {
-        self.spanning = Spanning::default();
-        self.spanning.origin = self.state.origin.unwrap_or(0);
     }
 
     /// Hides the mirrored batches that are not part of the copy.
@@ -232,28 +223,10 @@ impl Partition {
             self.state.skip_duplicate(header);
             return Ok(());
         }
-        let verified = self.verify(batch, tarn).await;
-        match verified {
-            Ok(copied) => {
-                self.sections.add(&self.state, batch.bytes.len());
-                self.advance(&copied, KafkaOffset::reported(header.base_offset));
-            }
-            Err(AdminError::Differs(_)) if self.is_abandoned(batch) => {
-                self.state.skip_duplicate(header);
-            }
-            Err(error) => return Err(error),
-        }
+        let copied = self.verify(batch, tarn).await?;
+        self.sections.add(&self.state, batch.bytes.len());
+        self.advance(&copied, KafkaOffset::reported(header.base_offset));
         Ok(())
-    }
-
-    /// Whether this is the first batch of the replacement that the run has given up. The request of
-    /// a killed run can still arrive, until Kafka has appended another batch of the same producer.
-    fn is_abandoned(&self, batch: &Batch) -> bool {
-        let intent = self.abandoned.as_ref().and_then(|state| state.intent);
-        intent.is_some_and(|intent| {
-            intent.records == batch.header.record_count
-                && batch.digest(&self.rules).ok() == Some(intent.digest)
-        })
     }
 
     fn is_own_reconciling(&self, batch: &Batch) -> bool {
@@ -440,13 +413,6 @@ impl Partition {
     /// failover, even if Tarn has removed that record. Below it are markers and aborted records.
     pub(crate) async fn first_new_offset(&self, tarn: &Brokers) -> Result<i64> {
         self.first_record_from(self.state.start, tarn).await
-    }
-
-    /// Whether applications have written to the partition on Tarn since the failover, even if Tarn
-    /// has removed their records.
-    pub(crate) async fn is_written_on_tarn(&self, tarn: &Brokers) -> Result<bool> {
-        // The gap begins at the failover offset, also if it is empty.
-        Ok(self.first_record_from(self.gap.start, tarn).await? < self.end)
     }
 
     async fn first_record_from(&self, start: i64, tarn: &Brokers) -> Result<i64> {

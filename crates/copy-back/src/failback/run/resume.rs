@@ -70,10 +70,10 @@ impl Resumed {
         let mut verified = Vec::new();
         for (key, state) in &self.checkpoints {
             let first_offset = match self.unsaved.contains(key) {
-                true => state.first_removed(),
+                true => state.start,
                 false => state.next.offset,
             };
-            if state.first_removed() < state.next.offset && state.next.epoch >= 0 {
+            if state.start < state.next.offset && state.next.epoch >= 0 {
                 verified.push(VerifiedOffsets {
                     topic_name: key.0.clone(),
                     partition_index: key.1,
@@ -91,7 +91,7 @@ impl Resumed {
     /// a lack of room can stop the leader.
     fn objection(&self, key: &Key, planned: &PlannedTruncation) -> Option<&'static str> {
         let state = self.checkpoints.get(key);
-        let copied = state.map_or(0..0, |it| it.first_removed()..it.next.offset);
+        let copied = state.map_or(0..0, |it| it.start..it.next.offset);
         let is_below = planned.first_offset < Some(copied.start);
         let is_beyond = planned.end_offset > Some(copied.end) && !self.returned.contains(key);
         if planned.records > Some(0) && (is_below || is_beyond) {

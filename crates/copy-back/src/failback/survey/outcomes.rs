@@ -19,10 +19,6 @@ pub(crate) async fn survey(
     origin: Origin,
     (tarn, kafka): (&Brokers, &Brokers),
 ) -> Result<()> {
-    if partition.state.replacement.is_some() {
-        partition.share_nothing();
-        return Ok(());
-    }
     let start = partition.state.start;
     let recorded = &partition.recorded;
     let is_counted = recorded.offset == Some(start) && recorded.aborted.is_some();

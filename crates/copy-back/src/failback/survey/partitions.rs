@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock};
 
 use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_admin::failback_state::REPLACEMENT_CHOICES;
 use tarn_admin::overlap::overlap;
 use tarn_admin::{Admin, AdminError, LossState};
 use tarn_client::Bound;
@@ -148,7 +149,6 @@ pub(crate) async fn partitions(
             tombstones_held_until_ms: failover.at_ms.saturating_add(hold_ms),
             compared_to: None,
             sections: Sections::default(),
-            abandoned: None,
             newer_values: OnceLock::new(),
             watch: tokio::sync::Mutex::default(),
         });
@@ -246,8 +246,16 @@ async fn restore_partition(
 ) -> Result<bool> {
     let key = &partition.key.clone();
     partition.kafka_start = KafkaOffset::reported(found.kafka_start);
-    if let Some(stored) = found.stored.take()
-        && let Some(state) = surviving(stored, partition, found.kafka_end, kafka).await?
+    let stored = found.stored.take();
+    if stored.as_ref().is_some_and(|it| it.replacement.is_some()) {
+        return Err(AdminError::Precondition(format!(
+            "An earlier failback has begun to replace the log of {} on Kafka, so this run has \
+             changed nothing. {REPLACEMENT_CHOICES}",
+            label(key)
+        )));
+    }
+    if let Some(state) = stored
+        && is_on_kafka(&state, key, found.kafka_end, kafka).await?
     {
         partition.state = Checkpoint {
             is_resuming: false,
@@ -295,39 +303,12 @@ async fn restore_partition(
     Ok(false)
 }
 
-/// The part of a stored checkpoint that still holds if Kafka has lost records.
-async fn surviving(
-    stored: Checkpoint,
-    partition: &Partition,
-    kafka_end: i64,
-    kafka: &Brokers,
-) -> Result<Option<Checkpoint>> {
-    if is_on_kafka(&stored, &partition.key, kafka_end, kafka).await? {
-        return Ok(Some(stored));
-    }
-    let replacement = stored
-        .replacement
-        .filter(|replacement| replacement.old_end.get() <= kafka_end);
-    Ok(replacement.map(|replacement| {
-        let mut state = Checkpoint {
-            producer_id: stored.producer_id,
-            start: stored.start,
-            origin: stored.origin,
-            kept: None,
-            ..partition.state.clone()
-        };
-        state.restart_as(replacement);
-        state
-    }))
-}
-
 /// A run can stop keeping offsets at any time, but begin only before the first record.
 fn kept_after(stored: &Checkpoint, partition: &Partition) -> Result<Option<Kept>> {
     if !partition.rules.keeps_offsets {
         return Ok(None);
     }
-    let has_begun =
-        stored.copy.is_some() || stored.intent.is_some() || stored.replacement.is_some();
+    let has_begun = stored.copy.is_some() || stored.intent.is_some();
     if stored.kept.is_none() && has_begun {
         return Err(partition.too_late_to_keep_offsets());
     }
@@ -386,12 +367,7 @@ async fn current_checkpoints(lane: &Lane, known: &Known) -> Result<BTreeMap<Key,
 }
 
 /// Whether Kafka still has what the checkpoint says. It can lose records in a crash.
-pub(crate) async fn is_on_kafka(
-    state: &Checkpoint,
-    key: &Key,
-    end: i64,
-    kafka: &Brokers,
-) -> Result<bool> {
+async fn is_on_kafka(state: &Checkpoint, key: &Key, end: i64, kafka: &Brokers) -> Result<bool> {
     Ok(end >= state.kafka_next.get() && has_last_batch(state, key, kafka).await?)
 }
 

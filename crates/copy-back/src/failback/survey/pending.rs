@@ -30,8 +30,8 @@ pub(crate) async fn measure(all: &mut [Pending<'_>], is_exact: bool) -> Result<(
     let mut jobs = Vec::new();
     for pending in all {
         let state = &pending.partition.state;
-        // Markers and a replacement are hard to take back, so they get exact figures.
-        let is_plain = state.kept.is_none() && state.replacement.is_none();
+        // Markers are hard to take back, so they get exact figures.
+        let is_plain = state.kept.is_none();
         let depth = match !is_exact && is_plain && !pending.limits.can_reject(&pending.on_tarn) {
             true => Depth::Sample(share.max(1)),
             false => Depth::Whole,

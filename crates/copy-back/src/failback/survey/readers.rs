@@ -82,7 +82,6 @@ impl Readers {
                 diverged.insert(key.clone());
             }
             differs |= state.kafka_only.records + state.duplicates > 0
-                || state.replacement.is_some()
                 || state.origin.is_some_and(|origin| origin < state.start)
                 || state.next.offset < tarn_starts[key]
                 || copy.known.failovers[key].is_after(state.start);
@@ -143,10 +142,9 @@ impl Readers {
         copy: &Transfer,
         partitions: &[&Partition],
     ) -> Vec<String> {
-        let may_rewind = partitions.iter().any(|it| it.state.is_replacing());
         let mut logs = BTreeMap::new();
         for partition in partitions {
-            let log = self.log(context, partition, may_rewind);
+            let log = self.log(context, partition);
             logs.insert(partition.key.clone(), log);
         }
         let unmirrored = &context.report.unmirrored_partitions;
@@ -170,20 +168,9 @@ impl Readers {
         skipping
     }
 
-    fn log<'a>(
-        &self,
-        context: &Context<'_>,
-        partition: &'a Partition,
-        may_rewind: bool,
-    ) -> Log<'a> {
+    fn log<'a>(&self, context: &Context<'_>, partition: &'a Partition) -> Log<'a> {
         let key = &partition.key;
         let state = &partition.state;
-        // Giving up a replacement leaves groups one record back, and a batch can still arrive.
-        let abandoned = partition.abandoned.as_ref().map_or(0, |abandoned| {
-            1 + abandoned
-                .intent
-                .map_or(0, |intent| i64::from(intent.records))
-        });
         Log {
             state,
             spanning: &partition.spanning,
@@ -194,8 +181,6 @@ impl Readers {
             progress: context.progress(partition),
             is_compacted: partition.rules.is_compacted,
             has_returned: partition.has_returned(),
-            may_rewind,
-            duplicates: state.duplicates + abandoned,
         }
     }
 }

@@ -20,7 +20,6 @@ use tarn_metadata::failback::FailbackPhase;
 use tarn_wire::Str;
 
 use crate::copy::groups::Groups;
-use crate::failback::checkpoint::ReplacementStage;
 use crate::failback::context::Context;
 use crate::failback::run::copier::select;
 use crate::failback::run::lanes::{Lane, Lanes};
@@ -110,16 +109,14 @@ impl Returns<'_> {
         Ok(())
     }
 
-    /// The topics whose copy was complete once, and that have nothing left to delete on Kafka.
+    /// The topics whose copy was complete once.
     async fn candidates(&self, known: &Known) -> Result<Usages> {
         let fence = &self.context.fence;
         let is_finished = |topic: &Str| fence.candidate(topic).phase == FailbackPhase::Finished;
         let was_complete = self.lanes.map(|partition| {
             let topic = &partition.key.0;
             let state = &partition.state;
-            let stage = state.replacement.map(|replacement| replacement.stage);
             (is_finished(topic) || state.returned_at.is_some())
-                && stage.is_none_or(|stage| stage == ReplacementStage::Deleted)
                 && !known.topics[topic].lacks_partitions()
         });
         let topics = Arc::new(topics_where_all(was_complete.await));

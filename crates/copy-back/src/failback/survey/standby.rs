@@ -32,8 +32,6 @@ pub(crate) struct Measurement {
 struct Removal {
     /// The offset to which the leader truncates. It saves what follows.
     start: i64,
-    /// Set if the rest of the log goes too, because Kafka's is replaced.
-    replaced_from: Option<i64>,
     /// Includes the late records.
     records: i64,
     late_records: i64,
@@ -48,8 +46,7 @@ impl Removal {
         };
         Removal {
             start: state.start,
-            replaced_from: state.replacement.map(|_| state.first_removed()),
-            records: partition.used_offsets(state.first_removed()..log_end),
+            records: partition.used_offsets(state.start..log_end),
             late_records: partition.used_offsets(copy_end..log_end),
         }
     }
@@ -70,7 +67,6 @@ pub(crate) async fn measure(context: &Context<'_>, copy: &Transfer) -> Result<Op
     };
     let mut late = BTreeSet::new();
     let mut truncated = BTreeMap::new();
-    let mut replaced = BTreeMap::new();
     let mut only_late = BTreeMap::new();
     for (key, removal) in removals {
         resumption.records += removal.records;
@@ -81,9 +77,6 @@ pub(crate) async fn measure(context: &Context<'_>, copy: &Transfer) -> Result<Op
             resumption.late_topics.push(key.0.to_string());
             late.insert(key.clone());
         }
-        if let Some(offset) = removal.replaced_from {
-            replaced.insert(key.clone(), offset);
-        }
         if removal.records > removal.late_records {
             truncated.insert(key, removal.start);
         } else if removal.records > 0 {
@@ -91,7 +84,6 @@ pub(crate) async fn measure(context: &Context<'_>, copy: &Transfer) -> Result<Op
         }
     }
     resumption.late_topics.dedup();
-    resumption.replaced_partitions = replaced.len();
     let mut unsaved = BTreeSet::new();
     if copy.known.format_level >= WAY_BACK_FORMAT {
         let tarn = &context.tarn;
@@ -99,7 +91,6 @@ pub(crate) async fn measure(context: &Context<'_>, copy: &Transfer) -> Result<Op
         unsaved = saving::unsaved(&sizes);
         resumption.unsaved_partitions = unsaved.len();
         sizes.extend(tarn.retrying(|| tail_sizes(context, &only_late)).await?);
-        sizes.extend(tarn.retrying(|| tail_sizes(context, &replaced)).await?);
         add_sizes(&mut resumption, &sizes);
     }
     Ok(Some(Measurement {

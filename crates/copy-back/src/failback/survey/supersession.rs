@@ -219,10 +219,7 @@ pub(crate) async fn carry_over(planned: &Lanes, surveyed: &Lanes) {
 }
 
 /// The first end that Kafka has reported after the failover, or else the last one before it.
-pub(crate) async fn recorded_ends(
-    context: &Context<'_>,
-    topics: &[String],
-) -> BTreeMap<Key, RecordedEnd> {
+async fn recorded_ends(context: &Context<'_>, topics: &[String]) -> BTreeMap<Key, RecordedEnd> {
     let Context { admin, mirror, .. } = context;
     let loss = admin.recorded_loss(&mirror.mirror, topics, LOSS_WAIT).await;
     let mut ends = BTreeMap::new();

@@ -44,22 +44,9 @@ impl Partition {
         Ok(offsets.iter().map(|offset| translated[offset]).collect())
     }
 
-    fn first_copied(&self) -> i64 {
-        match self.state.replacement {
-            Some(_) => self.spanning.origin,
-            None => self.spanning.first_copied().unwrap_or(self.state.start),
-        }
-    }
-
     fn translate_without_count(&self, read_to: i64, has_read_new: bool) -> Option<Translated> {
         let state = &self.state;
-        let placement = match state.replacement {
-            Some(replacement) if read_to <= self.first_copied() => {
-                return Some((replacement.old_end, true));
-            }
-            Some(_) => Placement::InCopy,
-            None => self.spanning.place(read_to, has_read_new),
-        };
+        let placement = self.spanning.place(read_to, has_read_new);
         if let Placement::Shared { offset, is_exact } = placement {
             return Some((offset, is_exact));
         }
@@ -74,7 +61,7 @@ impl Partition {
         let borders = &self.sections.borders;
         let (before, after) = borders.split_at(borders.partition_point(|it| it.offset <= offset));
         let first = Border {
-            offset: self.first_copied(),
+            offset: self.spanning.first_copied().unwrap_or(self.state.start),
             records: 0,
         };
         let from = before.last().copied().filter(|border| border.records > 0);
