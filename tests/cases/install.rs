@@ -23,7 +23,6 @@ use tarn_tests::network::Network;
 use tarn_tests::not_run;
 use tarn_tests::process::{self, Process};
 use tarn_tests::wait;
-use yaml_rust2::{Yaml, YamlLoader};
 
 /// Enough for any step on a heavily loaded machine.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -62,21 +61,7 @@ fn network(hosts: u8) -> Option<Network> {
 }
 
 fn yaml_documents(text: &str) -> Vec<Value> {
-    fn json(yaml: &Yaml) -> Value {
-        match yaml {
-            Yaml::Hash(map) => map
-                .iter()
-                .map(|(key, value)| (key.as_str().unwrap(), json(value)))
-                .collect(),
-            Yaml::Array(items) => items.iter().map(json).collect(),
-            Yaml::String(text) | Yaml::Real(text) => text.as_str().into(),
-            Yaml::Integer(number) => (*number).into(),
-            Yaml::Boolean(flag) => (*flag).into(),
-            _ => Value::Null,
-        }
-    }
-    let documents = YamlLoader::load_from_str(text).unwrap();
-    documents.iter().map(json).collect()
+    serde_saphyr::from_str_multiple(text).unwrap()
 }
 
 /// The elements of a JSON array of strings.

@@ -5,7 +5,6 @@
 
 mod diff;
 mod file;
-mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

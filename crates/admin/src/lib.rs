@@ -65,6 +65,7 @@ mod verdict;
 mod verify;
 mod verify_report;
 mod wait;
+pub mod yaml;
 
 pub use action::{Action, PointChoice, TopicChange};
 pub use archive::{Archive, ArchivedTopic, BrokerUsage, BucketUsage};

@@ -10,6 +10,7 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{CredentialProvider, RetryConfig};
 use reqwest::{Certificate, Client};
+use tarn_security::input;
 use tarn_security::sasl::{AwsCredentials, AwsKeys, AwsSource};
 
 use crate::bucket::Bucket;
@@ -242,8 +243,8 @@ impl BucketSettings {
             .https_only(!is_http);
         if let Some(path) = &self.ca_file {
             let failed = |reason: String| invalid("archive.s3.ca.file", reason);
-            let pem = std::fs::read(path).map_err(|e| failed(e.to_string()))?;
-            let certificates = Certificate::from_pem_bundle(&pem).unwrap_or_default();
+            let pem = input::read_text(path).map_err(|e| failed(e.to_string()))?;
+            let certificates = Certificate::from_pem_bundle(pem.as_bytes()).unwrap_or_default();
             if certificates.is_empty() {
                 return Err(failed("has no certificate in the PEM format".to_owned()));
             }

@@ -2,13 +2,14 @@
 //!
 //! Not here: the text format, which the security crate parses, and what the keys mean.
 
+use std::collections::HashMap;
 use std::path::Path;
 
 use tarn_client::Cluster;
 use tarn_mirror_model::config::tools::ignored_by_tools;
 use tarn_mirror_model::config::unknown::is_harmless;
 use tarn_security::properties_file::{self, SyntaxError};
-use tarn_security::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers};
+use tarn_security::{ClientSecurity, InvalidKey, LoginRules, Properties, Providers, input};
 
 use crate::CliError;
 
@@ -23,12 +24,11 @@ pub(crate) fn read(path: &Path) -> Result<Vec<(String, String)>, CliError> {
 
 /// The decoded content of a text file.
 pub(crate) fn text(path: &Path) -> Result<String, CliError> {
-    let bytes = std::fs::read(path)
-        .map_err(|e| CliError::failed(format!("cannot read {}: {e}", path.display())))?;
-    properties_file::decode(&bytes).map_err(|error| located(path, &error))
+    input::read_text(path)
+        .map_err(|e| CliError::failed(format!("cannot read {}: {e}", path.display())))
 }
 
-fn located(path: &Path, error: &SyntaxError) -> CliError {
+pub(crate) fn located(path: &Path, error: &SyntaxError) -> CliError {
     CliError::failed(format!(
         "{}:{}: {}",
         path.display(),
@@ -52,10 +52,11 @@ pub(crate) fn mirror_config(path: &Path) -> Result<Vec<(String, String)>, CliErr
 
 /// As [`read`], for the `text` of the file at `path`.
 pub(crate) fn parse(path: &Path, text: &str) -> Result<Vec<(String, String)>, CliError> {
-    let entries = properties_file::parse(text.as_bytes()).map_err(|error| located(path, &error))?;
-    let mut out: Vec<(String, String)> = Vec::new();
+    let entries = properties_file::parse(text).map_err(|error| located(path, &error))?;
+    let (mut out, mut positions) = (Vec::<(String, String)>::new(), HashMap::new());
     for entry in entries {
-        match out.iter_mut().find(|(key, _)| *key == entry.key) {
+        let position = *positions.entry(entry.key.clone()).or_insert(out.len());
+        match out.get_mut(position) {
             Some(known) => known.1 = entry.value,
             None => out.push((entry.key, entry.value)),
         }

@@ -11,6 +11,7 @@ pub mod acl;
 mod client;
 mod connection;
 mod credentials;
+pub mod input;
 mod java_regex;
 mod login_secrets;
 mod principal;

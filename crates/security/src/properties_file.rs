@@ -1,6 +1,8 @@
 //! Reader of Java properties text, with the line of every entry (the format `server.properties`
 //! has: continuations, `\u` escapes, `=`, `:` or blanks as separators). It knows nothing of keys.
 
+use crate::input;
+
 /// One entry, in the order of the text.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
@@ -37,31 +39,16 @@ pub struct SyntaxError {
     pub message: String,
 }
 
-/// The text of a file: UTF-8 if it is valid as such, else Latin-1, as Kafka reads every file.
-pub fn decode(bytes: &[u8]) -> Result<String, SyntaxError> {
-    let encoding = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=0xff, 0, ..] | [0, 1..=0xff, ..] => "UTF-16",
-        _ => {
-            let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-            return Ok(str::from_utf8(bytes).map_or_else(|_| latin_1(bytes), str::to_owned));
-        }
-    };
-    Err(SyntaxError {
-        line: 1,
-        message: format!("the file is encoded as {encoding}; save it as UTF-8"),
-    })
-}
-
-/// What Java reads from these bytes of a properties file. It differs from their UTF-8 reading
-/// unless they are ASCII.
-pub(crate) fn latin_1(bytes: impl AsRef<[u8]>) -> String {
-    bytes.as_ref().iter().copied().map(char::from).collect()
+/// What Java reads from this text in a UTF-8 properties file. It differs unless the text is ASCII.
+pub(crate) fn latin_1(text: &str) -> String {
+    text.bytes().map(char::from).collect()
 }
 
 /// Parses a whole file.
-pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, SyntaxError> {
-    let text = decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n");
+pub fn parse(text: &(impl AsRef<[u8]> + ?Sized)) -> Result<Vec<Entry>, SyntaxError> {
+    let text = input::decode(text.as_ref())
+        .replace("\r\n", "\n")
+        .replace('\r', "\n");
     let mut entries = Vec::new();
     let mut lines = text.split('\n').enumerate();
     while let Some((index, natural)) = lines.next() {
@@ -79,6 +66,7 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, SyntaxError> {
         }
         let (key, value) = split(&logical);
         let fail = |message| SyntaxError { line, message };
+        input::check(&logical).map_err(|error| fail(error.to_string()))?;
         entries.push(Entry {
             key: unescape(key).map_err(fail)?,
             value: unescape(value).map_err(fail)?,
@@ -167,7 +155,7 @@ mod tests {
     use super::*;
 
     fn pairs(text: &str) -> Vec<(String, String, usize)> {
-        parse(text.as_bytes())
+        parse(text)
             .unwrap()
             .into_iter()
             .map(|e| (e.key, e.value, e.line))
@@ -208,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_bad_unicode_escape_names_its_line() {
-        let error = parse(b"a=1\nb=\\u12g4").unwrap_err();
+        let error = parse("a=1\nb=\\u12g4").unwrap_err();
         assert_eq!(error.line, 2);
         assert!(error.message.contains("four hexadecimal digits"));
     }
@@ -219,7 +207,12 @@ mod tests {
     }
 
     #[test]
-    fn latin_1_text_is_read() {
-        assert_eq!(parse(b"a=\xe4").unwrap()[0].value, "\u{e4}");
+    fn latin_1_is_harmless_in_a_comment_and_rejected_in_an_entry() {
+        assert_eq!(pairs(&input::decode(b"# \xe4\na=\xc3\xa4"))[0].1, "ä");
+        for bytes in [b"a=1\nb=\xe4", b"a=1\n\xe4=2"] {
+            let error = parse(&input::decode(bytes)).unwrap_err();
+            assert_eq!(error.line, 2);
+            assert!(error.message.ends_with("save the file as UTF-8"));
+        }
     }
 }

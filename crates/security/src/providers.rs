@@ -7,14 +7,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
 use tarn_metadata::config::split_list;
 
-use crate::{InvalidKey, Properties, Secret, properties_file};
+use crate::{InvalidKey, Properties, Secret, input, properties_file};
 
 /// Directories that references in the broker's own file may name.
 const OWN_PATHS: &str = "config.providers.allowed.paths";
@@ -25,8 +24,6 @@ pub const REMOTE_VARIABLES: &str = "config.providers.remote.allowed.variables";
 /// Why the console rejects a secret that the lists allow.
 pub(crate) const NOT_FOR_CONSOLE: &str = "the console cannot use the credentials of a broker, and \
     accepts only inline values for them. Enter the value itself, or use the command line";
-/// Largest file that a reference reads.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Most references in one value.
 const REFERENCES_MAX: usize = 64;
 
@@ -244,17 +241,14 @@ impl Providers {
     }
 
     fn read(&self, provider: &str, path: &Path, key: Option<&str>) -> Result<String, String> {
-        let (shown, mut bytes) = (path.display(), Vec::new());
-        File::open(self.allowed_for(provider, path)?)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-            .map_err(|error| format!("cannot read {shown}: {error}"))?;
-        if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(format!("{shown} is larger than {FILE_BYTES_MAX} bytes"));
-        }
+        let (shown, real) = (path.display(), self.allowed_for(provider, path)?);
+        let unreadable = |error| format!("cannot read {shown}: {error}");
         let Some(key) = key else {
-            return String::from_utf8(bytes).map_err(|_| format!("{shown} is not UTF-8 text"));
+            return File::open(real)
+                .and_then(input::read_value)
+                .map_err(unreadable);
         };
-        let entries = properties_file::parse(&bytes)
+        let entries = properties_file::parse(&input::read_text(&real).map_err(unreadable)?)
             .map_err(|error| format!("{shown}:{}: {}", error.line, error.message))?;
         let entry = entries.into_iter().rfind(|entry| entry.key == key);
         let value = entry.map(|entry| entry.value);

@@ -25,7 +25,6 @@ pub use client::ClientTls;
 pub(crate) use client::client_config;
 pub use mapping::KEY as CERTIFICATE_RULES;
 pub use server::ServerTls;
-pub(crate) use stores::read_file;
 pub use suites::provider;
 
 #[cfg(test)]

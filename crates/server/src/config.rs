@@ -341,12 +341,12 @@ impl Config {
 }
 
 fn read_file(path: &Path) -> Result<BTreeMap<String, SetValue>, ConfigError> {
-    let bytes = std::fs::read(path).map_err(|source| ConfigError::Read {
+    let text = tarn_security::input::read_text(path).map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
     })?;
     let located = |line: usize| format!("{}:{line}", path.display());
-    let entries = parse_properties(&bytes).map_err(|error| ConfigError::Invalid {
+    let entries = parse_properties(&text).map_err(|error| ConfigError::Invalid {
         location: located(error.line),
         message: error.message,
     })?;

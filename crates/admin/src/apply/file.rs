@@ -1,22 +1,20 @@
 //! The file of `tarn mirror apply`, and every check of it that needs no cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 use tarn_metadata::check_topic_name;
 use tarn_metadata::config::ConfigType;
 use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_EXCLUDE, start};
+use tarn_security::input;
 use tarn_security::properties_file::{self, SyntaxError};
 use tarn_types::now_ms;
 
-use super::yaml::{self, Node, Result, Value, error};
 use crate::error::AdminError;
 use crate::events::Events;
 use crate::units::{check_unit, without_unit};
+use crate::yaml::{self, Dialect, Node, Result, Value, error};
 
-const FILE_BYTES_MAX: u64 = 4 << 20;
 /// Configs that permit one destructive add. They are not part of a mirror's lasting state.
 pub(super) const CONSENTS: [&str; 2] = [
     "mirror.allow.adopting.topics",
@@ -41,12 +39,12 @@ pub(super) struct MirrorSpec {
 impl MirrorsFile {
     /// Reads and validates the file, and the properties files that it names.
     pub fn read(path: &Path, events: &Events) -> std::result::Result<MirrorsFile, AdminError> {
-        let bytes = read_bounded(path).map_err(AdminError::InvalidArgument)?;
+        let text = read_text(path).map_err(AdminError::InvalidArgument)?;
         let reader = Reader {
             dir: path.parent().unwrap_or(path),
             events,
         };
-        let file = reader.file(&bytes);
+        let file = reader.file(&text);
         file.map_err(|it| AdminError::InvalidArgument(located(path, &it)))
     }
 }
@@ -59,13 +57,8 @@ pub(crate) fn check_mirror_name(name: &str) -> std::result::Result<(), String> {
     }
 }
 
-fn read_bounded(path: &Path) -> std::result::Result<Vec<u8>, String> {
-    let (mut bytes, name) = (Vec::new(), path.display());
-    let read = File::open(path).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    match read.map_err(|e| format!("cannot read {name}: {e}"))? as u64 {
-        ..=FILE_BYTES_MAX => Ok(bytes),
-        _ => Err(format!("{name} is larger than {FILE_BYTES_MAX} bytes")),
-    }
+fn read_text(path: &Path) -> std::result::Result<String, String> {
+    input::read_text(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 fn located(path: &Path, error: &SyntaxError) -> String {
@@ -80,8 +73,12 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn file(&self, bytes: &[u8]) -> Result<MirrorsFile> {
-        let root = yaml::parse(&properties_file::decode(bytes)?)?;
+    fn file(&self, text: &str) -> Result<MirrorsFile> {
+        let mut documents = yaml::parse(text, Dialect::Mirrors)?.into_iter();
+        let root = documents.next();
+        if let Some(second) = documents.next() {
+            return Err(error(second.line, "the file must have only one document"));
+        }
         let (mut mirrors, mut owners) = (BTreeMap::new(), BTreeMap::new());
         for (field, node) in root.map_or(Ok(Vec::new()), |it| it.map("the file"))? {
             if field != "mirrors" {
@@ -161,7 +158,7 @@ impl Reader<'_> {
 
     /// As for `create --config-file`, unused client properties are skipped and the last value wins.
     fn config_file(&self, path: &Path, spec: &mut MirrorSpec) -> std::result::Result<(), String> {
-        let entries = properties_file::parse(&read_bounded(path)?);
+        let entries = properties_file::parse(&read_text(path)?);
         let entries = entries.map_err(|it| located(path, &it))?.into_iter();
         let (mut ignored, name) = (Vec::new(), path.display());
         for (key, it) in BTreeMap::from_iter(entries.map(|it| (it.key.clone(), it))) {

@@ -1,12 +1,12 @@
 //! The file that a setup writes, as `apply` reads it.
 
+use serde_json::Value;
 use tarn_mirror_model::config::applications::OFFSET_GAP;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{MirrorConfig, policy};
 use tarn_mirror_model::remedy::allow;
 use tarn_security::acl::{Operation, Resource};
 use tarn_types::topics::TRANSACTION_STATE;
-use yaml_rust2::{Yaml, YamlLoader};
 
 use super::facts::{Authorizer, Facts, SetupRequest, SourceTopic};
 use super::{MIRROR_PERMISSIONS, file, needs};
@@ -38,17 +38,16 @@ fn configs(facts: &Facts) -> MirrorConfig {
 }
 
 fn configs_for(request: &SetupRequest, facts: &Facts) -> MirrorConfig {
-    fn text(node: &Yaml) -> String {
+    fn text(node: &Value) -> String {
         match node {
-            Yaml::Array(items) => Vec::from_iter(items.iter().map(text)).join(","),
-            Yaml::Boolean(flag) => flag.to_string(),
-            Yaml::Integer(number) => number.to_string(),
+            Value::Array(items) => Vec::from_iter(items.iter().map(text)).join(","),
+            Value::Bool(_) | Value::Number(_) => node.to_string(),
             _ => node.as_str().unwrap().to_owned(),
         }
     }
-    let file = YamlLoader::load_from_str(&file::yaml(request, facts)).unwrap();
-    let entries = file[0]["mirrors"][""]["configs"].as_hash().unwrap().iter();
-    MirrorConfig::new(entries.map(|(key, value)| (text(key), text(value))))
+    let file: Value = serde_saphyr::from_str(&file::yaml(request, facts)).unwrap();
+    let entries = file["mirrors"][""]["configs"].as_object().unwrap().iter();
+    MirrorConfig::new(entries.map(|(key, value)| (key.clone(), text(value))))
 }
 
 type Change = fn(&mut Facts);

@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use ::console::Term;
-use tarn_security::{Secret, properties_file};
+use tarn_security::{Secret, input};
 
 use super::session::usage;
 use crate::error::CliError;
 use crate::literals::warn_of_password;
-
-const INPUT_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct PasswordSource {
@@ -28,11 +26,13 @@ impl PasswordSource {
     /// On a terminal, the answers to all `prompts` must be the same.
     pub(super) fn read(&self, prompts: &[&str]) -> Result<Secret, CliError> {
         let text = match (&self.password_file, &self.password_env) {
-            (Some(path), _) => read_text(File::open(path), "--password-file")?,
+            (Some(path), _) => File::open(path)
+                .and_then(input::read_value)
+                .map_err(|error| unreadable("--password-file", &error))?,
             (_, Some(name)) => std::env::var(name)
                 .map_err(|_| usage("The variable of --password-env is not set, or not UTF-8"))?,
             _ if io::stdin().is_terminal() => prompt(prompts)?,
-            _ => read_text(Ok(io::stdin()), "stdin")?,
+            _ => input::read_value(io::stdin()).map_err(|error| unreadable("stdin", &error))?,
         };
         let password = text.trim_end_matches(['\r', '\n']);
         if password.is_empty() || password.contains(char::is_control) {
@@ -61,27 +61,20 @@ fn prompt(prompts: &[&str]) -> Result<String, CliError> {
     Ok(password)
 }
 
-fn read_text(input: io::Result<impl Read>, name: &str) -> Result<String, CliError> {
-    let mut bytes = Vec::new();
-    let read = input.and_then(|input| input.take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes));
-    let length = read.map_err(|error| usage(format!("Cannot read {name}: {error}")))?;
-    if length as u64 > INPUT_BYTES_MAX {
-        return Err(usage(format!(
-            "Cannot read {name}: it is larger than 1 MiB"
-        )));
-    }
-    properties_file::decode(&bytes)
-        .map_err(|it| usage(format!("Cannot read {name}: {}", it.message)))
+fn unreadable(name: &str, error: &io::Error) -> CliError {
+    usage(format!("Cannot read {name}: {error}"))
 }
 
 /// Reads `NAME=PASSWORD` lines. A password has no escapes, and an ambiguous one is rejected.
 pub(super) fn read_users(path: &Path) -> Result<BTreeMap<String, Secret>, CliError> {
     let file = path.display().to_string();
+    let text = input::read_text(path).map_err(|error| unreadable(&file, &error))?;
     let mut users = BTreeMap::new();
-    for (number, line) in (1..).zip(read_text(File::open(path), &file)?.lines()) {
+    for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() || line.trim_start().starts_with('#') {
             continue;
         }
+        input::check(line).map_err(|error| usage(format!("{file}:{number}: {error}")))?;
         let (name, password) = line.trim_start().split_once('=').unwrap_or_default();
         let is_name = |c: char| c.is_alphanumeric() || "._-@/+$".contains(c);
         let is_quoted = |quote| password.starts_with(quote) && password.ends_with(quote);

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use serde_json::Value;
+use tarn_security::input;
 
 use super::flows::{CLASS, Keys};
 use super::yaml;
@@ -26,12 +27,15 @@ pub(super) fn read(path: &Path) -> Result<Vec<Keys>, CliError> {
     let is_json = text.trim_start().starts_with(['{', '['])
         || path.extension().is_some_and(|it| it == "json");
     let documents: Vec<Value> = if is_json {
+        for (number, line) in (1..).zip(text.lines()) {
+            input::check(line).map_err(|error| failed(format!("line {number}: {error}")))?;
+        }
         let values = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
         values
             .collect::<Result<_, _>>()
             .map_err(|error| failed(format!("invalid JSON: {error}")))?
     } else if yaml::is_resource(&text) {
-        yaml::parse(&text).map_err(|error| failed(format!("invalid YAML: {error}")))?
+        yaml::parse(&text).map_err(|error| properties::located(path, &error))?
     } else {
         return Ok(vec![Keys::from_iter(properties::parse(path, &text)?)]);
     };
@@ -85,7 +89,9 @@ fn strimzi(spec: &Value, mirror: &Value) -> Option<Keys> {
         Some("oauth") => Some("OAUTHBEARER".to_owned()),
         Some(other) => Some(other.to_uppercase()),
     };
-    let has_sasl = mechanism.is_some() || authentication["sasl"] == true;
+    let asks_for_sasl =
+        text(&authentication["sasl"]).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let has_sasl = mechanism.is_some() || asks_for_sasl;
     let transport = if tls.is_null() { "PLAINTEXT" } else { "SSL" };
     let protocol = format!("{}{transport}", if has_sasl { "SASL_" } else { "" });
     let named_if_set = |value: &Value| (!value.is_null()).then(String::new);

@@ -1,10 +1,8 @@
-//! Reads YAML documents as JSON values.
+//! Reads YAML documents as JSON values, in which every scalar is the text that was written.
 
 use serde_json::Value;
-use yaml_rust2::{ScanError, Yaml, YamlLoader};
-
-/// Levels below this are dropped; no config is nested so deeply.
-const DEPTH_MAX: usize = 32;
+use tarn_admin::yaml::{self, Dialect, Node};
+use tarn_security::properties_file::SyntaxError;
 
 /// Whether the text is a Kubernetes resource. `key: value` alone is valid in properties too.
 pub(super) fn is_resource(text: &str) -> bool {
@@ -12,36 +10,33 @@ pub(super) fn is_resource(text: &str) -> bool {
         .any(|line| line.trim_start().starts_with("apiVersion:"))
 }
 
-pub(super) fn parse(text: &str) -> Result<Vec<Value>, ScanError> {
-    let documents = YamlLoader::load_from_str(text)?;
-    Ok(documents.iter().map(|it| to_json(it, 0)).collect())
+pub(super) fn parse(text: &str) -> Result<Vec<Value>, SyntaxError> {
+    let documents = yaml::parse(text, Dialect::Kubernetes)?;
+    Ok(documents.into_iter().map(to_json).collect())
 }
 
-fn to_json(yaml: &Yaml, depth: usize) -> Value {
-    match yaml {
-        _ if depth > DEPTH_MAX => Value::Null,
-        Yaml::String(text) | Yaml::Real(text) => Value::from(text.as_str()),
-        Yaml::Integer(number) => Value::from(*number),
-        Yaml::Boolean(flag) => Value::from(*flag),
-        Yaml::Array(items) => items.iter().map(|it| to_json(it, depth + 1)).collect(),
-        Yaml::Hash(entries) => {
-            let mut object = serde_json::Map::new();
-            for (key, value) in entries {
-                object.extend(
-                    key.as_str()
-                        .map(|key| (key.to_owned(), to_json(value, depth + 1))),
-                );
-            }
+fn to_json(node: Node) -> Value {
+    match node.value {
+        yaml::Value::Null => Value::Null,
+        yaml::Value::Text(text) => Value::String(text),
+        yaml::Value::List(items) => items.into_iter().map(to_json).collect(),
+        yaml::Value::Map(entries) => {
+            let entries = entries.into_iter().map(|(key, node)| (key, to_json(node)));
+            let mut object = serde_json::Map::from_iter(entries);
             // A merge key supplies defaults from one anchor or several.
             let merged = match object.remove("<<") {
                 Some(Value::Array(several)) => several,
                 one => Vec::from_iter(one),
             };
-            for (key, value) in merged.iter().filter_map(Value::as_object).flatten() {
-                object.entry(key.as_str()).or_insert_with(|| value.clone());
+            for defaults in merged {
+                let Value::Object(defaults) = defaults else {
+                    continue;
+                };
+                for (key, value) in defaults {
+                    object.entry(key).or_insert(value);
+                }
             }
             Value::Object(object)
         }
-        _ => Value::Null,
     }
 }

@@ -18,7 +18,11 @@ impl Folder {
         }
         fs::write(at("open/whole"), "a\nb").unwrap();
         fs::write(at("open/broken"), "k=\\uhunter2").unwrap();
-        fs::write(at("open/large"), vec![b'k'; FILE_BYTES_MAX as usize + 1]).unwrap();
+        fs::write(
+            at("open/large"),
+            vec![b'k'; input::FILE_BYTES_MAX as usize + 1],
+        )
+        .unwrap();
         symlink(at("open-not/a"), at("open/out")).unwrap();
         symlink(at("open/own"), at("open/alias")).unwrap();
         symlink(at("open/a"), at("open/in")).unwrap();

@@ -4,16 +4,17 @@
 use std::error::Error;
 use std::net::IpAddr;
 use std::time::Duration;
-use std::{env, io, iter, panic, thread};
+use std::{io, iter, panic, thread};
 
 use http::{Request, Response, Uri};
+use hyper_util::client::proxy::matcher::Matcher;
 use reqwest::{Client, Proxy, redirect};
 use rustls::ClientConfig;
 
 use crate::{InvalidKey, Properties, tls};
 
 /// Maximum size of a response body.
-pub(super) const BODY_BYTES_MAX: u64 = 1 << 20;
+const BODY_BYTES_MAX: u64 = 1 << 20;
 
 /// Why there is no response. The text continues a sentence about the endpoint, and quotes neither
 /// a URL nor anything that was received.
@@ -164,8 +165,12 @@ fn block_on<T: Send>(
     })
 }
 
-/// The HTTP proxy that the environment names for `uri`.
+/// The HTTP proxy that the environment names for `uri`, by the rules of the bucket's client.
 pub(super) fn proxy_for(uri: &Uri) -> Option<Proxy> {
+    proxy_by(&Matcher::from_env(), uri)
+}
+
+fn proxy_by(rules: &Matcher, uri: &Uri) -> Option<Proxy> {
     let host = uri.host()?;
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
     let is_loopback =
@@ -174,34 +179,15 @@ pub(super) fn proxy_for(uri: &Uri) -> Option<Proxy> {
     if is_loopback && uri.scheme_str() == Some("http") {
         return None;
     }
-    let exceptions = env::var("NO_PROXY").or_else(|_| env::var("no_proxy"));
-    if exceptions.is_ok_and(|exceptions| is_exception(host, &exceptions)) {
+    let found = rules.intercept(uri)?;
+    // The client cannot speak SOCKS, and would send an HTTP request to such a proxy.
+    if !matches!(found.uri().scheme_str(), Some("http" | "https")) {
         return None;
     }
-    let names = [
-        format!("{}_proxy", uri.scheme_str()?),
-        "all_proxy".to_owned(),
-    ];
-    let names = names
-        .into_iter()
-        .flat_map(|name| [name.clone(), name.to_uppercase()]);
-    let urls = names.filter_map(|name| env::var(name).ok());
-    urls.filter(|url| !url.starts_with("socks"))
-        .find_map(|url| Proxy::all(url).ok())
-}
-
-/// Evaluates `NO_PROXY`. reqwest would not accept `*.example.com` or `10.*`.
-fn is_exception(host: &str, exceptions: &str) -> bool {
-    let host = host.to_ascii_lowercase();
-    let exceptions = exceptions.to_ascii_lowercase();
-    exceptions.split(',').map(str::trim).any(|pattern| {
-        if pattern.starts_with(['*', '.']) {
-            host.ends_with(pattern.trim_start_matches('*'))
-        } else if pattern.ends_with(['*', '.']) {
-            host.starts_with(pattern.trim_end_matches('*'))
-        } else {
-            host == pattern
-        }
+    let proxy = Proxy::all(found.uri().to_string()).ok()?;
+    Some(match found.basic_auth() {
+        Some(header) => proxy.custom_http_auth(header.clone()),
+        None => proxy,
     })
 }
 

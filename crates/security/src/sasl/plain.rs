@@ -26,7 +26,7 @@ impl PlainUsers {
             Some((option.strip_prefix("user_")?.to_owned(), hashes))
         };
         let written = || options.iter().filter_map(user);
-        let as_java = written().map(|(name, hashes)| (latin_1(name), hashes));
+        let as_java = written().map(|(name, hashes)| (latin_1(&name), hashes));
         let users: HashMap<_, _> = as_java.chain(written()).collect();
         if users.is_empty() {
             return Err(jaas::invalid(format!(

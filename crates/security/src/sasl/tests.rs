@@ -291,7 +291,7 @@ async fn a_token_file_is_followed_and_never_quoted() {
     };
     for (content, why) in [
         (format!("root:{PLANTED}:0"), "did not return a bearer token"),
-        ("a".repeat((1 << 20) + 1), "more than 1048576 bytes"),
+        ("a".repeat((4 << 20) + 1), "larger than 4 MiB"),
         // {}.{"exp":1}.
         ("e30.eyJleHAiOjF9.".to_owned(), "has expired"),
     ] {

@@ -15,7 +15,7 @@ use rustls::pki_types::UnixTime;
 use rustls::sign::CertifiedKey;
 
 use super::certificate::{Certificate, moment};
-use super::stores::{self, KEYSTORE_LOCATION, TRUSTSTORE_LOCATION};
+use super::stores::{KEYSTORE_LOCATION, TRUSTSTORE_LOCATION};
 use crate::{InvalidKey, Properties};
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -155,7 +155,7 @@ fn fingerprint(properties: &Properties) -> u64 {
     for key in [KEYSTORE_LOCATION, TRUSTSTORE_LOCATION] {
         let bytes = properties
             .get(key)
-            .and_then(|path| stores::read_file(path).ok());
+            .and_then(|path| crate::input::read_regular(path).ok());
         bytes.hash(&mut hasher);
     }
     hasher.finish()

@@ -1,8 +1,6 @@
 //! From `ssl.keystore.*` and `ssl.truststore.*` to a key and certificates. Not here: the formats,
 //! and what a certificate is good for.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
@@ -12,7 +10,7 @@ use rustls::sign::CertifiedKey;
 use super::certificate::Certificate;
 use super::der::{self, BIT_STRING, EXPLICIT_1, INTEGER, OCTET_STRING, SEQUENCE};
 use super::{jks, pem, pkcs12};
-use crate::{InvalidKey, Properties};
+use crate::{InvalidKey, Properties, input};
 
 pub(super) const KEYSTORE_LOCATION: &str = "ssl.keystore.location";
 pub(super) const TRUSTSTORE_LOCATION: &str = "ssl.truststore.location";
@@ -20,9 +18,6 @@ const KEY: &str = "ssl.keystore.key";
 const CHAIN: &str = "ssl.keystore.certificate.chain";
 const TRUSTED: &str = "ssl.truststore.certificates";
 const KEY_PASSWORD: &str = "ssl.key.password";
-
-/// Longest file that is read; all public authorities together have a twentieth of it.
-pub(super) const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// What a store holds, in its order.
 #[derive(Default)]
@@ -41,20 +36,6 @@ pub(super) enum Unreadable {
     KeyPassword,
     /// What is wrong, and what to do.
     Format(&'static str),
-}
-
-/// The bytes of a regular file: a pipe would never open, a device never end.
-pub(crate) fn read_file(path: &str) -> io::Result<Vec<u8>> {
-    let metadata = fs::metadata(path)?;
-    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
-        let text = format!("it is not a regular file of at most {FILE_BYTES_MAX} bytes");
-        return Err(io::Error::other(text));
-    }
-    let mut bytes = Vec::new();
-    File::open(path)?
-        .take(FILE_BYTES_MAX)
-        .read_to_end(&mut bytes)?;
-    Ok(bytes)
 }
 
 /// Reads the store of `role`, from its file or from its `inline` keys; gives also the key to blame
@@ -82,7 +63,7 @@ fn read(
             // Without the path, which may have come out of a secret by a reference.
             let failed =
                 |error| InvalidKey::new(&location, format!("cannot read the file: {error}"));
-            (read_file(path).map_err(failed)?, &*location)
+            (input::read_regular(path).map_err(failed)?, &*location)
         }
         (Some(_), false) => {
             let reason = format!(
@@ -99,7 +80,7 @@ fn read(
     } else if pkcs12::is_likely(&bytes) {
         pkcs12::read(&bytes, properties.get(&password).unwrap_or_default())
     } else {
-        pem::read(&String::from_utf8_lossy(&bytes), key_password)
+        pem::read(&input::decode(&bytes), key_password)
     };
     let contents = contents.map_err(|why| match why {
         Unreadable::StorePassword => {

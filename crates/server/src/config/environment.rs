@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use tarn_security::properties_file;
+use tarn_security::{input, properties_file};
 
 use super::{ConfigError, ConfigWarning, SetValue, listeners};
 
@@ -105,7 +106,8 @@ impl Environment {
             (key, file.display().to_string())
         } else if let Some(key) = find(PASSWORDS) {
             // Without the path, in case the variable was mistaken for the password itself.
-            let text = std::fs::read_to_string(&file)
+            let text = File::open(&file)
+                .and_then(input::read_value)
                 .map_err(|error| format!("cannot read this file in {SECRETS}: {error}"))?;
             self.secret_files.push(file);
             (key, text.trim_end_matches(['\r', '\n']).to_owned())
@@ -132,7 +134,7 @@ fn config_name(variable: &str) -> String {
 
 /// The image writes the value into a properties file, so escapes and continued lines apply.
 fn property_value(text: &str) -> Result<String, String> {
-    let entries = properties_file::parse(format!("key={text}").as_bytes());
+    let entries = properties_file::parse(&format!("key={text}"));
     match &entries.map_err(|error| error.message)?[..] {
         [entry] => Ok(entry.value.clone()),
         _ => Err("the value has several lines; end all but the last with \\".to_owned()),

@@ -126,8 +126,7 @@ fn authenticate(options: &str, variables: &str) -> Output {
          sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required \
          awsRegion=eu-west-1 {options};"
     );
-    // Amazon's command line accepts a colon too.
-    let profiles = format!("[dr]\naws_access_key_id=NAMED\naws_secret_access_key: {SECRET}");
+    let profiles = format!("[dr]\naws_access_key_id=NAMED\naws_secret_access_key = {SECRET}");
     let files = [
         ("c", config.as_str()),
         ("profiles", profiles.as_str()),

@@ -18,7 +18,7 @@ mirrors:
 
 fn parse(text: impl AsRef<[u8]>) -> Result<MirrorsFile> {
     let (dir, events) = (Path::new("absent"), &Events::default());
-    Reader { dir, events }.file(text.as_ref())
+    Reader { dir, events }.file(&input::decode(text.as_ref()))
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_value_with_a_unit_equals_the_stored_integer() {
 
 #[test]
 fn an_error_names_its_line_and_no_secret() {
-    let nested = format!("{}{}", "[".repeat(20), "]".repeat(20));
+    let nested = format!("{}{}", "[".repeat(40), "]".repeat(40));
     let second = "- no\n  dr:\n    source: c:1\n    topics: [no]";
     for (from, to, line, words) in [
         (SAMPLE, "# nothing", 1, "no mirror"),
@@ -67,6 +67,7 @@ fn an_error_names_its_line_and_no_secret() {
         ("007s3cret", "*s3cret", 7, "invalid YAML"),
         ("007s3cret", "#s3cret", 7, "no value"),
         ("007s3cret", "s3cret\0", 7, "control character"),
+        ("007s3cret", "s3cret\u{fffd}", 7, "as UTF-8"),
         ("007s3cret", &nested, 7, "too deep"),
         ("client.id", "ssl.key.password", 8, "twice"),
         ("client.id: 010", "bootstrap.servers: c:1", 8, "twice"),

@@ -1,6 +1,7 @@
 //! Gives reqsign this process's files, environment, HTTP client and cryptography. Everything here
 //! blocks, although the traits are async.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use reqsign_core::{Context, Error, FileRead, HttpSend, Result, StaticEnv};
 use ring::{digest, hmac};
 
 use crate::sasl::http::{HttpClient, proxy_for};
-use crate::{Properties, tls};
+use crate::{Properties, input};
 
 pub(super) fn context() -> Context {
     let variables = std::env::vars_os()
@@ -31,8 +32,13 @@ struct Host;
 
 impl FileRead for Host {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>> {
-        tls::read_file(path)
-            .map_err(|error| Error::unexpected(format!("cannot read {path}")).with_source(error))
+        input::read_regular(path).map_err(|error| {
+            // reqsign treats a profile file that it cannot read as absent.
+            if error.kind() == ErrorKind::FileTooLarge {
+                tracing::warn!("cannot read {path}: {error}");
+            }
+            Error::unexpected(format!("cannot read {path}")).with_source(error)
+        })
     }
 }
 

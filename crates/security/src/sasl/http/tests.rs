@@ -63,11 +63,21 @@ fn a_plaintext_request_goes_direct_if_the_proxy_rejects_it() {
 }
 
 #[test]
-fn no_proxy_matches_names_prefixes_and_suffixes() {
-    for pattern in ["*", "*.Example", ".example", "id.*", "id.", "a, id.example"] {
-        assert!(is_exception("ID.example", pattern), "{pattern}");
-    }
-    for pattern in ["", "example", "*.other", "other.*"] {
-        assert!(!is_exception("ID.example", pattern), "{pattern}");
+fn no_proxy_matches_names_subdomains_and_subnets() {
+    for (proxy, exceptions, host, is_proxied) in [
+        ("proxy:1", "", "id.example", true),
+        ("proxy:1", "*", "id.example", false),
+        ("proxy:1", "a, id.example", "ID.example", false),
+        ("proxy:1", "example", "id.example", false),
+        ("proxy:1", ".example", "id.example", false),
+        ("proxy:1", "ample", "id.example", true),
+        ("proxy:1", "10.0.0.0/8", "10.1.2.3", false),
+        ("proxy:1", "10.0.0.0/16", "10.1.2.3", true),
+        ("proxy:1", "", "[::1]", false),
+        ("socks5://proxy:1", "", "id.example", false),
+    ] {
+        let rules = Matcher::builder().all(proxy).no(exceptions).build_lossy();
+        let found = proxy_by(&rules, &format!("http://{host}/").parse().unwrap());
+        assert_eq!(found.is_some(), is_proxied, "{proxy} {exceptions} {host}");
     }
 }

@@ -2,7 +2,7 @@
 //! No error quotes what was read (CVE-2025-27817), except the description of an OAuth error
 //! response. Not here: what the content means.
 
-use std::io::Read;
+use std::fs::File;
 use std::time::{Duration, Instant};
 
 use http::request::Builder;
@@ -10,9 +10,9 @@ use http::{Request, Response, Uri};
 use serde_json::Value;
 use tarn_types::defaults;
 
-use crate::sasl::http::{BODY_BYTES_MAX, HttpClient, HttpError, proxy_for};
+use crate::sasl::http::{HttpClient, HttpError, proxy_for};
 use crate::sasl::{LoginRules, keys};
-use crate::{InvalidKey, Properties, Secret};
+use crate::{InvalidKey, Properties, Secret, input};
 
 /// Maximum length of a provider's error description in a message.
 const DESCRIPTION_CHARS_MAX: usize = 300;
@@ -91,8 +91,9 @@ impl Endpoint {
     }
 
     pub(super) fn get(&self) -> Result<String, String> {
-        match self.file().map(std::fs::File::open) {
-            Some(Ok(file)) => self.content(file),
+        match self.file().map(File::open) {
+            Some(Ok(file)) => input::read_value(file)
+                .map_err(|error| self.failed(format!("cannot be read: {error}"))),
             Some(Err(error)) => Err(self.failed(format!("cannot be opened: {error}"))),
             None => self.body(self.send(Request::get(&self.url), ""), &[]),
         }
@@ -143,21 +144,12 @@ impl Endpoint {
     ) -> Result<String, String> {
         let response = outcome.map_err(|error| self.failed(error))?;
         match response.status().as_u16() {
-            200 | 201 => self.content(response.body().as_slice()),
+            200 | 201 => Ok(input::decode(response.body())),
             status @ (400 | 401 | 403) => Err(self.failed(format!(
                 "rejected the request with HTTP {status}{}; check the client id, secret and scope",
                 description(response.body(), secrets)
             ))),
             status => Err(self.failed(format!("returned HTTP {status}"))),
-        }
-    }
-
-    fn content(&self, reader: impl Read) -> Result<String, String> {
-        let mut text = String::new();
-        match reader.take(BODY_BYTES_MAX + 1).read_to_string(&mut text) {
-            Ok(bytes) if bytes as u64 <= BODY_BYTES_MAX => Ok(text),
-            Ok(_) => Err(self.failed(format!("returned more than {BODY_BYTES_MAX} bytes"))),
-            Err(error) => Err(self.failed(format!("cannot be read: {}", error.kind()))),
         }
     }
 }

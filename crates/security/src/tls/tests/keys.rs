@@ -47,13 +47,13 @@ fn a_key_that_cannot_be_obeyed_is_refused_with_its_reason() {
     files.shell(&format!(
         "cat ca.key good.crt > mixed; cat ca.pem good.pem > two; head -c 100 good.pem > cut
          mkfifo pipe; truncate -s {} long",
-        stores::FILE_BYTES_MAX + 1
+        crate::input::FILE_BYTES_MAX + 1
     ));
     for (keys, words) in [
         ("keystore.location=", "requires a private key"),
         ("keystore.location=absent", "cannot read"),
         ("keystore.location=pipe", "not a regular file"),
-        ("keystore.location=long", "not a regular file"),
+        ("keystore.location=long", "larger than 4 MiB"),
         ("keystore.location=ext", "not in JKS"),
         ("keystore.location=cut", "is incomplete"),
         ("keystore.location=ca.crt", "no private key"),
