@@ -79,10 +79,7 @@ impl Admin {
                 continue;
             }
             match check_unit(key, value) {
-                Ok(warning) => {
-                    warnings.extend(warning);
-                    others.push((key.as_str(), without_unit(key, value)));
-                }
+                Ok(()) => others.push((key.as_str(), without_unit(key, value))),
                 Err(error) => errors.push(error),
             }
         }

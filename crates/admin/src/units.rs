@@ -8,6 +8,8 @@ const NANOS_PER_MS: u32 = 1_000_000;
 const DURATIONS: &str = "whole numbers with the units ms, s, m, h and d, such as 7d or 1d12h";
 const SECONDS: &str = "whole numbers with the units s, m, h and d, such as 90s or 1h30m";
 const SIZES: &str = "a positive number with one of the units kB, MB, GB, TB, KiB, MiB, GiB and TiB";
+const RATES: &str = "bytes per second such as 500kB or 50MiB. A lowercase b can mean bits or \
+                     bytes: 50 megabytes are 50MB, and 50 megabits are 6.25MB";
 
 /// Parses `500ms`, `1h30m`, `7d`, or the form of ISO 8601. A day has 24 hours.
 pub fn parse_duration(text: &str) -> Option<Duration> {
@@ -16,9 +18,11 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     signed.ok()?.try_into().ok()
 }
 
-/// Parses a positive number of bytes per second, such as `500kB` or `1.5MiB/s`.
+/// Parses a positive number of bytes per second, such as `500kB` or `1.5MiB/s`. A unit that ends in
+/// a lowercase `b` is rejected, because it can mean bits.
 pub fn parse_rate(text: &str) -> Option<i64> {
-    parse_bytes(text.strip_suffix("/s").unwrap_or(text))
+    let size = text.strip_suffix("/s").unwrap_or(text);
+    parse_bytes(size).filter(|_| !size.ends_with('b'))
 }
 
 fn parse_bytes(text: &str) -> Option<i64> {
@@ -48,13 +52,6 @@ fn parse_whole_ms(text: &str) -> Option<i64> {
     }
 }
 
-/// A warning if the unit of a valid rate is the usual one for bits, as in `50Mb`.
-pub fn bits_warning(text: &str) -> Option<String> {
-    let bytes = parse_rate(text)?;
-    let means_bits = text.trim_end_matches("/s").ends_with('b');
-    means_bits.then(|| format!("{text} is read as {bytes} bytes per second, not as bits"))
-}
-
 /// The value in the unit of the config's name; `None` if either has no unit. The error says what
 /// is accepted.
 fn convert(key: &str, text: &str) -> Option<Result<i64, &'static str>> {
@@ -68,23 +65,22 @@ fn convert(key: &str, text: &str) -> Option<Result<i64, &'static str>> {
             (ms.map(|ms| ms / 1000), SECONDS)
         }
         "bytes" => (parse_bytes(text), SIZES),
-        "rate" => (parse_rate(text), SIZES),
+        "rate" => (parse_rate(text), RATES),
         _ => return None,
     };
     // A comma may separate thousands or decimals.
     Some(number.filter(|_| !text.contains(',')).ok_or(expected))
 }
 
-/// Fails if the value of a config has a unit that cannot be converted. Returns any warning.
-pub(crate) fn check_unit(key: &str, value: &str) -> Result<Option<String>, String> {
+/// Fails if the value of a config has a unit that cannot be converted.
+pub(crate) fn check_unit(key: &str, value: &str) -> Result<(), String> {
     let text = value.trim();
     if let Some(Err(expected)) = convert(key, text) {
         return Err(format!(
             "Invalid value {text} for configuration {key}: must be an integer, or {expected}"
         ));
     }
-    let warning = bits_warning(text).filter(|_| key.rsplit('.').next() == Some("rate"));
-    Ok(warning.map(|warning| format!("{key}: {warning}")))
+    Ok(())
 }
 
 /// Converts the value of a mirror config to the unit of its name. Any other value is returned as it
@@ -131,7 +127,9 @@ mod tests {
             (WINDOW, "1,000s", DURATIONS),
             ("sasl.login.refresh.buffer.seconds", "1500ms", SECONDS),
             ("mirror.cut.max.bytes", "7d", SIZES),
-            ("mirror.throttled.rate", "50Mbps", SIZES),
+            ("mirror.throttled.rate", "50Mbps", RATES),
+            ("mirror.throttled.rate", "50Mb", RATES),
+            ("mirror.throttled.rate", "1Gb/s", RATES),
         ] {
             let error = check_unit(key, value).unwrap_err();
             assert!(error.contains(key) && error.ends_with(expected), "{error}");
@@ -140,11 +138,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_rate_that_looks_like_bits_has_a_warning() {
+    fn only_a_rate_can_be_mistaken_for_bits() {
         const RATE: &str = "mirror.throttled.rate";
-        let warning = format!("{RATE}: 50Mb is read as 50000000 bytes per second, not as bits");
-        assert_eq!(check_unit(RATE, "50Mb"), Ok(Some(warning)));
-        assert!(check_unit(RATE, "1Gb/s").unwrap().is_some());
         for (key, value) in [
             (RATE, "50MB"),
             (RATE, "50MiB/s"),
@@ -152,7 +147,7 @@ mod tests {
             ("mirror.cut.max.bytes", "1Gb"),
             ("ssl.key.password", "50Mb"),
         ] {
-            assert_eq!(check_unit(key, value), Ok(None), "{key}={value}");
+            assert_eq!(check_unit(key, value), Ok(()), "{key}={value}");
         }
     }
 

@@ -37,7 +37,8 @@ pub(crate) const SHARE: Syntax<i32> = Syntax {
 };
 /// In bytes per second; -1 for no limit.
 pub(crate) const RATE: Syntax<i64> = Syntax {
-    expected: "bytes per second such as 500kB or 50MB, or unlimited",
+    expected: "bytes per second such as 500kB or 50MB, or unlimited. A lowercase b can mean bits \
+               or bytes: 50 megabytes are 50MB, and 50 megabits are 6.25MB",
     parse: parse_rate,
 };
 pub(crate) const OFFSET: Syntax<i64> = Syntax {
@@ -76,9 +77,6 @@ fn parse_ppm(text: &str) -> Option<i32> {
 }
 
 fn parse_rate(text: &str) -> Option<i64> {
-    if let Some(warning) = units::bits_warning(text) {
-        eprintln!("Warning: {warning}");
-    }
     match text {
         "unlimited" => Some(-1),
         _ => units::parse_rate(text),
@@ -105,7 +103,10 @@ mod tests {
     fn shares_and_rates_are_read_or_refused() {
         let shares = ["1%", "0.0001%", "1", "0%", "101%"].map(parse_ppm);
         assert_eq!(shares, [Some(10_000), Some(1), None, None, None]);
-        let rates = ["1.5MB/s", "2KiB", "unlimited", "0", "5x"].map(parse_rate);
-        assert_eq!(rates, [Some(1_500_000), Some(2048), Some(-1), None, None]);
+        let rates = ["1.5MB/s", "2KiB", "unlimited", "0", "5x", "5Mb"].map(parse_rate);
+        assert_eq!(
+            rates,
+            [Some(1_500_000), Some(2048), Some(-1), None, None, None]
+        );
     }
 }

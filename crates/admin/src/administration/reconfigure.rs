@@ -246,10 +246,8 @@ impl ClusterAdmin {
         values: &ConfigValues,
     ) -> Result<ConfigPlan> {
         for (key, value) in values {
-            let checked = check_unit(key, value.as_deref().unwrap_or_default());
-            if let Some(warning) = checked.map_err(AdminError::Precondition)? {
-                self.events.warn(warning);
-            }
+            let value = value.as_deref().unwrap_or_default();
+            check_unit(key, value).map_err(AdminError::Precondition)?;
         }
         let values = ConfigValues::from_iter(values.iter().map(|(key, value)| {
             (

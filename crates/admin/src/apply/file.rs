@@ -32,8 +32,6 @@ pub(super) struct MirrorSpec {
     pub(super) config: MirrorConfig,
     pub(super) topics: BTreeSet<String>,
     pub(super) replication_factor: Option<i16>,
-    /// About its values.
-    pub(super) warnings: Vec<String>,
 }
 
 impl MirrorsFile {
@@ -150,9 +148,6 @@ impl Reader<'_> {
                 format!("mirror {name} lists topic {topic}, but {TOPICS_EXCLUDE} matches it");
             return Err(error(line, message));
         }
-        for warning in spec.warnings.drain(..) {
-            self.events.warn(warning);
-        }
         Ok(spec)
     }
 
@@ -192,8 +187,7 @@ impl MirrorSpec {
     }
 
     fn set(&mut self, key: &str, value: &str, line: usize) -> Result<()> {
-        let warning = check_unit(key, value).map_err(|e| error(line, e))?;
-        self.warnings.extend(warning);
+        check_unit(key, value).map_err(|e| error(line, e))?;
         let value = &without_unit(key, value);
         let key = config::validate(key, value).map_err(|e| error(line, e))?;
         if key == start::START_POSITION {

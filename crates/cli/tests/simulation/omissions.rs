@@ -275,7 +275,7 @@ fn a_value_that_cannot_mean_what_it_seems_to_is_explained() {
             assert_prints(rejected, "cannot match");
         }
         assert_prints(unit, "with the units ms, s, m, h and d");
-        assert_prints(bits, "exit code 0");
-        assert_prints(bits, "50Mb is read as 50000000 bytes per second");
+        assert_prints(bits, "exit code 1");
+        assert_prints(bits, "can mean bits or bytes");
     });
 }
