@@ -1,6 +1,7 @@
 //! Configuration files that work with Kafka work with Tarn.
 
 mod aws;
+mod limits;
 mod mirror_maker;
 mod properties;
 mod tokens;

@@ -1,7 +1,7 @@
 //! What each key of a flow of MirrorMaker 2 becomes in a mirror, or why it becomes nothing. Pure.
 //! Remarks name keys and never their values, which may be secrets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, TOPICS_EXCLUDE, TOPICS_INCLUDE};
@@ -311,7 +311,8 @@ impl Mirror {
         for key in [TOPICS_EXCLUDE, GROUPS_EXCLUDE] {
             let spellings = RENAMED.iter().filter(|(_, ours)| *ours == key);
             let written = spellings.filter_map(|(theirs, _)| flow.keys.get(*theirs));
-            let written = Vec::from_iter(written.flat_map(|list| tarn_admin::comma_list(list)));
+            let written =
+                BTreeSet::from_iter(written.flat_map(|list| tarn_admin::comma_list(list)));
             let mut added = tarn_admin::comma_list(&self.keys[key]);
             added.retain(|entry| !written.contains(entry));
             if !added.is_empty() {

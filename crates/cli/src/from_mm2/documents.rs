@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 use tarn_security::input;
 
-use super::flows::{CLASS, Keys};
+use super::flows::{CLASS, Keys, Total, check_clusters};
 use super::yaml;
 use crate::{CliError, properties};
 
@@ -40,7 +40,12 @@ pub(super) fn read(path: &Path) -> Result<Vec<Keys>, CliError> {
         return Ok(vec![Keys::from_iter(properties::parse(path, &text)?)]);
     };
     let mut found = Vec::new();
-    search(path, &Value::Array(documents), &mut found)?;
+    search(
+        path,
+        &Value::Array(documents),
+        &mut found,
+        &mut Total::default(),
+    )?;
     match found.is_empty() {
         true => Err(failed(
             "found no connector config and no KafkaMirrorMaker2 resource".into(),
@@ -51,10 +56,19 @@ pub(super) fn read(path: &Path) -> Result<Vec<Keys>, CliError> {
 
 /// Looks at every depth, because each API wraps the configs in its own way. The parser limits the
 /// depth.
-fn search(path: &Path, value: &Value, found: &mut Vec<Keys>) -> Result<(), CliError> {
+fn search(
+    path: &Path,
+    value: &Value,
+    found: &mut Vec<Keys>,
+    total: &mut Total,
+) -> Result<(), CliError> {
     let spec = &value["spec"];
     if value["kind"] == "KafkaMirrorMaker2" {
-        found.extend(children(&spec["mirrors"]).filter_map(|mirror| strimzi(spec, mirror)));
+        check_clusters(children(&spec["clusters"]).count()).map_err(CliError::Failed)?;
+        for keys in children(&spec["mirrors"]).filter_map(|mirror| strimzi(spec, mirror)) {
+            total.add(&keys).map_err(CliError::Failed)?;
+            found.push(keys);
+        }
     } else if value["kind"] == "ConfigMap" {
         for text in children(&value["data"]).filter_map(Value::as_str) {
             let keys = Keys::from_iter(properties::parse(path, text)?);
@@ -72,7 +86,7 @@ fn search(path: &Path, value: &Value, found: &mut Vec<Keys>) -> Result<(), CliEr
     {
         found.push(entries(value).collect());
     } else {
-        children(value).try_for_each(|child| search(path, child, found))?;
+        children(value).try_for_each(|child| search(path, child, found, total))?;
     }
     Ok(())
 }

@@ -1,13 +1,17 @@
 //! The flows in properties of MirrorMaker 2 (KIP-382), each with the keys that hold for it, named
 //! as its connectors get them. Pure. Not here: what the keys mean.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_admin::comma_list;
 
 pub(super) type Keys = BTreeMap<String, String>;
 
 pub(super) const CLASS: &str = "connector.class";
+
+const CLUSTERS_MAX: usize = 100;
+const FLOWS_MAX: usize = 1_000;
+const FLOWS_BYTES_MAX: usize = 8 << 20;
 
 /// What the files of one flow must agree on: the last one must not make a mirror copy less.
 const SAME_IN_ALL_FILES: [&str; 4] = [
@@ -25,6 +29,40 @@ pub(super) struct Flow {
     pub target: String,
     /// The keys of the two clusters begin with `source.` and `target.`.
     pub keys: Keys,
+}
+
+/// The flows so far. Each has its own copy of the shared keys, so a small file can have huge ones.
+#[derive(Default)]
+pub(super) struct Total {
+    flows: usize,
+    bytes: usize,
+}
+
+impl Total {
+    pub(super) fn add(&mut self, keys: &Keys) -> Result<(), String> {
+        let sizes = keys.iter().map(|(key, value)| key.len() + value.len());
+        self.bytes += sizes.sum::<usize>();
+        self.flows += 1;
+        if self.flows > FLOWS_MAX {
+            return Err(format!(
+                "There are more than {FLOWS_MAX} flows and connectors"
+            ));
+        }
+        if self.bytes > FLOWS_BYTES_MAX {
+            let limit = FLOWS_BYTES_MAX >> 20;
+            return Err(format!(
+                "The configs of all flows are larger than {limit} MiB"
+            ));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn check_clusters(count: usize) -> Result<(), String> {
+    match count {
+        ..=CLUSTERS_MAX => Ok(()),
+        _ => Err(format!("A config lists more than {CLUSTERS_MAX} clusters")),
+    }
 }
 
 /// Connect accepts a class with or without its package and the suffix `Connector`.
@@ -45,18 +83,19 @@ pub(super) fn irrelevance(config: &Keys) -> Option<String> {
 }
 
 /// Either form may have keys of the other, which MirrorMaker 2 accepts.
-fn of_config(config: Keys) -> Result<Vec<Flow>, String> {
+fn of_config(config: Keys, total: &mut Total) -> Result<Vec<Flow>, String> {
     let has = |key| config.contains_key(key);
     let clusters = config.get("clusters");
-    let flows = clusters.map(|clusters| dedicated(&config, &comma_list(clusters)));
+    let flows = clusters.map(|clusters| dedicated(&config, &comma_list(clusters), total));
     let is_connector = has(CLASS) || has("source.cluster.bootstrap.servers");
-    match flows {
+    match flows.transpose()? {
         Some(flows) if !flows.is_empty() || !is_connector => return Ok(flows),
         None if !is_connector && !has("source.cluster.alias") => {
             return Err("Each file needs clusters or source.cluster.alias".into());
         }
         _ => {}
     }
+    total.add(&config)?;
     let [source, target] = ["source", "target"].map(|side| {
         let alias = config
             .get(&format!("{side}.cluster.alias"))
@@ -75,12 +114,13 @@ pub(super) fn of_configs(mut configs: Vec<Keys>) -> Result<Vec<Flow>, String> {
     let is_checkpoint = |config: &Keys| class(config) == Some("MirrorCheckpoint");
     configs.sort_by_key(is_checkpoint);
     let mut found: BTreeMap<(String, String), Keys> = BTreeMap::new();
+    let mut total = Total::default();
     for config in configs {
         for Flow {
             source,
             target,
             mut keys,
-        } in of_config(config)?
+        } in of_config(config, &mut total)?
         {
             let flow = format!("{source}->{target}");
             let known = found.entry((source, target)).or_default();
@@ -115,22 +155,30 @@ pub(super) fn of_configs(mut configs: Vec<Keys>) -> Result<Vec<Flow>, String> {
 
 /// The flows of a file for `connect-mirror-maker.sh`. A key of a flow wins over one of a cluster,
 /// and that over one without a prefix.
-fn dedicated(file: &Keys, clusters: &[String]) -> Vec<Flow> {
+fn dedicated(file: &Keys, clusters: &[String], total: &mut Total) -> Result<Vec<Flow>, String> {
+    check_clusters(clusters.len())?;
     let under = |prefix: String| {
-        let all = file.iter();
-        all.filter_map(move |(key, value)| {
+        file.range(prefix.clone()..).map_while(move |(key, value)| {
             Some((key.strip_prefix(&prefix)?.to_owned(), value.clone()))
         })
     };
     let mut common = file.clone();
-    common.retain(|key, _| {
-        let is_of_cluster = clusters.iter().any(|it| key.starts_with(&format!("{it}.")));
+    common.retain(|key, _| !key.contains("->"));
+    for alias in BTreeSet::from_iter(clusters) {
+        let keys = under(format!("{alias}.")).map(|(key, _)| format!("{alias}.{key}"));
         // Clusters are often named `source` and `target`.
-        !key.contains("->") && (!is_of_cluster || key.ends_with(".cluster.alias"))
-    });
+        for key in keys.filter(|key| !key.ends_with(".cluster.alias")) {
+            common.remove(&key);
+        }
+    }
     let mut flows = Vec::new();
     for source in clusters {
         for target in clusters.iter().filter(|it| *it != source) {
+            let enabled = file.get(&format!("{source}->{target}.enabled"));
+            let enabled = enabled.or(file.get("enabled"));
+            if !enabled.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
+                continue;
+            }
             let mut keys = common.clone();
             for (side, alias) in [("source", source), ("target", target)] {
                 keys.extend(under(format!("{alias}.")).map(|(key, value)| {
@@ -141,17 +189,13 @@ fn dedicated(file: &Keys, clusters: &[String]) -> Vec<Flow> {
                 }));
             }
             keys.extend(under(format!("{source}->{target}.")));
-            if keys
-                .get("enabled")
-                .is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
-            {
-                flows.push(Flow {
-                    source: source.clone(),
-                    target: target.clone(),
-                    keys,
-                });
-            }
+            total.add(&keys)?;
+            flows.push(Flow {
+                source: source.clone(),
+                target: target.clone(),
+                keys,
+            });
         }
     }
-    flows
+    Ok(flows)
 }

@@ -17,7 +17,7 @@ use tarn_tests::tarn::Tarn;
 
 use super::{assert_output, list};
 
-fn trusting(jwks_url: &str, options: &str) -> (Tarn, Settings) {
+pub(super) fn trusting(jwks_url: &str, options: &str) -> (Tarn, Settings) {
     let jaas = format!("{OAUTH_MODULE} required {options};");
     let settings = Settings::default()
         .listener("USERS", "SASL_PLAINTEXT")
