@@ -11,7 +11,8 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
 use crate::fixture::{
-    SOON, batches, leave_open, mirrored, new_producer, sample_topic, three_transactions, unique,
+    SOON, batches, leave_open, mirrored, new_producer, request_removal, sample_topic,
+    three_transactions, unique,
 };
 
 const ABORT: i16 = 0;
@@ -103,7 +104,7 @@ fn a_new_producer_is_not_mistaken_for_a_mirrored_one() {
     assert!(mirrored_id >= 0);
     let tarn = mirrored(source, &[(&topic, 1)]);
     let log_end = tarn.cluster().end_offset(&topic, 0);
-    tarn.mirrors_ok(&["--remove", "--no-table", "--mirror", "m", "--topic", &topic]);
+    assert_eq!(request_removal(tarn.port(), &[&topic]), None);
     let mut client = RawClient::connect(tarn.port()).unwrap();
     let producer = new_producer(tarn.port());
     let mut offsets = Vec::new();

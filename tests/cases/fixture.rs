@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
-use tarn_tests::raw::{self, Topic};
+use tarn_tests::raw::{self, RawClient, Topic};
 use tarn_tests::segments::{self, Batch};
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{librdkafka, wait};
@@ -247,4 +247,20 @@ pub(crate) fn new_producer(port: u16) -> tarn_tests::raw::Writer {
         sequence: 0,
         transactional: false,
     }
+}
+
+/// RemoveTopicsFromMirror of mirror `m`, as the KIP defines it. Returns the error message.
+pub(crate) fn request_removal(port: u16, topics: &[&String]) -> Option<String> {
+    let topics = Vec::from_iter(topics.iter().map(|topic| json!({"TopicName": topic})));
+    let request = json!({"MirrorName": "m", "Topics": topics});
+    let mut client = RawClient::connect(port).unwrap();
+    let response = client.call_json("RemoveTopicsFromMirror", 0, &request);
+    let response = response.unwrap();
+    if response["ErrorCode"] == 0 {
+        let results = response["Topics"].as_array().unwrap();
+        assert_eq!(results.len(), topics.len(), "{response}");
+        assert!(results.iter().all(|it| it["ErrorCode"] == 0), "{response}");
+        return None;
+    }
+    Some(response["ErrorMessage"].as_str().unwrap().to_owned())
 }

@@ -18,7 +18,7 @@ fn an_unchanged_log_is_taken_up_where_it_ended() {
     tarn.await_caught_up(&source.cluster(), &topic, 1, SOON);
     assert_same_bytes(source, &tarn, &topic, 0);
     // Whatever an add truncates is saved first.
-    assert_eq!(tarn.mirrors_ok(&["--cut", "export"]), "");
+    assert_eq!(tarn.subcommand_ok("truncated export"), "");
     assert_eq!(tarn.describe("m")[0]["truncatedOffsets"], 0);
 }
 

@@ -289,7 +289,7 @@ fn a_tail_that_an_old_source_lost_is_cut_here_too() {
             }
         });
         assert_same_bytes(&third, &tarn, topic, 0);
-        let kept = tarn.mirrors_ok(&["--cut", "export", "--topic", topic]);
+        let kept = tarn.subcommand_ok(&format!("truncated export m {topic}"));
         assert_eq!(kept.lines().count(), LOST as usize, "{kept}");
     }
 }

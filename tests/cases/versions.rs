@@ -32,11 +32,11 @@ fn mirrors_from(version: &str) {
     for (topic, partitions) in topics {
         assert_same(&source, &tarn, topic, partitions);
     }
-    let verified = tarn.mirrors_ok(&["--verify", "--mirror", "m"]);
+    let verified = tarn.subcommand_ok("verify m");
     assert!(verified.contains("no difference in 7 "), "{verified}");
     let group = json!({"group": "g", "topic": "txn", "offset": 2});
     cluster.call("commit_offset", group.clone());
-    tarn.mirrors_ok(&["--promote", "--mirror", "m", "--quiet-period", "1s"]);
+    tarn.subcommand_ok("promote m --all --quiet-period 1s --yes");
     assert_eq!(tarn.cluster().call("group_offset", group)["offset"], 2);
 }
 

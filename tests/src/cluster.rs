@@ -26,7 +26,7 @@ use crate::ports::{Placement, placements};
 use crate::process::{self, Output, Scratch};
 use crate::raw::RawClient;
 use crate::settings::{Settings, has_short_timeout};
-use crate::tarn::{Tarn, program, write_config};
+use crate::tarn::{Tarn, program, run_mirror, write_config};
 use crate::{segments, wait};
 
 /// For an election or a start on a machine that does more than this.
@@ -253,6 +253,23 @@ impl TarnCluster {
     pub fn mirrors_ok(&self, arguments: &[&str]) -> String {
         let output = self.mirrors(arguments);
         assert_eq!(output.code, 0, "kafka-mirrors.sh {arguments:?}: {output:?}");
+        output.stdout
+    }
+
+    /// Runs `tarn mirror LINE` against all nodes.
+    #[must_use]
+    pub fn subcommand(&self, line: &str) -> Output {
+        run_mirror(&self.bootstrap(), line)
+    }
+
+    /// The standard output of a [`TarnCluster::subcommand`] that must succeed.
+    ///
+    /// # Panics
+    /// If the exit code is not 0.
+    #[track_caller]
+    pub fn subcommand_ok(&self, line: &str) -> String {
+        let output = self.subcommand(line);
+        assert_eq!(output.code, 0, "tarn mirror {line}: {output:?}");
         output.stdout
     }
 

@@ -337,6 +337,35 @@ impl Tarn {
         output.stdout
     }
 
+    /// Runs `tarn mirror LINE` against this node.
+    #[must_use]
+    pub fn subcommand(&self, line: &str) -> Output {
+        run_mirror(&self.bootstrap(), line)
+    }
+
+    /// The standard output of a [`Tarn::subcommand`] that must succeed.
+    ///
+    /// # Panics
+    /// If the exit code is not 0.
+    #[track_caller]
+    pub fn subcommand_ok(&self, line: &str) -> String {
+        let output = self.subcommand(line);
+        assert_eq!(output.code, 0, "tarn mirror {line}: {output:?}");
+        output.stdout
+    }
+
+    /// The problems and the notices in the status of all mirrors, each as `SUBJECT: TEXT`.
+    #[must_use]
+    pub fn notices(&self) -> Vec<String> {
+        let status = self.subcommand_ok("status --full");
+        let sections = status.split("\n\n").filter_map(|section| {
+            let problems = section.strip_prefix("Problems:\n");
+            problems.or(section.strip_prefix("Notices:\n"))
+        });
+        let lines = sections.flat_map(str::lines);
+        lines.map(|line| line.trim().to_owned()).collect()
+    }
+
     /// Creates mirror `mirror` of the cluster at `source`, with further properties.
     ///
     /// # Panics

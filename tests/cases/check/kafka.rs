@@ -188,15 +188,10 @@ fn healthy(world: &World) {
         tool.check("--max-verify-age 0s")
             .has("verify", "last verified")
     );
-    let script = |more: &[&str]| {
-        let output = world
-            .tarn
-            .mirrors(&[&["--check", "--mirror", "m"], more].concat());
-        (output.code, output.stdout)
-    };
-    assert!(matches!(script(&[]), (0, text) if text.contains("PASS    rpo")));
-    let strict = script(&["--max-verify-age", "0s", "--strict", "--json"]);
-    assert!(matches!(strict, (4, text) if text.contains(r#""status":"warn""#)));
+    assert!(tool.ok("check m").contains("PASS    rpo"));
+    let strict = tool.run("check m --max-verify-age 0s --strict --json");
+    let is_warned = strict.stdout.contains(r#""status": "warn""#);
+    assert!(strict.code == 4 && is_warned, "{strict:?}");
     assert_eq!(tool.run("check absent").code, 1);
     assert_eq!(
         tool.run("config m --set mirror.check.ignore.items=typo")

@@ -11,7 +11,7 @@ use tarn_tests::segments::{self, Batch};
 use tarn_tests::writable;
 
 use super::mirror::{Victim, assert_replicas, await_state, id_of, mirror};
-use crate::fixture::{leave_open, unique};
+use crate::fixture::{leave_open, request_removal, unique};
 
 const ABORT: i16 = 0;
 /// Partitions of one topic, where there are many.
@@ -55,10 +55,6 @@ impl Group {
             cluster.call("produce", fields);
         }
         group
-    }
-
-    fn pattern(&self) -> String {
-        format!("{}-.*", self.stem)
     }
 
     /// Every partition of the group on every node has what the source had, and then what `rest`
@@ -107,17 +103,9 @@ fn fail_over(partitions: i32, victims: &[Victim], span: Duration) {
     for (group, victim) in groups.iter().zip(victims) {
         let id = id_of(&cluster, *victim, &group.topics[0]);
         let moment = random_moment(span);
-        // The wait for the table would hide the first steps from the kill.
-        let topics = group.pattern();
-        cluster.mirrors_ok(&[
-            "--remove",
-            "--consistent=false",
-            "--no-table",
-            "--mirror",
-            "m",
-            "--topic",
-            &topics,
-        ]);
+        // A tool's wait for the loss report would hide the first steps from the kill.
+        let topics = Vec::from_iter(&group.topics);
+        assert_eq!(request_removal(cluster.node(1).port(), &topics), None);
         thread::sleep(moment);
         cluster.node(id).kill();
         let killed = Instant::now();

@@ -7,31 +7,42 @@ mod permissions;
 mod promote;
 mod reports;
 
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::json;
-use tarn_tests::process::Output;
+use tarn_tests::process::{self, Output};
 use tarn_tests::raw::{self, RawClient};
 use tarn_tests::sasl::PLAIN_MODULE;
 use tarn_tests::settings::{Settings, with_settings};
-use tarn_tests::tarn::Tarn;
+use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::wait;
 
 use crate::security::acls::{self, PASSWORD};
 
 const LIMIT: Duration = Duration::from_secs(90);
-const PROMOTE: &str = "--promote --quiet-period 100ms";
+const PROMOTE: &str = "promote m --quiet-period 100ms --yes --full";
 /// With it, only a command starts a refresh or a group sync.
 const NO_REFRESH: (&str, &str) = ("mirror.metadata.refresh.interval.ms", "3600000");
 const DENIED: i64 = 29;
 
-/// `''` is an empty argument. The mirror is `m` unless the line names another.
-fn arguments(line: &str) -> Vec<&str> {
-    let mut words: Vec<_> = line.split(' ').map(|it| it.trim_matches('\'')).collect();
-    if !words.contains(&"--mirror") {
-        words.extend(["--mirror", "m"]);
+/// A line that begins with an option is for `kafka-mirrors.sh`, and for mirror `m` unless it names
+/// another. Any other line is for `tarn mirror`. `''` is an empty argument.
+fn command(bootstrap: &str, line: &str) -> Command {
+    let is_script = line.starts_with("--");
+    let mut command = Command::new(program());
+    command.arg(if is_script { "mirrors" } else { "mirror" });
+    command.args(["--bootstrap-server", bootstrap]);
+    command.args(line.split(' ').map(|it| it.trim_matches('\'')));
+    if is_script && !line.contains("--mirror ") {
+        command.args(["--mirror", "m"]);
     }
-    words
+    command.env_remove("TARN_COMMAND_CONFIG");
+    command
+}
+
+fn execute(bootstrap: &str, line: &str) -> Output {
+    process::run(command(bootstrap, line), 2 * LIMIT).unwrap()
 }
 
 /// Checks the exit code and that the output has all `phrases`. Returns both streams.
@@ -49,12 +60,12 @@ fn check(output: &Output, code: i32, phrases: &[&str]) -> String {
 
 #[track_caller]
 fn run(tarn: &Tarn, line: &str, code: i32, phrases: &[&str]) -> String {
-    check(&tarn.mirrors(&arguments(line)), code, phrases)
+    check(&execute(&tarn.bootstrap(), line), code, phrases)
 }
 
 fn await_output(tarn: &Tarn, line: &str, is_expected: impl Fn(&str) -> bool) {
     wait::until(LIMIT, line, || {
-        let output = tarn.mirrors(&arguments(line));
+        let output = execute(&tarn.bootstrap(), line);
         let text = output.stdout + &output.stderr;
         (output.code == 0 && is_expected(&text))
             .then_some(())
@@ -165,18 +176,16 @@ impl Secured {
         ))
     }
 
+    fn execute_as(&self, user: &str, line: &str) -> Output {
+        let file = self.tarn.dir().join(user);
+        let config = with_settings(String::new(), &credentials(user).pairs());
+        std::fs::write(&file, config).unwrap();
+        let line = format!("{line} --command-config {}", file.display());
+        execute(&format!("127.0.0.1:{}", self.users_port), &line)
+    }
+
     #[track_caller]
     fn run_as(&self, user: &str, line: &str, code: i32, phrases: &[&str]) {
-        let config = with_settings(String::new(), &credentials(user).pairs());
-        std::fs::write(self.tarn.dir().join(user), config).unwrap();
-        let (address, line) = (
-            format!("127.0.0.1:{}", self.users_port),
-            format!("{line} --command-config {user}"),
-        );
-        check(
-            &Tarn::mirrors_at(&address, self.tarn.dir(), &arguments(&line)),
-            code,
-            phrases,
-        );
+        check(&self.execute_as(user, line), code, phrases);
     }
 }

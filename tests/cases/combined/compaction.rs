@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
 use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
@@ -125,21 +125,20 @@ fn alter(tarn: &Tarn, config: &str) {
     tarn.mirrors_ok(&["--alter", "--mirror", "m", "--add-config", config]);
 }
 
-fn repair_notice(tarn: &Tarn) -> Option<Value> {
-    let all = tarn.mirrors_ok(&["--describe", "--mirror", "m", "--notices", "--json"]);
-    let all: Vec<Value> = serde_json::from_str(&all).unwrap();
-    all.into_iter().find(|it| it["kind"] == "repair")
+fn repair_notice(tarn: &Tarn) -> Option<String> {
+    let mut notices = tarn.notices().into_iter();
+    notices.find(|notice| notice.contains("until it is repaired"))
 }
 
 fn await_repaired(tarn: &Tarn, source: &Cluster, topic: &str) {
     tarn.await_caught_up(source, topic, 1, SETTLE_LIMIT);
     wait::until(SETTLE_LIMIT, "the repair finishes", || {
-        repair_notice(tarn).map_or(Ok(()), |it| Err(it.to_string()))
+        repair_notice(tarn).map_or(Ok(()), Err)
     });
 }
 
 fn verify(tarn: &Tarn) {
-    tarn.mirrors_ok(&["--verify", "--mirror", "m"]);
+    tarn.subcommand_ok("verify m");
 }
 
 /// Deletes `key` at the source, and waits until the tombstone has expired there.
@@ -375,27 +374,20 @@ fn transactions_whose_markers_expired_during_an_outage_end_as_at_the_source() {
         assert_eq!(stable["offset"], source.end_offset(topic, 0));
     }
     verify(&tarn);
-    tarn.mirrors_ok(&["--promote", "--mirror", "m", "--topics", aborted]);
+    tarn.subcommand_ok(&format!("promote m {aborted} --yes"));
     assert_eq!(table(&tarn.cluster(), aborted), table(&source, aborted));
     tarn.check_healthy();
 
     change(&unaware, "--resume");
     unaware.await_caught_up(&source, committed, 1, SETTLE_LIMIT);
-    let verified = unaware.mirrors(&["--verify", "--mirror", "m", "--json"]);
+    let verified = unaware.subcommand("verify m --json");
     assert!(
         verified.code == 3 && verified.stdout.contains("the marker"),
         "{verified:?}"
     );
     // The promote finds the difference by itself too.
     alter(&unaware, "mirror.promote.require.check=false");
-    let promoted = unaware.mirrors(&[
-        "--promote",
-        "--mirror",
-        "m",
-        "--all-topics",
-        "--deadline",
-        "20s",
-    ]);
+    let promoted = unaware.subcommand("promote m --all --timeout 20s --yes");
     assert!(
         promoted.code != 0 && promoted.stderr.contains("marker"),
         "{promoted:?}"
@@ -520,7 +512,7 @@ fn an_unfinished_repair_is_reported_survives_a_crash_and_does_not_block_a_failov
     change(&tarn, "--resume");
     let await_download = |tarn: &Tarn| {
         wait::until(SETTLE_LIMIT, "the repair reads the source", || {
-            let notice = repair_notice(tarn).unwrap_or_default().to_string();
+            let notice = repair_notice(tarn).unwrap_or_default();
             let is_reading = notice.contains("reading offset") && notice.contains(topic);
             is_reading.then_some(()).ok_or(notice)
         });
@@ -529,7 +521,7 @@ fn an_unfinished_repair_is_reported_survives_a_crash_and_does_not_block_a_failov
     tarn.kill();
     tarn.restart();
     await_download(&tarn);
-    let verified = tarn.mirrors(&["--verify", "--mirror", "m", "--timeout", "200ms", "--json"]);
+    let verified = tarn.subcommand("verify m --timeout 2s --json");
     assert!(
         verified.code == 1 && verified.stdout.contains("is waiting for repair"),
         "{verified:?}"
@@ -538,7 +530,7 @@ fn an_unfinished_repair_is_reported_survives_a_crash_and_does_not_block_a_failov
     change(&tarn, "--remove");
     assert_eq!(table(&tarn.cluster(), topic), old);
     wait::until(SETTLE_LIMIT, "the history warns", || {
-        let events = tarn.mirrors(&["--history", "--mirror", "m"]).stdout;
+        let events = tarn.subcommand("history m --full").stdout;
         events
             .contains("no replica can confirm")
             .then_some(())

@@ -88,13 +88,10 @@ fn fail_over(tarn: &Tarn, mirror: &str) {
     );
 }
 
-fn await_output(tarn: &Tarn, line: &str, expected: &str) {
+fn await_notice(tarn: &Tarn, expected: &str) {
     wait::until(SETTLE_LIMIT, expected, || {
-        let output = tarn.mirrors(&words(line));
-        output
-            .stdout
-            .contains(expected)
-            .then_some(())
-            .ok_or(format!("{output:?}"))
+        let output = tarn.subcommand("status --full");
+        let is_there = output.stdout.contains(expected);
+        is_there.then_some(()).ok_or(format!("{output:?}"))
     });
 }

@@ -70,7 +70,7 @@ impl Scene {
     }
 
     fn verify(&self, code: i32) {
-        let output = self.tarn.mirrors(&["--verify", "--mirror", "m"]);
+        let output = self.tarn.subcommand("verify m");
         assert_eq!(output.code, code, "{output:?}");
     }
 }

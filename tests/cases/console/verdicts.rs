@@ -289,8 +289,6 @@ impl Site {
         ] {
             verdicts.push((line, first(self.run(line).stdout)));
         }
-        let script = self.tarn.mirrors(&["--check", "--mirror", "m"]);
-        verdicts.push(("the script's check", first(script.stderr)));
         let overview = self.console.call("GET", "mirrors", "")?;
         verdicts.push(("the console", worded(&overview["mirrors"][0]["verdict"])));
         for action in ["failover", "promote"] {

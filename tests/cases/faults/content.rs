@@ -48,7 +48,7 @@ fn a_source_restored_from_a_copy_of_its_disks_is_not_spliced_to_what_is_here() {
     source.restart();
     let verify_finds = |text: &str| {
         wait::until(SOON, text, || {
-            let said = tarn.mirrors(&["--verify", "--mirror", "m", "--timeout", "0s"]);
+            let said = tarn.subcommand("verify m --timeout 1s");
             let is_found = said.code == 3 && said.stderr.contains(text);
             is_found.then_some(()).ok_or(format!("{said:?}"))
         });

@@ -1,6 +1,6 @@
 //! Whole failbacks: every kind of record, groups at every position, and mirroring afterwards.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::tarn::Tarn;
@@ -134,10 +134,8 @@ fn resume_with_applications_on_kafka(kafka: &Kafka, tarn: &Tarn, topic: &str, gr
     let (target, running) = (kafka.cluster(), unique("running"));
     leave_open(&target, topic, &running, 2);
     commit(&target, group, (topic, 0), 100);
-    let script = "--failback --mirror m --all-topics --quiet-period 0s --resume-mirroring --json";
-    let output = tarn.mirrors_ok(&Vec::from_iter(script.split(' ')));
-    let report: Value = serde_json::from_str(output.lines().last().unwrap()).unwrap();
-    assert_eq!(report["resumed"], true, "{output}");
+    let report = failback(tarn, "--all --resume-mirroring");
+    assert_eq!(report["resumed"], true, "{report}");
     target.call("txn_commit", json!({"name": running}));
     target.call("producer_close", json!({"name": running}));
     assert_eq!(committed(&target, group, (topic, 0)), 100);

@@ -233,7 +233,7 @@ fn faults_that_stay(watched: &mut Watched) -> i32 {
         .write(true)
         .open(dir.join(format!("{:020}.log", 0)));
     segment.unwrap().write_all_at(b"rotten", 100).unwrap();
-    watched.mirrors("--verify --continuous --interval 1s");
+    watched.verify_every(1_000);
     alerts.extend(["MirrorCopyDiffers", "LogDamaged"]);
     watched.expect("bytes change on a disk", &alerts);
 

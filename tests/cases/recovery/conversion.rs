@@ -59,7 +59,7 @@ fn each_flow_of_mirrormaker_becomes_a_mirror_and_the_rest_is_named() {
         DEDICATED.replace("SOURCE", &source.bootstrap()),
     )
     .unwrap();
-    let shown = shell(dir, "$TARN mirrors from-mm2 mm2");
+    let shown = shell(dir, "$TARN mirror from-mm2 mm2");
     assert_eq!(shown.code, 0, "{}", shown.stderr);
     assert!(!format!("{shown:?}").contains("s3cret") && !shown.stdout.contains("dr-to-west"));
     assert_has(
@@ -81,7 +81,7 @@ fn each_flow_of_mirrormaker_becomes_a_mirror_and_the_rest_is_named() {
     );
     assert!(!shown.stderr.contains("west-to-dr: topics keep"));
 
-    let write = "$TARN mirrors from-mm2 mm2 --output out";
+    let write = "$TARN mirror from-mm2 mm2 --output out";
     assert_eq!(
         [shell(dir, write).code, shell(dir, write).code],
         [0, 1],
@@ -116,7 +116,7 @@ fn files_of_connectors_are_one_flow_and_what_a_broker_would_refuse_is_refused() 
     ] {
         fs::write(scratch.path().join(file), format!("{connector}\n{more}")).unwrap();
     }
-    let convert = |files| shell(scratch.path(), &format!("$TARN mirrors from-mm2 {files}"));
+    let convert = |files| shell(scratch.path(), &format!("$TARN mirror from-mm2 {files}"));
     assert_has(
         &convert("x groups").stdout,
         &["a-to-target", "groups.include=g\n", "topics.include=x\n"],
@@ -136,9 +136,9 @@ fn files_of_connectors_are_one_flow_and_what_a_broker_would_refuse_is_refused() 
 fn bash_completes_the_options_of_the_program_and_of_both_tools() {
     let scratch = Scratch::new("completion");
     for (line, completed) in [
-        ("tarn mirrors --prom", "--promote"),
-        ("tarn mirrors from-mm2 --out", "--output"),
-        ("kafka-mirrors.sh --cut ex", "export"),
+        ("tarn mirrors --paus", "--pause"),
+        ("tarn mirror from-mm2 --out", "--output"),
+        ("kafka-mirrors.sh --consistent fa", "false"),
         ("kafka-cluster-mirrors.sh --boot", "--bootstrap-server"),
     ] {
         let script = format!(

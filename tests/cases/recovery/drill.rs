@@ -9,7 +9,7 @@ use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::segments::{self, Batch};
 use tarn_tests::tarn::{self, Tarn};
-use tarn_tests::{librdkafka, wait};
+use tarn_tests::{librdkafka, process, wait};
 
 use super::promote::scene::{ALLOW_ALL, DENY_READ, Producer, RIGHTS, TOPIC, create_acl};
 use crate::cluster::kills::number_of;
@@ -83,7 +83,7 @@ fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
     let committed = there.consume(&topic, 0, true);
 
     let producer = Producer::start(source, &topic);
-    println!("{}", cluster.mirrors_ok(&["--drill", "--mirror", "m"]));
+    println!("{}", cluster.subcommand_ok("drill create m"));
     producer.stop();
     let copy = format!("drill.{topic}");
     assert_ne!(here.topic_id(&copy), here.topic_id(&topic));
@@ -109,8 +109,8 @@ fn a_drill_is_a_failover_of_linked_snapshots_while_mirroring_goes_on() {
     there.call("txn_commit", json!({"name": topic}));
     there.call("producer_close", json!({"name": topic}));
     sync_group(&cluster, &topic, 30);
-    let said = cluster.mirrors_ok(&["--drill", "delete", "--mirror", "m"]);
-    assert!(said.contains("1 topic(s)"), "{said}");
+    let said = cluster.subcommand_ok("drill delete m --yes");
+    assert!(said.contains("Deleted 1 topic "), "{said}");
     wait::until(SOON, "the files of the drill go", || {
         let left = cluster
             .ids()
@@ -144,8 +144,12 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
     // It comes second, and the first fills a decision.
     let small = sample_topic(source, "very-small", 1, 1);
     tarn.add_topics("m", &format!("{topic}|{small}"));
-    let drill = |more: &[&str]| tarn.mirrors(&[&["--mirror", "m", "--drill"], more].concat());
-    let listed = || serde_json::from_str::<Vec<Value>>(&drill(&["list", "--json"]).stdout).unwrap();
+    let drill = |more: &[&str]| {
+        let mut command = tarn::mirror_command(&tarn.bootstrap(), "drill create m");
+        command.args(more);
+        process::run(command, 4 * SOON).unwrap()
+    };
+    let listed = || crate::subcommands::json(&tarn, "drill list m")["drills"].take();
     let refused = |more: &[&str], words: &str| {
         let said = drill(more);
         assert!(said.code == 1 && said.stderr.contains(words), "{said:?}");
@@ -161,8 +165,7 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
     );
     create_acl(tarn.port(), GROUP, "drill.foreign", DENY_READ);
     let command = format!(
-        "'{}' mirrors --bootstrap-server $TARN_DRILL_BOOTSTRAP_SERVER --mirror m --drill list \
-         --prefix $TARN_DRILL_PREFIX",
+        "'{}' mirror drill list m -b $TARN_DRILL_BOOTSTRAP_SERVER | grep ^$TARN_DRILL_PREFIX",
         tarn::program().display()
     );
     let said = drill(&["--force", "--run", &command]);
@@ -172,7 +175,7 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
         began.elapsed()
     );
     assert!(said.code == 0 && said.stdout.contains(&copy), "{said:?}");
-    assert!(said.stdout.contains("2 topic(s) and 1 group(s)"));
+    assert!(said.stderr.contains("2 topics and 1 group under"));
     assert!(said.stderr.contains("drill.foreign"), "{said:?}");
     // The rest needs no large topic.
     tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", &topic, "--wait"]);
@@ -181,7 +184,7 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
     refused(&["--run", "exit 7"], "exit status: 7");
     refused(&["--run", "kill -INT $PPID; exec sleep 100"], "interrupted");
     refused(&["--prefix", "../"], "another prefix");
-    assert!(listed().is_empty());
+    assert_eq!(listed(), json!([]));
     await_test_results(&tarn);
 
     assert_eq!(drill(&[]).code, 0);
@@ -190,7 +193,8 @@ fn a_drill_runs_a_command_and_deletes_only_its_own_topics() {
     here.call("delete_topic", json!({"topic": copy}));
     let own = here.create_topic(&copy, 1, json!({}));
     refused(&[], "already exists");
-    assert!(drill(&["delete"]).stdout.contains("0 topic(s)"));
+    let deleted = tarn.subcommand_ok("drill delete m --yes");
+    assert_eq!(deleted, "No drill with the prefix drill. found\n");
     assert_eq!(here.topic_id(&copy), own);
 
     create_acl(tarn.port(), TOPIC, &topic, ALLOW_ALL);

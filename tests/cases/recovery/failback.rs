@@ -33,7 +33,7 @@ fn parse(text: &str) -> Value {
 }
 
 fn kept(tarn: &Tarn) -> Value {
-    parse(&run(tarn, "--cut list --json"))
+    parse(&tarn.subcommand_ok("truncated list --json"))["truncations"].take()
 }
 
 /// These fields of each row.
@@ -181,33 +181,39 @@ fn the_way_back_under_another_name_copies_only_the_difference() {
             batches.into_iter().filter(move |it| it.base_offset >= from)
         });
     await_copied(metrics, difference.map(|it| it.bytes.len()).sum());
-    println!("{}", run(&a, "--cut list"));
+    println!("{}", a.subcommand_ok("truncated list"));
     assert_eq!(columns(&kept(&a), range), json!([[0, 100, 108, 8]]));
-    assert_eq!(exported(&run(&a, "--cut export")), named("lost", 0..8));
+    assert_eq!(
+        exported(&a.subcommand_ok("truncated export")),
+        named("lost", 0..8)
+    );
     after_the_way_back(&a, &b);
 }
 
 fn after_the_way_back(a: &Tarn, b: &Tarn) {
     // The lost records go to the side that takes writes, and come back through the mirror.
-    let refused = a.mirrors(&words("--cut export --to-topic t"));
+    let refused = a.subcommand("truncated export --to-topic t");
     assert!(
         refused.code == 1 && refused.stderr.contains("read-only"),
         "{refused:?}"
     );
     let address = b.bootstrap();
-    let export = format!("--cut export --to-topic t --to-bootstrap-server {address}");
-    let exported = a.mirrors(&words(&export));
+    let export = format!("truncated export --to-topic t --to-bootstrap-server {address}");
+    let exported = a.subcommand(&export);
     assert_eq!(exported.code, 0, "{exported:?}");
     let plan = format!("Plan for {address}:\n  Append to t: up to ");
     assert!(exported.stderr.contains(&plan), "{exported:?}");
     await_same(b, a, ("t", 0));
     assert_eq!(stored(&a.partition_dir("t", 0))[110..], named("lost", 0..8));
     assert_eq!(
-        a.mirrors(&words("--cut delete")).code,
+        a.subcommand("truncated delete --yes").code,
         1,
         "nothing is chosen"
     );
-    assert_eq!(run(a, "--cut delete --topic t"), "Deleted 1 cut(s)\n");
+    assert_eq!(
+        a.subcommand_ok("truncated delete z t --yes"),
+        "Deleted the saved records of 1 truncation\n"
+    );
 
     // What B remembers of A is old by now, and must not cost A what it has copied since.
     fail_over(a, "z");

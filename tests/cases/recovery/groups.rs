@@ -39,7 +39,7 @@ fn change(tarn: &Tarn, verb: &str, mirror: &str, topic: &str) -> Duration {
 /// Waits until the table has this row, with one space between its cells.
 fn await_row(tarn: &Tarn, row: &str) {
     wait::until(LIMIT, row, || {
-        let table = tarn.mirrors_ok(&["--describe", "--groups"]);
+        let table = tarn.subcommand_ok("status --groups --full");
         let is_it = |line: &str| line.split_whitespace().eq(row.split(' '));
         table.lines().any(is_it).then_some(()).ok_or(table)
     });

@@ -1,4 +1,4 @@
-//! `--history`: the life of a mirror of a real Kafka as events. Not here: the tables of failovers
+//! `history`: the life of a mirror of a real Kafka as events. Not here: the tables of failovers
 //! (`loss`), and rights (`security::acls::mirrors`).
 
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
@@ -8,7 +8,7 @@ use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::process::Output;
 use tarn_tests::raw::RawClient;
-use tarn_tests::tarn::Tarn;
+use tarn_tests::tarn::{Tarn, run_mirror};
 use tarn_tests::wait;
 
 use crate::fixture::{SOON, mirrored, sample_topic};
@@ -25,6 +25,16 @@ pub(super) fn await_json(run: impl Fn() -> Output, is_wanted: impl Fn(&Value) ->
         json.filter(|json| said.code == 0 && is_wanted(json))
             .ok_or_else(|| format!("{said:?}"))
     })
+}
+
+/// Reads the history of mirror `m` with `options`, until it has the events that are wanted.
+pub(super) fn await_events(
+    bootstrap: &str,
+    options: &str,
+    is_wanted: impl Fn(&Value) -> bool,
+) -> Value {
+    let read = || run_mirror(bootstrap, &format!("history m --json {options}"));
+    await_json(read, |history| is_wanted(&history["events"]))["events"].take()
 }
 
 /// Whether events with these beginnings of `KIND TEXT` are there, in this order.
@@ -61,7 +71,7 @@ fn the_life_of_a_mirror_is_told_in_order_and_outlives_a_kill() {
     let topic = sample_topic(source, "history", 1, 5);
     let mut tarn = mirrored(source, &[(&topic, 1)]);
     let run = |line: &str| tarn.mirrors_ok(&words(&format!("--mirror m {line}")));
-    let history = words("--history --mirror m --json");
+
     run("--remove --all-topics --dry-run");
     run("--pause --all-topics --wait");
     // The archive would get the deleted records of a batch that the source still has.
@@ -73,38 +83,28 @@ fn the_life_of_a_mirror_is_told_in_order_and_outlives_a_kill() {
     tarn.await_caught_up(&kafka, &topic, 1, SOON);
     run("--alter --add-config mirror.source.topic.deletion.after.ms=1234");
     kafka.call("delete_topic", json!({"topic": topic}));
-    await_json(
-        || tarn.mirrors(&history),
-        |events| tell(events, &STORY[..9]),
-    );
+    await_events(&tarn.bootstrap(), "", |events| tell(events, &STORY[..9]));
     run("--alter --add-config bootstrap.servers=127.0.0.1:1");
-    await_json(
-        || tarn.mirrors(&history),
-        |events| tell(events, &STORY[..10]),
-    );
+    await_events(&tarn.bootstrap(), "", |events| tell(events, &STORY[..10]));
     run("--remove --all-topics --wait");
-    await_json(|| tarn.mirrors(&history), |events| tell(events, &STORY));
+    await_events(&tarn.bootstrap(), "", |events| tell(events, &STORY));
     tarn.kill();
     tarn.restart();
     // The kill came too early for the table, as a rule; then it is made from the stored state.
-    await_json(
-        || tarn.mirrors(&history),
-        |it| tell(it, &STORY) && tell(it, &["failover"]),
-    );
+    await_events(&tarn.bootstrap(), "", |it| {
+        tell(it, &STORY) && tell(it, &["failover"])
+    });
     assert_filters(&tarn, &topic);
     // A broker that is stopped writes its queue first.
     tarn.mirrors_ok(&words("--delete --mirror m"));
     tarn.stop();
     tarn.restart();
-    await_json(
-        || tarn.mirrors(&history),
-        |it| tell(it, &["command delete"]),
-    );
+    await_events(&tarn.bootstrap(), "", |it| tell(it, &["command delete"]));
 }
 
 fn assert_filters(tarn: &Tarn, topic: &str) {
-    let run = |line: &str| tarn.mirrors(&words(&format!("--history {line}")));
-    let events = |line: &str| await_json(|| run(&format!("--mirror m --json {line}")), |_| true);
+    let run = |line: &str| tarn.subcommand(&format!("history {line}"));
+    let events = |options: &str| await_events(&tarn.bootstrap(), options, |_| true);
     assert_eq!(
         events("--kind failover")[0]["loss"]["partitions"][0]["localEnd"],
         10
@@ -121,8 +121,8 @@ fn assert_filters(tarn: &Tarn, topic: &str) {
         ("--until 1h".to_owned(), 0),
         (format!("--since {paused}"), 5),
         (format!("--until {paused}"), 3),
-        (format!("--topic {topic}"), 4),
-        ("--topic other.*".to_owned(), 0),
+        (topic.to_owned(), 4),
+        ("--regex other.*".to_owned(), 0),
     ] {
         let found = events(&format!("--kind command {filter}"));
         assert_eq!(
@@ -131,17 +131,13 @@ fn assert_filters(tarn: &Tarn, topic: &str) {
             "{filter}: {found:#}"
         );
     }
-    let newest = run("--mirror m --kind command --limit 1");
+    let newest = run("m --kind command --limit 1");
     assert!(
         newest.stdout.contains("remove by") && newest.stderr.contains("older"),
         "{newest:?}"
     );
-    assert_eq!(run("--mirror nobody").stderr, "Mirror 'nobody' not found\n");
-    assert!(
-        run("--mirror m --kind odd")
-            .stderr
-            .contains("command,transition")
-    );
+    assert_eq!(run("nobody").stderr, "Error: Mirror 'nobody' not found\n");
+    assert!(run("m --kind odd").stderr.contains("command, transition"));
 }
 
 /// Fails a topic of five records over while broker `away`, which alone has the history and the
@@ -203,14 +199,13 @@ fn a_truncation_waits_until_it_is_stored_for_the_loss_report() {
 fn a_failover_needs_no_history_and_its_events_come_when_there_is_one_again() {
     let away = 3;
     let (mut cluster, _) = fail_over_without_history(away);
-    let history = words("--history --mirror m --json");
-    assert_eq!(cluster.mirrors(&history).code, 1);
+
+    assert_eq!(cluster.subcommand("history m").code, 1);
     cluster.restart(away);
     for id in cluster.ids() {
         let node = cluster.node(id);
-        await_json(
-            || node.mirrors(&history),
-            |it| tell(it, &STORY[10..]) && tell(it, &["failover"]),
-        );
+        await_events(&node.bootstrap(), "", |it| {
+            tell(it, &STORY[10..]) && tell(it, &["failover"])
+        });
     }
 }

@@ -158,10 +158,9 @@ fn is_unknown(lag: &Value) -> bool {
 fn silence_is_not_idleness(source: &Kafka, tarn: &Tarn) {
     source.process().freeze(true);
     await_lag(tarn, "one", "unknown", is_unknown);
-    let table = tarn.mirrors_ok(&["--describe", "--lag", "--mirror", "one"]);
+    let status = tarn.subcommand_ok("status one");
     source.process().freeze(false);
-    let of_mirror = table.lines().nth(1).unwrap();
-    assert!(of_mirror.contains("unknown since 2"), "{table}");
+    assert!(status.contains("\nLag:        unknown"), "{status}");
     await_lag(tarn, "one", "no lag", is_zero);
 }
 

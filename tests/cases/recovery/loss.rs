@@ -14,7 +14,7 @@ use tarn_tests::raw::{self, RawClient, Topic};
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{segments, wait};
 
-use super::history::{await_json, words};
+use super::history::{await_events, await_json, words};
 use crate::cluster::kills::number_of;
 use crate::fixture::{SOON, leave_open};
 
@@ -106,7 +106,7 @@ fn fail_over(source: &Kafka, tarn: &Tarn, topic: &str) -> Vec<(Value, i64)> {
         "{removed:?}"
     );
     let is_whole = |events: &Value| kept_rows(events).len() >= PARTITIONS as usize;
-    let kept = await_json(|| run("--history --kind failover --json"), is_whole);
+    let kept = await_events(&tarn.bootstrap(), "--kind failover", is_whole);
     for row in kept_rows(&kept) {
         let before = &preview["partitions"][figure(row, "partition") as usize];
         for name in ["sourceEnd", "localEnd", "lost"] {
@@ -328,12 +328,11 @@ fn the_loss_is_known_after_restarts_and_a_leader_change_and_exact_when_the_sourc
     source.restart();
     let exact = json!({"sourceEnd": 782, "lost": 769, "exact": true, "blindMs": 0});
     for (kind, fields) in [("failover", known), ("loss", exact)] {
-        let history = || run(&cluster, &format!("--history --kind {kind} --json"));
-        await_json(history, |events| {
+        await_events(&cluster.bootstrap(), &format!("--kind {kind}"), |events| {
             has(&events[0]["loss"]["partitions"][0], &fields)
         });
     }
-    let history = run(&cluster, "--history").stdout;
+    let history = cluster.subcommand("history m --full").stdout;
     assert!(
         history.contains("Only at the source: 769 offsets"),
         "{history}"
@@ -382,7 +381,7 @@ fn the_table_of_many_partitions_is_whole_and_outlives_its_mirror() {
         (said.code == 0).then_some(()).ok_or(said.stderr)
     });
     let is_whole = |events: &Value| kept_rows(events).len() >= partitions;
-    let kept = await_json(|| run("--history --kind failover --json"), is_whole);
+    let kept = await_events(&tarn.bootstrap(), "--kind failover", is_whole);
     let is_right = |row: &&Value| row["lost"] == if row["partition"] == 7 { 100 } else { 0 };
     assert!(kept_rows(&kept).iter().all(is_right));
     source.process().freeze(false);

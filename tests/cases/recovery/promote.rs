@@ -22,7 +22,7 @@ const PHASES: [&str; 7] = [
 ];
 const QUICK: &str = "--quiet-period 300ms --lease 5m";
 /// Does not come to its commit.
-const ENDLESS: &str = "--quiet-period 1h --deadline 2h";
+const ENDLESS: &str = "--quiet-period 1h --timeout 2h";
 
 /// `TARN_TEST_PROMOTE=all` asks for every fault after every phase.
 fn is_long() -> bool {
@@ -89,8 +89,8 @@ fn a_fence_is_not_copied_and_ends_with_its_lease(
 fn an_open_transaction_is_waited_for(scene: &Scene, topics: &[String]) {
     let (source, name) = (scene.source.cluster(), json!({"name": topics[1]}));
     leave_open(&source, &topics[1], &topics[1], 2);
-    let tool = scene.promote(topics, &format!("{QUICK} --deadline 2s"));
-    tool.ends_with(2, "Not promoted within 2.0s");
+    let tool = scene.promote(topics, &format!("{QUICK} --timeout 5s"));
+    tool.ends_with(2, "Not promoted within 5.0s");
     scene.assert_as_before(topics);
     source.call("txn_commit", name.clone());
     source.call("producer_close", name);
@@ -154,7 +154,9 @@ fn a_fence_stops_producers_and_groups_move(scene: &Scene, tarn: &Tarn, topics: &
     scene
         .promote(topics, QUICK)
         .ends_with(0, "by an earlier command");
-    let (code, said) = scene.promote(topics, "--lift-fence").end();
+    let (code, said) = scene
+        .start(&format!("unfence m {}", topics.join(" ")))
+        .end();
     let (plan, _) = said.split_once("lift:").expect(&said);
     assert_eq!(code, 0, "{said}");
     assert!(plan.contains("Delete ACL: the fence"), "{said}");
@@ -201,7 +203,7 @@ fn only_own_fences_are_lifted_and_none_locks_readers_out(scene: &Scene, tarn: &T
     assert_eq!(acls(port, &topics[2]), 0);
     // A failover does not wait for a promotion, and ends it.
     tarn.mirrors_ok(&["--remove", "--mirror", "m", "--topic", &topics[2], "--wait"]);
-    tool.ends_with(1, "2 of 3 topic(s) fenced");
+    tool.ends_with(1, "2 of 3 topics fenced");
     scene.assert_as_before(&topics[..1]);
     assert_eq!(acls(port, &topics[1]), 2);
 }
@@ -211,7 +213,7 @@ fn producers_that_cannot_be_fenced(scene: &Scene) {
     let period = Duration::from_secs(1);
     let producer = Producer::start(&scene.source, &never[0]);
     let (code, said) = scene
-        .promote(&never, "--no-fence --quiet-period 1s --deadline 3s")
+        .promote(&never, "--no-fence --quiet-period 1s --timeout 5s")
         .end();
     // On a machine that stalls for so long the producer has in fact stopped.
     if producer.stop() < period {
@@ -243,7 +245,8 @@ fn producers_that_cannot_be_fenced(scene: &Scene) {
     assert!(said.contains("needs ALTER") && (code == 3 || !is_in_time));
     let (code, said) = scene.promote(&late, &format!("{QUICK} --json")).end();
     let range = json!([{"topic": late[0], "partition": 0, "first": lost, "last": lost}]);
-    assert!(code == 3 && said.contains(&range.to_string()), "{said}");
+    let compact = String::from_iter(said.split_whitespace());
+    assert!(code == 3 && compact.contains(&range.to_string()), "{said}");
 }
 
 #[test]
@@ -254,7 +257,7 @@ fn the_fence_of_a_promotion_does_not_outlive_the_way_back() {
     create_acl(old.port(), TOPIC, "t", ALLOW_ALL);
     new.create_mirror("m", &old.bootstrap(), &[]);
     new.add_topics("m", "t");
-    new.mirrors_ok(&["--promote", "--mirror", "m", "--quiet-period", "300ms"]);
+    new.subcommand_ok("promote m --all --quiet-period 300ms --yes");
     assert_eq!(write(old.port(), "t"), None);
     old.create_mirror("back", &new.bootstrap(), &[]);
     old.add_topics("back", "t");

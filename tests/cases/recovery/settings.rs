@@ -27,15 +27,14 @@ fn patterns_configs_and_quotas_follow_a_newer_kafka_and_the_rest_is_named() {
     quotas_follow_on_request(&source);
 }
 
-fn await_notice(tarn: &Tarn, kind: &str, item: &str, text: &str) {
+fn await_notice(tarn: &Tarn, subject: &str, text: &str) {
     wait::until(SOON, text, || {
-        let printed = tarn.mirrors_ok(&["--describe", "--notices", "--json"]);
-        let all: Vec<Value> = serde_json::from_str(&printed).unwrap();
+        let all = tarn.notices();
         let mut about = all
             .iter()
-            .filter(|it| it["kind"] == kind && it["item"] == item);
-        let is_there = about.any(|it| it["text"].as_str().unwrap().contains(text));
-        is_there.then_some(()).ok_or(printed)
+            .filter_map(|it| it.strip_prefix(subject)?.strip_prefix(':'));
+        let is_there = about.any(|it| it.contains(text));
+        is_there.then_some(()).ok_or(all.join("\n"))
     });
 }
 
@@ -103,7 +102,7 @@ fn altered_patterns_hold_at_once(source: &Kafka) {
     };
     alter(&tarn, "mirror.topics.include=orders(?!-tmp).*");
     states_become(json!([["orders", "MIRRORING"], ["orders-eu", "MIRRORING"]]));
-    await_notice(&tarn, "join", "orders-eu-dlq", "has id");
+    await_notice(&tarn, "Topic orders-eu-dlq", "has id");
     alter(&tarn, "mirror.topics.exclude=.*-eu");
     states_become(json!([["orders", "MIRRORING"], ["orders-eu", "STOPPED"]]));
 }
@@ -118,13 +117,12 @@ fn an_unknown_config_spoils_no_other(source: &Kafka) {
     let tarn = Tarn::start();
     tarn.create_mirror("m", &source.bootstrap(), &[(REFRESH, "300")]);
     tarn.add_topics("m", "configured");
+    await_notice(&tarn, "Topic configured", &format!("{UNKNOWN}: unknown"));
     await_notice(
         &tarn,
-        "configs",
-        "configured",
-        &format!("{UNKNOWN}: unknown"),
+        &format!("Config {EXCLUDED}"),
+        "mirror.topic.properties.exclude",
     );
-    await_notice(&tarn, "unused", EXCLUDED, "mirror.topic.properties.exclude");
     let here = tarn
         .cluster()
         .call("topic_config", json!({"topic": "configured"}));
@@ -191,7 +189,7 @@ fn quotas_follow_on_request(source: &Kafka) {
     let tarn = Tarn::start();
     tarn.create_mirror("m", &source.bootstrap(), &[(REFRESH, "300")]);
     tarn.add_topics("m", "configured");
-    await_notice(&tarn, "configs", "configured", "unknown to this broker");
+    await_notice(&tarn, "Topic configured", "unknown to this broker");
     assert!(
         quotas(tarn.port(), &all).is_empty(),
         "nobody asked for them"
@@ -205,7 +203,7 @@ fn quotas_follow_on_request(source: &Kafka) {
     };
     alter(&tarn, &format!("{QUOTAS}=true"));
     copies_are(4);
-    await_notice(&tarn, "unused", "quotas", "does not enforce");
+    await_notice(&tarn, "Config quotas", "does not enforce");
     for (match_type, name) in [(0, Some("alice".into())), (1, None), (2, None)] {
         let user = ComponentData::default()
             .with_entity_type("user".into())
@@ -237,8 +235,7 @@ fn quotas_follow_on_request(source: &Kafka) {
     set_quota(source, &[alice], "producer_byte_rate", Some(3e6));
     await_notice(
         &tarn,
-        "quota",
-        "user=\"alice\" producer_byte_rate",
+        "Quota user=\"alice\" producer_byte_rate",
         "mirror m has copied",
     );
     tarn.mirrors_ok(&["--alter", "--mirror", "other", "--delete-config", QUOTAS]);

@@ -18,10 +18,10 @@ const SELDOM: (&str, &str) = ("mirror.metadata.refresh.interval.ms", "600000");
 const MIRROR_RATE: &str = "mirror.throttled.rate";
 const TOPIC_RATE: &str = "mirror.topic.throttled.rate";
 
-/// The mirror in `--describe --lag --json`.
+/// The status of the mirror, which has its lag.
 pub(super) fn lag(tarn: &Tarn, mirror: &str) -> Value {
-    let text = tarn.mirrors_ok(&["--describe", "--lag", "--mirror", mirror, "--json"]);
-    serde_json::from_str::<Value>(&text).unwrap()[0].take()
+    let text = tarn.subcommand_ok(&format!("status {mirror} --json"));
+    serde_json::from_str::<Value>(&text).unwrap()["mirrors"][0].take()
 }
 
 /// Waits until [`lag`] gives what is wanted.
@@ -184,10 +184,7 @@ fn rates_of_broker_mirror_and_topic_hold_side_by_side_and_end_at_once() {
     judge("topic", 1_000, &slow, begun, sum(&slow, "b"));
     let listed = half.copied(&tarn, "b")[0] + sum(&star, "c");
     judge("broker", 200_000, &star, begun, listed);
-    print!(
-        "{}",
-        tarn.mirrors_ok(&["--describe", "--lag", "--mirror", "b"])
-    );
+    print!("{}", tarn.subcommand_ok("status b --full"));
     let rows = tarn.describe("b");
     let scopes: Value = rows[..3]
         .iter()

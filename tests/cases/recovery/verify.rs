@@ -1,4 +1,4 @@
-//! `--verify` finds each fault at its place, and nothing where there is none
+//! `verify` finds each fault at its place, and nothing where there is none
 //! (docs/mirroring.md). Here is what its cases share.
 
 mod faults;
@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::process::{self, Output};
 use tarn_tests::raw::{self, RawClient};
-use tarn_tests::{tarn, wait};
+use tarn_tests::tarn::{self, Tarn};
+use tarn_tests::wait;
 
 use crate::fixture::{SOON, unique};
 
@@ -21,11 +22,9 @@ const LIMIT: Duration = Duration::from_secs(1200);
 /// Records in each batch of [`filled`].
 const RECORDS: usize = 100;
 
-fn verify(arguments: &[&[&str]]) -> Output {
+fn run(arguments: &[&[&str]]) -> Output {
     let mut command = Command::new(tarn::program());
-    command
-        .args(["mirrors", "--verify"])
-        .args(arguments.concat());
+    command.args(["mirror", "--full"]).args(arguments.concat());
     process::run(command, LIMIT).unwrap()
 }
 
@@ -38,17 +37,22 @@ fn result(output: &Output, code: i32) -> Value {
 /// The JSON of a command that must exit with `code`.
 #[track_caller]
 fn online(bootstrap: &str, options: &[&str], code: i32) -> Value {
-    let mirror = ["--json", "--mirror", "m", "--bootstrap-server", bootstrap];
-    result(&verify(&[&mirror, options]), code)
+    let mirror = ["verify", "m", "--json", "--bootstrap-server", bootstrap];
+    result(&run(&[&mirror, options]), code)
 }
 
 #[track_caller]
 fn offline(roots: [&Path; 2], topic: &str, code: i32) -> Value {
     let roots = roots.map(|it| it.to_str().unwrap());
-    result(
-        &verify(&[&["--json", "--topic", topic, "--offline"], &roots]),
-        code,
-    )
+    result(&run(&[&["verify-dirs"], &roots, &[topic, "--json"]]), code)
+}
+
+/// Starts a continuous verification of this share of mirror `m`, with short pauses.
+fn verify_continuously(tarn: &Tarn, ratio: f64) {
+    tarn.subcommand_ok(&format!(
+        "config m --set mirror.verify.continuous=true --set mirror.verify.interval.ms=200 \
+         --set mirror.verify.sample.ratio={ratio}"
+    ));
 }
 
 /// A topic with so many batches in each partition, and the bytes of one batch: about 100 kB.

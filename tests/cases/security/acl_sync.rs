@@ -67,11 +67,11 @@ pub(super) fn await_acls(tarn: &Tarn, names: &[&str]) {
     });
 }
 
-/// Every secured source has cluster ACLs, so only `--notices` lists them.
+/// Every secured source has cluster ACLs, so only `status --full` lists them.
 fn await_cluster_acl_notice(tarn: &Tarn, mirror: &str) {
     let words = ["kafka-cluster", "add a rule for its resource type"];
     wait::until(LIMIT, "the notice about the cluster ACL", || {
-        let said = tarn.mirrors_ok(&["--describe", "--mirror", mirror, "--notices"]);
+        let said = tarn.subcommand_ok(&format!("status {mirror} --full"));
         let is_it = |line: &str| words.iter().all(|word| line.contains(word));
         said.lines().any(is_it).then_some(()).ok_or(said)
     });
@@ -127,8 +127,8 @@ fn acls_follow_the_source_except_for_those_of_a_moved_topic() {
     let address = settings.bootstrap(sasl::LISTENER);
     let said = Tarn::mirrors_at(&address, tarn.dir(), &describe);
     assert!(said.stdout.contains("orders"), "{said:?}");
-    let notices = [&describe[..], &["--notices"]].concat();
-    let listed = Tarn::mirrors_at(&address, tarn.dir(), &notices);
+    let status = format!("status --full --command-config {}", file.display());
+    let listed = tarn_tests::tarn::run_mirror(&address, &status);
     assert_eq!(listed.code, 0, "{listed:?}");
     let printed = format!("{said:?}{listed:?}");
     assert!(!printed.contains("kafka-cluster"), "{printed}");
@@ -140,7 +140,7 @@ fn acls_follow_the_source_except_for_those_of_a_moved_topic() {
     let line = "tarn mirror promote open --all --quiet-period 100ms --force --yes --json";
     let promoted = crate::subcommands::shell(&tarn, line);
     assert_eq!(promoted.code, 0, "{promoted:?}");
-    let history = tarn.mirrors_ok(&["--history", "--mirror", "open", "--kind", "refresh"]);
+    let history = tarn.subcommand_ok("history open --kind refresh --full");
     let printed = format!("{promoted:?}{history}");
     assert!(!printed.contains("ACLs are not synced") && !printed.contains("ACLs: the source"));
 

@@ -218,7 +218,7 @@ fn list_as(tarn: &Tarn, client: &Settings, password: &str) -> (i32, String) {
     let file = tarn.mirror_config("tool", "", &client.pairs());
     let mut command = Command::new(program());
     command.env("TARN_LOG", "trace").env("OPEN", password);
-    command.args(["mirrors", "--list", "--verbose", "--command-config", &file]);
+    command.args(["mirror", "list", "--verbose", "--command-config", &file]);
     command.args(["--bootstrap-server", client.pairs()[0].1]);
     let said = process::run(command, SOON).unwrap();
     (said.code, said.stdout + &said.stderr)

@@ -267,7 +267,7 @@ fn every_way_in(version: &str) {
     }
     for (name, keys) in &ways {
         pair.mirror(name, keys);
-        pair.tarn.mirrors_ok(&["--verify", "--mirror", name]);
+        pair.tarn.subcommand_ok(&format!("verify {name}"));
     }
     // The source is dead, every file with credentials is lost, and the broker starts without them.
     pair.kafka.cluster().call("forget", json!({}));

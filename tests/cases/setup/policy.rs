@@ -119,8 +119,6 @@ fn promote_without_a_user(standby: &Standby) {
         assert!(format!("{output:?}").contains("User:shop"));
     };
     promote(4, "a --yes");
-    let script = ["--promote", "--mirror", "prod", "--topic", "a"];
-    assert_eq!(standby.tarn.mirrors(&script).code, 4);
     assert_eq!(standby.tarn.describe("prod")[0]["state"], "MIRRORING");
     promote(0, "a --yes --force");
     standby.exits(
@@ -206,19 +204,13 @@ fn fail_back_as_a_reader(standby: &Standby) {
     let release = "tarn mirror failback prod c --release --dry-run";
     let resumption = "--resume-mirroring --to-command-config source-admin.properties";
     let resume = format!("tarn mirror failback prod c {resumption}");
-    let script = format!(
-        "tarn mirrors --bootstrap-server $TARN_BOOTSTRAP_SERVER --failback --mirror prod \
-         --topic c {resumption}"
-    );
     let to_resume = "on Tarn: ALTER_CONFIGS on topic c, DELETE on group tarn-failback-prod";
     is_denied(release, &reader, "needs ALTER on mirror prod");
     is_denied(release, &owner, "on Tarn: ALTER_CONFIGS on topic c");
     standby.exits(0, release);
-    for line in [&resume, &script] {
-        let dry_run = format!("{line} --dry-run");
-        is_denied(&dry_run, &reader, "needs ALTER on mirror prod");
-        is_denied(&dry_run, &owner, to_resume);
-    }
+    let dry_run = format!("{resume} --dry-run");
+    is_denied(&dry_run, &reader, "needs ALTER on mirror prod");
+    is_denied(&dry_run, &owner, to_resume);
     let output = standby.exits(0, &format!("{failback} {reader}"));
     assert!(output.stderr.contains("Without ALTER on mirror prod"));
     let report: Value = serde_json::from_str(&output.stdout).unwrap();

@@ -218,7 +218,7 @@ fn a_compacted_mirror_topic_is_consumed_through_a_failover() {
     assert_eq!(member.accept(&ranges[..1]), 0);
     share.await_start(20);
 
-    tarn.mirrors_ok(&["--drill", "--mirror", "m"]);
+    tarn.subcommand_ok("drill create m");
     let copy = format!("drill.{topic}");
     let drill = Share::new(&[tarn.port()], &copy, &tarn.cluster().topic_id(&copy), 20);
     drill.member().consume(&[(20, 35, 1)]);

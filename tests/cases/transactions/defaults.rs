@@ -15,7 +15,7 @@ use tarn_tests::wait;
 use super::adoption::{CONSISTENT, PLAIN, await_preview};
 use super::failover::{App, NOT_FOLLOWING, tear_transfer, with_torn_transfer};
 use super::producer::{Client, Producer};
-use crate::fixture::{SOON, sample_topic, unique};
+use crate::fixture::{SOON, request_removal, sample_topic, unique};
 use crate::subcommands::{json, on_terminal, shell, text};
 
 /// The records of both outputs after [`with_torn_transfer`], which includes a deposit.
@@ -23,25 +23,9 @@ const WHOLE: [usize; 2] = [2, 1];
 const TORN: [usize; 2] = [3, 1];
 const ASKED: &str = "config m --set mirror.failover.consistent=true";
 
-/// RemoveTopicsFromMirror as the KIP defines it. Returns the error message.
-fn remove(port: u16, topics: &[&String]) -> Option<String> {
-    let topics = Vec::from_iter(topics.iter().map(|topic| json!({"TopicName": topic})));
-    let request = json!({"MirrorName": "m", "Topics": topics});
-    let mut client = RawClient::connect(port).unwrap();
-    let response = client.call_json("RemoveTopicsFromMirror", 0, &request);
-    let response = response.unwrap();
-    if response["ErrorCode"] == 0 {
-        let results = response["Topics"].as_array().unwrap();
-        assert_eq!(results.len(), topics.len(), "{response}");
-        assert!(results.iter().all(|it| it["ErrorCode"] == 0), "{response}");
-        return None;
-    }
-    Some(response["ErrorMessage"].as_str().unwrap().to_owned())
-}
-
 fn remove_all(app: &App) -> Option<String> {
     let [debit, credit] = &app.outputs;
-    remove(app.tarn.port(), &[&app.input, debit, credit])
+    request_removal(app.tarn.port(), &[&app.input, debit, credit])
 }
 
 #[track_caller]
@@ -162,7 +146,7 @@ fn a_failover_that_divides_transactions_or_cannot_save_them_is_rejected() {
     }
     text(&app.tarn, "config m --unset mirror.cut.max.bytes --yes");
 
-    let of_request = remove(app.tarn.port(), &[debit]).unwrap();
+    let of_request = request_removal(app.tarn.port(), &[debit]).unwrap();
     assert!(command_after(&of_request, "To fail").contains(credit));
     let of_command = rejected(&app.tarn, &format!("failover m {debit} --offset-gap 50"));
     let together = command_after(&of_command, "To fail");
@@ -183,7 +167,7 @@ fn transactions_are_not_divided_before_their_first_record_is_copied() {
         let output = shell(&app.tarn, &format!("tarn mirror {line} --dry-run"));
         (output.code == 1).then_some(()).ok_or(output.stdout)
     });
-    let of_request = remove(app.tarn.port(), &[debit]).unwrap();
+    let of_request = request_removal(app.tarn.port(), &[debit]).unwrap();
     assert!(command_after(&of_request, "To fail").contains(credit));
     let asked = rejected(&app.tarn, &format!("{line} --consistent"));
     assert!(command_after(&asked, "To fail").ends_with(" --consistent"));
@@ -203,7 +187,7 @@ fn a_missing_point_blocks_only_a_copy_that_has_something_to_protect() {
     for topic in &topics {
         tarn.await_caught_up(&source.cluster(), topic, 1, SOON);
     }
-    assert_eq!(remove(tarn.port(), &[&topics[0]]), None);
+    assert_eq!(request_removal(tarn.port(), &[&topics[0]]), None);
     text(&tarn, &format!("failover m {} --yes", topics[1]));
     for _ in 0..2 {
         let line = format!("failover m {} --consistent --yes", topics[2]);
@@ -218,7 +202,7 @@ fn a_missing_point_blocks_only_a_copy_that_has_something_to_protect() {
     let compacted = json!({"cleanup.policy": "compact"});
     source.cluster().create_topic(&offsets, 1, compacted);
     tarn.add_topics("m", &offsets);
-    let error = remove(tarn.port(), &[&topics[3], &offsets]).unwrap();
+    let error = request_removal(tarn.port(), &[&topics[3], &offsets]).unwrap();
     assert!(error.contains("tracking.enable is false"), "{error}");
     let plain = command_after(&error, "can tear");
     text(&tarn, &format!("{plain} --yes"));
@@ -288,12 +272,12 @@ fn every_broker_applies_the_default() {
 
     let ports = [1, 2, 3].map(|id| cluster.node(id).port());
     for port in ports {
-        let error = remove(port, &[debit, credit]).unwrap();
+        let error = request_removal(port, &[debit, credit]).unwrap();
         assert!(error.contains("is paused"), "{error}");
     }
     text(cluster.node(1), ASKED);
     for port in ports {
-        assert_eq!(remove(port, &[debit, credit]), None);
+        assert_eq!(request_removal(port, &[debit, credit]), None);
     }
     cluster.node(1).await_state("m", "STOPPED", SOON, |_| true);
     let visible = topics.map(|topic| clients.consume(&topic, 0, true).len());

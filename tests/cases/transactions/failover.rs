@@ -111,11 +111,11 @@ impl App {
     fn await_held(&self, group: &str, topic: &str) {
         let reason = format!("its output may not be copied: topic {topic} is paused");
         wait::until(SOON, &reason, || {
-            let table = self.tarn.mirrors_ok(&["--describe", "--groups"]);
+            let table = self.tarn.subcommand_ok("status --groups --full");
             let is_it = |line: &str| line.contains(group) && line.ends_with(&reason);
             table.lines().any(is_it).then_some(()).ok_or(table)
         });
-        let notices = self.tarn.mirrors_ok(&["--describe", "--notices"]);
+        let notices = self.tarn.notices().join("\n");
         assert!(notices.contains("mirror.groups.outputs"), "{notices}");
     }
 
@@ -305,7 +305,7 @@ fn a_consistent_failover_keeps_whole_transactions_and_saves_the_rest() {
                 ([2, 1], 1)
             );
         }
-        let saved = app.tarn.mirrors_ok(&["--cut", "export"]);
+        let saved = app.tarn.subcommand_ok("truncated export");
         assert_eq!(saved.matches("\"commit\"").count(), 2, "{saved}");
 
         // Mirroring again replaces the new markers, and a plain failover ignores the old point.
@@ -334,9 +334,7 @@ fn a_plain_failover_names_what_it_tears() {
         ([3, 1], 1)
     );
     wait::until(SOON, "the history", || {
-        let history = app
-            .tarn
-            .mirrors_ok(&["--history", "--mirror", "m", "--kind", "failover"]);
+        let history = app.tarn.subcommand_ok("history m --kind failover --full");
         history
             .contains("torn 1 transaction:")
             .then_some(())
@@ -454,8 +452,7 @@ fn the_point_passes_deleted_records_once_their_transactions_are_copied() {
     });
     app.process(&producer, &app.outputs, &app.group, 4);
     app.groups()[1].await_offset(&app.group, 4);
-    let history = ["--history", "--mirror", "m", "--kind", "skip"];
-    let history = app.tarn.mirrors_ok(&history);
+    let history = app.tarn.subcommand_ok("history m --kind skip");
     assert_eq!(history.matches("5 offsets skipped").count(), 1, "{history}");
     let (code, text) = app.fail_over(&["--consistent", "--all-topics"]);
     assert_eq!((code, app.visible()), (0, [1, 4]), "{text}");

@@ -131,13 +131,13 @@ fn the_sync_skips_a_group_with_pending_offsets(source: &Tarn, tarn: &Tarn) {
 }
 
 fn a_drill_ends_with_a_transaction_open(tarn: &Tarn) {
-    tarn.mirrors_ok(&["--drill", "--mirror", "m"]);
+    tarn.subcommand_ok("drill create m");
     let mut producer = Raw::init(tarn.port(), "rehearsal", "drill.t");
     assert_eq!(
         (producer.produce(12, 0, "v"), producer.commit_offset(5, 1)),
         (0, 0)
     );
-    tarn.mirrors_ok(&["--drill", "delete", "--mirror", "m"]);
+    tarn.subcommand_ok("drill delete m --yes");
     assert_eq!(producer.end(5, true), 0);
     producer.await_state("CompleteCommit");
 }

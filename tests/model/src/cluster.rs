@@ -194,7 +194,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Runs the mirror tool, whatever its exit code.
-    pub(crate) fn run_tool(&self, mirror: &str, arguments: &str) -> Result<Output> {
+    fn run_tool(&self, mirror: &str, arguments: &str) -> Result<Output> {
         let bootstrap = self.layout.bootstrap(self.client().brokers.into_iter());
         let mut words = vec!["mirrors", "--bootstrap-server", &bootstrap];
         words.extend(["--mirror", mirror].into_iter().chain(arguments.split(' ')));
@@ -209,6 +209,11 @@ impl<'a> Cluster<'a> {
         let bootstrap = self.layout.bootstrap(self.client().brokers.into_iter());
         let line = format!("mirror {arguments} -b {bootstrap}");
         self.tarn(&Vec::from_iter(line.split(' ')))
+    }
+
+    /// The standard output of a `tarn mirror` that must succeed.
+    pub(crate) fn subcommand(&self, arguments: &str) -> Result<String> {
+        self.mirror(arguments)?.success().map_err(text)
     }
 
     /// Runs `tarn cluster`.
@@ -312,9 +317,13 @@ impl<'a> Cluster<'a> {
             Command::Add => "--add",
             Command::Pause => "--pause",
             Command::Resume => "--resume",
-            Command::Remove => "--remove --consistent=false --no-table",
-            Command::RemoveConsistent => "--remove --consistent --no-table",
-            Command::Promote => "--promote --quiet-period 100ms --deadline 20s",
+            Command::Remove => "--remove --consistent=false",
+            Command::RemoveConsistent => "--remove --consistent",
+            Command::Promote => {
+                let options = "--quiet-period 100ms --timeout 20s --yes";
+                let line = format!("promote {MIRROR} {TOPIC} {options}");
+                return self.subcommand(&line).map(drop);
+            }
         };
         self.tool(&format!("{options} --topic {TOPIC}")).map(drop)
     }
@@ -333,10 +342,12 @@ impl<'a> Cluster<'a> {
             }
             Admin::CreateDrill => {
                 // A failed attempt may leave a part that blocks the next one.
-                let created = self.tool("--drill create").map(drop);
-                created.inspect_err(|_| drop(self.tool("--drill delete")))
+                let created = self.subcommand(&format!("drill create {MIRROR}")).map(drop);
+                created.inspect_err(|_| drop(self.admin(&Admin::DeleteDrill)))
             }
-            Admin::DeleteDrill => self.tool("--drill delete").map(drop),
+            Admin::DeleteDrill => self
+                .subcommand(&format!("drill delete {MIRROR} --yes"))
+                .map(drop),
             Admin::CreateTopic(name, count, configs) => {
                 client.create_topic(name, *count, configs).map_err(text)
             }
@@ -628,16 +639,16 @@ impl<'a> Cluster<'a> {
     }
 
     pub(crate) fn has_pending_repair(&self) -> Result<bool> {
-        let notices = self.tool("--describe --notices")?;
+        let notices = self.subcommand(&format!("status {MIRROR} --full"))?;
         Ok(notices.contains("until it is repaired"))
     }
 
     /// Whether a repair is pending, or was given up.
     pub(crate) fn doubts_its_table(&self) -> Result<bool> {
-        Ok(
-            self.has_pending_repair()?
-                || self.tool("--history")?.contains("no replica can confirm"),
-        )
+        Ok(self.has_pending_repair()?
+            || self
+                .subcommand(&format!("history {MIRROR} --full"))?
+                .contains("no replica can confirm"))
     }
 
     /// The first lost offset of each partition, where the report of the last failover has one.
@@ -655,7 +666,8 @@ impl<'a> Cluster<'a> {
             let record: Value = serde_json::from_str(line).ok()?;
             record["headers"][0]["value"].as_str()?.parse().ok()
         };
-        Ok(self.tool("--cut export")?.lines().filter_map(id).collect())
+        let saved = self.subcommand(&format!("truncated export {MIRROR}"))?;
+        Ok(saved.lines().filter_map(id).collect())
     }
 
     pub(crate) fn settings(&self) -> Result<Settings> {

@@ -45,7 +45,7 @@ pub(crate) enum Step {
     Transact(Transaction),
     Transfers(TransferStep),
     CheckReadiness,
-    /// `--failback`, which is only for Apache Kafka.
+    /// `tarn mirror failback`, which is only for Apache Kafka.
     FailBackToTarn,
     Drill,
     Admin(Admin),

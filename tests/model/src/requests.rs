@@ -29,7 +29,7 @@ pub(crate) enum Command {
     Remove,
     /// `--remove --consistent`.
     RemoveConsistent,
-    /// `--promote`: a switchover.
+    /// `tarn mirror promote`: a switchover.
     Promote,
 }
 

@@ -11,11 +11,11 @@ fn a_user_who_cannot_read_a_topic_cannot_read_its_drill_copy() {
     );
     mirror(source.port(), &node.tarn, &["open", "secret"], &[]);
     let drill = || {
-        run(&node.tarn, "--drill", 0, &[]);
+        run(&node.tarn, "drill create m", 0, &[]);
         assert_eq!(node.fetch_error("bob", "drill.secret"), DENIED);
         assert_eq!(node.fetch_error("bob", "drill.open"), 0);
         assert_eq!(node.fetch_error("alice", "drill.secret"), 0);
-        run(&node.tarn, "--drill delete", 0, &[]);
+        run(&node.tarn, "drill delete m --yes", 0, &[]);
         assert!(
             ["alice", "bob", "ANONYMOUS"]
                 .iter()
@@ -26,10 +26,10 @@ fn a_user_who_cannot_read_a_topic_cannot_read_its_drill_copy() {
     drill();
     // As the ACL of the mirror's own user, once it is synced.
     node.grant("ops", &["allow read topic *"]);
-    run(&node.tarn, "--drill", 0, &[]);
+    run(&node.tarn, "drill create m", 0, &[]);
     assert_eq!(node.fetch_error("alice", "drill.secret"), 0);
     assert_eq!(node.fetch_error("bob", "drill.secret"), DENIED);
-    run(&node.tarn, "--drill delete", 0, &[]);
+    run(&node.tarn, "drill delete m --yes", 0, &[]);
     node.grant("*", &["allow read topic *"]);
     node.grant("bob", &["deny read topic sec*"]);
     drill();
@@ -56,23 +56,23 @@ fn a_drill_with_the_documented_permissions_has_all_offsets_or_fails() {
     );
     node.grant("alice", &["allow read group g"]);
     let grant = "tarn acl create --group drill.g --principal User:alice --operation read";
-    run(tarn, "--drill --topic t", 0, &[grant]);
-    run(tarn, "--drill delete", 0, &[]);
-    let printed = ["1 group(s)", "Check that the applications have READ"];
-    node.run_as("ops", "--drill --topic t", 0, &printed);
+    run(tarn, "drill create m t", 0, &[grant]);
+    run(tarn, "drill delete m --yes", 0, &[]);
+    let printed = ["1 group copied", "Check that the applications have READ"];
+    node.run_as("ops", "drill create m t", 0, &printed);
     let mut copies = Groups::at(tarn.port(), "drill.t");
     assert_eq!(copies.offset("drill.g"), 40);
     // A consumer that crashes stays a member until its session expires.
     copies.join("drill.g");
-    node.run_as("ops", "--drill delete", 0, &[]);
-    await_output(tarn, "--history --kind drill", |text| {
+    node.run_as("ops", "drill delete m --yes", 0, &[]);
+    await_output(tarn, "history m --kind drill", |text| {
         text.matches("by User:ops").count() == 2
     });
-    run(tarn, "--drill --topic t", 1, &["drill.g", "it has members"]);
-    assert_eq!(run(tarn, "--drill list --json", 0, &[]), "[]\n");
+    run(tarn, "drill create m t", 1, &["drill.g", "it has members"]);
+    assert_eq!(run(tarn, "drill list m", 0, &[]), "No drills found\n");
     run(
         tarn,
-        "--drill --force",
+        "drill create m --force",
         0,
         &["drill.g", "not prefixed (check connect-configs)"],
     );

@@ -1,6 +1,6 @@
 //! Every option is obeyed, rejected or ignored with a warning, and typos are named.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use super::*;
 
@@ -12,33 +12,35 @@ fn empty_ignored_and_misspelt_options_change_nothing() {
     mirror(source.port(), &tarn, &["a", "b"], &[]);
     acls::create_topic(&mut admin(source.port()), "c");
     for (line, phrase) in [
-        ("--promote --topics ''", "--topics must not be empty"),
-        ("--drill --topics ,", "--topics must not be empty"),
+        ("promote m '' --yes", "a value is required"),
+        ("drill create m ,", "',' is not a topic name"),
         ("--remove --topic a --topic ''", "--topic must not be empty"),
         (
             "--remove --topic a --topic --dry-run",
             "topic requires an argument",
         ),
-        (
-            "--cut delete --all-topics --mirror ''",
-            "--mirror must not be empty",
-        ),
+        ("truncated delete '' --all --yes", "a value is required"),
         ("--delete --topic a", "--topic is not valid with --delete"),
-        ("--add --topics c,typo", "'typo'"),
-        ("--pause --topics a,typo", "'typo'"),
-        ("--promote --topics a,typo", "'typo'"),
-        ("--remove --topics a,typo --dry-run", "'typo'"),
+        ("--add --topic c --topic typo", "'typo'"),
+        ("--pause --topic a --topic typo", "'typo'"),
+        ("promote m a typo --yes", "not found: typo"),
+        ("--remove --topic a --topic typo --dry-run", "'typo'"),
         ("--recover --topic typo", "'typo'"),
-        ("--cut export --topic typo", "'typo'"),
-        ("--cut export --mirror bakc", "Mirror 'bakc' not found"),
-        ("--history --since 14:30:00", "with its date and zone"),
-        ("--verify --from 5000", "--from is past the end"),
+        ("truncated export m typo", "not found: typo"),
+        ("truncated export bakc", "Mirror 'bakc' not found"),
+        ("history m --since 14:30:00", "with its date and zone"),
+        ("verify m --from 5000", "--from is past the end"),
     ] {
         run(&tarn, line, 1, &[phrase]);
     }
     assert_all_mirrored(&tarn);
     assert_eq!(tarn.describe("m").len(), 2);
-    run(&tarn, "--cut list --topic a", 0, &["No cuts found"]);
+    run(
+        &tarn,
+        "truncated list m a",
+        0,
+        &["No truncated records found"],
+    );
     let described = run(&tarn, "--describe --topic a --json", 0, &[r#""topic":"a""#]);
     assert!(!described.contains(r#""topic":"b""#), "{described}");
 
@@ -54,7 +56,7 @@ fn empty_ignored_and_misspelt_options_change_nothing() {
     // A typo does not hold up a disaster failover.
     run(
         &tarn,
-        "--remove --topics a,typo --wait",
+        "--remove --topic a --topic typo --wait",
         1,
         &["Removed 1 topic", "'typo'"],
     );
@@ -71,7 +73,7 @@ fn what_earlier_releases_ignored_harmlessly_draws_only_a_warning() {
         &[("mirror.throttled.rate", "98765")],
     );
     let warns = |line: &str, stdout: &str, warning: &str| {
-        let output = tarn.mirrors(&arguments(line));
+        let output = execute(&tarn.bootstrap(), line);
         let is_expected = output.stdout.contains(stdout) && output.stderr.contains(warning);
         assert!(output.code == 0 && is_expected, "{line}: {output:?}");
     };
@@ -84,13 +86,8 @@ fn what_earlier_releases_ignored_harmlessly_draws_only_a_warning() {
         warns(&line, stdout, "--mirror-config has no effect");
     }
     assert!(!run(&tarn, "--describe --config", 0, &[]).contains("98765"));
-    warns("--describe --topics a,typo", "MIRRORING", "'typo'");
-    warns("--describe --groups --topic typo", "", "'typo'");
-    warns("--describe --topics ''", "STOPPED", "An empty --topics");
-    warns("--cut list --topic typo", "No cuts found", "'typo'");
-    warns("--cut list --json --mirror gone", "[]", "'gone' not found");
-    let line = format!("{PROMOTE} --topic a --timeout-ms 1");
-    warns(&line, "", "--timeout-ms has no effect with --promote");
+    warns("--describe --topic a --topic typo", "MIRRORING", "'typo'");
+    warns("--describe --topic ''", "STOPPED", "An empty --topic");
 }
 
 /// With the permissions of docs/security.md and no others, each command does all of its work.
@@ -101,12 +98,8 @@ fn each_command_works_with_exactly_its_documented_permissions() {
     let patterns = [("mirror.topics.include", "x-.*,y-.*,z-.*,kept-.*")];
     mirror(source.port(), tarn, &["x-1", "y-1", "z-1"], &patterns);
     acls::create_topic(&mut admin(source.port()), "t");
-    let config = with_settings(String::new(), &credentials("ops").pairs());
-    std::fs::write(tarn.dir().join("ops"), config).unwrap();
-    let address = format!("127.0.0.1:{}", node.users_port);
     let stderr = |line: &str, code| {
-        let line = format!("{line} --command-config ops");
-        let output = Tarn::mirrors_at(&address, tarn.dir(), &arguments(&line));
+        let output = node.execute_as("ops", line);
         assert_eq!(output.code, code, "{line}: {output:?}");
         output.stderr
     };
@@ -120,17 +113,17 @@ fn each_command_works_with_exactly_its_documented_permissions() {
         let rules = Vec::from_iter(rules.split(", ").map(|rule| format!("allow {rule}")));
         acls::grant(&mut admin(tarn.port()), "ops", &rules);
     };
-    let promote = format!("{PROMOTE} --no-fence --topic y-.*");
-    let queries = "--list, --describe, --history, --drill list, --remove --topic z-.* --dry-run";
+    let promote = format!("{PROMOTE} --no-fence --regex y-.*");
+    let queries = "--list, --describe, history m, drill list m, --remove --topic z-.* --dry-run";
     let changes = "--add --topic t --wait, --pause --topic t --wait, --resume --topic t --wait, \
                    --remove --topic t --wait";
     for (rules, lines) in [
         ("describe mirror m", queries),
         ("describe_configs mirror m", "--describe --config"),
-        ("describe mirror m, read topic z-1", "--verify --topic z-1"),
+        ("describe mirror m, read topic z-1", "verify m z-1"),
         (
             "describe mirror m, describe topic z-1",
-            "--cut list --topic z-1",
+            "truncated list m z-1",
         ),
         ("alter mirror m, alter_configs topic t", changes),
         (
@@ -181,8 +174,9 @@ fn a_search_by_time_is_evaluated_for_any_replica_id() {
 fn a_topic_name_that_matches_other_topics_draws_a_warning() {
     let (source, tarn) = (start(&[]), start(&[]));
     mirror(source.port(), &tarn, &["orders.eu", "orders-eu"], &[]);
-    for verb in ["--add", "--remove --dry-run", PROMOTE] {
-        let output = tarn.mirrors(&arguments(&format!("{verb} --topic orders.eu")));
+    let promote = format!("{PROMOTE} --regex");
+    for verb in ["--add --topic", "--remove --dry-run --topic", &promote] {
+        let output = execute(&tarn.bootstrap(), &format!("{verb} orders.eu"));
         assert!(
             output.code == 0 && output.stderr.contains("also matches orders-eu"),
             "{output:?}"
@@ -196,17 +190,14 @@ fn a_closed_pipe_does_not_stop_a_command_and_a_full_disk_fails_it() {
     mirror(source.port(), &tarn, &["t"], &[]);
     let closed = || Stdio::from(std::io::pipe().unwrap().1);
     let exit_code = |line: &str, stdout: Stdio| {
-        let mut command = Command::new(tarn_tests::tarn::program());
-        command.args(["mirrors", "--bootstrap-server", &tarn.bootstrap()]);
-        command
-            .args(arguments(line))
+        command(&tarn.bootstrap(), line)
             .stdout(stdout)
             .stderr(closed())
             .status()
             .unwrap()
             .code()
     };
-    assert_eq!(exit_code(PROMOTE, closed()), Some(0));
+    assert_eq!(exit_code(&format!("{PROMOTE} --all"), closed()), Some(0));
     assert_eq!(tarn.describe("m")[0]["state"], "STOPPED");
     let full = std::fs::File::options()
         .write(true)

@@ -1,7 +1,6 @@
 //! After a promote or a failback, the synchronized state is that of the side that was active.
 
 use std::os::unix::fs::FileExt;
-use std::process::Command;
 
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
@@ -42,7 +41,7 @@ fn each_promote_syncs_the_acls_of_its_topics() {
     for (topic, old, new) in [("first", "alice", "bob"), ("second", "bob", "alice")] {
         source.revoke_all(old);
         source.grant(new, &rules);
-        promote(&node.tarn, &format!("--topic {topic}"), 0, &[]);
+        promote(&node.tarn, topic, 0, &[]);
         assert_eq!(
             [old, new].map(|it| node.fetch_error(it, topic)),
             [DENIED, 0]
@@ -51,10 +50,10 @@ fn each_promote_syncs_the_acls_of_its_topics() {
     // The source no longer decides about a topic that has moved, or an ACL that it may share.
     assert_eq!(node.fetch_error("bob", "first"), 0);
     source.grant("*", &["deny read group shared"]);
-    promote(&node.tarn, "--topic bare", 1, &["GROUP:LITERAL:shared"]);
+    promote(&node.tarn, "bare", 1, &["GROUP:LITERAL:shared"]);
     promote(
         &node.tarn,
-        "--topic bare --force",
+        "bare --force",
         0,
         &["GROUP:LITERAL:shared", "No ACL covers topic bare"],
     );
@@ -71,16 +70,11 @@ fn a_promote_lowers_a_group_that_is_ahead_and_stops_at_one_with_members() {
         here.commit(group, 100);
         there.commit(group, 20);
     }
-    promote(
-        &tarn,
-        "--topic t",
-        1,
-        &["Group busy is not synced: it has members"],
-    );
+    promote(&tarn, "t", 1, &["Group busy is not synced: it has members"]);
     assert_all_mirrored(&tarn);
     assert_eq!(here.offset("ahead"), 100);
     here.leave("busy");
-    promote(&tarn, "--topic t", 0, &[]);
+    promote(&tarn, "t", 0, &[]);
     assert_eq!(["ahead", "busy"].map(|it| here.offset(it)), [20, 20]);
 }
 
@@ -97,12 +91,12 @@ fn a_promote_names_a_group_that_it_divides_and_stops_at_its_member() {
 
     orders.join("lake");
     dry_run_rejects(&tarn, "orders", named);
-    promote(&tarn, "--topic orders", 1, &[named, "stop the members"]);
+    promote(&tarn, "orders", 1, &[named, "stop the members"]);
     assert_all_mirrored(&tarn);
     assert!(!plan("--all").contains("will not move"));
     orders.leave("lake");
-    promote(&tarn, "--topic orders", 0, &[named]);
-    let last = run(&tarn, &format!("{PROMOTE} --topic payments"), 0, &[]);
+    promote(&tarn, "orders", 0, &[named]);
+    let last = run(&tarn, &format!("{PROMOTE} payments"), 0, &[]);
     assert!(!last.contains("will not move"), "{last}");
 }
 
@@ -111,9 +105,9 @@ fn a_plain_mirror_is_not_promoted_while_its_applications_could_not_log_in() {
     let (source, tarn) = (Secured::start(&[]), start(&[]));
     source.grant("alice", &["allow write topic t"]);
     mirror(source.tarn.port(), &tarn, &["t"], &[]);
-    promote(&tarn, "--topic t", 4, &["credentials fails", "User:alice"]);
+    promote(&tarn, "t", 4, &["credentials fails", "User:alice"]);
     assert_all_mirrored(&tarn);
-    promote(&tarn, "--topic t --force", 0, &["credentials fails"]);
+    promote(&tarn, "t --force", 0, &["credentials fails"]);
 }
 
 #[test]
@@ -135,11 +129,11 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
 
     let retention = "Topic opaque: the source's retention is unknown";
     run(&tarn, "--remove --topic opaque --dry-run", 0, &[retention]);
-    promote(&tarn, "--topic opaque", 1, &[retention]);
+    promote(&tarn, "opaque", 1, &[retention]);
     dry_run_rejects(&tarn, "opaque", retention);
     promote(
         &tarn,
-        "--topic opaque --force",
+        "opaque --force",
         0,
         &[retention, "the mirror sees no group"],
     );
@@ -147,10 +141,10 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
     Groups::at(source.port(), "t").commit("g", 20);
     Groups::at(tarn.port(), "t").await_offset("g", 20);
     grant(&["deny describe group g"]);
-    await_output(&tarn, "--describe --groups", |text| text.contains("20*"));
+    await_output(&tarn, "status m --groups", |text| text.contains("20*"));
     promote(
         &tarn,
-        "--topic t",
+        "t",
         1,
         &["Group g is not synced: the mirror lacks DESCRIBE"],
     );
@@ -161,12 +155,12 @@ fn a_promote_names_what_kafka_hides_from_the_mirror() {
         0,
         &[],
     );
-    promote(&tarn, "--topic t", 1, &["the mirror sees no group"]);
+    promote(&tarn, "t", 1, &["the mirror sees no group"]);
     grant(&["allow describe cluster"]);
-    await_output(&tarn, "--describe --notices", |text| {
+    await_output(&tarn, "status m --full", |text| {
         !text.contains("sees no group")
     });
-    promote(&tarn, "--topic t", 0, &[]);
+    promote(&tarn, "t", 0, &[]);
 }
 
 /// `t` has failed over from the first cluster to the second, where alice is revoked and group `g`
@@ -183,7 +177,7 @@ fn failing_back(outbound: &[(&str, &str)]) -> (Secured, Secured) {
         &[outbound, &[NO_CHECK]].concat(),
     );
     Groups::at(a.tarn.port(), "t").commit("g", 90);
-    promote(&b.tarn, "--topic t", 0, &[]);
+    promote(&b.tarn, "t", 0, &[]);
     b.revoke_all("alice");
     Groups::at(b.tarn.port(), "t").commit("g", 10);
     a.tarn.create_mirror("m", &b.tarn.bootstrap(), &[SYNC_ACLS]);
@@ -197,7 +191,7 @@ fn a_failback_brings_back_revoked_acls_and_reset_offsets() {
     // Already before the switch, so that it also holds if the other side dies.
     Groups::at(a.tarn.port(), "t").await_offset("g", 10);
     a.await_fetch_error("alice", "t", DENIED);
-    await_output(&a.tarn, "--history --kind acl", |text| {
+    await_output(&a.tarn, "history m --kind acl", |text| {
         text.contains("User:alice")
     });
     await_output(&b.tarn, "--describe", |text| !text.contains("fence"));
@@ -205,14 +199,14 @@ fn a_failback_brings_back_revoked_acls_and_reset_offsets() {
     alter(json!({"topic": "t", "set": {"retention.bytes": "123456"}}));
     promote(
         &a.tarn,
-        "--topic t",
+        "t",
         1,
         &["sets retention.bytes only on the destination"],
     );
     // The time limit shortens the wait for a refresh.
     dry_run_rejects(&a.tarn, "t --timeout 8s", "sets retention.bytes only on");
     alter(json!({"topic": "t", "delete": ["retention.bytes"]}));
-    promote(&a.tarn, "--topic t", 0, &[]);
+    promote(&a.tarn, "t", 0, &[]);
     let fetches = [("alice", "t"), ("alice", "local"), ("bob", "t")];
     assert_eq!(fetches.map(|it| a.fetch_error(it.0, it.1)), [DENIED, 0, 0]);
     assert_eq!(Groups::at(a.tarn.port(), "t").offset("g"), 10);
@@ -221,12 +215,7 @@ fn a_failback_brings_back_revoked_acls_and_reset_offsets() {
 #[test]
 fn a_failback_keeps_and_names_acls_that_the_other_side_never_copied() {
     let (a, _b) = failing_back(&[("mirror.acl.sync.enable", "false")]);
-    promote(
-        &a.tarn,
-        "--topic t",
-        0,
-        &["User:bob", "only on the destination"],
-    );
+    promote(&a.tarn, "t", 0, &["User:bob", "only on the destination"]);
     assert_eq!(a.fetch_error("bob", "t"), 0);
 }
 
@@ -245,14 +234,14 @@ fn a_fence_is_shown_lifted_by_an_add_and_named_by_a_delete() {
             request,
         );
     };
-    promote(&tarn, "--topic t", 0, &["1 of 1 topic(s) fenced"]);
+    promote(&tarn, "t", 0, &["1 of 1 topic fenced"]);
     await_produce_error(DENIED);
     run(&tarn, "--describe", 0, &["tarn mirror unfence m t"]);
     tarn.add_topics("m", "t");
     await_produce_error(0);
     await_output(&tarn, "--describe", |text| !text.contains("fence"));
 
-    promote(&tarn, "--topic t", 0, &["1 of 1 topic(s) fenced"]);
+    promote(&tarn, "t", 0, &["1 of 1 topic fenced"]);
     let text = run(&tarn, "--delete", 0, &["still fenced"]);
     await_produce_error(DENIED);
     let (_, command) = text.trim().split_once("lift the fence: ").unwrap();
@@ -265,26 +254,22 @@ fn a_fence_is_shown_lifted_by_an_add_and_named_by_a_delete() {
 fn a_promote_of_other_topics_leaves_a_running_promote_alone() {
     let (mut source, tarn) = (start(&[]), start(&[]));
     mirror(source.port(), &tarn, &["a", "b", "c"], &[]);
-    let mut command = Command::new(tarn_tests::tarn::program());
-    command.args(["mirrors", "--bootstrap-server", &tarn.bootstrap()]);
-    command
-        .args(arguments(PROMOTE))
-        .args(["--topic", "a", "--lease", "10m"]);
+    let command = command(&tarn.bootstrap(), &format!("{PROMOTE} a --lease 10m"));
     // The first run cannot finish while the source is frozen.
     source.process().freeze(true);
     let mut first = Process::spawn("tool", command, &tarn.dir().join("tool.log")).unwrap();
-    await_output(&tarn, "--history --kind promote", |text| {
+    await_output(&tarn, "history m --kind promote", |text| {
         text.contains("begun")
     });
     promote(
         &tarn,
-        "--topic b",
+        "b",
         1,
         &["another promote command for this mirror is running"],
     );
     source.process().freeze(false);
     assert!(first.wait(LIMIT).unwrap().success(), "{}", first.output());
-    promote(&tarn, "--topic b", 0, &[]);
+    promote(&tarn, "b", 0, &[]);
     let line = "promote m c --quiet-period 200ms";
     crate::subcommands::confirm_on_one_screen(&tarn, line, "Promoted 1 topic");
 }
@@ -299,10 +284,10 @@ fn a_promote_compares_the_tails_before_it_commits() {
     let path = tarn.partition_dir("t", 0).join(format!("{:020}.log", 0));
     let segment = std::fs::File::options().write(true).open(path).unwrap();
     segment.write_all_at(b"corrupt", 100).unwrap();
-    run(&tarn, "--verify", 3, &["DIFFERENT"]);
-    promote(&tarn, "--topic t", 4, &["verify fails", "require.check"]);
+    run(&tarn, "verify m", 3, &["DIFFERENT"]);
+    promote(&tarn, "t", 4, &["verify fails", "require.check"]);
     let unchecked = format!("--alter --add-config {}={}", NO_CHECK.0, NO_CHECK.1);
     run(&tarn, &unchecked, 0, &[]);
-    promote(&tarn, "--topic t", 1, &["t-0", "--force"]);
+    promote(&tarn, "t", 1, &["t-0", "--force"]);
     assert_all_mirrored(&tarn);
 }

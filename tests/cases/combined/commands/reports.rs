@@ -18,8 +18,13 @@ fn partitions_and_topics_that_only_the_source_has_are_reported() {
         &[NO_REFRESH, ("mirror.topics.include", "clash")],
     );
     let unjoined = "Topic clash is included but has not been mirrored";
-    run(&tarn, PROMOTE, 1, &[unjoined, "--force"]);
-    run(&tarn, "--verify --topic t", 0, &[]);
+    run(
+        &tarn,
+        &format!("{PROMOTE} --all"),
+        1,
+        &[unjoined, "--force"],
+    );
+    run(&tarn, "verify m t", 0, &[]);
     // A paused topic does not grow with its source.
     run(&tarn, "--pause --topic t --wait", 0, &[]);
     source
@@ -28,7 +33,7 @@ fn partitions_and_topics_that_only_the_source_has_are_reported() {
     write(source.port(), "t", 1, 70);
     run(
         &tarn,
-        "--verify",
+        "verify m",
         1,
         &["t-1 could not be compared", unjoined],
     );
@@ -41,7 +46,7 @@ fn partitions_and_topics_that_only_the_source_has_are_reported() {
     );
     run(&tarn, "--remove --all-topics --wait", 0, &[]);
     for kind in ["failover", "loss"] {
-        let line = format!("--history --kind {kind}");
+        let line = format!("history m --full --kind {kind}");
         await_output(&tarn, &line, |text| {
             text.contains(lost) && text.contains(unjoined)
         });
@@ -64,12 +69,12 @@ fn writes_to_the_old_source_are_reported_as_a_split_brain() {
     };
     mirror(source.port(), &tarn, &["idle", "t"], &[]);
     run(&tarn, "--remove --all-topics --wait", 0, &[]);
-    await_output(&tarn, "--history --kind loss", |text| {
+    await_output(&tarn, "history m --full --kind loss", |text| {
         text.contains("(partitions: 2, unknown: 0)") && text.contains("Tarn has everything")
     });
     assert_eq!(gauge(), Some(0.0));
     write(source.port(), "t", 0, 7);
-    for line in ["--describe", "--history --kind split-brain --topic t"] {
+    for line in ["--describe", "history m t --kind split-brain"] {
         await_output(&tarn, line, |text| text.contains("at least 7 more offsets"));
     }
     assert_eq!(gauge(), Some(1.0));

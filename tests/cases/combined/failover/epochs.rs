@@ -136,7 +136,10 @@ fn a_source_far_below_the_local_epoch_is_mirrored_again_through_its_elections() 
     write(&[source.port()], "t", "kept", 10..15);
     standby.add_topics("m", "t");
     await_copy(&source, &standby);
-    assert_eq!(run(&standby, "--cut export").lines().count(), 10);
+    assert_eq!(
+        standby.subcommand_ok("truncated export").lines().count(),
+        10
+    );
 
     let next_epoch = published_epoch(&source) + 1;
     elect_until(&mut source, next_epoch);

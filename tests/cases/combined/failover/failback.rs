@@ -46,7 +46,7 @@ fn a_later_failover_of_an_idle_partition_allows_the_failback() {
     write(&[home.port()], "t", "never mirrored", 10..12);
     write(&[standby.port()], "t", "outage", 10..15);
     follow(&home, "back", &standby, &[]);
-    assert_eq!(run(&home, "--cut export").lines().count(), 2);
+    assert_eq!(home.subcommand_ok("truncated export").lines().count(), 2);
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_pattern_does_not_make_a_topic_with_local_writes_read_only() {
         &source.bootstrap(),
         &[("mirror.topics.include", "t")],
     );
-    await_output(node, "--describe --notices", "Topic 't' was not added");
+    await_notice(node, "Topic 't' was not added");
     write(&ports(&cluster), "t", "still writable", 21..22);
 }
 

@@ -103,11 +103,7 @@ fn a_copy_gets_the_replication_factor_of_its_source_or_a_notice() {
 
     let single = Tarn::start_with(&SMALL);
     follow(&single, "m", source.node(1), &[]);
-    await_output(
-        &single,
-        "--describe --notices",
-        "replication factor 1 instead of 3",
-    );
+    await_notice(&single, "replication factor 1 instead of 3");
 
     let mut cluster = TarnCluster::start(&SMALL);
     for id in cluster.ids() {

@@ -7,7 +7,7 @@ use tarn_tests::process::Output;
 use super::{assert_output, run};
 
 fn convert(file: &str) -> Output {
-    run("mirrors from-mm2 c", &[("c", file.as_bytes())], &[])
+    run("mirror from-mm2 c", &[("c", file.as_bytes())], &[])
 }
 
 /// The expected values are those of `MirrorSourceConnector.shouldReplicateTopic` in Kafka 4.3.1.

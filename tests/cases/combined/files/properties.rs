@@ -131,7 +131,7 @@ fn the_error_for_a_utf_16_file_names_the_encoding() {
     for text in ["\u{feff}node.id=x", "node.id=x"] {
         for order in [u16::to_le_bytes, u16::to_be_bytes] {
             let file: Vec<u8> = text.encode_utf16().flat_map(order).collect();
-            for command in ["server --config c", "mirrors from-mm2 c"] {
+            for command in ["server --config c", "mirror from-mm2 c"] {
                 assert_output(&run(command, &[("c", &file)], &[]), 1, &["c:1", "UTF-16"]);
             }
         }

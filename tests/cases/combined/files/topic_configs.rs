@@ -164,12 +164,14 @@ fn configs(node: &Tarn) -> Value {
         .collect()
 }
 
-/// The items of the notices of one kind.
+/// The items of the notices of one kind, which are about the only topic or about a config.
 fn notices(node: &Tarn, kind: &str) -> Value {
-    let printed = node.mirrors_ok(&["--describe", "--notices", "--json"]);
-    let all: Vec<Value> = serde_json::from_str(&printed).unwrap();
-    all.iter()
-        .filter(|it| it["kind"] == kind)
+    let all = match kind {
+        "unused" => crate::subcommands::json(node, "status m")["mirrors"][0]["notices"].take(),
+        _ => node.describe("m")[0]["notices"].take(),
+    };
+    let all = all.as_array().unwrap().iter();
+    all.filter(|it| it["kind"] == kind)
         .map(|it| it["item"].clone())
         .collect()
 }

@@ -196,7 +196,7 @@ fn every_connection_has_the_configured_client_id() {
     scene.verify(0);
     scene
         .tarn
-        .mirrors_ok(&["--promote", "--mirror", "m", "--quiet-period", "1s"]);
+        .subcommand_ok("promote m --all --quiet-period 1s --yes");
     let mut ids: Vec<String> = scene.proxy.seen().into_iter().map(|it| it.1).collect();
     ids.dedup();
     assert_eq!(ids, ["dr,az=b"]);

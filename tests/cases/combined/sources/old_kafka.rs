@@ -128,7 +128,7 @@ fn an_empty_listing_of_a_source_with_zookeeper_is_not_a_deletion() {
     tarn.mirrors_ok(&["--alter", "--mirror", "m", "--add-config", stop]);
     cluster.call("delete_topic", json!({"topic": "only"}));
     wait::until(LIMIT, "a notice about the empty listing", || {
-        let notices = tarn.mirrors_ok(&["--describe", "--notices", "--json"]);
+        let notices = tarn.mirrors_ok(&["--describe", "--json"]);
         let is_there = notices.contains("the source lists no topics");
         is_there.then_some(()).ok_or(notices)
     });

@@ -220,5 +220,5 @@ fn a_cleared_transactional_flag_is_not_a_difference() {
         (end == 11).then_some(()).ok_or(end.to_string())
     });
     assert_eq!(tarn.cluster().consume(&topic, 0, true).len(), 10);
-    tarn.mirrors_ok(&["--verify", "--mirror", "m"]);
+    tarn.subcommand_ok("verify m");
 }

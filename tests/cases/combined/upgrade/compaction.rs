@@ -18,7 +18,7 @@ fn an_existing_mirror_shows_a_notice_and_is_compacted_only_on_request() {
     let mut tarn = open(SECOND, "destination", &settings);
     let alter =
         |config: &str| tarn.mirrors_ok(&["--alter", "--mirror", "dr", "--add-config", config]);
-    let notices = || tarn.mirrors_ok(&["--describe", "--mirror", "dr", "--notices"]);
+    let notices = || tarn.notices().join("\n");
     let compact = |topic| {
         json!({"topic": topic,
         "set": {"cleanup.policy": "compact", "max.compaction.lag.ms": "1"}})
@@ -47,6 +47,6 @@ fn an_existing_mirror_shows_a_notice_and_is_compacted_only_on_request() {
     alter("mirror.local.compaction=true");
     await_compacted("a-live");
     assert!(!notices().contains("mirror.local.compaction"));
-    tarn.mirrors_ok(&["--verify", "--mirror", "dr", "--topic", "a-live"]);
+    tarn.subcommand_ok("verify dr a-live");
     tarn.check_healthy();
 }

@@ -47,9 +47,11 @@ const QUERIES: [&str; 12] = [
     "mirrors --pause --mirror missing --topic a-live",
     "mirrors --delete --mirror dr",
     "mirrors --remove --mirror dr",
-    "mirrors --verify --mirror dr --topic a-live --json",
-    "mirror-acls --list",
+    VERIFY,
+    LIST_ACLS,
 ];
+const VERIFY: &str = "mirror verify dr a-live --json";
+const LIST_ACLS: &str = "acl list --mirror dr";
 /// Commands that run in this order once the directories are archived.
 const CHANGES: [&str; 5] = [
     "mirrors --resume --mirror dr --topic b-paused --wait",
@@ -174,7 +176,12 @@ impl Pair {
 
     /// The exit code and the standard output, as JSON or as lines without padding.
     fn output(&self, command: &str) -> Value {
-        let output = self.tool(command);
+        // The recordings up to 0.5.0 have two commands that no longer exist.
+        let output = self.tool(match command {
+            "mirrors --verify --mirror dr --topic a-live --json" => VERIFY,
+            "mirror-acls --list" => LIST_ACLS,
+            current => current,
+        });
         let stdout = output.stdout.replace(&self.source.bootstrap(), "SOURCE");
         let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         let parsed = serde_json::from_str::<Value>(&stdout);
@@ -424,8 +431,8 @@ fn populate(pair: &Pair, is_first: bool) {
         );
     } else {
         assert_eq!(add_scram_user(node, "alice"), 0);
-        let acl = "--cluster-mirror dr --allow-principal User:alice --operation Describe";
-        succeeds(pair.tool(&format!("mirror-acls --add {acl}")));
+        let acl = "--mirror dr --principal User:alice --operation describe";
+        succeeds(pair.tool(&format!("acl create {acl}")));
     }
 }
 

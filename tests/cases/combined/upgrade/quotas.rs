@@ -87,7 +87,7 @@ impl Pair {
         self.restart();
         assert_eq!(self.throttled(), [true, false]);
         wait::until(SETTLE_LIMIT, "a notice about the override", || {
-            let notices = self.node.mirrors_ok(&["--describe", "--notices", "--json"]);
+            let notices = self.node.notices().join("\n");
             let is_there = notices.contains("this cluster has its own value");
             is_there.then_some(()).ok_or(notices)
         });

@@ -58,7 +58,7 @@ fn content(node: &Tarn) -> Value {
         content["committed"][topic] = records(node, topic, true).into();
     }
     content["uncommitted"]["ledger"] = records(node, "ledger", false).into();
-    let saved = node.mirrors_ok(&["--cut", "export"]);
+    let saved = node.subcommand_ok("truncated export");
     let offset = |line| serde_json::from_str::<Value>(line).unwrap()["offset"].take();
     content["savedOffsets"] = saved.lines().map(offset).collect();
     let groups = request(node, "ListGroups", 5, json!({}));

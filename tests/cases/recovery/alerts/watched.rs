@@ -151,7 +151,7 @@ impl Watched {
             "1",
         ]);
         node.add_topics("m", ".*");
-        self.mirrors("--verify --continuous --interval 1m");
+        self.verify_every(60_000);
         here.call(
             "create_topic",
             json!({"topic": "local", "partitions": 3, "rf": 3}),
@@ -159,6 +159,12 @@ impl Watched {
         self.loads = vec![Load::start(source, "busy"), Load::start(here, "local")];
         self.await_true("sum(tarn_ready) == 3");
         self.await_true("tarn_mirror_groups == 1");
+    }
+
+    pub(super) fn verify_every(&self, interval_ms: u32) {
+        let configs =
+            format!("mirror.verify.continuous=true,mirror.verify.interval.ms={interval_ms}");
+        self.mirrors(&format!("--alter --add-config {configs}"));
     }
 
     /// Runs the tool on the mirror.

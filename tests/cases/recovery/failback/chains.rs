@@ -29,7 +29,10 @@ fn the_end_of_a_chain_follows_a_failover_and_a_cut_in_the_middle_and_then_anothe
     run(&c, "--resume --mirror m --topic t");
     await_same(&a, &c, T);
     for side in [&b, &c] {
-        assert_eq!(exported(&run(side, "--cut export")), named("middle", 0..4));
+        assert_eq!(
+            exported(&side.subcommand_ok("truncated export")),
+            named("middle", 0..4)
+        );
     }
 
     b.kill();

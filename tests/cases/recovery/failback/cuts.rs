@@ -82,11 +82,11 @@ fn a_cut_waits_for_room_and_is_kept_once_across_a_crash() {
     await_same(&b, &a, ("t", 0));
     assert_eq!(kept(&a), listed);
     assert!(!unfinished.exists());
-    assert!(exported(&run(&a, "--cut export")) == lost());
+    assert!(exported(&a.subcommand_ok("truncated export")) == lost());
 
     bytes[50_000] ^= 1;
     fs::write(&file, &bytes).unwrap();
-    let damaged = a.mirrors(&words("--cut export"));
+    let damaged = a.subcommand("truncated export");
     assert!(
         damaged.code == 1 && damaged.stderr.contains("has a corrupt batch"),
         "{}",
@@ -131,7 +131,7 @@ fn a_full_disk_delays_a_cut_and_a_power_cut_does_not_lose_it() {
     a.kill();
     disk.power_on();
     a.restart();
-    assert!(exported(&run(&a, "--cut export")) == lost());
+    assert!(exported(&a.subcommand_ok("truncated export")) == lost());
 }
 
 /// Two copies of a Kafka fail over, under the same leader epoch; the one that was ahead then
@@ -167,7 +167,11 @@ fn an_export_tells_transactions_and_markers_apart() {
     let counts = "firstOffset records abortedRecords openRecords markers";
     assert_eq!(columns(&kept(&ahead), counts), json!([[3, 37, 6, 0, 4]]));
     assert_eq!(columns(&kept(&third), counts), json!([[3, 37, 2, 4, 3]]));
-    let lines: Vec<Value> = run(&third, "--cut export").lines().map(parse).collect();
+    let lines: Vec<Value> = third
+        .subcommand_ok("truncated export")
+        .lines()
+        .map(parse)
+        .collect();
     let kinds = lines
         .iter()
         .map(|it| it.get("marker").unwrap_or(&it["status"]));
@@ -179,8 +183,8 @@ fn an_export_tells_transactions_and_markers_apart() {
     );
 
     third.cluster().create_topic("rescued", 1, json!({}));
-    let told = parse(&run(&third, "--cut export --to-topic rescued --json"));
-    assert_eq!(told, json!({"produced": 31, "leftOut": 6}));
+    let told = parse(&third.subcommand_ok("truncated export --to-topic rescued --json"));
+    assert_eq!([&told["exported"], &told["leftOut"]], [31, 6]);
     // Timestamp, key, value and headers, as Kafka's consumer reads them.
     let content = |record: &String| {
         let record = record.split(":tarn.cut.origin=").next().unwrap();
@@ -224,14 +228,18 @@ fn each_use_of_a_cut_needs_its_right_on_the_topic() {
             .call(2, &request)
             .unwrap();
         wait::until(SETTLE_LIMIT, printed, || {
-            let output = a.mirrors(&words(line));
+            let output = a.subcommand(line);
             let is_there = output.stdout.contains(printed) || output.stderr.contains(printed);
             is_there.then_some(()).ok_or(output.stderr)
         });
     };
-    allow(IDEMPOTENT_WRITE, "--cut list", "No cuts found");
-    allow(WRITE, "--cut export", "needs READ");
-    allow(READ, "--cut export", "xxx-11");
-    allow(READ, "--cut delete --all-topics", "needs DELETE");
-    allow(DELETE, "--cut delete --all-topics", "Deleted 1");
+    allow(IDEMPOTENT_WRITE, "truncated list", "No truncated records");
+    allow(WRITE, "truncated export", "needs READ");
+    allow(READ, "truncated export", "xxx-11");
+    allow(READ, "truncated delete --all --yes", "needs DELETE");
+    allow(
+        DELETE,
+        "truncated delete --all --yes",
+        "records of 1 truncation",
+    );
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tarn_tests::cluster::TarnCluster;
 use tarn_tests::ports::placements;
+use tarn_tests::process::Output;
 use tarn_tests::settings::Settings;
 
 use super::*;
@@ -76,11 +77,15 @@ impl Writer {
 }
 
 /// Repeats a command that may meet an election.
-fn insist(cluster: &TarnCluster, line: &str) -> String {
-    wait::until(SETTLE_LIMIT, line, || match cluster.mirrors(&words(line)) {
+fn until_success(line: &str, run: impl Fn(&str) -> Output) -> String {
+    wait::until(SETTLE_LIMIT, line, || match run(line) {
         output if output.code == 0 => Ok(output.stdout),
         output => Err(output.stderr),
     })
+}
+
+fn insist(cluster: &TarnCluster, line: &str) {
+    until_success(line, |line| cluster.mirrors(&words(line)));
 }
 
 fn kill_one(cluster: &mut TarnCluster) -> i32 {
@@ -150,7 +155,12 @@ fn round(n: usize, old: &mut TarnCluster, new: &mut TarnCluster, safe: &mut Vec<
         None,
         "lost from the promoted side"
     );
-    let export = exported(&insist(old, &format!("--cut export --mirror {back}")));
+    let truncated = |action: &str| {
+        until_success(&format!("truncated {action} {back}"), |line| {
+            old.subcommand(line)
+        })
+    };
+    let export = exported(&truncated("export"));
     let cut = BTreeSet::from_iter(export.iter().cloned());
     assert_eq!(cut.len(), export.len(), "a record is exported twice");
     assert_eq!(cut.intersection(&log).next(), None, "cut and copied again");
@@ -165,7 +175,7 @@ fn round(n: usize, old: &mut TarnCluster, new: &mut TarnCluster, safe: &mut Vec<
         let is_new = |value: &String| value.starts_with(&format!("new{n}-"));
         json!([partition, stored(&dir(partition)).iter().position(is_new)])
     };
-    let cuts = parse(&insist(old, &format!("--cut list --json --mirror {back}")));
+    let cuts = parse(&truncated("list --json"))["truncations"].take();
     let mut firsts = columns(&cuts, "partition firstOffset");
     firsts.as_array_mut().unwrap().dedup();
     assert_eq!(firsts, (0..PARTITIONS).map(parted_at).collect::<Value>());

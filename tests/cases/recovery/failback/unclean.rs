@@ -108,7 +108,7 @@ fn elections_at(version: &str) {
     });
     assert_eq!(stored(&here.partition_dir(1, "strict", 0)).len(), 90);
     assert_eq!(stored(&here.partition_dir(1, "after", 0)).len(), 100);
-    let partial = here.mirrors(&words("--cut list"));
+    let partial = here.subcommand("truncated list");
     assert!(
         partial.code == 1 && partial.stderr.contains("broker 3"),
         "{partial:?}"
@@ -125,15 +125,15 @@ fn elections_at(version: &str) {
 }
 
 fn assert_reported(here: &TarnCluster) {
-    let cuts = parse(&here.mirrors_ok(&words("--cut list --json")));
+    let cuts = parse(&here.subcommand_ok("truncated list --json"))["truncations"].take();
     let expected = json!(TOPICS.map(|topic| json!([topic, 90, 10])));
     assert_eq!(columns(&cuts, "topic firstOffset records"), expected);
     let lost = TOPICS.map(|topic| named(topic, 90..100)).concat();
-    assert_eq!(exported(&here.mirrors_ok(&words("--cut export"))), lost);
+    assert_eq!(exported(&here.subcommand_ok("truncated export")), lost);
     let id = cuts[1]["id"].as_str().unwrap();
     let event = format!("truncated offsets 90 to 99 (10 records saved as {id}");
     wait::until(SETTLE_LIMIT, "the range is in the history", || {
-        let history = here.mirrors(&words("--history --mirror m")).stdout;
+        let history = here.subcommand("history m --full").stdout;
         history.contains(&event).then_some(()).ok_or(history)
     });
 }

@@ -150,13 +150,11 @@ fn consumers_go_on_at_three_nodes_where_they_were_at_three_dead_ones() {
     for (groups, offset) in [(&idle, 17), (&active, 30), (&local, 3)] {
         assert!(groups.iter().all(|group| here.offset(group) == offset));
     }
-    let described = cluster
-        .node(3)
-        .mirrors_ok(&["--describe", "--groups", "--json"]);
+    let described = cluster.node(3).subcommand_ok("status --groups --json");
     let described: Value = serde_json::from_str(&described).unwrap();
     let first = json!({"topic": "t", "partition": 0, "sourceOffset": 30, "lastKnown": true,
         "offset": 30, "heldBackBy": null, "skippedBecause": "the topic is failed over"});
-    assert_eq!(described[0]["groups"][0]["offsets"][0], first);
+    assert_eq!(described["mirrors"][0]["groups"][0]["offsets"][0], first);
     cluster.check_healthy();
 }
 

@@ -1,6 +1,6 @@
 //! The offsets and configs of consumer, streams and share groups follow the source.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tarn_tests::cluster::TarnCluster;
 use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
@@ -30,13 +30,13 @@ const COMMITTED: &str = "share.isolation.level=read_committed";
 /// Waits until the notices about `item` contain `text`; an empty text means that there is none.
 fn await_notice(tarn: &Tarn, item: &str, text: &str) {
     wait::until(LIMIT, &format!("{item}: {text}"), || {
-        let printed = tarn.mirrors_ok(&["--describe", "--notices", "--json"]);
-        let all: Vec<Value> = serde_json::from_str(&printed).unwrap();
-        let found = all.iter().find(|it| it["item"] == item);
+        let all = tarn.notices();
+        let mut parts = all.iter().filter_map(|notice| notice.split_once(": "));
+        let found = parts.find(|(subject, _)| subject.contains(item));
         let found = found.map_or(text.is_empty(), |it| {
-            !text.is_empty() && it.to_string().contains(text)
+            !text.is_empty() && it.1.contains(text)
         });
-        found.then_some(()).ok_or(printed)
+        found.then_some(()).ok_or(all.join("\n"))
     });
 }
 
@@ -74,7 +74,7 @@ fn start_offsets_follow(tarn: &Tarn, there: &mut Groups, here: &mut Groups) {
     }
     await_row(tarn, "m shared t 0 130 100 30 -");
     assert_eq!(here.sync("m")["OffsetsWritten"], 0);
-    let described = tarn.mirrors_ok(&["--describe", "--groups", "--json"]);
+    let described = tarn.subcommand_ok("status --groups --json");
     assert_eq!(described.matches("shareGroup").count(), 1, "{described}");
 
     Share.join(here, "shared");
@@ -150,12 +150,12 @@ fn configs_follow(kafka: &Kafka, tarn: &Tarn) {
 }
 
 fn a_drill_has_twins_of_share_groups(tarn: &Tarn, here: &mut Groups) {
-    tarn.mirrors_ok(&["--drill", "--mirror", "m"]);
+    tarn.subcommand_ok("drill create m");
     assert_eq!(own(tarn.port(), "drill.shared"), COMMITTED);
     let topic_id = tarn.cluster().topic_id("drill.t");
     assert_eq!(consume(tarn.port(), "drill.shared", &topic_id), (30, 99));
     assert_eq!(start_offset(here, "shared"), 30);
-    tarn.mirrors_ok(&["--drill", "delete", "--mirror", "m"]);
+    tarn.subcommand_ok("drill delete m --yes");
     assert_eq!(own(tarn.port(), "drill.shared"), "");
     let groups = here
         .call("shared", ("ListGroups", 5), json!({}))
@@ -257,14 +257,7 @@ fn share_groups_and_configs_return_from_three_nodes_in_a_failback() {
     assert_eq!(consume(a.port(), "active", &topic_id).0, 100);
 
     set_start_offset(&mut at_b, moved[1], 200);
-    a.mirrors_ok(&[
-        "--promote",
-        "--mirror",
-        "back",
-        "--no-fence",
-        "--quiet-period",
-        "300ms",
-    ]);
+    a.subcommand_ok("promote back --all --no-fence --quiet-period 300ms --yes");
     assert_eq!(start_offset(&mut at_a, moved[1]), 200);
     a.check_healthy();
     b.check_healthy();

@@ -1,7 +1,6 @@
 //! What the cases of the planned switch share: a source with an authorizer, a producer there, the
 //! tool as a process, and the two states that it may leave behind. Not here: the cases.
 
-use std::process::Command;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -107,7 +106,7 @@ impl Producer {
     }
 }
 
-/// `--promote` under way.
+/// A command under way.
 pub(super) struct Tool(pub Process);
 
 impl Tool {
@@ -171,8 +170,8 @@ impl Scene {
             "--add",
             "--mirror",
             "m",
-            "--topics",
-            &topics.join(","),
+            "--topic",
+            &topics.join("|"),
             "--wait",
         ];
         let added = Tarn::mirrors_at(&self.bootstrap, self.scratch.path(), &add);
@@ -181,15 +180,11 @@ impl Scene {
     }
 
     pub(super) fn promote(&self, topics: &[String], options: &str) -> Tool {
-        let mut command = Command::new(tarn::program());
-        command.args([
-            "mirrors",
-            "--bootstrap-server",
-            &self.bootstrap,
-            "--promote",
-        ]);
-        command.args(["--mirror", "m", "--topics", &topics.join(",")]);
-        command.args(options.split_whitespace());
+        self.start(&format!("promote m {} {options} --yes", topics.join(" ")))
+    }
+
+    pub(super) fn start(&self, line: &str) -> Tool {
+        let command = tarn::mirror_command(&self.bootstrap, line);
         let log = self.scratch.path().join(unique("tool"));
         Tool(Process::spawn("tool", command, &log).unwrap())
     }

@@ -17,7 +17,7 @@ use tarn_wire::messages::verify_mirror_request::VerifyTopic;
 use tarn_wire::messages::{VerifyMirrorRequest, VerifyMirrorResponse};
 use tarn_wire::{ErrorCode, Request, decode_exact, encode_body};
 
-use super::{LIMIT, RECORDS, filled, offline, online};
+use super::{LIMIT, RECORDS, filled, offline, online, verify_continuously};
 use crate::far_listener::FarListener;
 use crate::fixture::{SOON, mirrored, sample_topic};
 
@@ -170,7 +170,7 @@ fn a_pass_covers_what_it_is_asked_to_at_its_rate() {
     let tarn = mirrored(source, &[(&topic, 1), (&wide, 70)]);
     let at = tarn.bootstrap();
     assert_eq!(online(&at, &[], 0)["batches"], 166);
-    let with = |options: &[&str]| online(&at, &[&["--topic", &topic], options].concat(), 0);
+    let with = |options: &[&str]| online(&at, &[&[topic.as_str()], options].concat(), 0);
     for (from, batches) in [("7550", 25), ("-200", 2), ("1d", 100)] {
         assert_eq!(with(&["--from", from])["batches"], batches, "{from}");
     }
@@ -190,11 +190,7 @@ fn a_pass_covers_what_it_is_asked_to_at_its_rate() {
     let slow = with(&["--rate", "8MB"]);
     assert_eq!(slow["bytes"], 100 * size);
     assert!(slow["elapsedMs"].as_i64() > Some(1000), "{slow}");
-    assert_eq!(
-        tarn.mirrors(&["--verify", "--mirror", "m", "--topic", "typo"])
-            .code,
-        1
-    );
+    assert_eq!(tarn.subcommand("verify m typo").code, 1);
 }
 
 #[test]
@@ -202,30 +198,29 @@ fn continuous_rounds_show_a_fault_while_it_is_there() {
     let source = Kafka::shared();
     let (topic, size) = filled(source, 1, 10);
     let mut tarn = mirrored(source, &[(&topic, 1)]);
-    let shows = |verb: &str, text: &str| {
+    let shows = |line: &str, text: &str| {
         wait::until(SOON, text, || {
-            let said = tarn.mirrors_ok(&[verb, "--mirror", "m", "--json"]);
+            let said = tarn.subcommand_ok(line);
             said.contains(text).then_some(()).ok_or(said)
         });
     };
-    online(
-        &tarn.bootstrap(),
-        &["--continuous", "--interval", "200ms"],
-        0,
+    verify_continuously(&tarn, 1.0);
+    shows(
+        "status m --json",
+        "no difference in 1 partition; 10 batches",
     );
-    shows("--describe", "no difference in 1 partition; 10 batches");
     let fault = Fault::new(&tarn.partition_dir(&topic, 0), size, "checksum");
     let text = "differs at offset 500: the batch does not match its checksum (destination)";
-    shows("--describe", text);
-    shows("--describe", "1 of 1 partition differs");
-    shows("--history", text);
-    let said = tarn.mirrors(&["--verify", "--mirror", "m"]);
+    shows("status m --json", text);
+    shows("status m --json", "1 of 1 partition differs");
+    shows("history m --json", text);
+    let said = tarn.subcommand("verify m --full");
     println!("{}{}", said.stdout, said.stderr);
     assert!(said.code == 3 && said.stderr.contains(text), "{said:?}");
     assert_eq!(said.stderr.matches("baseOffset: 500 ").count(), 2);
     drop(fault);
-    shows("--describe", "no difference");
-    online(&tarn.bootstrap(), &["--continuous", "off"], 0);
+    shows("status m --json", "no difference");
+    tarn.subcommand_ok("config m --set mirror.verify.continuous=false");
     wait::until(SOON, "no result is on show", || {
         let said = tarn.mirrors(&["--describe"]).stderr;
         (!said.contains("verify of")).then_some(()).ok_or(said)
@@ -299,7 +294,7 @@ fn passes_need_rights_are_limited_and_hold_up_no_failover() {
             .call(2, &CreateAclsRequest::default().with_creations(vec![acl]))
             .unwrap();
         wait::until(SOON, "the caller is refused", || {
-            let said = tarn.mirrors(&["--verify", "--mirror", "m"]);
+            let said = tarn.subcommand("verify m --full");
             let is_whole = begin(0) != ErrorCode::NONE;
             let is_refused =
                 said.code == 1 && said.stderr.contains(right) && is_whole == (name == "m");

@@ -12,7 +12,7 @@ use tarn_tests::ports::free_port;
 use tarn_tests::tarn::{Tarn, run_mirror};
 use tarn_tests::wait;
 
-use super::{filled, offline, online};
+use super::{filled, offline, online, verify_continuously};
 use crate::fixture::{SOON, leave_open, mirrored, sample_topic, three_transactions, unique};
 use crate::quotas::metric;
 
@@ -138,7 +138,7 @@ fn compaction_on_either_side_is_no_difference_and_a_missed_tombstone_is_one() {
     let roots = [source.data_dir(), tarn.dir().join("data")];
     let roots = roots.each_ref().map(|it| it.to_str().unwrap());
     wait::until(SOON, "the directories have no difference", || {
-        let said = super::verify(&[&["--topic", &topic, "--offline"], &roots]);
+        let said = super::run(&[&["verify-dirs"], &roots, &[&topic]]);
         let is_told = said.code == 0 && said.stdout.contains("the second was failed over");
         is_told
             .then(|| print!("{}", said.stdout))
@@ -253,11 +253,9 @@ fn a_sample_does_not_clear_a_lost_key() {
                 .ok_or(status)
         })
     };
-    let continuous = ["--continuous", "--interval", "200ms"];
-    online(&bootstrap, &continuous, 0);
+    verify_continuously(&tarn, 1.0);
     await_status("1 of 1 partition differs");
-    let sampling = [&continuous[..], &["--sample", "99%"]].concat();
-    online(&bootstrap, &sampling, 0);
+    verify_continuously(&tarn, 0.99);
     let status = await_status("records in compacted batches");
     assert!(status.contains("1 of 1 partition differs"), "{status}");
     assert_check_fails();
@@ -309,7 +307,7 @@ fn passes_outlast_a_leader_on_either_side_and_a_dead_source_proves_nothing() {
     for id in middle.ids().filter(|id| *id != leader) {
         middle.node(id).kill();
     }
-    let all = online(&last.bootstrap(), &["--timeout", "500ms"], 1);
+    let all = online(&last.bootstrap(), &["--timeout", "2s"], 1);
     assert_eq!(
         json!([all["result"], all["batches"]]),
         json!(["INCOMPLETE", 0])

@@ -160,7 +160,7 @@ fn offsets_are_synced_and_shown_only_of_groups_that_may_be_described() {
     here.await_offset("team-a", 1);
     assert_eq!(here.sync("m")["SkippedGroups"], 1);
     assert_eq!(here.offset("payroll"), -1);
-    let table = tarn.mirrors_ok(&["--describe", "--groups"]);
+    let table = tarn.subcommand_ok("status --groups --full");
     assert!(
         table.contains("lacks DESCRIBE on it at the source"),
         "{table}"

@@ -374,7 +374,7 @@ fn history_and_loss_need_describe_and_only_brokers_write_them() {
         0
     );
     wait::until(LIMIT, "the history names who added", || {
-        let said = world.tool("ann", "mirrors --mirror m --history").stdout;
+        let said = world.tool("ann", "mirror history m --full").stdout;
         said.contains("add by User:ann").then_some(()).ok_or(said)
     });
 }
@@ -511,11 +511,18 @@ fn a_user_fails_over_her_own_topics_and_no_others() {
 
     let again = json!({"MirrorName": "m", "Topics": [{"TopicName": "team.a"}]});
     assert_eq!(world.code("AddTopicsToMirror", again), 0);
-    run("--stop --no-table --topics team[.].*");
+    let stopped = world.tool(
+        "ann",
+        "cluster-mirrors --mirror m --stop --topics team[.].*",
+    );
+    assert!(
+        stopped.code == 0 && !stopped.stderr.contains("pattern"),
+        "{stopped:?}"
+    );
     assert!(!run("--describe --config").contains("team"));
 }
 
-/// The same permissions by `kafka-acls.sh` and `tarn mirror-acls`, then as in docs/security.md.
+/// The same permissions by `kafka-acls.sh` and `tarn acl`, then as in docs/security.md.
 #[test]
 fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
     let world = World::new();
@@ -529,22 +536,22 @@ fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
         assert_eq!(output.code, 0, "{line}: {output:?}");
         output.stdout
     };
-    let of_mirror = "--allow-principal User:ann --cluster-mirror m \
-                     --operation Alter --operation DescribeConfigs";
-    let mirror_acls = |user, verb| world.tool(user, &format!("mirror-acls --{verb} {of_mirror}"));
+    let of_mirror = "--principal User:ann --mirror m --operation alter,describe-configs --yes";
+    let mirror_acls = |user, verb| world.tool(user, &format!("acl {verb} {of_mirror}"));
     let add = |topic: &str| world.tool("ann", &format!("mirrors --add --mirror m --topic {topic}"));
 
-    assert!(
-        mirror_acls("ann", "add")
-            .stderr
-            .contains("needs ALTER on the CLUSTER")
-    );
+    let to_list = "--principal User:ann --cluster --operation describe --yes";
+    let on_cluster = |verb| world.tool("super", &format!("acl {verb} {to_list}")).code;
+    assert_eq!(on_cluster("create"), 0);
+    let denied = mirror_acls("ann", "create").stderr;
+    assert!(denied.contains("needs ALTER on the CLUSTER"), "{denied}");
+    assert_eq!(on_cluster("delete"), 0);
     assert!(
         add("team-a")
             .stderr
             .contains("needs ALTER on CLUSTER_MIRROR \"m\"")
     );
-    assert_eq!(mirror_acls("super", "add").code, 0);
+    assert_eq!(mirror_acls("super", "create").code, 0);
     let of_topics = "--allow-principal User:ann --topic team- --resource-pattern-type prefixed \
                      --operation Read --operation AlterConfigs";
     kafka_acls(&format!("--add {of_topics}"));
@@ -557,16 +564,11 @@ fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
     );
     assert_eq!(listed.matches("principal=User:ann").count(), 2, "{listed}");
     assert_eq!(
-        world.tool("super", "mirror-acls --list").stdout,
+        world.tool("super", "acl list --mirror m").stdout,
         "ALLOW User:ann from * to ALTER CLUSTER_MIRROR:LITERAL:m\n\
          ALLOW User:ann from * to DESCRIBE_CONFIGS CLUSTER_MIRROR:LITERAL:m\n"
     );
-    assert_eq!(
-        world
-            .tool("super", "mirror-acls --list --cluster-mirror hidden")
-            .stdout,
-        ""
-    );
+    assert_eq!(world.tool("super", "acl list --mirror hidden").stdout, "");
 
     kafka_acls(&format!("--remove --force {of_topics}"));
     assert!(
@@ -575,10 +577,10 @@ fn kafka_acls_works_unchanged_beside_the_acls_of_mirrors() {
             .contains("needs ALTER_CONFIGS on TOPIC \"team-b\"")
     );
     assert_eq!(
-        [(); 2].map(|()| mirror_acls("super", "remove").code),
+        [(); 2].map(|()| mirror_acls("super", "delete").code),
         [0, 1]
     );
-    assert_eq!(world.tool("super", "mirror-acls --list").stdout, "");
+    assert_eq!(world.tool("super", "acl list --mirror m").stdout, "");
 
     let page = include_str!("../../../../docs/security.md");
     for command in page.lines().filter_map(|line| line.strip_prefix("tarn ")) {

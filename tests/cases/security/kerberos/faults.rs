@@ -240,7 +240,7 @@ fn a_kdc_that_hangs_delays_no_failover_and_no_other_mirror() {
     await_words(&tarn, "second", "cannot verify the Kerberos ticket");
     fs::rename(format!("{keytab}.away"), &keytab).unwrap();
     copies_after_a_restart(&mut source, &["second"]);
-    tarn.mirrors_ok(&["--verify", "--mirror", "second"]);
+    tarn.subcommand_ok("verify second");
     let began = Instant::now();
     tarn.mirrors_ok(&[
         "--remove", "--mirror", "first", "--topic", "first", "--wait",

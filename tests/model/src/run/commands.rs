@@ -131,7 +131,7 @@ impl Run<'_> {
         mirror: &str,
         topics: &str,
     ) -> Result<bool> {
-        let command = format!("--remove --consistent --no-table --topic {topics}");
+        let command = format!("--remove --consistent --topic {topics}");
         let attempt = |cluster: &Cluster<'_>| match cluster.tool_for(mirror, &command) {
             Err(error) if error.contains("failover is not possible") => Ok(Some(error)),
             result => result.map(|_| None),
@@ -169,8 +169,9 @@ impl Run<'_> {
 
     /// The failback to Apache Kafka rejects a Tarn cluster, and changes neither side.
     pub(super) fn fail_back_to_tarn(&mut self, side: Side) -> Result {
-        let command = format!("--failback --topic {TOPIC} --quiet-period 0s --resume-mirroring");
-        let attempt = |cluster: &Cluster<'_>| match cluster.tool_for(MIRROR, &command) {
+        let command =
+            format!("failback {MIRROR} {TOPIC} --quiet-period 0s --resume-mirroring --yes");
+        let attempt = |cluster: &Cluster<'_>| match cluster.subcommand(&command) {
             Err(error) if !error.contains("reverse mirror") => Err(error),
             result => Ok(result.ok()),
         };
@@ -219,7 +220,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// After `--promote` the side has all records and settings of its source.
+    /// After a promote the side has all records and settings of its source.
     fn switch_over(&mut self, side: Side) -> Result {
         self.take_over(side, self.state[side.other()].ledgers.clone());
         self.state[side].committed = self.state[side.other()].committed.clone();

@@ -19,7 +19,7 @@ const FAILED: i32 = 1;
 impl Run<'_> {
     /// An available side reports what the model knows to be wrong. Any other may also fail.
     pub(super) fn check_readiness(&mut self, side: Side) -> Result {
-        let check = |it: &Cluster<'_>| it.run_tool(MIRROR, "--check --json");
+        let check = |it: &Cluster<'_>| it.mirror(&format!("check {MIRROR} --json"));
         let first = check(self.cluster(side))?;
         if first.code != FAILED {
             let problems = problems(&first)?;

@@ -169,7 +169,8 @@ impl Run<'_> {
                     Err(format!("{found:?} of {} transfers", model.committed))
                 }
                 Some((output, before)) if is_following && before < model.committed => {
-                    let table = cluster.tool_for(TRANSFERS, "--describe --groups")?;
+                    let table =
+                        cluster.subcommand(&format!("status {TRANSFERS} --groups --full"))?;
                     let reason = format!("topic {} is paused", model.name(output));
                     let are_shown = GROUPS.iter().all(|group| {
                         let name = format!(" {} ", model.name(group));
@@ -200,7 +201,7 @@ impl Run<'_> {
             self.host.sleep(POLL_MAX);
         }
         if !consistent {
-            let command = "--remove --consistent=false --no-table";
+            let command = "--remove --consistent=false";
             self.move_topics(side, command, &topics, "STOPPED")?;
         }
         if let Some(node) = crash {
