@@ -62,8 +62,6 @@ pub struct VerifyOptions {
     pub timeout: Option<Duration>,
     /// Allow for compaction whatever `cleanup.policy` says.
     pub compacted: bool,
-    /// Whether a FAILED partition that lacks records makes the result incomplete. Lag does not.
-    pub rejects_failed: bool,
 }
 
 impl VerifyOptions {
@@ -132,9 +130,7 @@ impl Admin {
         let mut rows = self.describe(Some(mirror)).await?.rows;
         let chosen = topics.choose(rows.iter().map(|row| row.topic.as_str()), &self.events)?;
         rows.retain(|row| chosen.contains(&row.topic));
-        let failed = rows
-            .iter()
-            .filter(|it| options.rejects_failed && it.state == MirrorState::Failed);
+        let failed = rows.iter().filter(|it| it.state == MirrorState::Failed);
         let failed = BTreeSet::from_iter(failed.map(|it| (it.topic.clone(), it.partition)));
         let chosen = Vec::from_iter(chosen);
         let comparison = compare(self, &scope, rows);

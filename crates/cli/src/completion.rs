@@ -2,13 +2,13 @@
 //! mirror tools. Not here: the options; they come from the tables that the parsers use.
 
 use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 
-use crate::from_mm2::FromMm2Arguments;
-use crate::{Arguments, CliError, mirrors};
+use crate::{Arguments, CliError, ToolStyle, kip_scripts, tool_style_of};
 
 const PROGRAMS: [&str; 3] = ["tarn", "kafka-mirrors.sh", "kafka-cluster-mirrors.sh"];
 
@@ -24,14 +24,15 @@ pub(crate) struct CompletionArguments {
 
 /// Prints the script.
 pub(crate) fn main(arguments: &CompletionArguments) -> ExitCode {
-    let tool = |name| mirrors::for_completion(Command::new(name));
-    let mut command = match PROGRAMS[1..].iter().find(|it| **it == arguments.program) {
-        Some(name) => tool(*name),
+    let tool = |name, style| kip_scripts::for_completion(Command::new(name), style);
+    let mut command = match tool_style_of(Path::new(&arguments.program)) {
+        Some(ToolStyle::Mirrors) => tool(PROGRAMS[1], ToolStyle::Mirrors),
+        Some(ToolStyle::ClusterMirrors) => tool(PROGRAMS[2], ToolStyle::ClusterMirrors),
         None => Arguments::command()
-            .mut_subcommand("mirrors", |_| {
-                tool("mirrors").subcommand(FromMm2Arguments::command())
-            })
-            .mut_subcommand("cluster-mirrors", |_| tool("cluster-mirrors")),
+            .mut_subcommand("mirrors", |_| tool("mirrors", ToolStyle::Mirrors))
+            .mut_subcommand("cluster-mirrors", |_| {
+                tool("cluster-mirrors", ToolStyle::ClusterMirrors)
+            }),
     };
     let mut script = Vec::new();
     clap_complete::generate(
@@ -40,7 +41,7 @@ pub(crate) fn main(arguments: &CompletionArguments) -> ExitCode {
         &arguments.program,
         &mut script,
     );
-    mirrors::finish(
+    kip_scripts::finish(
         std::io::stdout()
             .write_all(&script)
             .map_err(CliError::failed),

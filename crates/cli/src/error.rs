@@ -5,7 +5,7 @@ use tarn_admin::{AdminError, ErrorKind};
 /// A failed command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CliError {
-    /// The command line of a script is wrong; its usage follows the message.
+    /// The command line of a script is wrong; the message ends with its usage.
     #[error("{0}")]
     Usage(String),
     /// Any other failure with exit code 1.

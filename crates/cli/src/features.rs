@@ -6,14 +6,13 @@ use std::process::ExitCode;
 
 use tarn_client::Handle;
 use tarn_server::storage::{FORMAT_LATEST, FORMAT_VERSION};
-use tarn_wire::Str;
 use tarn_wire::messages::update_features_request::FeatureUpdateKey;
 use tarn_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest};
+use tarn_wire::{ErrorCode, Str};
 
 use crate::console::name_cluster_of;
-use crate::mirror_acls::check;
 use crate::options::variable;
-use crate::{CliError, mirrors};
+use crate::{CliError, kip_scripts};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct FeaturesArguments {
@@ -63,7 +62,7 @@ pub(crate) fn main(arguments: &FeaturesArguments) -> ExitCode {
         clap::Error::raw(clap::error::ErrorKind::MissingRequiredArgument, message).exit();
     };
     let work = run(arguments, &bootstrap, config.as_deref());
-    mirrors::finish(crate::block_on(work).and_then(|outcome| outcome))
+    kip_scripts::finish(crate::block_on(work).and_then(|outcome| outcome))
 }
 
 async fn run(
@@ -92,6 +91,16 @@ async fn run(
         }
     };
     writeln!(std::io::stdout(), "{text}").map_err(CliError::failed)
+}
+
+/// The error of a response, if it has one.
+fn check(code: i16, text: Option<&str>) -> Result<(), CliError> {
+    let code = ErrorCode(code);
+    if code == ErrorCode::NONE {
+        return Ok(());
+    }
+    let text = text.unwrap_or(code.message());
+    Err(CliError::Failed(format!("{}: {text}", code.name())))
 }
 
 fn describe(features: &ApiVersionsResponse) -> String {

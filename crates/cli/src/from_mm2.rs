@@ -1,4 +1,4 @@
-//! `tarn mirrors from-mm2 FILE…`: makes a mirror's configuration of each flow in the properties of
+//! `tarn mirror from-mm2 FILE…`: makes a mirror's configuration of each flow in the properties of
 //! MirrorMaker 2, and says what has no counterpart (docs/choosing.md). It talks to no cluster.
 //!
 //! [`flows`] finds the keys that hold for each flow, [`convert`] translates them; both are pure.
@@ -13,14 +13,11 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use clap::Parser;
-
 use self::convert::Mirror;
 use crate::CliError;
 
 /// Convert MirrorMaker 2 configs into mirror configs.
-#[derive(Debug, Parser)]
-#[command(name = "from-mm2")]
+#[derive(Debug, clap::Args)]
 pub(crate) struct FromMm2Arguments {
     /// Properties of connect-mirror-maker.sh, configs of its connectors (properties or JSON), or
     /// Kubernetes resources.

@@ -89,7 +89,7 @@ mod tests {
             let parsed = command().try_get_matches_from(line.split_whitespace());
             assert!(parsed.is_ok(), "{line}");
         }
-        for name in ["mirrors", "cluster-mirrors", "mirror-acls"] {
+        for name in ["mirrors", "cluster-mirrors"] {
             assert!(!help.contains(&format!("\n  {name} ")), "{help}");
             let words = ["tarn", name, "--bootstrap-server", "b:9092", "--list"];
             command().try_get_matches_from(words).unwrap();

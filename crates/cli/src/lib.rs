@@ -2,8 +2,8 @@
 //!
 //! It owns command lines, printed text, exit codes and signals. It uses the server crate to run a
 //! broker. The mirror workflows are in the admin crate, which has two front ends here: `mirror` for
-//! `tarn mirror` and `mirrors` for the scripts. Both print through `render`. `administration` has
-//! the commands for users, ACLs, topics, groups and the cluster.
+//! `tarn mirror` and `kip_scripts` for the scripts. Both print through `render`. `administration`
+//! has the commands for users, ACLs, topics, groups and the cluster.
 //!
 //! Invariants: results on standard output, everything else on standard error; exit 0 only when all
 //! that was asked was done.
@@ -20,11 +20,10 @@ mod error;
 mod features;
 mod from_mm2;
 mod help;
+mod kip_scripts;
 mod literals;
 mod logging;
 mod mirror;
-mod mirror_acls;
-mod mirrors;
 mod node_config;
 mod options;
 mod properties;
@@ -45,7 +44,7 @@ use std::time::Duration;
 use clap::{FromArgMatches, Parser, Subcommand};
 
 use error::CliError;
-use mirrors::{CalledAs, ToolStyle};
+use kip_scripts::{CalledAs, ToolStyle};
 
 /// The Kafka release whose tools and protocol this program follows; the mirror tools print it.
 const KAFKA_VERSION: &str = "4.3.1";
@@ -92,9 +91,6 @@ enum Command {
     /// Manage mirrors with the flags of kafka-cluster-mirrors.sh.
     #[command(disable_help_flag = true, hide = true)]
     ClusterMirrors(ToolArguments),
-    /// Add, remove and list ACLs on mirrors, which kafka-acls.sh does not support.
-    #[command(hide = true)]
-    MirrorAcls(mirror_acls::MirrorAclsArguments),
     /// Run a demo: an embedded source and destination, a mirror and a live producer.
     Demo(demo::DemoArguments),
     /// Print the script for shell completion: source <(tarn completion bash).
@@ -118,7 +114,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         .first()
         .and_then(|name| tool_style_of(Path::new(name)))
     {
-        return mirrors::main(style, CalledAs::Script, text(&arguments[1..]));
+        return kip_scripts::main(style, CalledAs::Script, text(&arguments[1..]));
     }
     let matches = help::command().try_get_matches_from(&arguments);
     let command = match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
@@ -135,14 +131,13 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         Command::Storage(c) => storage::main(c),
         Command::Features(a) => features::main(&a),
         Command::Mirrors(a) => {
-            mirrors::main(ToolStyle::Mirrors, CalledAs::Tarn, text(&a.arguments))
+            kip_scripts::main(ToolStyle::Mirrors, CalledAs::Tarn, text(&a.arguments))
         }
-        Command::ClusterMirrors(a) => mirrors::main(
+        Command::ClusterMirrors(a) => kip_scripts::main(
             ToolStyle::ClusterMirrors,
             CalledAs::Tarn,
             text(&a.arguments),
         ),
-        Command::MirrorAcls(a) => mirror_acls::main(&a),
         Command::Demo(a) => demo::main(&a),
         Command::Completion(a) => completion::main(&a),
     }
@@ -157,7 +152,7 @@ fn has_mirror_exit_codes(command: &OsString) -> bool {
 
 /// Runs `tarn mirrors` on the caller's runtime, as the simulator does.
 pub async fn run_mirrors(arguments: Vec<String>) -> ExitCode {
-    mirrors::finish(mirrors::run_line(ToolStyle::Mirrors, &arguments).await)
+    kip_scripts::finish(kip_scripts::run_line(ToolStyle::Mirrors, &arguments).await)
 }
 
 /// Runs `tarn mirror` on the caller's runtime, as the simulator does.

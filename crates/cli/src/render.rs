@@ -1,5 +1,5 @@
 //! The admin reports as text, for both mirror front ends. Kafka's fixed-width tables are in
-//! `mirrors::report`.
+//! `kip_scripts::report`.
 
 pub(crate) mod apply;
 pub(crate) mod check;
@@ -19,5 +19,5 @@ pub(crate) use recovery::{
     brief_phase, drills, late_ranges, phase, truncation_preview, truncations, verify,
     verify_summary,
 };
-pub(crate) use status::{group_notes, groups, lag_records, status};
+pub(crate) use status::{group_notes, groups, status};
 pub(crate) use table::{Layout, number, or_dash, table};

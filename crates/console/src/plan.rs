@@ -211,7 +211,6 @@ impl Plan {
             Work::Unfence(topics) => drop(admin.unfence(mirror, topics).await?),
             Work::Verify(topics) => {
                 let options = VerifyOptions {
-                    rejects_failed: true,
                     ..VerifyOptions::default()
                 };
                 let verify = admin.verify(mirror, topics, &options);

@@ -18,7 +18,7 @@ const INDIRECT: &str = "cases/administration/indirect-options.list";
 /// The commands whose changes name their cluster and their effects.
 const ANNOUNCING: [&str; 6] = ["mirror", "user", "acl", "topic", "group", "cluster"];
 /// The commands that `tarn --help` does not list.
-const HIDDEN: [&str; 3] = ["mirrors", "cluster-mirrors", "mirror-acls"];
+const HIDDEN: [&str; 2] = ["mirrors", "cluster-mirrors"];
 
 /// Each subcommand below `command` with each of its options, except those that it inherits.
 fn documented(command: &[&str], inherited: &BTreeSet<&str>) -> Vec<(String, String)> {

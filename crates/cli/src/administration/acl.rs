@@ -13,7 +13,6 @@ use tarn_security::acl::{Acl, AclFields, AclResourceType, Operation, PatternType
 use super::session::{Change, DELETE, Session, unasked, usage};
 use crate::error::CliError;
 use crate::literals::{self, Lookalike};
-use crate::mirror_acls::one_of;
 use crate::options::Confirm;
 
 const LOCKOUT: &str = "If allow.everyone.if.no.acl.found is true, these ACLs lock out every client \
@@ -52,7 +51,7 @@ pub(crate) struct Acls {
     principal: Vec<String>,
     /// Such as read,describe or all.
     #[arg(long, required_unless_present = "for_mirror", value_delimiter = ',')]
-    #[arg(value_parser = |text: &str| one_of(Operation::VALUES, &text.replace('-', "_")))]
+    #[arg(value_parser = operation)]
     operation: Vec<Operation>,
     #[command(flatten)]
     resources: Resources,
@@ -87,6 +86,16 @@ pub(crate) struct Resources {
     /// The cluster.
     #[arg(long)]
     cluster: bool,
+}
+
+/// `AlterConfigs`, `alter-configs` and `ALTER_CONFIGS` are the same.
+fn operation(text: &str) -> Result<Operation, String> {
+    let bare = |name: &str| name.replace(['_', '-'], "").to_uppercase();
+    let names = Vec::from_iter(Operation::VALUES.iter().map(ToString::to_string));
+    let found = names.iter().position(|name| bare(name) == bare(text));
+    found
+        .map(|at| Operation::VALUES[at])
+        .ok_or_else(|| format!("use one of {}", names.join(", ")))
 }
 
 impl Resources {

@@ -45,7 +45,6 @@ impl Session<'_> {
             bytes_per_second: it.rate,
             timeout: self.timeout,
             compacted: it.compacted,
-            rejects_failed: true,
         };
         let topics = it.topics.resolve()?;
         self.admin.await_first_records(&it.mirror, &topics).await?;

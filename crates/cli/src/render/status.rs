@@ -10,7 +10,7 @@ use tarn_mirror_model::words::count;
 use super::table::{Layout, number, or_dash, table};
 
 /// A lag that is unknown is never shown as a plain number.
-pub(crate) fn lag_records(lag: &Lag) -> String {
+fn lag_records(lag: &Lag) -> String {
     match (lag.records, lag.records_at_least) {
         (None, at_least @ 1..) => format!(">={at_least}"),
         (records, _) => number(records),

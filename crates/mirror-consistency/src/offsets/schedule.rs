@@ -104,7 +104,7 @@ impl Told {
             let count = new.len();
             round.record(format!(
                 "groups newly skipped: {count}, the first because {why}; see tarn mirror status \
-                 --groups, or --describe --groups"
+                 --groups"
             ));
         }
         self.skipped = summary.skipped;

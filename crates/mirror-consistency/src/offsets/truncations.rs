@@ -108,8 +108,8 @@ impl Truncations {
             if !in_doubt.is_empty() {
                 round.record(format!(
                     "{} continued before all group coordinators had responded: a \
-                     group that had consumed truncated records (tarn mirror truncated list, or \
-                     --cut list) may skip records; reset its offsets",
+                     group that had consumed truncated records (tarn mirror truncated list) \
+                     may skip records; reset its offsets",
                     words::count(in_doubt.len(), "partition")
                 ));
             }

@@ -114,7 +114,7 @@ fn led_here(
         partition.ok_or_else(|| elsewhere("its leader on the destination has changed"))?;
     if verifier.broker.replicas.needs_repair(&partition) {
         return Err(NoCopy::NotYet(
-            "it is waiting for repair; see tarn mirror status, or --describe --notices".into(),
+            "it is waiting for repair; see tarn mirror status".into(),
         ));
     }
     let of_mirror = MirrorPartition {

@@ -258,7 +258,7 @@ pub(crate) fn by_content(local: &LocalLog, lookup: &Lookup, common: CommonPrefix
     }
     Decision::Refuse(needs_consent(&format!(
         "the source does not have offsets {offset} to {}, which would be truncated (and saved; \
-         see tarn mirror truncated, or --cut)",
+         see tarn mirror truncated)",
         end - 1
     )))
 }

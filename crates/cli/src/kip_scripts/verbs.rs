@@ -4,14 +4,14 @@
 use serde_json::json;
 use tarn_admin::{
     Action, Admin, AdminError, ChangeReport, ConfigChange, Description, FailoverOverrides,
-    MirrorState, PhaseReport, TopicChange, TopicResult,
+    MirrorState, TopicChange, TopicResult, Topics,
 };
 use tarn_mirror_model::config::{TOPICS_EXCLUDE, TOPICS_INCLUDE};
 use tarn_types::now_ms;
 
 use super::options::{Options, Verb};
 use super::tool_style::ToolStyle;
-use super::{check, consistent, failback, lag, query_selected, recovery, report, verify};
+use super::{consistent, report};
 use crate::render::{self, Layout};
 use crate::{CliError, properties, terminal};
 
@@ -22,12 +22,14 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
     let file = options.mirror_config.as_deref();
     let config = file.map(properties::mirror_config);
     let mut config = config.transpose()?.unwrap_or_default();
-    let admin = &connect(style, options, &security).await?;
+    // No verb of the scripts has phases.
+    let (revision, events) = (style.revision(options.verb), terminal::events(drop));
+    let admin = &Admin::connect(&options.bootstrap, &security, revision, events).await?;
     let mirror = options.mirror.as_deref().unwrap_or_default();
     if options.verb == Verb::Remove {
         let overrides = FailoverOverrides {
-            consistent: options.own.boolean("consistent"),
-            fence: options.own.boolean("fence"),
+            consistent: options.consistent,
+            fence: options.fence,
             offset_gap: None,
         };
         let change = admin.failover_change(mirror, options.selected(), overrides);
@@ -68,78 +70,46 @@ pub(crate) async fn run(style: ToolStyle, options: &Options) -> Result<(), CliEr
             admin.delete_mirror(mirror).await?;
             println!("Deleted mirror {mirror}");
         }
-        Verb::Verify => verify::run(options, admin, mirror).await?,
-        Verb::Promote => recovery::promote(options, admin, mirror).await?,
-        Verb::Check => check::run(options, admin, mirror).await?,
-        Verb::Failback => failback::run(options, admin, mirror).await?,
-        Verb::Drill => recovery::drill(options, admin, mirror).await?,
-        Verb::History => recovery::history(options, admin, mirror).await?,
-        Verb::Cut => recovery::truncated(options, admin).await?,
         Verb::List => match admin.list(options.mirror.as_deref()).await? {
             rows if options.json => println!("{}", json!(rows)),
             rows => print!("{}", report::list_table(style, &rows)),
         },
-        _ if options.own.has("groups") => describe_groups(options, admin).await?,
         _ if options.config => describe_config(options, admin).await?,
         _ => describe(style, options, admin).await?,
     }
     Ok(())
 }
 
-async fn connect(
-    style: ToolStyle,
-    options: &Options,
-    security: &tarn_security::ClientSecurity,
-) -> Result<Admin, CliError> {
-    let json = options.json;
-    let events = terminal::events(move |phase| print_phase(&phase, json));
-    let connect = Admin::connect(
-        &options.bootstrap,
-        security,
-        style.revision(options.verb),
-        events,
-    );
-    Ok(crate::logging::connecting(&options.bootstrap, security, connect).await?)
-}
-
-fn print_phase(phase: &PhaseReport, json: bool) {
-    match json {
-        true => {
-            let text = phase.figures.text(Layout::Script.wording());
-            println!(
-                "{}",
-                json!(PhaseReport {
-                    text,
-                    ..phase.clone()
-                })
-            );
-        }
-        false => println!("{}", render::phase(phase, Layout::Script)),
-    }
-    eprint!("{}", render::late_ranges(phase));
+/// A pattern without a match is left out with a warning, because nothing is changed.
+async fn describe_selected(options: &Options, admin: &Admin) -> Result<Description, AdminError> {
+    let mirror = options.mirror.as_deref();
+    let unmatched = match admin.describe_topics(mirror, &options.selected()).await {
+        Err(AdminError::NoMatch(unmatched)) => unmatched,
+        outcome => return outcome,
+    };
+    let mut patterns = options.topics.clone();
+    patterns.retain(|pattern| !unmatched.contains(pattern));
+    eprintln!("Warning: {}", AdminError::NoMatch(unmatched));
+    admin
+        .describe_topics(mirror, &Topics::Patterns(patterns))
+        .await
 }
 
 async fn describe(style: ToolStyle, options: &Options, admin: &Admin) -> Result<(), CliError> {
-    let mirror = options.mirror.as_deref();
-    let query = |topics| async move { admin.describe_topics(mirror, &topics).await };
     let Description {
         mut rows,
         notices,
         unreachable_brokers,
         ..
-    } = query_selected(options, query).await?;
-    let all_notices = options.own.has("notices");
+    } = describe_selected(options, admin).await?;
     let problems = [
         report::stalled_lines(&rows, now_ms()),
-        report::notice_lines(if all_notices { &[] } else { &notices }, &rows),
+        report::notice_lines(&notices, &rows),
     ];
     if options.failed {
         rows.retain(|r| r.state == MirrorState::Failed);
     }
     let text = match (options.json, options.failed) {
-        (json, _) if all_notices => report::notices_report(&notices, json),
-        (true, _) if options.own.has("lag") => lag::lag_json(&rows),
-        (false, _) if options.own.has("lag") => lag::lag_table(&rows),
         (true, _) => report::describe_json(style, &rows, &notices),
         (false, true) => report::failed_table(&rows, admin.retry_attempts_max().await),
         (false, false) => report::describe_table(style, &rows),
@@ -152,22 +122,6 @@ async fn describe(style: ToolStyle, options: &Options, admin: &Admin) -> Result<
         .is_empty()
         .then_some(())
         .ok_or(CliError::Partly)
-}
-
-async fn describe_groups(options: &Options, admin: &Admin) -> Result<(), CliError> {
-    let mirror = options.mirror.as_deref();
-    let query = |topics| async move { admin.groups(mirror, &topics).await };
-    let mirrors = query_selected(options, query).await?;
-    if options.json {
-        println!("{:#}", json!(mirrors));
-    } else {
-        print!("{}", render::groups(&mirrors, Layout::Script));
-        eprint!(
-            "{}",
-            String::from_iter(mirrors.iter().map(render::group_notes))
-        );
-    }
-    Ok(())
 }
 
 async fn describe_config(options: &Options, admin: &Admin) -> Result<(), CliError> {
@@ -223,7 +177,7 @@ async fn change_topics(
     if !is_failover && !store_patterns && options.topics.len() > 1 {
         admin.check_patterns(change).await?;
     }
-    let reports_loss = options.json || (admin.is_tarn() && !options.own.has("no-table"));
+    let reports_loss = options.json || admin.is_tarn();
     let reads_loss = reports_loss && !options.dry_run;
     let before = admin.before_change(change, options.wait, reads_loss).await;
     let results = admin.change_topics(change).await?;
@@ -259,7 +213,7 @@ async fn change_topics(
 fn print_cost(mirror: &str, report: &ChangeReport) {
     eprint!("{}", render::failover::cost(report, false, Layout::Script));
     if report.loss.as_ref().is_some_and(|loss| loss.is_partial) {
-        eprintln!("The final table of this failover will be in --history --mirror {mirror}");
+        eprintln!("For the final report: tarn mirror history {mirror} --kind failover");
     }
     eprint!("{}", render::failover::next_steps(report));
 }

@@ -5,17 +5,13 @@
 //! two tools (`tool_style`).
 
 mod applicable;
-pub(crate) mod own;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use tarn_admin::{Action, Topics, check_pattern, comma_list};
 
 use crate::CliError;
-
-use self::own::OwnOptions;
 
 use super::tool_style::ToolStyle;
 
@@ -35,13 +31,6 @@ pub(crate) enum Verb {
     Recover,
     List,
     Describe,
-    Verify,
-    Promote,
-    Drill,
-    History,
-    Cut,
-    Check,
-    Failback,
 }
 
 impl Verb {
@@ -58,13 +47,6 @@ impl Verb {
             Verb::Recover => "recover",
             Verb::List => "list",
             Verb::Describe => "describe",
-            Verb::Verify => "verify",
-            Verb::Promote => "promote",
-            Verb::Drill => "drill",
-            Verb::History => "history",
-            Verb::Cut => "cut",
-            Verb::Check => "check",
-            Verb::Failback => "failback",
         }
     }
 
@@ -78,19 +60,6 @@ impl Verb {
             Verb::Recover => Some(Action::Recover),
             _ => None,
         }
-    }
-
-    fn takes_topics(self) -> bool {
-        self.action().is_some()
-    }
-
-    /// Whether only Tarn has the verb. These limit their own waits.
-    pub(crate) fn is_own(self) -> bool {
-        use Verb::{Check, Cut, Drill, Failback, History, Promote, Verify};
-        matches!(
-            self,
-            Verify | Promote | Drill | History | Cut | Check | Failback
-        )
     }
 }
 
@@ -146,10 +115,10 @@ pub(crate) struct Options {
     pub(crate) add_config: Vec<(String, String)>,
     /// `--delete-config`: keys to reset.
     pub(crate) delete_config: Vec<String>,
-    /// `--verbose`: the chain of causes under an error.
-    pub(crate) verbose: bool,
-    /// The options that belong to single verbs of Tarn.
-    pub(crate) own: OwnOptions,
+    /// `--consistent`.
+    pub(crate) consistent: Option<bool>,
+    /// `--fence`.
+    pub(crate) fence: Option<bool>,
     /// A line for each option that was given and is ignored.
     pub(crate) warnings: Vec<String>,
 }
@@ -164,121 +133,124 @@ impl Options {
     }
 }
 
-/// Options that take a value, and whether they may repeat.
-const VALUED: [(&str, bool); 11] = [
-    ("bootstrap-server", false),
-    ("command-config", false),
-    ("mirror-config", false),
-    ("mirror", false),
-    ("topic", true),
-    ("topics", true),
-    ("exclude", true),
-    ("replication-factor", false),
-    ("timeout-ms", false),
-    ("add-config", true),
-    ("delete-config", true),
-];
-
-/// Options that take no value.
-const FLAGS: [&str; 9] = [
-    "json",
-    "failed",
-    "config",
-    "wait",
-    "dry-run",
-    "all-topics",
-    "allow-unreachable",
-    "verbose",
-    "help",
-];
-
-/// Options that name the verb, each verb with its names in both tools.
-const VERBS: [(&str, Verb); 19] = [
-    ("create", Verb::Create),
-    ("alter", Verb::Alter),
-    ("add", Verb::Add),
-    ("start", Verb::Add),
-    ("remove", Verb::Remove),
-    ("stop", Verb::Remove),
-    ("delete", Verb::Delete),
-    ("pause", Verb::Pause),
-    ("resume", Verb::Resume),
-    ("recover", Verb::Recover),
-    ("list", Verb::List),
-    ("describe", Verb::Describe),
-    ("verify", Verb::Verify),
-    ("promote", Verb::Promote),
-    ("drill", Verb::Drill),
-    ("history", Verb::History),
-    ("cut", Verb::Cut),
-    ("check", Verb::Check),
-    ("failback", Verb::Failback),
-];
-
-/// Whether the argument is a known option. Names of topics and mirrors can begin with `--` too.
-fn is_option(argument: &str) -> bool {
-    let name = argument.split_once('=').map_or(argument, |(name, _)| name);
-    let mut known = (FLAGS.into_iter().chain(["version"]))
-        .chain(VALUED.map(|(name, _)| name))
-        .chain(VERBS.map(|(name, _)| name))
-        .chain(own::OWN.iter().map(|(name, ..)| *name));
-    known.any(|option| name.strip_prefix("--") == Some(option))
+/// What follows the name of an option.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Verb(Verb),
+    Flag,
+    /// `true` or `false`. Nothing stands for `true`.
+    Boolean,
+    Value,
+    /// A value, and the option can be repeated.
+    Values,
 }
 
-/// The command line as it was given, before any check.
-#[derive(Debug, Default)]
+type Table = &'static [(&'static str, Kind)];
+
+/// The options of both tools. `options/usage.txt` describes them.
+const SHARED: Table = &[
+    ("create", Kind::Verb(Verb::Create)),
+    ("alter", Kind::Verb(Verb::Alter)),
+    ("delete", Kind::Verb(Verb::Delete)),
+    ("pause", Kind::Verb(Verb::Pause)),
+    ("resume", Kind::Verb(Verb::Resume)),
+    ("recover", Kind::Verb(Verb::Recover)),
+    ("list", Kind::Verb(Verb::List)),
+    ("describe", Kind::Verb(Verb::Describe)),
+    ("bootstrap-server", Kind::Value),
+    ("command-config", Kind::Value),
+    ("mirror-config", Kind::Value),
+    ("mirror", Kind::Value),
+    ("timeout-ms", Kind::Value),
+    ("add-config", Kind::Values),
+    ("delete-config", Kind::Values),
+    ("consistent", Kind::Boolean),
+    ("fence", Kind::Boolean),
+    ("json", Kind::Flag),
+    ("failed", Kind::Flag),
+    ("config", Kind::Flag),
+    ("wait", Kind::Flag),
+    ("dry-run", Kind::Flag),
+    ("all-topics", Kind::Flag),
+    ("allow-unreachable", Kind::Flag),
+    ("help", Kind::Flag),
+    ("version", Kind::Flag),
+];
+const OF_MIRRORS: Table = &[
+    ("add", Kind::Verb(Verb::Add)),
+    ("remove", Kind::Verb(Verb::Remove)),
+    ("topic", Kind::Values),
+    ("replication-factor", Kind::Value),
+];
+const OF_CLUSTER_MIRRORS: Table = &[
+    ("start", Kind::Verb(Verb::Add)),
+    ("stop", Kind::Verb(Verb::Remove)),
+    ("topics", Kind::Values),
+    ("exclude", Kind::Values),
+];
+const BOOLEANS: [&str; 2] = ["true", "false"];
+
+fn options_of(style: ToolStyle) -> impl Iterator<Item = (&'static str, Kind)> {
+    let own = match style {
+        ToolStyle::Mirrors => OF_MIRRORS,
+        ToolStyle::ClusterMirrors => OF_CLUSTER_MIRRORS,
+    };
+    SHARED.iter().chain(own).copied()
+}
+
+/// The option of this tool that an argument names, if any.
+fn option(style: ToolStyle, argument: &str) -> Option<(&'static str, Kind)> {
+    let name = argument.strip_prefix("--")?.split('=').next()?;
+    options_of(style).find(|option| option.0 == name)
+}
+
+/// This tool's option for a verb.
+fn verb_name(style: ToolStyle, verb: Verb) -> &'static str {
+    let found = options_of(style).find(|option| option.1 == Kind::Verb(verb));
+    found.map_or(verb.word(), |option| option.0)
+}
+
+/// The command line as it was given, before any check. A flag has an empty value.
+#[derive(Debug)]
 struct Given {
-    verbs: Vec<&'static str>,
-    flags: Vec<&'static str>,
+    style: ToolStyle,
     values: Vec<(&'static str, String)>,
-    own: OwnOptions,
-    version: bool,
 }
 
 impl Given {
     /// Reads the options; an unknown one, a missing value and a repeated value are errors.
-    fn scan(arguments: &[String]) -> Result<Self, CliError> {
-        let mut given = Given::default();
-        let mut rest = arguments.iter().peekable();
+    fn scan(style: ToolStyle, arguments: &[String]) -> Result<Self, CliError> {
+        let values = Vec::new();
+        let mut given = Given { style, values };
+        let mut rest = arguments.iter().map(String::as_str).peekable();
         while let Some(argument) = rest.next() {
-            let Some(option) = argument.strip_prefix("--") else {
-                return Err(CliError::failed(format!(
-                    "{} is not a recognized option",
-                    argument.trim_start_matches('-')
-                )));
+            let (word, inline) = match argument.split_once('=') {
+                Some((word, value)) => (word, Some(value)),
+                None => (argument, None),
             };
-            let (name, inline) = match option.split_once('=') {
-                Some((name, value)) => (name, Some(value.to_owned())),
-                None => (option, None),
-            };
-            if given.own.take(name, inline.as_deref(), &mut rest)? {
-                let verb = VERBS.iter().find(|(n, _)| *n == name);
-                given.verbs.extend(verb.map(|(name, _)| *name));
-            } else if let Some((name, repeats)) = VALUED.iter().find(|(n, _)| *n == name) {
-                // After an empty shell variable, the next option must not become the value.
-                let value = inline.or_else(|| rest.next_if(|next| !is_option(next)).cloned());
-                let value = value.ok_or_else(|| {
-                    CliError::failed(format!("Option {name} requires an argument"))
-                })?;
-                if !repeats && given.value(name).is_some() {
-                    return Err(CliError::failed(format!(
-                        "Found multiple arguments for option {name}, but you asked for only one"
-                    )));
+            let word = word.trim_start_matches('-');
+            let unknown = || CliError::Failed(format!("{word} is not a recognized option"));
+            let invalid = |what| CliError::Failed(format!("Option {word} {what}"));
+            let (name, kind) = option(style, argument).ok_or_else(unknown)?;
+            // After an empty shell variable, the next option must not become the value. But the
+            // names of topics and mirrors can begin with `--` too.
+            let mut value = || inline.or_else(|| rest.next_if(|it| option(style, it).is_none()));
+            let value = match kind {
+                Kind::Verb(_) | Kind::Flag if inline.is_some() => return Err(unknown()),
+                Kind::Verb(_) | Kind::Flag => "",
+                Kind::Boolean => Some(value().unwrap_or("true"))
+                    .filter(|value| BOOLEANS.contains(value))
+                    .ok_or_else(|| invalid("takes one of true, false"))?,
+                Kind::Value | Kind::Values => {
+                    value().ok_or_else(|| invalid("requires an argument"))?
                 }
-                given.values.push((name, value));
-            } else if inline.is_none() && name == "version" {
-                given.version = true;
-            } else if let Some((name, _)) =
-                VERBS.iter().find(|(n, _)| inline.is_none() && *n == name)
-            {
-                given.verbs.push(name);
-            } else if let Some(name) = FLAGS.iter().find(|n| inline.is_none() && **n == name) {
-                given.flags.push(name);
-            } else {
+            };
+            if matches!(kind, Kind::Value | Kind::Boolean) && given.has(name) {
                 return Err(CliError::failed(format!(
-                    "{name} is not a recognized option"
+                    "Found multiple arguments for option {name}, but you asked for only one"
                 )));
             }
+            given.values.push((name, value.to_owned()));
         }
         Ok(given)
     }
@@ -297,38 +269,34 @@ impl Given {
             .map(|(_, v)| v.as_str())
     }
 
-    fn has(&self, flag: &str) -> bool {
-        self.flags.contains(&flag)
-    }
-
-    /// Whether the option was given, whatever its kind.
-    fn contains(&self, name: &str) -> bool {
-        self.has(name)
-            || self.value(name).is_some()
-            || self.own.iter().any(|(option, _)| option == name)
+    fn has(&self, name: &str) -> bool {
+        self.value(name).is_some()
     }
 
     /// Returns whether the option was given.
     fn remove(&mut self, name: &str) -> bool {
-        let was_given = self.contains(name);
-        self.flags.retain(|flag| *flag != name);
+        let was_given = self.has(name);
         self.values.retain(|(option, _)| *option != name);
-        self.own.remove(name);
         was_given
     }
 
-    fn verb(&self, style: ToolStyle) -> Result<Verb, CliError> {
-        let mut verbs: Vec<Verb> = self
-            .verbs
-            .iter()
-            .filter_map(|given| VERBS.iter().find(|(n, _)| n == given).map(|(_, v)| *v))
-            .collect();
-        verbs.dedup();
-        match verbs.as_slice() {
-            [one] => Ok(*one),
-            _ => Err(CliError::Usage(style.one_action().into())),
+    fn verb(&self) -> Result<Verb, CliError> {
+        let given = options_of(self.style).filter(|option| self.has(option.0));
+        let verbs = given.filter(|option| matches!(option.1, Kind::Verb(_)));
+        match Vec::from_iter(verbs)[..] {
+            [(_, Kind::Verb(verb))] => Ok(verb),
+            _ => Err(one_action(self.style)),
         }
     }
+}
+
+/// The error for a command line with no verb, or with several.
+pub(super) fn one_action(style: ToolStyle) -> CliError {
+    CliError::Usage(format!(
+        "{}\n{}",
+        style.one_action(),
+        usage(style).trim_end()
+    ))
 }
 
 /// Parses and checks a command line (without the program name).
@@ -340,30 +308,27 @@ pub(crate) fn parse(style: ToolStyle, arguments: &[String]) -> Result<Parsed, Cl
     if arguments.is_empty() {
         return Ok(Parsed::Nothing);
     }
-    let mut given = Given::scan(arguments)?;
+    let mut given = Given::scan(style, arguments)?;
     if given.has("help") {
         return Ok(Parsed::Help);
     }
-    if given.version {
+    if given.has("version") {
         return Ok(Parsed::Version);
     }
-    let verb = given.verb(style)?;
-    given.own.check(verb)?;
-    // Two directories are compared without a cluster.
-    if !given.own.has("offline") {
-        check(style, verb, &given)?;
-    }
+    let verb = given.verb()?;
+    check(verb, &given)?;
+    check_extensions(verb, &given)?;
     let warnings = applicable::remove_ignored(verb, &mut given)?;
     Ok(Parsed::Run(Box::new(build(verb, &given, warnings)?)))
 }
 
-/// The checks of Kafka's tools in their order, then those of the options that only Tarn has.
-fn check(style: ToolStyle, verb: Verb, given: &Given) -> Result<(), CliError> {
-    let has = |name: &str| given.value(name).is_some();
+/// The checks of Kafka's tools, in their order.
+fn check(verb: Verb, given: &Given) -> Result<(), CliError> {
+    let has = |name: &str| given.has(name);
     if !has("bootstrap-server") {
         return Err(CliError::failed("--bootstrap-server must be specified"));
     }
-    if !has("mirror") && !matches!(verb, Verb::List | Verb::Describe | Verb::Cut) {
+    if !has("mirror") && !matches!(verb, Verb::List | Verb::Describe) {
         return Err(CliError::failed("--mirror must be specified"));
     }
     if verb == Verb::Create && !has("mirror-config") {
@@ -378,18 +343,15 @@ fn check(style: ToolStyle, verb: Verb, given: &Given) -> Result<(), CliError> {
     }
     let all_topics = given.has("all-topics");
     let named = has("topic") || has("topics");
-    if verb == Verb::Failback && !named && !all_topics {
-        return Err(CliError::failed("--failback needs --topic or --all-topics"));
-    }
-    let needs_topics = verb.takes_topics() && verb != Verb::Recover;
+    let needs_topics = verb.action().is_some() && verb != Verb::Recover;
     if needs_topics && !named && (verb == Verb::Add || !all_topics) {
-        return Err(CliError::failed(style.topics_missing(verb)));
+        return Err(CliError::failed(given.style.topics_missing(verb)));
     }
     if has("exclude") && verb != Verb::Add {
         return Err(CliError::failed("--exclude is only valid with --start"));
     }
     let previews = given.has("dry-run") && matches!(verb, Verb::Add | Verb::Remove);
-    let reports = previews || verb.is_own() || matches!(verb, Verb::List | Verb::Describe);
+    let reports = previews || matches!(verb, Verb::List | Verb::Describe);
     if given.has("json") && !reports {
         return Err(CliError::failed(
             "--json is only supported for describing mirrors",
@@ -400,28 +362,35 @@ fn check(style: ToolStyle, verb: Verb, given: &Given) -> Result<(), CliError> {
             "--failed is only supported for describing mirrors",
         ));
     }
+    Ok(())
+}
+
+/// The checks of the options that only Tarn has.
+fn check_extensions(verb: Verb, given: &Given) -> Result<(), CliError> {
     if given.has("config") && (verb != Verb::Describe || given.has("failed")) {
         return Err(CliError::failed(
             "--config is only valid with --describe, and not with --failed",
         ));
     }
-    if all_topics && !verb.is_own() && (verb == Verb::Add || !verb.takes_topics()) {
-        return Err(CliError::failed(
-            "--all-topics is only valid with --remove, --pause, or --resume",
-        ));
+    for (name, verbs) in [
+        ("consistent", &[Verb::Remove][..]),
+        ("fence", &[Verb::Remove]),
+        ("all-topics", &applicable::CHANGES[1..]),
+        ("wait", applicable::CHANGES),
+        ("dry-run", applicable::CHANGES),
+    ] {
+        if given.has(name) && !verbs.contains(&verb) {
+            let verbs = Vec::from_iter(verbs.iter().map(|verb| verb_name(given.style, *verb)));
+            let verbs = verbs.join(" or --");
+            return Err(CliError::Failed(format!(
+                "--{name} is only valid with --{verbs}"
+            )));
+        }
     }
-    if all_topics && named {
+    if given.has("all-topics") && (given.has("topic") || given.has("topics")) {
         return Err(CliError::failed(
             "--all-topics cannot be combined with --topic or --topics",
         ));
-    }
-    for flag in ["wait", "dry-run"] {
-        let previews_failback = flag == "dry-run" && verb == Verb::Failback;
-        if given.has(flag) && !verb.takes_topics() && !previews_failback {
-            return Err(CliError::failed(format!(
-                "--{flag} is only valid with --add, --remove, --pause, or --resume"
-            )));
-        }
     }
     Ok(())
 }
@@ -449,15 +418,8 @@ fn build(verb: Verb, given: &Given, warnings: Vec<String>) -> Result<Options, Cl
         Some((text, error)) => Duration::from_millis(text.parse().map_err(|_| error)?),
         None => WAIT_DEFAULT,
     };
-    let topics: Vec<String> = given
-        .values
-        .iter()
-        .flat_map(|(name, value)| match *name {
-            "topic" => vec![value.clone()],
-            "topics" => comma_list(value),
-            _ => Vec::new(),
-        })
-        .collect();
+    let mut topics = Vec::from_iter(given.all("topic").map(String::from));
+    topics.extend(given.all("topics").flat_map(comma_list));
     let exclude: Vec<String> = given.all("exclude").flat_map(comma_list).collect();
     for pattern in topics.iter().chain(&exclude) {
         check_pattern(pattern)?;
@@ -484,8 +446,8 @@ fn build(verb: Verb, given: &Given, warnings: Vec<String>) -> Result<Options, Cl
         allow_unreachable: given.has("allow-unreachable"),
         add_config: added_configs(given)?,
         delete_config: given.all("delete-config").flat_map(comma_list).collect(),
-        verbose: given.has("verbose"),
-        own: given.own.clone(),
+        consistent: given.value("consistent").map(|value| value == "true"),
+        fence: given.value("fence").map(|value| value == "true"),
         warnings,
     })
 }
@@ -517,40 +479,33 @@ fn added_configs(given: &Given) -> Result<Vec<(String, String)>, CliError> {
 }
 
 /// The options as clap knows them, for the scripts of shell completion; nothing is parsed with it.
-pub(crate) fn for_completion(command: clap::Command) -> clap::Command {
-    use own::Takes::{Values, Word};
-    let flags = VERBS
-        .map(|verb| verb.0)
-        .into_iter()
-        .chain(FLAGS)
-        .chain(["version"]);
-    let mut all: BTreeMap<_, _> = flags.map(|name| (name, Values(0))).collect();
-    all.extend(VALUED.map(|(name, _)| (name, Values(1))));
-    all.extend(own::OWN.iter().map(|row| (row.0, row.1)));
-    let arguments = all.into_iter().map(|(name, takes)| {
-        let argument = clap::Arg::new(name)
-            .long(name)
-            .help(description(name).unwrap_or_default());
-        match takes {
-            Values(0) => argument.action(clap::ArgAction::SetTrue),
-            Values(count) => argument.num_args(count),
-            Word(words) => argument.value_parser(words.to_vec()),
+pub(crate) fn for_completion(command: clap::Command, style: ToolStyle) -> clap::Command {
+    let arguments = usage_rows(style).map(|((name, kind), row)| {
+        let help = row.split_once("  ").map_or(row, |(_, text)| text.trim());
+        let argument = clap::Arg::new(name).long(name).help(help);
+        match kind {
+            Kind::Verb(_) | Kind::Flag => argument.action(clap::ArgAction::SetTrue),
+            Kind::Boolean => argument.value_parser(BOOLEANS),
+            Kind::Value | Kind::Values => argument,
         }
     });
     command.args(arguments).disable_help_flag(true)
 }
 
-/// What the usage says about an option.
-fn description(name: &str) -> Option<&'static str> {
-    let mut rows = usage().lines().filter_map(|line| line.split_once("  "));
-    let names_it = |word: &str| word.strip_prefix("--") == Some(name);
-    let (_, text) = rows.find(|(options, _)| options.split([' ', ',']).any(names_it))?;
-    Some(text.trim())
+/// Each option of the tool with its row of the usage.
+fn usage_rows(style: ToolStyle) -> impl Iterator<Item = ((&'static str, Kind), &'static str)> {
+    let rows = include_str!("options/usage.txt").lines();
+    rows.filter_map(move |row| Some((option(style, row.split(' ').next()?)?, row)))
 }
 
-/// The table of options that the tools print as their usage.
-pub(crate) fn usage() -> &'static str {
-    include_str!("options/usage.txt")
+/// The table of options that the tool prints as its usage.
+pub(crate) fn usage(style: ToolStyle) -> String {
+    let rows = String::from_iter(usage_rows(style).map(|(_, row)| format!("{row}\n")));
+    format!(
+        "{:<38}Description\n{:<38}-----------\n{rows}\n\
+         For verification, drills, switchovers and failbacks, see 'tarn mirror --help'.\n",
+        "Option", "------"
+    )
 }
 
 #[cfg(test)]

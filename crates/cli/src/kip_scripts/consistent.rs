@@ -6,7 +6,6 @@ use serde_json::json;
 use tarn_admin::{Action, Admin, AdminError, Limits, TopicChange, Topics};
 
 use super::options::Options;
-use super::recovery::announce;
 use super::tool_style::ToolStyle;
 use crate::CliError;
 use crate::render::{self, Layout};
@@ -72,7 +71,10 @@ async fn run(
             Layout::Full.lines("Warning: ", &plan.expected.warnings)
         );
     }
-    announce(plan.source_plan());
+    // Scripts read the lines of standard output.
+    if let Some(at_source) = plan.source_plan() {
+        eprint!("{}", Layout::Script.plan(&at_source));
+    }
     let retry = options.timeout.unwrap_or(RETRY_LIMIT);
     if options.dry_run {
         let mut previewed = admin.preview(&mut plan, retry).await;
@@ -96,7 +98,7 @@ async fn run(
         return Ok(previewed.and(plan.check_complete())?);
     }
     let wait = options.wait;
-    let mut report = admin.run(&plan, Limits { wait, retry }).await?;
+    let report = admin.run(&plan, Limits { wait, retry }).await?;
     let mirror = &plan.change.mirror;
     if is_consistent && let Some(point) = &report.consistency {
         plan.check_point(point)?;
@@ -106,10 +108,6 @@ async fn run(
         println!("{}", style.done(options.verb, mirror, topics));
     } else if !report.topics.is_empty() {
         println!("{}", style.done(options.verb, mirror, &report.topics));
-    }
-    if options.own.has("no-table") {
-        report.loss = None;
-        report.next_steps.clear();
     }
     let cost = render::failover::cost(&report, is_consistent, Layout::Script);
     eprint!("{cost}{}", render::failover::next_steps(&report));

@@ -4,11 +4,11 @@
 //! Not here: the texts that differ between the two tools (`tool_style`).
 
 use serde_json::{Value, json};
-use tarn_admin::{ConfigRow, MirrorRow, MirrorState, NoticeRow, PartitionRow, Problem, utc};
+use tarn_admin::{ConfigRow, MirrorRow, MirrorState, NoticeRow, PartitionRow, Problem};
 use tarn_mirror_model::notice::{Cause, Subject};
 
 use super::tool_style::ToolStyle;
-use crate::render::{number, or_dash, table};
+use crate::render::{number, or_dash};
 
 /// Width of the column MIRROR in every table.
 const MIRROR_WIDTH: usize = 30;
@@ -65,29 +65,6 @@ pub(crate) fn notice_lines(notices: &[NoticeRow], rows: &[PartitionRow]) -> Vec<
         NOTICE_LINES_MAX,
         "more",
     )
-}
-
-/// The output of `--describe --notices`: all that the brokers say about the mirrors beyond states.
-pub(crate) fn notices_report(notices: &[NoticeRow], as_json: bool) -> String {
-    if as_json {
-        let with_mirror = |notice: &NoticeRow| {
-            let mut object = json!(notice);
-            object["mirror"] = json!(notice.mirror);
-            object
-        };
-        return format!("{:#}\n", notices.iter().map(with_mirror).collect::<Value>());
-    }
-    let rows = notices.iter().cloned().map(|NoticeRow { mirror, notice }| {
-        let since = notice.since_ms.map_or("-".into(), utc);
-        [
-            mirror,
-            notice.kind.into(),
-            notice.item.into(),
-            since,
-            notice.text,
-        ]
-    });
-    table(["MIRROR", "KIND", "ITEM", "SINCE", "TEXT"], rows)
 }
 
 /// The text, or `...` and its last characters when it is longer than `width`.

@@ -1,32 +1,22 @@
-//! The KIP-1279 scripts `kafka-mirrors.sh` and `kafka-cluster-mirrors.sh`. Their flags, tables,
-//! JSON and exit codes are released and do not change.
+//! The KIP-1279 scripts `kafka-mirrors.sh` and `kafka-cluster-mirrors.sh`. The KIP's verbs
+//! have the tables, JSON and exit codes of its Java tools. Recovery is left to `tarn mirror`.
 //!
 //! [`options`] parses, [`verbs`] calls the admin crate and prints, and [`report`] has Kafka's
 //! tables.
 
-mod check;
 mod consistent;
-mod failback;
-mod lag;
 mod options;
-mod recovery;
 mod report;
 mod tool_style;
 mod verbs;
-mod verify;
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
-
-use clap::Parser;
-use tarn_admin::{AdminError, Topics};
 
 pub(crate) use options::for_completion;
 use options::{Options, Parsed};
 pub(crate) use tool_style::{CalledAs, ToolStyle};
 
-use crate::from_mm2::{self, FromMm2Arguments};
 use crate::{CliError, KAFKA_VERSION};
 
 /// How long a command may take; `--wait` adds its own limit.
@@ -34,21 +24,18 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs a mirror tool with its arguments (without the program name).
 pub(crate) fn main(style: ToolStyle, called_as: CalledAs, arguments: Vec<String>) -> ExitCode {
-    if arguments.first().is_some_and(|word| word == "from-mm2") {
-        return finish(from_mm2::run(&FromMm2Arguments::parse_from(arguments)));
-    }
     let script_code = u8::from(called_as == CalledAs::Script);
     match options::parse(style, &arguments) {
         Ok(Parsed::Nothing) => {
-            eprint!("{}\n{}", style.no_arguments(), options::usage());
+            eprint!("{}\n{}", style.no_arguments(), options::usage(style));
             ExitCode::from(1)
         }
         Ok(Parsed::Help) if called_as == CalledAs::Tarn => {
-            print!("{}\n{}", style.help(), options::usage());
+            print!("{}\n{}", style.help(), options::usage(style));
             ExitCode::SUCCESS
         }
         Ok(Parsed::Help) => {
-            eprint!("{}\n{}", style.help(), options::usage());
+            eprint!("{}\n{}", style.help(), options::usage(style));
             ExitCode::from(script_code)
         }
         Ok(Parsed::Version) => {
@@ -69,7 +56,6 @@ pub(crate) fn finish(outcome: Result<(), CliError>) -> ExitCode {
     };
     match &error {
         CliError::Partly => {}
-        CliError::Usage(text) => eprint!("{text}\n{}", options::usage()),
         CliError::Admin {
             exception: Some(name),
             message,
@@ -87,42 +73,17 @@ pub(crate) fn finish(outcome: Result<(), CliError>) -> ExitCode {
 pub(crate) async fn run_line(style: ToolStyle, arguments: &[String]) -> Result<(), CliError> {
     match options::parse(style, arguments)? {
         Parsed::Run(options) => run(style, &options).await,
-        _ => Err(CliError::Usage(style.one_action().into())),
+        _ => Err(options::one_action(style)),
     }
-}
-
-/// Runs a query for the selected topics. A pattern without a match is left out with a warning,
-/// because earlier releases accepted it in a report.
-async fn query_selected<T, F>(
-    options: &Options,
-    query: impl Fn(Topics) -> F,
-) -> Result<T, AdminError>
-where
-    F: Future<Output = Result<T, AdminError>>,
-{
-    let unmatched = match query(options.selected()).await {
-        Err(AdminError::NoMatch(unmatched)) => unmatched,
-        outcome => return outcome,
-    };
-    let mut patterns = options.topics.clone();
-    patterns.retain(|pattern| !unmatched.contains(pattern));
-    eprintln!("Warning: {}", AdminError::NoMatch(unmatched));
-    query(Topics::Patterns(patterns)).await
 }
 
 async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
-    if options.verbose {
-        crate::logging::start(crate::logging::LogFormat::Text, "debug");
-    }
     for warning in &options.warnings {
         eprintln!("Warning: {warning}");
     }
-    if let Some([first, second]) = options.own.values("offline") {
-        return verify::offline(options, [first, second].map(Path::new));
-    }
     // A truncation preview takes as long as there are partitions; each request has its limit.
     let previews_cuts = options.dry_run && options.verb == options::Verb::Add;
-    if options.verb.is_own() || (previews_cuts && options.timeout.is_none()) {
+    if previews_cuts && options.timeout.is_none() {
         return verbs::run(style, options).await;
     }
     let limit = options.timeout.unwrap_or(COMMAND_LIMIT) + options.wait.unwrap_or_default();

@@ -1,7 +1,7 @@
 //! What differs between the two mirror tools: their texts, the names of states, the width of a
 //! column, and the revision of the protocol in which they send a verb to a Tarn.
 //!
-//! Not here: parsing, which is the same for both: each accepts the verbs of the other.
+//! Not here: which options each tool has (`options`).
 
 use super::options::Verb;
 use tarn_admin::MirrorState;

@@ -1,7 +1,7 @@
 //! The tables against the samples of KIP-1279 and its prototype, and the lines about problems.
 
 use super::*;
-use tarn_admin::TarnFields;
+use tarn_admin::{TarnFields, utc};
 use tarn_types::NodeId;
 
 fn row(topic: &str, partition: i32, offsets: (i64, i64, i64), state: MirrorState) -> PartitionRow {

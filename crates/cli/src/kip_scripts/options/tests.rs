@@ -13,7 +13,8 @@ fn parse_line(style: ToolStyle, line: &str) -> Result<Parsed, CliError> {
 }
 
 fn text_of(style: ToolStyle, line: &str) -> String {
-    parse_line(style, line).unwrap_err().to_string()
+    let error = parse_line(style, line).unwrap_err().to_string();
+    error.lines().next().unwrap().to_owned()
 }
 
 fn options(line: &str) -> Options {
@@ -27,12 +28,9 @@ fn options(line: &str) -> Options {
 fn kafka_mirrors_checks_in_order() {
     let p = ToolStyle::Mirrors;
     assert_eq!(
-        parse_line(p, "--create --list"),
-        Err(CliError::Usage(
-            "Command must include exactly one action: --create, --alter, --add, \
+        text_of(p, "--create --list"),
+        "Command must include exactly one action: --create, --alter, --add, \
             --remove, --delete, --pause, --resume, --list, or --describe"
-                .into()
-        ))
     );
     assert!(matches!(
         parse_line(p, "--mirror m"),
@@ -138,21 +136,49 @@ fn values_come_with_a_blank_or_an_equals_sign() {
 
 #[test]
 fn topic_options_accumulate_and_only_topics_splits_at_commas() {
-    let o =
-        options("--bootstrap-server :1 --mirror m --remove --topic a{1,2} --topics b,c --topic d");
-    assert_eq!(o.topics, ["a{1,2}", "b", "c", "d"]);
+    let o = options("--bootstrap-server :1 --mirror m --remove --topic a{1,2} --topic --d");
+    assert_eq!(o.topics, ["a{1,2}", "--d"]);
+    let line = "--bootstrap-server :1 --mirror m --stop --topics a,b --topics c";
+    let parsed = parse_line(ToolStyle::ClusterMirrors, line);
+    assert!(matches!(parsed, Ok(Parsed::Run(o)) if o.topics == ["a", "b", "c"]));
 }
 
 #[test]
-fn both_spellings_of_a_verb_are_one_verb() {
-    assert_eq!(
-        options("--bootstrap-server :1 --mirror m --add --start --topic a").verb,
-        Verb::Add
-    );
-    assert_eq!(
-        options("--bootstrap-server :1 --mirror m --stop --topic a").verb,
-        Verb::Remove
-    );
+fn each_tool_rejects_the_names_of_the_other() {
+    for (style, others) in [
+        (ToolStyle::Mirrors, OF_CLUSTER_MIRRORS),
+        (ToolStyle::ClusterMirrors, OF_MIRRORS),
+    ] {
+        for (name, _) in others {
+            let error = text_of(style, &format!("--{name}"));
+            assert_eq!(error, format!("{name} is not a recognized option"));
+        }
+    }
+}
+
+#[test]
+fn a_failover_can_override_its_configs() {
+    let remove = "--bootstrap-server :1 --mirror m --remove --topic t";
+    for (more, expected) in [
+        ("", [None, None]),
+        ("--consistent --fence=false", [Some(true), Some(false)]),
+        ("--consistent false --fence", [Some(false), Some(true)]),
+    ] {
+        let o = options(&format!("{remove} {more}"));
+        assert_eq!([o.consistent, o.fence], expected, "{more}");
+    }
+    for (line, expected) in [
+        (
+            &*format!("{remove} --fence no"),
+            "Option fence takes one of true, false",
+        ),
+        (
+            "--bootstrap-server :1 --list --fence",
+            "--fence is only valid with --remove",
+        ),
+    ] {
+        assert_eq!(text_of(ToolStyle::Mirrors, line), expected);
+    }
 }
 
 #[test]
@@ -243,7 +269,7 @@ fn wait_has_a_limit() {
     );
     assert_eq!(
         text_of(ToolStyle::Mirrors, "--bootstrap-server :1 --list --wait"),
-        "--wait is only valid with --add, --remove, --pause, or --resume"
+        "--wait is only valid with --add or --remove or --pause or --resume or --recover"
     );
 }
 
@@ -261,11 +287,12 @@ fn config_belongs_to_describe() {
 }
 
 #[test]
-fn the_usage_describes_every_option() {
-    let command = for_completion(clap::Command::new("tool"));
-    for option in command.get_arguments() {
-        let name = option.get_id().as_str();
-        assert!(description(name).is_some(), "--{name}");
+fn each_tool_has_at_most_30_options_and_describes_them_all() {
+    for style in [ToolStyle::Mirrors, ToolStyle::ClusterMirrors] {
+        let mut names = Vec::from_iter(options_of(style).map(|option| option.0));
+        names.sort_unstable();
+        assert!(names.len() <= 30, "{names:?}");
+        assert_eq!(Vec::from_iter(usage_rows(style).map(|row| row.0.0)), names);
     }
 }
 
@@ -278,18 +305,10 @@ fn an_option_without_effect_is_removed_with_a_warning() {
         ("--create --mirror-config file", "--topic t"),
         ("--alter --add-config k=v", "--allow-unreachable"),
         ("--delete", "--mirror-config file"),
-        ("--list", "--topics="),
+        ("--list", "--topic="),
         ("--resume --topic t", "--replication-factor 3"),
-        ("--promote", "--timeout-ms 5"),
-        ("--promote --lift-fence", "--deadline 1s"),
-        ("--describe --groups --topic t", "--config"),
         ("--describe --config", "--topic t"),
-        ("--describe --notices", "--lag"),
-        ("--remove --topic t --dry-run --json", "--no-table"),
-        ("--verify --offline a b --topic t", "--all-topics"),
-        ("--verify --offline a b", "--wait"),
-        ("--history --topic t", "--topic="),
-        ("--history", "--kind="),
+        ("--describe --topic t", "--topic="),
     ] {
         let line = format!("--bootstrap-server :1 --mirror m {line}");
         let (mut with, without) = (options(&format!("{line} {ignored}")), options(&line));
@@ -306,14 +325,8 @@ fn an_option_without_effect_is_removed_with_a_warning() {
 #[test]
 fn an_option_is_rejected_if_the_command_would_do_more_without_it() {
     for (line, expected) in [
-        ("--delete --topics t", "--topics is not valid with --delete"),
-        ("--promote --topics=", "--topics must not be empty"),
-        ("--cut delete --id=", "--id must not be empty"),
-        (
-            "--verify --continuous --topics=",
-            "--topics must not be empty",
-        ),
-        ("--drill --run=", "--run must not be empty"),
+        ("--delete --topic t", "--topic is not valid with --delete"),
+        ("--remove --topic=", "--topic must not be empty"),
         (
             "--remove --topic --dry-run",
             "Option topic requires an argument",
