@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
-use tarn_mirror_model::words::Wording;
+use tarn_mirror_model::words::{count, subject};
 
 use crate::format::span;
 use crate::verify_report::VerifyReport;
@@ -159,7 +159,7 @@ impl Phase {
         PhaseReport {
             phase,
             elapsed_ms: elapsed.as_millis() as i64,
-            text: self.text(Wording::Plain),
+            text: self.text(),
             figures: self,
         }
     }
@@ -167,9 +167,9 @@ impl Phase {
 
 impl Phase {
     /// What the phase has done, in one line.
-    pub fn text(&self, wording: Wording) -> String {
+    fn text(&self) -> String {
         use Phase::*;
-        let of_topics = |count: usize| wording.count(count, "topic");
+        let of_topics = |topics: usize| count(topics, "topic");
         let (accept, have) = (["accepts", "accept"], ["has its", "have their"]);
         match self {
             Begin { topics, mirror } => format!("{} of mirror {mirror}", of_topics(topics.len())),
@@ -177,7 +177,7 @@ impl Phase {
                 partitions,
                 lag_max,
             } => {
-                let partitions = wording.count(*partitions, "partition");
+                let partitions = count(*partitions, "partition");
                 format!("{partitions} at most {lag_max:?} behind the source")
             }
             Fence {
@@ -186,19 +186,17 @@ impl Phase {
                 problem,
             } => fence_text(*fenced, &of_topics(*topics), problem.as_deref()),
             Transactions { aborted_ids } => {
-                wording.count(aborted_ids.len(), "open transaction") + " aborted at the source"
+                count(aborted_ids.len(), "open transaction") + " aborted at the source"
             }
             Quiet { quiet_ms } => quiet_text(*quiet_ms),
             GroupsSynced { groups, skipped } => {
-                wording.count(*groups, "group") + &format!(" synced, {skipped} skipped")
+                count(*groups, "group") + &format!(" synced, {skipped} skipped")
             }
             Commit { topics, earlier } => commit_text(&of_topics(topics.len()), *earlier),
             Abort { problem, .. } => abort_text(problem.as_deref()),
-            Writable { partitions } => {
-                wording.subject(*partitions, "partition", accept) + " writes"
-            }
-            Verify { tails, late } => verify_text(tails, late, wording),
-            Lift { still_denied } => lift_text(still_denied.len(), wording),
+            Writable { partitions } => subject(*partitions, "partition", accept) + " writes",
+            Verify { tails, late } => verify_text(tails, late),
+            Lift { still_denied } => lift_text(still_denied.len()),
             Snapshot {
                 partitions,
                 linked_bytes,
@@ -206,15 +204,15 @@ impl Phase {
                 aborted_transactions,
             } => format!(
                 "{}, {linked_bytes} bytes linked, {copied_bytes} bytes copied, {} aborted",
-                wording.count(*partitions, "partition"),
-                wording.count(*aborted_transactions, "open transaction")
+                count(*partitions, "partition"),
+                count(*aborted_transactions, "open transaction")
             ),
             Topics { topics, prefix } => {
-                let topics = wording.subject(topics.len(), "topic", accept);
+                let topics = subject(topics.len(), "topic", accept);
                 format!("{topics} writes as {prefix}TOPIC")
             }
             GroupsCopied { groups, prefix, .. } => {
-                wording.count(*groups, "group") + &format!(" copied as {prefix}GROUP")
+                count(*groups, "group") + &format!(" copied as {prefix}GROUP")
             }
             Run { status, .. } => status.to_string(),
             Delete {
@@ -222,17 +220,13 @@ impl Phase {
                 groups,
                 prefix,
             } => {
-                let groups = wording.count(*groups, "group");
+                let groups = count(*groups, "group");
                 format!("{} and {groups} under {prefix}", of_topics(*topics))
             }
             Created { topics } => of_topics(topics.len()) + " created or extended on Kafka",
-            Copied { records, .. } => wording.count(*records, "record") + " copied and read back",
-            GroupsTranslated { groups } => {
-                wording.subject(*groups, "group", have) + " offsets on Kafka"
-            }
-            Resumed { topics } => {
-                wording.subject(topics.len(), "topic", ["is", "are"]) + " mirrored again"
-            }
+            Copied { records, .. } => count(*records, "record") + " copied and read back",
+            GroupsTranslated { groups } => subject(*groups, "group", have) + " offsets on Kafka",
+            Resumed { topics } => subject(topics.len(), "topic", ["is", "are"]) + " mirrored again",
         }
     }
 }
@@ -267,17 +261,17 @@ fn abort_text(problem: Option<&str>) -> String {
 }
 
 /// The brokers read the ACLs only of topics with a stored fence, so others can have a denial too.
-fn lift_text(still_denied: usize, wording: Wording) -> String {
+fn lift_text(still_denied: usize) -> String {
     if still_denied == 0 {
         return "no fence of this mirror remains on the topics".into();
     }
     format!(
         "the source still denies all writes to {} with ACLs that may have another owner",
-        wording.count(still_denied, "topic")
+        count(still_denied, "topic")
     )
 }
 
-fn verify_text(tails: &VerifyReport, late: &[LateRange], wording: Wording) -> String {
+fn verify_text(tails: &VerifyReport, late: &[LateRange]) -> String {
     match (late.len(), tails.totals().unchecked_records) {
         (0, 0) => {
             "the last 1,000 offsets of each partition match; the source has no newer records".into()
@@ -285,10 +279,10 @@ fn verify_text(tails: &VerifyReport, late: &[LateRange], wording: Wording) -> St
         (0, unchecked) => format!(
             "no difference in the last 1,000 offsets, but {} could not be compared; the source \
              has no newer records",
-            wording.count(unchecked, "compacted record")
+            count(unchecked, "compacted record")
         ),
-        (count, _) => {
-            let partitions = wording.subject(count, "partition", ["has", "have"]);
+        (partitions, _) => {
+            let partitions = subject(partitions, "partition", ["has", "have"]);
             format!("{partitions} records that only the source has")
         }
     }

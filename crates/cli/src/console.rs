@@ -260,11 +260,7 @@ impl Console {
             if console.is_brief {
                 eprint!("{}", render::brief_phase(&phase));
             } else {
-                eprint!(
-                    "{}\n{}",
-                    render::phase(&phase, console.layout),
-                    render::late_ranges(&phase)
-                );
+                eprint!("{}\n{}", render::phase(&phase), render::late_ranges(&phase));
             }
             let mut document = console.document.lock();
             if let Value::Array(phases) = document.entry("phases").or_insert(json!([])) {

@@ -166,7 +166,7 @@ impl Comparison<'_> {
                 names.join(", ")
             );
         }
-        render::verify_summary(&self.report, &text, layout)
+        render::verify_summary(&self.report, &text)
     }
 
     pub(crate) fn json(&self) -> Value {

@@ -292,10 +292,7 @@ fn a_consistent_failover_keeps_whole_transactions_and_saves_the_rest() {
         app.tarn.kill();
         app.tarn.restart();
         let (code, text) = app.fail_over(&["--consistent", "--all-topics", "--dry-run"]);
-        assert!(
-            code == 0 && text.contains("truncates 2 offset(s)"),
-            "{text}"
-        );
+        assert!(code == 0 && text.contains("truncates 2 offsets"), "{text}");
         for _ in 0..2 {
             let (code, text) = app.fail_over(&["--consistent", "--all-topics"]);
             assert_eq!(code, 0, "{text}");

@@ -73,7 +73,7 @@ async fn run(
     }
     // Scripts read the lines of standard output.
     if let Some(at_source) = plan.source_plan() {
-        eprint!("{}", Layout::Script.plan(&at_source));
+        eprint!("{}", Layout::Full.plan(&at_source));
     }
     let retry = options.timeout.unwrap_or(RETRY_LIMIT);
     if options.dry_run {
@@ -91,8 +91,8 @@ async fn run(
             report["verdict"] = json!(expected.verdict);
             println!("{report:#}");
         } else if previewed.is_ok() {
-            print!("{}", Layout::Script.lines("", topics));
-            let cost = render::failover::cost(expected, is_consistent, Layout::Script);
+            print!("{}", Layout::Full.lines("", topics));
+            let cost = render::failover::cost(expected, is_consistent, Layout::Full);
             eprint!("{}{cost}", render::failover::lead(expected));
         }
         return Ok(previewed.and(plan.check_complete())?);
@@ -109,7 +109,7 @@ async fn run(
     } else if !report.topics.is_empty() {
         println!("{}", style.done(options.verb, mirror, &report.topics));
     }
-    let cost = render::failover::cost(&report, is_consistent, Layout::Script);
+    let cost = render::failover::cost(&report, is_consistent, Layout::Full);
     eprint!("{cost}{}", render::failover::next_steps(&report));
     Ok(report.outcome(Action::Failover)?)
 }

@@ -211,7 +211,7 @@ async fn change_topics(
 
 /// It goes to standard error, because scripts read the lines of standard output.
 fn print_cost(mirror: &str, report: &ChangeReport) {
-    eprint!("{}", render::failover::cost(report, false, Layout::Script));
+    eprint!("{}", render::failover::cost(report, false, Layout::Full));
     if report.loss.as_ref().is_some_and(|loss| loss.is_partial) {
         eprintln!("For the final report: tarn mirror history {mirror} --kind failover");
     }
@@ -226,7 +226,7 @@ async fn preview(
     topics: &[String],
     reports_loss: bool,
 ) -> Result<(), CliError> {
-    let names = Layout::Script.lines("", topics);
+    let names = Layout::Full.lines("", topics);
     match change.action {
         Action::Failover if reports_loss => {
             let preview = admin.preview_failover(change, topics).await;
@@ -237,7 +237,7 @@ async fn preview(
                 println!("{report:#}");
             } else {
                 print!("{names}");
-                let cost = render::failover::cost(&preview, false, Layout::Script);
+                let cost = render::failover::cost(&preview, false, Layout::Full);
                 eprint!("{}{cost}", render::failover::lead(&preview));
             }
             if preview.loss.is_some_and(|loss| loss.is_partial) {
@@ -253,7 +253,7 @@ async fn preview(
             } else {
                 print!(
                     "{names}\n{}",
-                    render::truncation_preview(&preview, Layout::Script)
+                    render::truncation_preview(&preview, Layout::Full)
                 );
             }
             preview.outcome()?;

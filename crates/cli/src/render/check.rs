@@ -20,10 +20,7 @@ fn label(status: CheckStatus) -> &'static str {
 /// The verdict on the mirror, a table of the items, and their details and remedies. Only `--full`
 /// shows the details of passing items.
 pub(crate) fn check(report: &CheckReport, layout: Layout, strict: bool) -> String {
-    let lead = match layout {
-        Layout::Script => String::new(),
-        _ => verdict(report.verdict.as_ref()),
-    };
+    let lead = verdict(report.verdict.as_ref());
     // Then the check cannot pass, and the verdict has said why.
     let is_explained = (report.situation())
         .is_some_and(|situation| situation.lacks_source() || situation.is_after_failover());
@@ -32,8 +29,7 @@ pub(crate) fn check(report: &CheckReport, layout: Layout, strict: bool) -> Strin
         Layout::Full if is_explained => lead + &items(report.items.iter(), layout),
         _ => {
             let (mirror, items) = (&report.mirror, items(report.items.iter(), layout));
-            // Scripts parse this line of the script's output.
-            let readiness = readiness(report, strict && layout != Layout::Script);
+            let readiness = readiness(report, strict);
             format!("{lead}Mirror {mirror} {readiness}\n\n{items}")
         }
     }
@@ -85,7 +81,7 @@ fn section(item: &CheckItem, layout: Layout) -> String {
     let commands = item
         .remedies
         .iter()
-        .filter(|advice| layout != Layout::Script && advice.command().is_some());
+        .filter(|advice| advice.command().is_some());
     let lines = Layout::Full.lines("  ", lines) + &layout.lines("  ", commands);
     format!("\n{} {}\n{lines}", label(item.status), item.id)
 }

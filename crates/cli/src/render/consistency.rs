@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tarn_admin::{Consistency, TornTransaction, TruncatedPartition, span, utc};
+use tarn_mirror_model::words;
 
 use super::Layout;
 
@@ -52,8 +53,8 @@ pub(crate) fn consistent_point(it: &Consistency, layout: Layout) -> String {
          before TRUNCATE-TO and is not kept is aborted. If it was committed, OPEN-TXNS counts it \
          only after the failover.\n\n\
          {table}\n",
-        layout.wording().count(it.truncated_offsets, "offset"),
-        layout.wording().count(it.partitions.len(), "partition")
+        words::count(it.truncated_offsets, "offset"),
+        words::count(it.partitions.len(), "partition")
     )
 }
 
@@ -78,16 +79,14 @@ pub(crate) fn torn_transactions(it: Option<&Consistency>, layout: Layout) -> Str
     let Some(it) = it else { return String::new() };
     let mut text = String::new();
     if let Some(count @ 1..) = it.torn_count {
-        let transactions = layout.wording().count(count, "transaction");
+        let transactions = words::count(count, "transaction");
         text += &format!("Warning: a plain failover tears {transactions}:\n");
         text += &layout.lines("  ", torn_lines(&it.torn));
     }
     if it.unmatched_commits > 0 {
         text += &format!(
             "Warning: the transactions of {} are unknown and may be torn.\n",
-            layout
-                .wording()
-                .count(it.unmatched_commits, "copied commit marker")
+            words::count(it.unmatched_commits, "copied commit marker")
         );
     }
     if !text.is_empty() && it.available {

@@ -5,13 +5,14 @@ use tarn_copy_back::failback::{
     FailbackReport, GroupOutcome, GroupTranslation, PartitionFailback, RESTART_CLIENTS, StateItem,
     StateKind,
 };
+use tarn_mirror_model::words::count;
 
 use super::table::{Layout, number};
 
 const REPEATED_WORK: &str =
     "Work that the applications have repeated on Tarn is then on Kafka twice.\n";
 
-/// What a failback would do. The standard output of the scripts has no [`FailbackReport::plan`].
+/// What a failback would do.
 pub(crate) fn plan(
     report: &FailbackReport,
     verdict: Option<&MirrorVerdict>,
@@ -24,16 +25,14 @@ pub(crate) fn plan(
     }
     text += &format!(
         "Copy up to {} of {} to Kafka at {} (cluster {}).\n",
-        layout
-            .wording()
-            .count(report.sum(PartitionFailback::remaining), "record"),
-        layout.wording().count(report.topics.len(), "topic"),
+        count(report.sum(PartitionFailback::remaining), "record"),
+        count(report.topics.len(), "topic"),
         report.target,
         report.target_cluster_id.as_deref().unwrap_or("-")
     );
     let copied = report.sum(|row| row.copied_records);
-    if copied > 0 && layout != Layout::Script {
-        let records = layout.wording().count(copied, "record");
+    if copied > 0 {
+        let records = count(copied, "record");
         text += &format!("Earlier runs have copied {records}, which the result will include.\n");
     }
     text += &list("Create topics or partitions on Kafka", &report.created);
@@ -45,22 +44,13 @@ pub(crate) fn plan(
         "The copy cannot start until these groups have no members on Kafka",
         &report.active_on_kafka,
     );
-    if layout == Layout::Script {
-        text += &layout.lines("", report.padding_notes());
-    }
     text += &kafka_only(report, layout);
-    if layout != Layout::Script {
-        let is_salvaged = verdict.is_some_and(|verdict| verdict.is_salvaged);
-        if report.kafka_only_records() > 0 && !is_salvaged {
-            text += "To save them, run tarn mirror salvage before mirroring resumes.\n";
-        }
-        text += "The copy ends once the applications on Tarn have stopped.\n";
+    let is_salvaged = verdict.is_some_and(|verdict| verdict.is_salvaged);
+    if report.kafka_only_records() > 0 && !is_salvaged {
+        text += "To save them, run tarn mirror salvage before mirroring resumes.\n";
     }
+    text += "The copy ends once the applications on Tarn have stopped.\n";
     text += &("\n".to_owned() + &partitions(report, layout));
-    if layout == Layout::Script {
-        text += &items("To be made equal to Tarn", &report.changes, layout);
-        return text + &left_behind(report, layout);
-    }
     text + &left_behind(report, layout) + "\n" + &layout.plan(&report.plan)
 }
 
@@ -106,10 +96,8 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
         };
         text += &format!(
             "{verdict} {} of {} to Kafka at {}.\n",
-            layout
-                .wording()
-                .count(report.sum(|it| it.copied_records), "record"),
-            layout.wording().count(report.topics.len(), "topic"),
+            count(report.sum(|it| it.copied_records), "record"),
+            count(report.topics.len(), "topic"),
             report.target
         );
         text += &match report.sum(|it| it.reconciled_keys) {
@@ -118,7 +106,7 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
             keys => format!("Reconciled {keys} keys of compacted topics.\n"),
         };
         text += &kafka_only(report, layout);
-        if report.kafka_only_records() > 0 && layout != Layout::Script {
+        if report.kafka_only_records() > 0 {
             text += REPEATED_WORK;
         }
         text += &("\n".to_owned() + &partitions(report, layout));
@@ -169,7 +157,7 @@ fn kafka_only(report: &FailbackReport, layout: Layout) -> String {
     match report.kafka_only_records() {
         0 => String::new(),
         records => {
-            let records = layout.wording().count(records, "record");
+            let records = count(records, "record");
             let outlook = match report.limits.removals.is_empty() {
                 true => "Retention or compaction can remove them, or may have done so already.",
                 false => "The copy can make Kafka remove some, as the plan says.",

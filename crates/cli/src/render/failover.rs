@@ -33,12 +33,7 @@ pub(crate) fn cost(report: &ChangeReport, is_consistent: bool, layout: Layout) -
         torn => torn_transactions(torn, layout),
     };
     let lost = report.loss.as_ref().map(|lost| loss(lost, layout));
-    match layout {
-        Layout::Script if !is_consistent => {
-            lost.unwrap_or_default() + &transactions + &fences(&report.fences)
-        }
-        _ => transactions + &lost.unwrap_or_default() + &fences(&report.fences),
-    }
+    transactions + &lost.unwrap_or_default() + &fences(&report.fences)
 }
 
 /// One line for the fences with the same state and reason.

@@ -31,10 +31,7 @@ pub(crate) fn loss(loss: &Loss, layout: Layout) -> String {
     // A summary keeps every harm, because a repeated failover cannot report all of them again.
     let (harms, others) = loss.warning_lines();
     let warnings = Layout::Full.lines("Warning: ", harms) + &layout.lines("Warning: ", others);
-    match layout {
-        Layout::Script => rows + &totals + &warnings,
-        _ => format!("{totals}{warnings}\n{rows}"),
-    }
+    format!("{totals}{warnings}\n{rows}")
 }
 
 fn loss_cells(it: &PartitionLoss) -> [String; 10] {
@@ -62,15 +59,15 @@ fn loss_cells(it: &PartitionLoss) -> [String; 10] {
 }
 
 /// One line, without its line break.
-pub(crate) fn phase(report: &PhaseReport, layout: Layout) -> String {
+pub(crate) fn phase(report: &PhaseReport) -> String {
     let name = format!("{}:", report.phase);
-    let text = report.figures.text(layout.wording());
-    format!("{name:<9} {text} ({})", span(report.elapsed_ms))
+
+    format!("{name:<9} {} ({})", report.text, span(report.elapsed_ms))
 }
 
 /// The lines of a phase in a brief report. The phases of a promote before its fence have none.
 pub(crate) fn brief_phase(report: &PhaseReport) -> String {
-    let line = phase(report, Layout::Summary);
+    let line = phase(report);
     match &report.figures {
         Phase::Begin { .. } | Phase::CatchUp { .. } => String::new(),
         Phase::Verify { late, .. } if !late.is_empty() => {
@@ -129,20 +126,17 @@ pub(crate) fn verify(report: &VerifyReport, layout: Layout) -> String {
             verdict(it).to_string(),
         ]
     });
-    verify_summary(report, &rows, layout)
+    verify_summary(report, &rows)
 }
 
 /// The totals of a verification, together with its `details`.
-pub(crate) fn verify_summary(report: &VerifyReport, details: &str, layout: Layout) -> String {
+pub(crate) fn verify_summary(report: &VerifyReport, details: &str) -> String {
     let totals = format!(
         "Compared in {}: {}\n",
         span(report.elapsed_ms),
-        report.totals().text(layout.wording())
+        report.totals()
     );
-    match layout {
-        Layout::Script => format!("{details}{totals}"),
-        _ => format!("{totals}\n{details}"),
-    }
+    format!("{totals}\n{details}")
 }
 
 pub(crate) fn drills(topics: &[DrillTopic], layout: Layout) -> String {
@@ -194,23 +188,22 @@ pub(crate) fn truncations(list: &[Truncation], layout: Layout) -> String {
                 it.markers.to_string(),
                 it.bytes.to_string(),
                 Vec::from_iter(it.brokers.iter().map(i32::to_string)).join(","),
-                utc(it.time_ms)
-                    + if it.salvaged && layout != Layout::Script {
-                        " (salvaged)"
-                    } else {
-                        ""
-                    },
+                utc(it.time_ms) + if it.salvaged { " (salvaged)" } else { "" },
             ]
         },
     )
 }
 
 pub(crate) fn truncation_preview(preview: &TruncationPreview, layout: Layout) -> String {
-    let [to, records, markers, bytes] = match layout {
-        Layout::Script => ["CUT-TO", "CUT-RECORDS", "CUT-MARKERS", "CUT-BYTES"],
-        _ => ["TRUNCATE-TO", "RECORDS", "MARKERS", "BYTES"],
-    };
-    let heads = ["TOPIC", "PARTITION", "LOG-END", to, records, markers, bytes];
+    let heads = [
+        "TOPIC",
+        "PARTITION",
+        "LOG-END",
+        "TRUNCATE-TO",
+        "RECORDS",
+        "MARKERS",
+        "BYTES",
+    ];
     let urgency = |it: &&PlannedTruncation| (it.records.is_none(), it.records);
     layout.table(heads, &preview.partitions, urgency, |it| {
         [

@@ -166,17 +166,13 @@ fn partitions(mirror: &MirrorStatus) -> String {
 }
 
 pub(crate) fn groups(mirrors: &[MirrorGroups], layout: Layout) -> String {
-    let offset = match layout {
-        Layout::Script => "OFFSET-HERE",
-        _ => "DESTINATION-OFFSET",
-    };
     let heads = [
         "MIRROR",
         "GROUP",
         "TOPIC",
         "PARTITION",
         "SOURCE-OFFSET",
-        offset,
+        "DESTINATION-OFFSET",
         "HELD-BACK-BY",
         "SKIPPED-BECAUSE",
     ];
@@ -223,10 +219,7 @@ pub(crate) fn groups(mirrors: &[MirrorGroups], layout: Layout) -> String {
             ]
         },
     );
-    match layout {
-        Layout::Script => table,
-        _ => format!("{totals}\n{table}"),
-    }
+    format!("{totals}\n{table}")
 }
 
 /// Why offsets may be missing or old, for standard error.

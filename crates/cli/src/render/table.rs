@@ -1,7 +1,6 @@
 //! Tables, and how many of their rows are shown.
 
 use tarn_admin::cluster_plan::ClusterPlan;
-use tarn_mirror_model::words::Wording;
 use tarn_types::one_line;
 
 /// Maximum number of rows of a table in a summary.
@@ -10,22 +9,13 @@ const SUMMARY_ROWS_MAX: usize = 10;
 /// Who reads the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// The released output of the KIP-1279 scripts.
-    Script,
-    /// `tarn mirror`: totals first, then a few rows with the exceptions on top.
+    /// Totals first, then a few rows with the exceptions on top.
     Summary,
-    /// `tarn mirror --full`: totals first, then every row.
+    /// Totals first, then every row, as with `--full` and in the scripts.
     Full,
 }
 
 impl Layout {
-    pub(crate) fn wording(self) -> Wording {
-        match self {
-            Layout::Script => Wording::Script,
-            Layout::Summary | Layout::Full => Wording::Plain,
-        }
-    }
-
     /// The table of `items`. A summary shows those with the highest `urgency`.
     pub(crate) fn table<T, K: Ord, const N: usize>(
         self,
@@ -73,7 +63,7 @@ impl Layout {
     pub(crate) fn plan(self, plan: &ClusterPlan) -> String {
         plan.text(match self {
             Layout::Summary => SUMMARY_ROWS_MAX,
-            Layout::Script | Layout::Full => usize::MAX,
+            Layout::Full => usize::MAX,
         })
     }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Add;
 
 use super::VerifiedPartition;
-use crate::words::Wording;
+use crate::words::count;
 
 /// The partitions of a verification by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -119,7 +119,51 @@ fn compared_offsets(result: &VerifiedPartition) -> i64 {
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, Wording::Plain)
+        let all = count(self.partitions, "partition");
+        let differ = if self.different == 1 {
+            "differs"
+        } else {
+            "differ"
+        };
+        match (self.different, self.incomplete) {
+            (0, 0) if self.is_empty_sample() => write!(f, "no record was sampled in {all}"),
+            (0, 0) if self.lacks_copy() => {
+                write!(f, "nothing to compare yet in {all}")
+            }
+            (0, 0) => write!(f, "no difference in {all}"),
+            (0, open) => write!(f, "{open} of {all} could not be compared"),
+            (some, 0) => write!(f, "{some} of {all} {differ}"),
+            (some, open) => write!(f, "{some} of {all} {differ}, {open} could not be compared"),
+        }?;
+        write!(f, "; {} batches ({} bytes) match", self.batches, self.bytes)?;
+        if self.compacted_batches > 0 {
+            write!(
+                f,
+                "; {} batches are compacted on one side",
+                self.compacted_batches
+            )?;
+        }
+        // A result does not show whether the copy lagged, or the source grew in the meantime.
+        let uncopied = "offsets that arrived during the verification or were not copied yet";
+        let left_out = [
+            (self.unchecked_records, "records in compacted batches"),
+            (self.deleted_offsets, "offsets that one side has deleted"),
+            (self.unsampled_offsets, "offsets outside the sample"),
+            (self.uncopied_offsets, uncopied),
+        ];
+        let mut before = "; not compared:";
+        for (number, what) in left_out.into_iter().filter(|it| it.0 > 0) {
+            write!(f, "{before} {number} {what}")?;
+            before = ",";
+        }
+        let percentage = self
+            .share()
+            .percentage()
+            .filter(|_| !self.is_empty_sample());
+        if let Some(percentage) = percentage {
+            write!(f, "; {percentage} of the records were compared")?;
+        }
+        Ok(())
     }
 }
 
@@ -141,62 +185,6 @@ impl Totals {
             unsampled: self.unsampled_offsets,
         }
     }
-
-    /// The totals as one line.
-    pub fn text(&self, wording: Wording) -> String {
-        let mut text = String::new();
-        // Writing to a string cannot fail.
-        let _ = self.write(&mut text, wording);
-        text
-    }
-
-    fn write(&self, f: &mut dyn fmt::Write, wording: Wording) -> fmt::Result {
-        let all = wording.count(self.partitions, "partition");
-        let is_singular = self.different == 1 && wording == Wording::Plain;
-        let differ = if is_singular { "differs" } else { "differ" };
-        match (self.different, self.incomplete) {
-            (0, 0) if self.is_empty_sample() => write!(f, "no record was sampled in {all}"),
-            (0, 0) if wording == Wording::Plain && self.lacks_copy() => {
-                write!(f, "nothing to compare yet in {all}")
-            }
-            (0, 0) => write!(f, "no difference in {all}"),
-            (0, open) => write!(f, "{open} of {all} could not be compared"),
-            (some, 0) => write!(f, "{some} of {all} {differ}"),
-            (some, open) => write!(f, "{some} of {all} {differ}, {open} could not be compared"),
-        }?;
-        write!(f, "; {} batches ({} bytes) match", self.batches, self.bytes)?;
-        if self.compacted_batches > 0 {
-            write!(
-                f,
-                "; {} batches are compacted on one side",
-                self.compacted_batches
-            )?;
-        }
-        // A result does not show whether the copy lagged, or the source grew in the meantime.
-        let uncopied = match wording {
-            Wording::Plain => "offsets that arrived during the verification or were not copied yet",
-            Wording::Script => "offsets that were not mirrored",
-        };
-        let left_out = [
-            (self.unchecked_records, "records in compacted batches"),
-            (self.deleted_offsets, "offsets that one side has deleted"),
-            (self.unsampled_offsets, "offsets outside the sample"),
-            (self.uncopied_offsets, uncopied),
-        ];
-        let mut before = "; not compared:";
-        for (count, what) in left_out.into_iter().filter(|it| it.0 > 0) {
-            write!(f, "{before} {count} {what}")?;
-            before = ",";
-        }
-        let percentage = self
-            .share()
-            .percentage()
-            .filter(|_| !self.is_empty_sample());
-        if let (Wording::Plain, Some(percentage)) = (wording, percentage) {
-            write!(f, "; {percentage} of the records were compared")?;
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]
@@ -211,16 +199,11 @@ mod tests {
             source_end_offset: 126,
             ..Default::default()
         }]);
-        for (wording, expected) in [
-            (
-                Wording::Plain,
-                "26 offsets that arrived during the verification",
-            ),
-            (Wording::Script, "26 offsets that were not mirrored"),
-        ] {
-            let text = totals.text(wording);
-            assert!(text.contains(expected), "{text}");
-        }
+        let text = totals.to_string();
+        assert!(
+            text.contains("26 offsets that arrived during the verification"),
+            "{text}"
+        );
     }
 
     #[test]
