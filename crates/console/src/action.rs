@@ -69,12 +69,10 @@ pub(crate) struct ActionRequest {
     #[serde(default)]
     pub(crate) options: Vec<FailbackOption>,
     pub(crate) prefix: Option<String>,
-    /// The time that a restore or an undo goes back to, in epoch ms.
+    /// The time that a restore goes back to, in epoch ms.
     pub(crate) time_ms: Option<i64>,
     /// An undo returns what was deleted after the last restore point before this time.
     pub(crate) since_ms: Option<i64>,
-    /// An undo to a time keeps the values with timestamps after this one.
-    pub(crate) keep_after_ms: Option<i64>,
     /// Without this field or the next two, a failover follows the mirror's configs.
     pub(crate) consistent: Option<bool>,
     pub(crate) fence: Option<bool>,
@@ -117,9 +115,8 @@ impl ActionRequest {
                 self.prefix.is_some(),
                 is(&[Drill, DeleteDrill, Restore]),
             ),
-            ("timeMs", self.time_ms.is_some(), is(&[Restore, Undo])),
+            ("timeMs", self.time_ms.is_some(), is(&[Restore])),
             ("sinceMs", self.since_ms.is_some(), is(&[Undo])),
-            ("keepAfterMs", self.keep_after_ms.is_some(), is(&[Undo])),
             ("consistent", self.consistent == Some(true), is(&[Failover])),
             ("fence", self.fence.is_some(), is(&[Failover, Promote])),
             ("offsetGap", self.offset_gap.is_some(), is(&[Failover])),

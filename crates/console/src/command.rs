@@ -82,7 +82,6 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
     };
     let time = it.time_ms.map(tarn_admin::utc_ms);
     let since = it.since_ms.map(tarn_admin::utc_ms);
-    let keep_after = it.keep_after_ms.map(tarn_admin::utc_ms);
     let topic_configs = it.properties().ok().filter(|_| it.action == Verb::Restore);
     let topic_configs = topic_configs.iter().flatten();
     let topic_configs = Vec::from_iter(topic_configs.map(|(key, value)| format!("{key}={value}")));
@@ -91,7 +90,6 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
         ("--offset-gap", offset_gap.as_deref()),
         ("--to", time.as_deref()),
         ("--since", since.as_deref()),
-        ("--keep-after", keep_after.as_deref()),
         source,
         file,
         ("--prefix", it.prefix.as_deref()),

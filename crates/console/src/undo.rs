@@ -21,20 +21,6 @@ pub(crate) struct UndoPlan {
     options: UndoOptions,
 }
 
-fn scope(request: &ActionRequest) -> Result<UndoScope, ApiError> {
-    match (request.since_ms, request.time_ms, request.keep_after_ms) {
-        (None, None, None) => Ok(UndoScope::Reported),
-        (Some(since_ms), None, None) => Ok(UndoScope::Since(since_ms)),
-        (None, Some(to_ms), keep_after_ms) => Ok(UndoScope::Rollback {
-            to_ms,
-            keep_after_ms,
-        }),
-        _ => Err(ApiError::usage(
-            "Specify either the time of a deletion or the time to roll back to",
-        )),
-    }
-}
-
 fn names(report: &UndoReport) -> Vec<String> {
     report
         .topics
@@ -79,7 +65,7 @@ impl UndoPlan {
             mirror: request.mirror.clone(),
             topics: request.topics()?,
             options: UndoOptions {
-                scope: scope(request)?,
+                scope: (request.since_ms).map_or(UndoScope::Reported, UndoScope::Since),
                 bootstrap: None,
                 security: shared.security,
                 allowed_addresses: shared.allowed_addresses,

@@ -127,7 +127,7 @@ export class Options {
 
   /**
    * @param {string} label
-   * @param {'timeMs' | 'sinceMs' | 'keepAfterMs'} name
+   * @param {'timeMs' | 'sinceMs'} name
    */
   timeField(label, name, required = false) {
     const oninput = (/** @type {Event} */ event) => {
@@ -143,9 +143,7 @@ export class Options {
       this.timeField('Return what was deleted since the last point before (UTC, optional)', 'sinceMs'),
       this.clientField(),
       disclosure('More options',
-        this.timeField('Or roll compacted topics back to (UTC)', 'timeMs'),
-        this.timeField('In a rollback, keep values written after (UTC, optional)', 'keepAfterMs'),
-        this.checkbox('Force', 'force', 'Repeat a finished rollback, use the last known value of a key, leave out transactions that are still open, and return accepted data of named topics since a time.'),
+        this.checkbox('Force', 'force', 'Repeat an abandoned undo, leave out transactions that are still open, and return accepted data of named topics since a time.'),
         this.optionBoxes('acceptRemoval')),
     ];
   }

@@ -244,7 +244,6 @@ interface ActionRequest {
   prefix?: string;
   timeMs?: number;
   sinceMs?: number;
-  keepAfterMs?: number;
   consistent?: boolean;
   fence?: boolean;
   offsetGap?: number;

@@ -46,7 +46,6 @@ mod obstacle;
 mod producer;
 mod reader;
 mod report;
-mod rollback_rule;
 mod run;
 mod survey;
 
@@ -69,15 +68,15 @@ use self::context::{
 };
 pub use self::context::{UndoOptions, UndoScope};
 use self::obstacle::Obstacle;
+use self::report::definition;
 pub use self::report::rows::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
-use self::report::{definition, rollback_text};
 pub use self::run::abandon::{AbandonReport, AbandonedTopic, Abandonment, plan_abandonment};
 use self::run::compaction::Consent;
 use self::run::groups::{Readers, Review};
 use self::run::{claim, compaction, copy, groups, marks, staging, target};
 use self::survey::loads::Sizes;
 use self::survey::topics::Survey;
-use self::survey::{replay, rollback, selection};
+use self::survey::{replay, selection};
 use crate::copy::groups::Groups;
 use crate::copy::target::{Creations, validate_creation, weaker_topics};
 
@@ -146,13 +145,6 @@ pub async fn plan<'a>(
     }
     checks::tables::check_partitions(&context, &found.topics).await?;
     checks::tables::check_transactions(&context, &found.topics).await?;
-    rollback::complete(
-        &context,
-        &mut found.topics,
-        found.restore.as_ref(),
-        &mut found.warnings,
-    )
-    .await?;
     if let Some(topic) = found.topics.iter().find(|it| abandoned.contains(&it.name)) {
         return Err(Obstacle::KeptStaging.error(mirror, &topic.name));
     }
@@ -251,7 +243,7 @@ impl Undo<'_> {
     fn explain_no_deletion(&mut self) -> Result<()> {
         let text = "The mirror reports no deletion to undo. To preview the undo of an earlier \
                     one, use --since with --dry-run. For wrong values in a compacted topic, use \
-                    --to with --dry-run";
+                    tarn mirror restore with --to";
         let with_receipt = self.context.stored.keys().map(|(topic, _)| topic);
         let mut earlier = with_receipt.chain(&self.reported);
         let selected = &self.report.unchanged;
@@ -286,8 +278,7 @@ impl Undo<'_> {
         self.report.clone().with_progress(&self.topics)
     }
 
-    /// Runs the undo. After any error it can be planned and run again. A rollback that has spared
-    /// keys also fails, but is finished.
+    /// Runs the undo. After any error it can be planned and run again.
     pub async fn run(&mut self, cancellation: &Cancellation) -> Result<()> {
         match cancellation
             .unless_aborted(Box::pin(self.run_steps()))
@@ -296,7 +287,7 @@ impl Undo<'_> {
             Err(AdminError::Interrupted) => Err(AdminError::NotReached(
                 "The undo was interrupted. Run the command again to continue".into(),
             )),
-            outcome => outcome.and_then(|()| rollback_text::check_decided(&self.topics)),
+            outcome => outcome,
         }
     }
 

@@ -354,11 +354,6 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
         points(at).pop().ok_or(String::new())
     });
     fails(at, "undo m --all --yes", "reports no deletion");
-    fails(
-        at,
-        &format!("undo m {topic} --to 0s --yes"),
-        "is not compacted",
-    );
     write(source, topic, "old", 100..200);
     tarn.await_caught_up(source, topic, 1, SOON);
     for config in ["retention.ms", "segment.ms"] {

@@ -75,7 +75,6 @@ fn apply(world: &mut World<'_>, step: &Step) -> Result {
         Step::MirrorAgain(how) => world.mirror_again(how)?,
         Step::Undo(how, request) => world.undo_deletion((how, request))?,
         Step::UndoMistake(mistake, how, request) => world.undo_mistake(mistake, (how, request))?,
-        Step::CountOnly(api_key) => world.host.count_only(api_key),
         Step::MoveToNewBroker => world.move_to_new_broker()?,
         Step::Drain => world.drain()?,
         Step::Kill(node) => world.take_down(node, Outage::Kill)?,

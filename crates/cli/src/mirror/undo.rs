@@ -12,7 +12,7 @@ use crate::terminal::Interrupts;
 use crate::values::TIME;
 use crate::{properties, render};
 
-/// Return deleted records, a deleted topic or the earlier values of a table to the source.
+/// Return deleted records or a deleted topic to the source.
 ///
 /// The records are appended to the original topics, and get new offsets. After a failover they go
 /// to Tarn's topics. Producers can keep running, but groups may then read all returned records
@@ -23,7 +23,6 @@ use crate::{properties, render};
 #[command(after_help = "Examples:
   tarn mirror undo prod orders --dry-run
   tarn mirror undo prod orders payments --since 2h --to-command-config kafka.properties --dry-run
-  tarn mirror undo prod prices --to 2026-12-24T18:00:00Z --dry-run
   tarn mirror undo prod prices --abandon --dry-run")]
 #[command(override_usage = "tarn mirror undo [OPTIONS] <MIRROR> <TOPIC...|--all>")]
 pub(super) struct Undo {
@@ -32,15 +31,7 @@ pub(super) struct Undo {
     /// Return what was deleted after the last restore point before this time: an age such as 2h, or
     /// a time such as 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = TIME.parser())]
-    #[arg(conflicts_with_all = ["to", "keep_after"])]
     since: Option<i64>,
-    /// Give each key of a compacted topic that was written after this time its value of this time.
-    /// A key is spared if the time of its write or that value is unknown. The exit code is then 2.
-    #[arg(long, value_name = "TIME", value_parser = TIME.parser())]
-    to: Option<i64>,
-    /// With --to, keep the values that were written after this time.
-    #[arg(long, value_name = "TIME", value_parser = TIME.parser(), requires = "to")]
-    keep_after: Option<i64>,
     /// Another address of the source [default: the mirror's bootstrap.servers]
     #[arg(long, value_name = "HOST:PORT")]
     to_bootstrap_server: Option<String>,
@@ -50,16 +41,15 @@ pub(super) struct Undo {
     /// Continue although retention or compaction will remove records.
     #[arg(long)]
     accept_removal: bool,
-    /// Repeat a finished --to or an abandoned undo, and leave out open transactions and records
-    /// that are unavailable. With --to, a key then gets its last known value. With --to, or with
-    /// --since and named topics, data whose deletion was accepted returns too. A compacted topic
-    /// returns even if it was recreated with another partition count, or if its loss is older than
-    /// its delete.retention.ms.
+    /// Repeat an abandoned undo, and leave out open transactions and records that are unavailable.
+    /// With --since and named topics, data whose deletion was accepted returns too. A compacted
+    /// topic returns even if it was recreated with another partition count, or if its loss is older
+    /// than its delete.retention.ms.
     #[arg(long)]
     force: bool,
     /// Give up an unfinished undo. What it has appended stays, and compaction resumes. With
     /// --force, a source that does not respond is left out.
-    #[arg(long, conflicts_with_all = ["since", "to", "keep_after", "accept_removal"])]
+    #[arg(long, conflicts_with_all = ["since", "accept_removal"])]
     abandon: bool,
     #[command(flatten)]
     confirm: Confirm,
@@ -96,14 +86,7 @@ impl Session<'_> {
         let mirror = &arguments.target.mirror;
         self.begin_change(mirror, arguments.confirm.dry_run);
         let options = UndoOptions {
-            scope: match (arguments.to, arguments.since) {
-                (Some(to_ms), _) => UndoScope::Rollback {
-                    to_ms,
-                    keep_after_ms: arguments.keep_after,
-                },
-                (None, Some(since_ms)) => UndoScope::Since(since_ms),
-                (None, None) => UndoScope::Reported,
-            },
+            scope: (arguments.since).map_or(UndoScope::Reported, UndoScope::Since),
             bootstrap: arguments.to_bootstrap_server.clone(),
             security: properties::client_config(
                 "--to-command-config",

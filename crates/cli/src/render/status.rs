@@ -81,8 +81,7 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
     let is_outage = verdict.diagnosis.advises_failover() || verdict.situation.is_after_failover();
     if mirror.has_archive && !is_outage {
         text += &format!(
-            "Archive:    to preview the rollback of a compacted topic: tarn mirror undo {} TOPIC \
-             --to TIME --dry-run\n",
+            "Archive:    to list the restore points: tarn mirror restore {} --list\n",
             mirror.mirror
         );
     }

@@ -15,7 +15,6 @@ use tarn_model::archive::Step::*;
 use tarn_model::archive::{Arrivals, Branch, Mistake, Plan, Return, Step};
 use tarn_model::incident::Interruption;
 
-use crate::report::unpack_level_4_data;
 use crate::s3::DENIED;
 use crate::{child, run_selected, steps_of};
 
@@ -587,34 +586,6 @@ fn a_deletion_from_a_replaced_topic_blocks_no_undo() {
         expect("undo m t --yes", 0, ""),
     ];
     check(Plan::script(LocalArchive, steps), &[]);
-}
-
-#[test]
-fn a_rollback_keeps_what_was_written_between_its_point_and_its_time() {
-    let steps = [
-        EnableCompaction,
-        Write(3),
-        UndoMistake(Mistake::WrongValuesBetweenPoints, Interruption::Kill, 0),
-    ];
-    check(Plan::script(LocalArchive, steps), &[]);
-}
-
-/// The seal of the staging topic and the vote precede the first old value.
-#[test]
-fn a_killed_rollback_at_format_level_5_keeps_what_was_written_before_its_time() {
-    const PRODUCE: i16 = 0;
-    let steps = [
-        EnableCompaction,
-        Write(3),
-        CountOnly(PRODUCE),
-        UndoMistake(Mistake::WrongValuesBetweenPoints, Interruption::Kill, 2),
-    ];
-    let plan = Plan::script(LocalArchive, steps);
-    let log = steps_of(|dir| {
-        unpack_level_4_data(dir);
-        child::archive(&plan, dir)
-    });
-    assert!(log.contains("it exits with 137"), "{log}");
 }
 
 #[test]

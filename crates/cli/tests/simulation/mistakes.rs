@@ -9,7 +9,7 @@ use crate::{child, edited_plan, run_selected, steps_of};
 
 /// The seeds of a default run. They include an accept, a rerun after a kill, and an abandonment
 /// after Ctrl-C.
-const SEEDS: [u64; 3] = [1, 2, 3];
+const SEEDS: [u64; 3] = [2, 3, 13];
 
 fn check(plan: &Plan) -> String {
     steps_of(|dir| child::mistakes(plan, dir))
@@ -34,16 +34,6 @@ fn a_recreated_topic_at_its_size_limit_loses_newer_records_only_with_consent() {
     let failure = child::mistakes(&plan, scratch("careless").path()).unwrap_err();
     let harm = "[RecordsGone { topic: Metrics,";
     assert!(failure.starts_with(harm), "{failure}");
-}
-
-/// The oracle would also accept a wrong value that the undo reports as uncertain.
-#[test]
-fn a_rollback_between_two_restore_points_changes_exactly_the_wrong_values() {
-    let event = Event::mistake(Change::WrongValues, Topic::Prices);
-    let steps = check(&Plan::script([event]));
-    let counts = steps.matches("\"uncertainKeys\":").count();
-    let zeros = steps.matches("\"uncertainKeys\":0").count();
-    assert!(zeros > 0 && zeros == counts, "{steps}");
 }
 
 #[test]

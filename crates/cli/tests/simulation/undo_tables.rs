@@ -133,7 +133,6 @@ fn a_table_that_has_had_no_record_since_its_loss_returns_at_any_time() {
 fn a_table_returns_under_short_transactions_and_not_under_long_ones() {
     for (mistake, undo) in [
         ("A delete-records 2", "undo m t"),
-        ("A write t 0", "undo m t --to $MARK"),
         ("A delete t\nA create t", "undo m t"),
     ] {
         let script = format!(
@@ -174,30 +173,6 @@ fn a_log_returns_under_a_long_transaction() {
         print undo m t --dry-run"
     );
     judge_script(&script, |printed| assert_ends(&printed[0], 0, &[]));
-}
-
-/// The restore points are a minute apart, and the records between them have no timestamps.
-#[test]
-fn a_rollback_that_cannot_decide_a_key_ends_with_exit_code_2() {
-    let script = format!(
-        "{CREATE}
-        {TABLE}
-        A write-dated t absent
-        settle
-        mark
-        settle
-        print undo m t --to $MARK --dry-run
-        print-json undo m t --to $MARK --yes
-        A expect-compaction resumed
-        await healthy
-        print undo m t --to $MARK --dry-run"
-    );
-    judge_script(&script, |printed| {
-        assert_ends(&printed[0], 0, &["spares 1 key"]);
-        assert_ends(&printed[1], 2, &["1 key that it could not decide"]);
-        assert_eq!(report(&printed[1])["partitions"][0]["uncertainKeys"], 1);
-        assert_ends(&printed[2], 0, &["keys that were spared"]);
-    });
 }
 
 #[test]

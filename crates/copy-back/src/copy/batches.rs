@@ -32,7 +32,7 @@ fn record_bytes_max(record: &Record) -> usize {
     size
 }
 
-/// What a rollback or a reconciliation appends to delete the key of `record`.
+/// What a reconciliation appends to delete the key of `record`.
 pub(crate) fn tombstone(record: Record, now_ms: i64) -> Record {
     Record {
         timestamp: now_ms,

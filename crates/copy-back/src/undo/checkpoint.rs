@@ -7,8 +7,6 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use tarn_mirror_model::undo::Keeping;
 
-use crate::undo::rollback_rule::{Cut, Uncertain};
-
 /// Older ranges are merged, so that a receipt fits the default of `offset.metadata.max.bytes`.
 const RANGES_MAX: usize = 32;
 /// The deletions that only older undos have covered count as open again.
@@ -41,12 +39,11 @@ pub enum Mistake {
     },
     /// The topic was deleted, and perhaps created again.
     LostTopic,
-    /// A compacted topic got wrong values or tombstones.
+    /// A compacted topic got wrong values, and a release up to 0.5.0 has begun to roll them back.
+    /// Such an undo can only be abandoned.
     BadValues {
         /// The last restore point before the time of the rollback.
         point_ms: i64,
-        /// Records that were written later are right too.
-        keep_after_ms: Option<i64>,
     },
 }
 
@@ -70,16 +67,8 @@ pub(crate) struct Task {
     pub(crate) last_point_ms: Option<i64>,
     /// The source has lost the topic, and its records come from the archive, from this point on.
     pub(crate) restored_since_ms: Option<i64>,
-    /// About how many keys were written after the time of a rollback.
-    pub(crate) changed_keys: Option<i64>,
     /// `None` until the staging topic is created.
     pub(crate) staging_id: Option<[u8; 16]>,
-}
-
-impl Task {
-    pub(crate) fn is_rollback(&self) -> bool {
-        matches!(self.mistake, Mistake::BadValues { .. })
-    }
 }
 
 /// The topic on Tarn, as it must be created again if the source has lost it.
@@ -102,7 +91,7 @@ pub(crate) struct Extent {
     pub(crate) newest_ms: Option<i64>,
     /// About the size of the largest partition. Only earlier releases read it.
     pub(crate) bytes: i64,
-    /// What the topic had kept. `None` in a rollback, and in a checkpoint below level 6.
+    /// What the topic had kept. `None` in a checkpoint below level 6.
     pub(crate) former: Option<Keeping>,
     /// Otherwise `former` has the last known configs, which may be the mistake.
     pub(crate) is_former_certain: bool,
@@ -142,13 +131,6 @@ pub(crate) struct CopyState {
     pub(crate) contiguous: i64,
     /// The records that the target has appended a second time.
     pub(crate) duplicates: i64,
-    /// A rollback without it returns the whole table to its restore point. If a checkpoint lacks
-    /// it, `rollback.rs` plans it again.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) cut: Option<Cut>,
-    /// The keys that a rollback cannot decide, once they are counted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) uncertain: Option<Uncertain>,
 }
 
 impl CopyState {
@@ -275,11 +257,6 @@ pub(crate) struct Returned {
 pub(crate) struct Receipt {
     /// The deleted offsets that have been returned, in ascending order.
     returned: Vec<Range<i64>>,
-    /// The point of the last rollback.
-    pub(crate) rolled_back_to_ms: Option<i64>,
-    /// The time whose values that rollback has returned.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) rollback_time_ms: Option<i64>,
     /// When an undo was planned that returned the topic's predecessor.
     pub(crate) replaced_ms: Option<i64>,
     /// The times whose deletions the last finished undos have covered, each from its first point to

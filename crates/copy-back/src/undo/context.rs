@@ -34,13 +34,6 @@ pub enum UndoScope {
     Reported,
     /// Lost topics, and all deletions after this time.
     Since(i64),
-    /// The changes of compacted topics.
-    Rollback {
-        /// Each key that was written after this time gets its value of this time.
-        to_ms: i64,
-        /// A key that was written after this time keeps its value.
-        keep_after_ms: Option<i64>,
-    },
 }
 
 /// How an undo runs.
@@ -58,8 +51,8 @@ pub struct UndoOptions {
     pub retry_limit: Duration,
     /// Whether to continue although retention or compaction will remove records.
     pub accept_removal: bool,
-    /// Whether to repeat a rollback or an abandoned undo, and to leave out open transactions and
-    /// unavailable records.
+    /// Whether to repeat an abandoned undo, and to leave out open transactions and unavailable
+    /// records.
     pub force: bool,
 }
 

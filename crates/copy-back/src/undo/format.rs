@@ -1,7 +1,7 @@
 //! The stored form of checkpoints and receipts at each format level. Pure.
 //!
 //! Below level 6, the newer fields exist only in the memory of a run. A continued undo finds them
-//! again (`rollback.rs`, `survey.rs`), or does without them.
+//! again (`survey.rs`), or does without them.
 
 use serde_json::Value;
 use tarn_metadata::WAY_BACK_FORMAT;
@@ -41,7 +41,6 @@ mod tests {
 
     use super::*;
     use crate::undo::checkpoint::{Checkpoint, Receipt, Returned};
-    use crate::undo::rollback_rule::{Cut, Uncertain};
 
     const LEVEL_5: i16 = 5;
     const ID: [u8; 16] = [1; 16];
@@ -54,7 +53,7 @@ mod tests {
     fn frozen_checkpoint(mistake: Value) -> Value {
         let task = json!({
             "mistake": mistake, "plannedMs": 1, "isTable": true, "failoverMs": 2, "targetId": ID,
-            "targetPartitions": 3, "lastPointMs": 4, "changedKeys": 5, "stagingId": ID,
+            "targetPartitions": 3, "lastPointMs": 4, "stagingId": ID,
             "mirrorTopic": {"id": ID, "replicas": 3, "configs": [["name", "value"]]},
             "extent": {"oldestMs": 6, "bytes": 7},
         });
@@ -76,8 +75,6 @@ mod tests {
         extent.is_former_certain = true;
         extent.expired_before_ms = Some(3);
         extent.awaits_retention = true;
-        checkpoint.state.cut = Some(Cut::default());
-        checkpoint.state.uncertain = Some(Uncertain::default());
         checkpoint
     }
 
@@ -86,7 +83,7 @@ mod tests {
         for mistake in [
             json!({"kind": "deletion", "sinceMs": 1}),
             json!({"kind": "lostTopic"}),
-            json!({"kind": "badValues", "pointMs": 1, "keepAfterMs": 2}),
+            json!({"kind": "badValues", "pointMs": 1}),
         ] {
             let frozen = frozen_checkpoint(mistake);
             let checkpoint = with_newer_fields(frozen.clone());
@@ -101,11 +98,10 @@ mod tests {
     fn a_receipt_has_newer_fields_only_from_level_6() {
         // As the release fa04d19e stores it. Never change it.
         let frozen = json!({
-            "returned": [{"start": 0, "end": 9}], "rolledBackToMs": 1, "replacedMs": 2,
+            "returned": [{"start": 0, "end": 9}], "replacedMs": 2,
             "failoverMs": 3,
         });
         let mut receipt: Receipt = serde_json::from_value(frozen.clone()).unwrap();
-        receipt.rollback_time_ms = Some(4);
         receipt.add_covered(1..2);
         let begun = with_newer_fields(frozen_checkpoint(json!({"kind": "lostTopic"})));
         receipt.begun = Some(Box::new(begun));

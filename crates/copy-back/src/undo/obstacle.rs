@@ -2,8 +2,8 @@
 //!
 //! No remedy deletes or replaces anything on Kafka, and every command in one is a dry run.
 
+use tarn_admin::AdminError;
 use tarn_admin::brokers::{Key, label};
-use tarn_admin::{AdminError, point_time};
 use tarn_mirror_model::archive::UNDO_TOPIC_PREFIX;
 use tarn_mirror_model::remedy::Command;
 
@@ -27,9 +27,8 @@ pub(crate) enum Obstacle {
     DeletedAgain(Key),
     /// The log has been truncated.
     LostRecords(Key),
-    /// The checkpoints of a rollback have only this restore point, and the command has no `--to`
-    /// that leads to it.
-    UnknownTime(i64),
+    /// An earlier release has begun to roll back the values of a table.
+    Rollback,
 }
 
 impl Obstacle {
@@ -56,11 +55,7 @@ impl Obstacle {
                 label(key)
             ),
             Obstacle::LostRecords(key) => format!("{} has lost returned records", label(key)),
-            Obstacle::UnknownTime(point_ms) => format!(
-                "Tarn has stored only its restore point of {}, and this command has no --to that \
-                 leads to that point",
-                point_time(*point_ms)
-            ),
+            Obstacle::Rollback => "it is a rollback, which only Tarn 0.5.0 and earlier have".into(),
         }
     }
 
@@ -108,10 +103,11 @@ impl Obstacle {
                  replicas are in sync, give the undo up: {abandon}. A new undo then appends what \
                  is missing. It needs --force if Tarn has kept {staging}"
             ),
-            Obstacle::UnknownTime(_) => format!(
-                "Name the topic, and repeat the first command's --to as an absolute time, with \
-                 --dry-run. If the archive no longer has that point, give the undo up: {abandon}. \
-                 The keys that it has changed keep their values"
+            Obstacle::Rollback => format!(
+                "Give it up, which resumes compaction: {abandon}. The keys that it has changed \
+                 keep their values. tarn mirror restore with --to puts the earlier table into a \
+                 new topic. If Tarn keeps {staging}, a new undo is possible once you have deleted \
+                 that topic on Tarn"
             ),
         }
     }
@@ -144,7 +140,7 @@ mod tests {
             (OtherRecords(key(), 7), [ABANDON, "as another producer"]),
             (DeletedAgain(key()), [ABANDON, "--accept-removal"]),
             (LostRecords(key()), [ABANDON, "what is missing"]),
-            (UnknownTime(0), [ABANDON, "--to as an absolute time"]),
+            (Rollback, [ABANDON, "restore with --to"]),
         ] {
             let remedy = obstacle.remedy("m", "t");
             assert!(words.iter().all(|part| remedy.contains(part)), "{remedy}");

@@ -3,5 +3,4 @@
 pub(crate) mod announcement;
 pub(crate) mod brief;
 pub(crate) mod definition;
-pub(crate) mod rollback_text;
 pub(crate) mod rows;

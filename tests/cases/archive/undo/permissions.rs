@@ -75,7 +75,7 @@ fn await_exit(at: &str, line: &str, code: i32, words: &str) {
 /// Grants the permissions that only a run uses, and checks that the plan is rejected before each.
 fn grant_on_kafka(kafka: &Kafka, at: &str, as_ann: &str, before: &str) {
     let admin = &mut RawClient::connect(kafka.port()).unwrap();
-    let rollback = format!("t-table --to {before}");
+    let table = format!("t-table --since {before}");
     for (selection, missing, acl) in [
         (
             "t-emptied",
@@ -88,7 +88,7 @@ fn grant_on_kafka(kafka: &Kafka, at: &str, as_ann: &str, before: &str) {
             "allow read group readers",
         ),
         (
-            rollback.as_str(),
+            table.as_str(),
             "ALTER_CONFIGS on topic t-table",
             "allow alter_configs topic t-table",
         ),
@@ -99,7 +99,7 @@ fn grant_on_kafka(kafka: &Kafka, at: &str, as_ann: &str, before: &str) {
         fails(at, &format!("{line} --yes"), &words);
         grant(admin, "ann", &[acl]);
     }
-    await_exit(at, &format!("undo m {rollback} {as_ann} --dry-run"), 0, "");
+    await_exit(at, &format!("undo m {table} {as_ann} --dry-run"), 0, "");
 }
 
 /// The options of a user who has the permissions of ann, except ALTER on the mirror.
@@ -153,13 +153,20 @@ fn the_documented_permissions_allow_each_undo() {
     );
     let [emptied, deleted, recreated, prices] = TOPICS;
     for topic in TOPICS {
-        let policy = if topic == prices { "compact" } else { "delete" };
+        let policy = if topic == prices {
+            "compact,delete"
+        } else {
+            "delete"
+        };
         source.create_topic(
             topic,
             2,
             json!({"cleanup.policy": policy, "segment.ms": "3600000"}),
         );
         write(source, topic, "old", 0..10);
+    }
+    let logs = &TOPICS[..3];
+    for topic in logs {
         source.call(
             "commit_offset",
             json!({"group": "readers", "topic": topic, "offset": 4}),
@@ -168,7 +175,7 @@ fn the_documented_permissions_allow_each_undo() {
     let settings = guarded(&["ann", "bob"]);
     let mut tarn = mirror_of(&kafka, settings.clone(), ARCHIVE, &TOPICS);
     grant_on_tarn(&tarn, settings.port("USERS"));
-    for topic in TOPICS {
+    for topic in logs {
         await_offset(&tarn.cluster(), "readers", topic, 4);
     }
     let point_ms = next_point(&tarn.bootstrap());
@@ -183,7 +190,9 @@ fn the_documented_permissions_allow_each_undo() {
     delete_records(source, emptied, 0, -1);
     source.call("delete_topic", json!({"topic": deleted}));
     recreate(source, recreated);
-    write(source, prices, "wrong", 5..15);
+    let undo_of_logs = offered(&tarn.bootstrap(), logs);
+    delete_records(source, prices, 0, -1);
+    offered(&tarn.bootstrap(), &TOPICS);
 
     let file = tarn.dir().join("ann.properties");
     let properties = format!(
@@ -197,8 +206,8 @@ fn the_documented_permissions_allow_each_undo() {
         kafka_settings.bootstrap("USERS")
     );
     let lines = [
-        offered(&tarn.bootstrap(), &TOPICS[..3]),
-        format!("undo m {prices} --to {before} --yes"),
+        undo_of_logs,
+        format!("undo m {prices} --since {before} --yes"),
     ];
     let at = &settings.bootstrap("USERS");
     grant_on_kafka(&kafka, at, &as_ann, &before);
@@ -217,7 +226,7 @@ fn the_documented_permissions_allow_each_undo() {
             "commit its offsets in t-",
         ]
         .as_slice(),
-        ["pause its compaction", "earlier value or a tombstone"].as_slice(),
+        ["pause its compaction"].as_slice(),
     ];
     for (line, changes) in lines.iter().zip(announced) {
         let report = undo(line);
@@ -239,9 +248,11 @@ fn the_documented_permissions_allow_each_undo() {
     await_config(source, prices, lag, "0");
     group_commands_succeed(source);
     source.call("txn_abort", json!({"name": producer}));
-    for (topic, offset) in TOPICS.into_iter().zip([14, 4, 4, 4]) {
-        assert_eq!(table(source, topic), numbered("old", 0..10), "{topic}");
+    for (topic, offset) in logs.iter().zip([14, 4, 4]) {
         await_offset(source, "readers", topic, offset);
+    }
+    for topic in TOPICS {
+        assert_eq!(table(source, topic), numbered("old", 0..10), "{topic}");
         await_config(source, topic, "segment.ms", "3600000");
     }
     await_output(

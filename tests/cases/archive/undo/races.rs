@@ -94,7 +94,7 @@ fn a_newer_value_survives_a_kill_before_its_repair_and_the_cleaner() {
     let (gate, settings) = Gate::new();
     let kafka = own_kafka(&settings);
     let source = &kafka.cluster();
-    let configs = json!({"cleanup.policy": "compact", "segment.ms": "600000",
+    let configs = json!({"cleanup.policy": "compact,delete", "segment.ms": "600000",
         "min.cleanable.dirty.ratio": "0", "max.compaction.lag.ms": "604800000"});
     for topic in ["table", "control"] {
         source.create_topic(topic, 1, configs.clone());
@@ -104,10 +104,9 @@ fn a_newer_value_survives_a_kill_before_its_repair_and_the_cleaner() {
     let configs_before = configs_now();
     let tarn = mirror_of(&kafka, Settings::default(), ARCHIVE, &["table"]);
     let at = &tarn.bootstrap();
-    let undo = format!("undo m table --to {} --yes", time_text(next_point(at)));
-    for topic in ["table", "table", "control"] {
-        write(source, topic, "wrong", 0..3);
-    }
+    let undo = format!("undo m table --since {} --yes", time_text(next_point(at)));
+    delete_records(source, "table", 0, 3);
+    write(source, "control", "later", 0..3);
 
     let append = gate.trap(ApiKey::PRODUCE, b"old 1");
     let line = format!("{undo} --to-bootstrap-server {}", gate.link.bootstrap());
@@ -139,7 +138,7 @@ fn a_newer_value_survives_a_kill_before_its_repair_and_the_cleaner() {
     let report = succeeds(at, &undo).to_string();
     assert_eq!(table(source, "table"), ["old 0", "new 1", "old 2", "new 3"]);
     assert_eq!(configs_now(), configs_before);
-    assert!(report.contains("up to 3 keys"), "{report}");
+    assert!(report.contains("at most 3 keys"), "{report}");
     await_notice(false);
 }
 

@@ -46,8 +46,6 @@ fn assert_kept(source: &Cluster, topics: &[&str]) {
 
 fn create_topics(source: &Cluster) {
     source.create_topic("probe", 1, json!({"retention.ms": "3600000"}));
-    source.create_topic("table", 1, json!({"cleanup.policy": "compact,delete"}));
-    write_needed(source, "table");
     // 9 MB that need a few kilobytes lie between two megabytes that cannot be compressed.
     source.create_topic("compressible", PARTITIONS, json!({}));
     source.produce_many("compressible", 1, 1_000, 1_000, json!({}));
@@ -83,13 +81,14 @@ fn undo_far_from_limit(source: &Cluster, at: &str, gate: &Gate) {
     assert_eq!(source.end_offset("far", 0), i64::from(FAR_FETCHES) + 2);
 }
 
-/// While the rollback is held, a producer updates one key until the log exceeds its limit.
-fn roll_back_hot_table(kafka: &Kafka, tarn: &Tarn, gate: &Gate, time: &str) {
+/// While the undo is held, a producer updates one key until the log exceeds its limit.
+fn undo_in_hot_table(kafka: &Kafka, tarn: &Tarn, gate: &Gate, time: &str) {
     let source = &kafka.cluster();
-    write(source, "hot", "wrong", 0..1);
+    delete_records(source, "hot", 0, 1);
+    offered(&tarn.bootstrap(), &["hot"]);
     let append = gate.trap(ApiKey::PRODUCE, b"needed 0");
     let address = gate.link.bootstrap();
-    let line = format!("undo m hot --to {time} --yes --to-bootstrap-server {address}");
+    let line = format!("undo m hot --since {time} --yes --to-bootstrap-server {address}");
     let undo = spawn(&tarn.bootstrap(), &line, &tarn.dir().join("hot.log"));
     let append = held(&append, &undo);
     let update = json!({"key": "20", "value": "x".repeat(1_000)});
@@ -107,25 +106,21 @@ fn roll_back_hot_table(kafka: &Kafka, tarn: &Tarn, gate: &Gate, time: &str) {
 }
 
 #[test]
-fn tombstones_conversions_and_late_writes_displace_no_record() {
+fn conversions_and_late_writes_displace_no_record() {
     let (gate, settings) = Gate::new();
     let kafka = own_kafka(&settings);
     let source = &kafka.cluster();
     create_topics(source);
-    let topics = ["compressible", "late", "random", "table"];
+    let topics = ["compressible", "late", "random"];
     let mirrored = [topics.as_slice(), &["far", "hot"]].concat();
     let tarn = mirror_of(&kafka, Settings::default(), ARCHIVE, &mirrored);
     tarn.await_caught_up(source, "compressible", PARTITIONS, SOON);
     tarn.await_caught_up(source, "far", 1, SOON);
     let at = &tarn.bootstrap();
     let time = time_text(next_point(at));
-    let rollback = format!("undo m table --to {time}");
-    roll_back_hot_table(&kafka, &tarn, &gate, &time);
+    undo_in_hot_table(&kafka, &tarn, &gate, &time);
     undo_far_from_limit(source, at, &gate);
 
-    let wrong = |number: u32| json!({"key": format!("{number:01000}"), "value": "wrong"});
-    source.produce("table", (100..300).map(wrong).collect(), json!({}));
-    set(source, "table", LIMIT, 300_000);
     recreate_with_codec(source, "compressible", "uncompressed");
     set(source, "compressible", LIMIT, 9_000_000);
     let plain_bytes = stored_bytes(&kafka, "random");
@@ -134,7 +129,7 @@ fn tombstones_conversions_and_late_writes_displace_no_record() {
     set(source, "random", LIMIT, without_frames + 100);
     recreate(source, "late");
     offered(at, &["compressible", "late", "random"]);
-    let rejected = ["undo m compressible", "undo m random", rollback.as_str()];
+    let rejected = ["undo m compressible", "undo m random"];
     for undo in rejected {
         fails(at, &format!("{undo} --dry-run"), "retention.bytes is");
         fails(at, &format!("{undo} --yes"), "retention.bytes is");
@@ -158,7 +153,6 @@ fn tombstones_conversions_and_late_writes_displace_no_record() {
         succeeds(at, &format!("{undo} --yes"));
     }
     assert_kept(source, &topics);
-    assert_eq!(table(source, "table"), numbered("needed", 0..20));
     for (topic, returned) in [("compressible", 2_010), ("late", 3_000), ("random", 1)] {
         assert_eq!(read(source, topic).len(), 20 + returned, "{topic}");
     }

@@ -1,4 +1,4 @@
-//! The tables that an undo cannot make right, with Kafka's own transactions and its cleaner.
+//! The tables that an undo cannot make right, with Kafka's own transactions.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -64,34 +64,6 @@ fn return_under_transactions(source: &Cluster, tarn: &Tarn, gate: &Gate) {
     assert_eq!(table(source, "busy"), ["new 0", "new 1", "old 2"]);
 }
 
-/// The cleaner removes a write of the key 9 from between the restore point and the given time.
-fn roll_back_after_compaction(source: &Cluster, at: &str) {
-    succeeds(at, "config m --set mirror.archive.point.interval.ms=60000");
-    wait::until(SOON, "no more restore points are taken", || {
-        let age_ms = now_ms() - points(at).pop().unwrap();
-        (age_ms > 3_000).then_some(()).ok_or(age_ms.to_string())
-    });
-    write(source, "cleaned", "early", 9..10);
-    let written_ms = now_ms();
-    wait::until(SOON, "the clock has passed the write", || {
-        let has_passed = now_ms() > written_ms + 1_000;
-        has_passed.then_some(()).ok_or(String::new())
-    });
-    let undo = format!("undo m cleaned --to {} --yes", time_text(written_ms + 500));
-    write(source, "cleaned", "wrong", 0..3);
-    write(source, "cleaned", "late", 9..10);
-    // A later timestamp closes the segment.
-    write_at(source, "cleaned", "late", 8..9, now_ms() + 1_800_000);
-    wait::until(2 * SOON, "the cleaner has run", || {
-        let left = values(source, "cleaned", "early");
-        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
-    });
-    let output = run(at, &undo);
-    assert_eq!(output.code, 2, "{output:?}");
-    assert!(output.stderr.contains("could not decide"), "{output:?}");
-    assert_eq!(table(source, "cleaned")[..3], numbered("wrong", 0..3));
-}
-
 #[test]
 #[ignore = "starts its own Kafka; part of the soak tests"]
 fn an_undo_does_not_succeed_with_a_wrong_table() {
@@ -103,15 +75,12 @@ fn an_undo_does_not_succeed_with_a_wrong_table() {
     source.create_topic("moved", 3, configs.clone());
     let old = json!([{"partition": 2, "key": "k", "value": "old"}]);
     source.produce("moved", old, json!({}));
-    for topic in ["busy", "cleaned"] {
-        source.create_topic(topic, 1, configs.clone());
-        write(source, topic, "old", 0..3);
-    }
-    let topics = ["busy", "cleaned", "moved"];
+    source.create_topic("busy", 1, configs);
+    write(source, "busy", "old", 0..3);
+    let topics = ["busy", "moved"];
     let tarn = mirror_of(&kafka, Settings::default(), ARCHIVE, &topics);
     tarn.await_caught_up(source, "moved", 3, SOON);
     let at = &tarn.bootstrap();
     return_to_other_partitions(source, at, &time_text(next_point(at)));
     return_under_transactions(source, &tarn, &gate);
-    roll_back_after_compaction(source, at);
 }

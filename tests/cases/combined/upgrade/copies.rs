@@ -5,8 +5,8 @@
 //!   part of its log. Kafka still has the old log. This release rejects that failback.
 //! * Mirror `keeping` has an offset gap, which `--keep-offsets` has filled on Kafka.
 //! * Mirror `undone` has returned a part of the topics `log` and `table`. An earlier undo of `log`
-//!   has finished. The undo of `table` is a rollback, which has paused its compaction. This mirror
-//!   has the policies.
+//!   has finished. The undo of `table` is a rollback, which has paused its compaction. This release
+//!   can only abandon it. This mirror has the policies.
 
 use std::process::Command;
 
@@ -141,13 +141,29 @@ fn finish_undos(tool: &Tool<'_>, source: &Cluster, recorded: &Value, old: Vec<St
         assert_eq!(values(source, "log", ""), expected);
     }
 
-    tool.json(recorded["tableUndo"].as_str().unwrap());
-    let mut expected = old;
-    expected[8] = "new 8".into();
-    assert_eq!(table(source, "table"), expected);
+    let half_undone = table(source, "table");
+    for options in ["--yes", "--since 1h --force --yes"] {
+        let output = tool.run(&format!("undo undone table {options}"));
+        assert_eq!(output.code, 3, "{output:?}");
+        for words in ["it is a rollback", "undo undone table --abandon"] {
+            assert!(output.stdout.contains(words), "{output:?}");
+        }
+    }
+    let configs = source.call("topic_config", json!({"topic": "table"}));
+    assert_ne!(configs["configs"][MIN_LAG], "60000");
+    let report = tool.json("undo undone table --abandon --yes");
+    assert_eq!(
+        report["topics"][0]["appendedRecords"], LARGE_KEY,
+        "{report}"
+    );
     await_config(source, "table", MIN_LAG, "60000");
+    assert_eq!(table(source, "table"), half_undone);
     let topics = tool.node.cluster().call("list_topics", json!({}));
-    assert!(!topics.to_string().contains("tarn-undo"), "{topics}");
+    let has_staging = topics.to_string().contains("tarn-undo");
+    assert_eq!(
+        report["topics"][0]["keepsStagingTopic"], has_staging,
+        "{topics}"
+    );
 }
 
 #[test]
@@ -168,10 +184,17 @@ fn failbacks_and_undos_that_the_seventh_release_began_end_with_the_right_records
 /// The recorded queries, without what this release no longer has.
 fn surviving_queries(recorded: &Value) -> Value {
     let mut queries = recorded["queries"].as_array().unwrap().clone();
-    queries.retain(|query| !query["command"].to_string().contains("failback replacing"));
+    for rejected in ["failback replacing", "undo undone table"] {
+        queries.retain(|query| !query["command"].to_string().contains(rejected));
+    }
     for query in &mut queries {
         if let Some(Value::Object(resumption)) = query["stdout"].get_mut("resumption") {
             resumption.remove("replacedPartitions");
+        }
+        if let Some(Value::Array(rows)) = query["stdout"].get_mut("partitions") {
+            for row in rows.iter_mut().filter_map(Value::as_object_mut) {
+                row.retain(|name, _| !name.starts_with("uncertain"));
+            }
         }
     }
     queries.into()
@@ -284,19 +307,14 @@ fn populate_undone(tool: &Tool<'_>, source: &Cluster) -> Value {
     let limit = SUFFICIENT_LIMIT.to_string();
     let endless = json!({"retention.ms": "-1", "max.message.bytes": limit});
     source.create_topic("log", 1, endless);
-    let compacted = json!({"cleanup.policy": "compact", MIN_LAG: "60000",
-        "max.message.bytes": limit});
-    source.create_topic("table", 1, compacted);
-    for topic in ["log", "table"] {
-        write_old_values(source, topic);
-    }
+    write_old_values(source, "log");
     let address = &tool.source;
     tool.json(&format!(
         "create undone --source {address} {UNDONE_CONFIGS}"
     ));
-    tool.json("add undone log table");
-    let await_copy = |topic| tool.node.await_caught_up(source, topic, 1, SETTLE_LIMIT);
-    ["log", "table"].into_iter().for_each(await_copy);
+    tool.json("add undone log");
+    let await_copy = || tool.node.await_caught_up(source, "log", 1, SETTLE_LIMIT);
+    await_copy();
     let point = next_point(tool);
     let delete_before = |offset| {
         delete_records(source, "log", 0, offset);
@@ -313,18 +331,8 @@ fn populate_undone(tool: &Tool<'_>, source: &Cluster) -> Value {
     interrupt_undo(tool, source, "log", &log_undo);
     assert_eq!(values(source, "log", ""), numbered("old", 0..LARGE_KEY));
     write(source, "log", "new", 0..1);
-
-    let table_undo = format!("undo undone table --to {point} --yes");
-    write(source, "table", "wrong", 0..11);
-    interrupt_undo(tool, source, "table", &table_undo);
-    let half_undone = [
-        numbered("old", 0..LARGE_KEY),
-        numbered("wrong", LARGE_KEY..11),
-    ];
-    assert_eq!(table(source, "table"), half_undone.concat());
-    write(source, "table", "new", 8..9);
-    ["log", "table"].into_iter().for_each(await_copy);
-    json!({"logUndo": log_undo, "tableUndo": table_undo})
+    await_copy();
+    json!({"logUndo": log_undo})
 }
 
 #[test]
@@ -347,10 +355,8 @@ fn record() {
     for mirror in ["plain", "keeping"] {
         queries.push(format!("{} --dry-run", failback(mirror)));
     }
-    for name in ["logUndo", "tableUndo"] {
-        let undo = recorded["undone"][name].as_str().unwrap();
-        queries.push(format!("{undo} --dry-run"));
-    }
+    let undo = recorded["undone"]["logUndo"].as_str().unwrap();
+    queries.push(format!("{undo} --dry-run"));
     recorded["queries"] = tool.record(&Vec::from_iter(queries.iter().map(String::as_str)));
     keep_history(&node);
     assert!(node.cluster().end_offset("__mirror_timeline", 0) > 0);

@@ -4,8 +4,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::ensure;
-use tarn_model::in_use::mistakes::{Change, Damage, Event, Feature, Scene as _};
-use tarn_model::in_use::{Clusters, DAY_MS, NO_TIMESTAMP, Result, SIZE_LIMIT, Topic, now_ms};
+use tarn_model::in_use::mistakes::{Change, Damage, Event, Scene as _};
+use tarn_model::in_use::{Clusters, DAY_MS, Result, SIZE_LIMIT, Topic, now_ms};
 
 use super::scene::Scene;
 use crate::in_use::transcript::note;
@@ -28,16 +28,11 @@ fn time_between_writes() -> i64 {
 pub(super) fn cause(scene: &mut Scene, event: Event) -> Result<Damage> {
     let Event { topic, change, .. } = event;
     note!("! {event}");
-    if change == Change::WrongValues {
-        // Correct values precede the wrong ones so closely that no restore point separates them.
-        scene.users.write_a_little(&scene.fixture.kafka, topic);
-    }
     let before = scene.fixture.messages(topic)?;
     let start = scene.fixture.kafka.log(topic.name()).start;
     let began_ms = time_between_writes();
     apply(scene, event)?;
-    let ended_ms = time_between_writes();
-    if change != Change::WrongValues && !change.deletes_topic() {
+    if !change.deletes_topic() {
         let later_start = scene.fixture.kafka.log(topic.name()).start;
         assert!(later_start > start, "{event} has deleted nothing");
     }
@@ -48,7 +43,6 @@ pub(super) fn cause(scene: &mut Scene, event: Event) -> Result<Damage> {
         first: event,
         last: event,
         began_ms,
-        ended_ms,
     })
 }
 
@@ -72,16 +66,6 @@ fn apply(scene: &mut Scene, event: Event) -> Result {
         Change::RecreateWithDefaults => {
             kafka.delete_topic(name);
             scene.users.write_a_little(kafka, topic);
-        }
-        Change::WrongValues => {
-            let timestamp_ms = if scene.plan.has(Feature::UndatedWrongValues) {
-                NO_TIMESTAMP
-            } else if scene.plan.has(Feature::OldWrongValues) {
-                now_ms() - DAY_MS
-            } else {
-                now_ms()
-            };
-            scene.users.write_wrong_values(kafka, timestamp_ms);
         }
     }
     if event.change.config().is_some() {

@@ -9,11 +9,9 @@ use tarn_model::in_use::Topic::{
 };
 use tarn_model::in_use::mistakes::Change::{
     self, DeleteTopic, LoseCleanupPolicy, LowerRetentionBytes, LowerRetentionMs, RecreateTopic,
-    WrongValues,
 };
 use tarn_model::in_use::mistakes::Feature::{
-    self, CompactionLag, LateCorrection, NewerWrites, OldWrongValues, RunningGroup, TwoReplicas,
-    UndatedWrongValues, WritesDuringUndo,
+    self, CompactionLag, LateCorrection, NewerWrites, RunningGroup, TwoReplicas, WritesDuringUndo,
 };
 use tarn_model::in_use::mistakes::{self, Event, Sequel};
 use tarn_model::operator::CtrlC;
@@ -58,7 +56,7 @@ const fn intended(change: Change, topic: Topic) -> Event {
 #[rustfmt::skip]
 const SCENARIOS: [Scenario; CYCLE as usize] = [
     (&[&[mistake(RecreateTopic, Metrics)]], &[NewerWrites]),
-    (&[&[mistake(WrongValues, Profiles)]], &[CompactionLag]),
+    (&[&[mistake(DeleteTopic, Profiles)]], &[CompactionLag]),
     (&[&[mistake(LoseCleanupPolicy, Profiles)]], &[NewerWrites, LateCorrection]),
     (&[&[mistake(ALL_RECORDS, Orders)]], &[RunningGroup]),
     (&[&[intended(DeleteTopic, Orders)]], &[]),
@@ -73,7 +71,7 @@ const SCENARIOS: [Scenario; CYCLE as usize] = [
     (&[&[mistake(DeleteTopic, Profiles)]], &[WritesDuringUndo]),
     (&[&[intended(OLDER_HALF, Orders)], &[mistake(ALL_RECORDS, Orders)]], &[]),
     (&[&[mistake(LowerRetentionMs, Readings), mistake(DeleteTopic, Readings)]], &[LateCorrection]),
-    (&[&[mistake(WrongValues, Profiles)]], &[OldWrongValues]),
+    (&[&[mistake(RecreateTopic, Profiles)]], &[NewerWrites]),
     (&[&[mistake(RecreateTopic, Orders)]], &[RunningGroup, WritesDuringUndo]),
     (&[&[intended(RecreateTopic, Profiles)]], &[NewerWrites]),
     (&[&[mistake(LowerRetentionMs, Orders)]], &[]),
@@ -81,10 +79,10 @@ const SCENARIOS: [Scenario; CYCLE as usize] = [
     (&[&[mistake(OLDER_HALF, Orders)], &[mistake(ALL_RECORDS, Orders)]], &[]),
     (&[&[intended(LowerRetentionMs, Readings)]], &[]),
     (&[&[lagging(DeleteTopic, Metrics)]], &[]),
-    (&[&[mistake(WrongValues, Profiles)]], &[CompactionLag, WritesDuringUndo]),
+    (&[&[mistake(RecreateTopic, Profiles)]], &[CompactionLag, WritesDuringUndo]),
     (&[&[mistake(DeleteTopic, Receipts)], &[mistake(ALL_RECORDS, Receipts)]], &[]),
     (&[&[intended(DeleteTopic, Reminders)]], &[NewerWrites]),
-    (&[&[mistake(WrongValues, Profiles)]], &[UndatedWrongValues]),
+    (&[&[mistake(OLDER_HALF, Receipts)]], &[]),
     (&[&[mistake(RecreateTopic, Traces), mistake(LoseCleanupPolicy, Profiles)]], &[]),
     (&[&[mistake(DeleteTopic, Readings)]], &[]),
 ];
@@ -181,9 +179,8 @@ fn any_thirty_consecutive_seeds_have_every_mistake_and_feature() {
     // With newer writes, a producer recreates a deleted topic with the defaults.
     let mut changes = Vec::from(Change::ALL);
     changes.retain(|change| *change != Change::RecreateWithDefaults);
-    changes.push(ALL_RECORDS);
     let mut features = Vec::from(FEATURES.map(|(feature, _)| feature));
-    features.extend([OldWrongValues, UndatedWrongValues, TwoReplicas]);
+    features.push(TwoReplicas);
     for first in 0..2 * CYCLE {
         let plans = Vec::from_iter((first..first + CYCLE).map(plan_of));
         let events = Vec::from_iter(plans.iter().flat_map(Plan::events));

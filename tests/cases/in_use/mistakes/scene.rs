@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::json;
-use tarn_model::in_use::mistakes::{self, Change, Damage, Event, Feature, Scene as _};
+use tarn_model::in_use::mistakes::{self, Damage, Event, Feature, Scene as _};
 use tarn_model::in_use::{
     Bounds, Clusters, DRY_RUN, Definition, HOUR_MS, Ledger, Outcome, Result, Stop, Topic, Work,
     judge, now_ms,
@@ -119,7 +119,7 @@ impl Scene {
         self.await_standby();
         self.await_point();
         let mut changes = self.plan.events().map(|event| event.change);
-        let deletes_records = changes.any(|it| it != Change::WrongValues && !it.deletes_topic());
+        let deletes_records = changes.any(|it| !it.deletes_topic());
         if std::mem::take(&mut self.is_archive_young) && deletes_records {
             sleep(ARCHIVE_AGE);
         }

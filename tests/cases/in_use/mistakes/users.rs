@@ -84,26 +84,6 @@ impl Users {
         self.applications.produce(kafka, &[topic]);
     }
 
-    /// The faulty producer replaces old values and a recent one, adds a key, and deletes a key.
-    pub(super) fn write_wrong_values(&mut self, kafka: &Site, timestamp_ms: i64) {
-        let table = Topic::Profiles;
-        let written = Vec::from_iter(self.applications.ledger.messages(table));
-        let latest = written.iter().rfind(|message| message.number.is_some());
-        let recent_key = latest.and_then(|message| message.key.clone());
-        let mut messages = Vec::new();
-        for key in [recent_key.expect("a key with a value"), "ghost".to_owned()] {
-            let number = self.applications.next_number();
-            messages.push(Message::keyed(key, Some(number), timestamp_ms));
-        }
-        for index in self.updated_accounts..ACCOUNTS {
-            messages.push(self.account(index, timestamp_ms));
-        }
-        messages.last_mut().expect("an account").number = None;
-        kafka.append(table.name(), &messages);
-        note!("* The faulty producer writes {messages:?}");
-        self.applications.ledger.wrote_wrongly(table, messages);
-    }
-
     /// Each group with each of these topics that it reads.
     pub(super) fn groups(&self, topics: &[Topic]) -> Vec<(&'static str, &'static str)> {
         let mut groups = Vec::new();

@@ -38,12 +38,11 @@ const LEAD_MS: i64 = 7_000;
 /// Kafka's default. A plan does not compare the records with such a limit, so the copy meets it.
 const MESSAGE_BYTES: i64 = 1_048_588;
 /// What the previews must say, whatever the transcript has recorded.
-const STATEMENTS: [&str; 7] = [
+const STATEMENTS: [&str; 6] = [
     "Group shop in audit: can repeat up to 600 records",
     "retention.ms is 432000000",
     "cleanup.policy is delete, and was compact",
     "signups: create it with 1 partition",
-    "up to 201 keys",
     "old-orders: the source has deleted it",
     "profiles: resume its compaction",
 ];
@@ -143,8 +142,8 @@ pub(super) struct Mistakes {
     received: BTreeMap<&'static str, Vec<String>>,
     /// The `--since` that the status advises, by topic.
     advised_ms: BTreeMap<String, i64>,
-    /// The times between which the wrong values were written.
-    wrong_ms: Range<i64>,
+    /// A time before the wrong values were written.
+    intact_ms: i64,
     /// The output of the dry runs.
     plans: String,
 }
@@ -178,7 +177,7 @@ impl Mistakes {
             written: BTreeMap::new(),
             received: BTreeMap::new(),
             advised_ms: BTreeMap::new(),
-            wrong_ms: 0..0,
+            intact_ms: 0,
             plans: String::new(),
         }
     }
@@ -235,7 +234,8 @@ impl Mistakes {
             let age_ms = now_ms() - intact_ms;
             (age_ms >= LEAD_MS).then_some(()).ok_or(age_ms.to_string())
         });
-        self.wrong_ms = intact_ms..next_point(standby);
+        self.intact_ms = intact_ms;
+        next_point(standby);
 
         delete_records(kafka, "audit", 0, kafka.end_offset("audit", 0));
         self.advised_ms = await_reported(standby, &["audit"]);
@@ -284,8 +284,7 @@ impl Mistakes {
         let advised = words.iter().filter_map(|word| self.advised_ms.get(*word));
         let times = [
             ("TIME", advised.min().copied()),
-            ("START", Some(self.wrong_ms.start)),
-            ("STOP", Some(self.wrong_ms.end)),
+            ("START", Some(self.intact_ms)),
         ];
         let mut real = command.to_owned();
         for (name, time_ms) in times {
@@ -343,8 +342,13 @@ impl Mistakes {
         for topic in LOGS {
             self.check_log(topic);
         }
-        let live = numbered("live", 0..self.written["prices"]);
-        let prices = [live, numbered("old", 10_000..10_300)].concat();
+        // The restore has left the original topic as it was.
+        let prices = [
+            numbered("live", 0..AFTER_THE_MISTAKES.end),
+            numbered("old", 10_001..10_200),
+            numbered("wrong", 10_200..10_400),
+        ]
+        .concat();
         assert_eq!(table(kafka, "prices"), prices);
         let stock = [numbered("new", 0..10), numbered("old", 10..100)].concat();
         assert_eq!(table(kafka, "stock"), stock);

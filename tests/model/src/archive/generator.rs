@@ -335,9 +335,6 @@ impl Generator {
             );
             mistakes.extend((!self.is_compacted).then_some(Mistake::DeletionWhilePaused));
         }
-        if self.is_compacted && self.mode.has_archive() {
-            mistakes.push(Mistake::WrongValues);
-        }
         if !mistakes.is_empty() {
             self.mark();
             self.write();

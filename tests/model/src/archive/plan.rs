@@ -119,7 +119,7 @@ pub enum Return {
     Recreate,
 }
 
-/// A mistake other than a deletion that the mirror follows. Wrong values need an archive.
+/// A mistake other than a deletion that the mirror follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mistake {
     /// The source deletes half of the records while mirroring is paused.
@@ -128,10 +128,6 @@ pub enum Mistake {
     DeletedTopic,
     /// It is also created again.
     RecreatedTopic,
-    /// All writes to a compacted topic since the last mark were wrong.
-    WrongValues,
-    /// A compacted topic gets correct values after a restore point, and then wrong ones.
-    WrongValuesBetweenPoints,
 }
 
 /// A step that changes the topic does so where it is writable, and waits for the mirror.
@@ -159,8 +155,6 @@ pub enum Step {
     SearchAllByTime,
     /// Creates another tiered topic, and deletes it once the bucket has an object of it.
     DeleteUploadingTopic,
-    /// Later steps count and interrupt only the requests with this API key.
-    CountOnly(i16),
     /// Lets time pass.
     WaitMs(u64),
     /// Advances the time of day. Timers are not affected.

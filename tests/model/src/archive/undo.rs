@@ -1,12 +1,10 @@
 //! The steps that run `tarn mirror undo`. What was lost must return once and in order, also if the
 //! command is interrupted and repeated.
 
-use std::time::Duration;
-
 use super::claims::{Branch, Claim, require};
 use super::history::{Partition, State, is_same_content};
 use super::plan::Mistake;
-use super::world::{TOPIC_CONFIGS, World, now_ms, time_argument};
+use super::world::{TOPIC_CONFIGS, World, time_argument};
 use crate::incident::Interruption;
 use crate::ledger::Ledger;
 use crate::requests::{Admin, MIRROR, Result, TOPIC};
@@ -23,10 +21,6 @@ fn with_deleted(before: &State, after: &State) -> Vec<Ledger> {
         ledgers.push(Ledger((0..).zip(records).collect()));
     }
     ledgers
-}
-
-fn live_records(state: &State) -> Vec<Ledger> {
-    state.partitions.iter().map(Partition::live).collect()
 }
 
 impl World<'_> {
@@ -82,33 +76,8 @@ impl World<'_> {
                 let expected = self.lose_topic(mistake == Mistake::RecreatedTopic)?;
                 self.undo(&self.since_last_mark(), interrupt, &expected)?;
             }
-            Mistake::WrongValues => {
-                let mark = self.marks.last().ok_or("there is no mark")?;
-                // The cleaner can have removed the first wrong values. The undo then cannot know
-                // that they were written after the mark, and only not mirrored before it.
-                let options = format!("--to {} --force", time_argument(mark.time_ms));
-                let expected = live_records(&mark.state);
-                self.undo(&options, interrupt, &expected)?;
-            }
-            Mistake::WrongValuesBetweenPoints => self.undo_between_points(interrupt)?,
         }
         self.read()
-    }
-
-    fn undo_between_points(&mut self, interrupt: Interrupt) -> Result {
-        const PAUSE: Duration = Duration::from_millis(200);
-        self.set_topic_config("min.compaction.lag.ms", "3600000")?;
-        let interval = "mirror.archive.point.interval.ms";
-        self.complete(&format!("config {MIRROR} --set {interval}=5000"))?;
-        self.mark()?;
-        self.write(20)?;
-        let expected = live_records(self.state());
-        self.host.sleep(PAUSE);
-        let options = format!("--to {}", time_argument(now_ms()));
-        self.host.sleep(PAUSE);
-        self.write(2)?;
-        self.undo(&options, interrupt, &expected)?;
-        self.complete(&format!("config {MIRROR} --set {interval}=1000"))
     }
 
     /// Without a time, an undo would also return the earlier deletions that the status reports.

@@ -18,8 +18,6 @@ pub(super) enum Measure {
     Skips,
     /// The records of a topic that are work which is on Kafka twice. It has no group.
     Twice,
-    /// The keys of a table that a rollback leaves with a wrong value. It has no group.
-    Spared,
 }
 
 /// By measure, group and topic. What no plan has named has the bound 0.
@@ -41,11 +39,6 @@ impl Bounds {
         self.raise(Measure::Repeats, &groups, "repeats")?;
         self.raise(Measure::Skips, &groups, "skips")?;
         self.raise(Measure::Twice, &report["plan"]["twice"], "records")
-    }
-
-    /// Includes the keys that an undo reports as uncertain.
-    pub(super) fn raise_to_spared_keys(&mut self, report: &Value) -> Result {
-        self.raise(Measure::Spared, &report["partitions"], "uncertainKeys")
     }
 
     fn raise(&mut self, measure: Measure, rows: &Value, field: &str) -> Result {

@@ -83,8 +83,6 @@ impl fmt::Debug for Message {
 pub(super) enum Fate {
     /// It was deleted on purpose.
     Erased,
-    /// A faulty producer has written it.
-    Wrong,
     /// It was written and deleted while the link between the clusters was broken.
     Unmirrored,
 }
@@ -119,19 +117,10 @@ pub struct Ledger {
 impl Ledger {
     /// Notes that a cluster has acknowledged these records.
     pub fn wrote(&mut self, side: Side, topic: Topic, messages: Vec<Message>) {
-        self.add(side, topic, messages, None);
-    }
-
-    /// The same for a faulty producer. The right value of each key stays the earlier one, or none.
-    pub fn wrote_wrongly(&mut self, topic: Topic, messages: Vec<Message>) {
-        self.add(Side::Kafka, topic, messages, Some(Fate::Wrong));
-    }
-
-    fn add(&mut self, side: Side, topic: Topic, messages: Vec<Message>, fate: Option<Fate>) {
         let written = messages.into_iter().map(|message| Written {
             message,
             side,
-            fate,
+            fate: None,
             must_not_return: false,
         });
         self.writes.entry(topic).or_default().extend(written);

@@ -2,7 +2,7 @@
 //!
 //! The operator corrects a wrong config, and then runs the undo or the accept that the status
 //! advises, each after its dry run. The operator writes a command only where the manual says that
-//! the status has none: for wrong values, and for deletions that the timestamps can explain.
+//! the status has none: for deletions that the timestamps can explain.
 
 mod plan;
 
@@ -13,7 +13,7 @@ use serde_json::Value;
 pub use plan::{Change, Event, Feature, Plan, Sequel};
 
 use super::bounds::Bounds;
-use super::ledger::{Fate, Ledger, Message};
+use super::ledger::{Ledger, Message};
 use super::oracle::judge_definition;
 use super::shell::{
     DRY_RUN, NOT_REACHED, Outcome, REJECTED, SIZE_LIMIT, Status, Stop, Work, advised_line,
@@ -37,8 +37,6 @@ pub struct Damage {
     pub last: Event,
     /// A time just before the first one.
     pub began_ms: i64,
-    /// A time just after the first one.
-    pub ended_ms: i64,
 }
 
 impl Damage {
@@ -51,10 +49,9 @@ impl Damage {
 impl Ledger {
     /// Notes what an event has removed. Kafka had the records `before` it, and has those `left`.
     pub fn suffered(&mut self, event: Event, before: &[Message], left: &[Message]) {
-        match event.change {
-            Change::WrongValues => {}
-            _ if event.is_intended => self.deleted_on_purpose(event.topic, before, left),
-            _ => self.deleted_by_mistake(event.topic, left),
+        match event.is_intended {
+            true => self.deleted_on_purpose(event.topic, before, left),
+            false => self.deleted_by_mistake(event.topic, left),
         }
         if event.is_intended && event.change == Change::DeleteTopic {
             self.definitions.remove(&event.topic);
@@ -108,14 +105,6 @@ fn advice_of(verdict: &Value, subcommand: &str, topic: Topic) -> Option<String> 
 fn line_of(scene: &impl Scene, subcommand: &str, topic: Topic) -> String {
     let mirror = scene.clusters().mirror();
     format!("tarn mirror {subcommand} {mirror} {}", topic.name())
-}
-
-/// A rollback is also finished if it exits with 2 because it has spared keys.
-fn is_finished(outcome: &Outcome) -> bool {
-    let report = &outcome.report;
-    let mut partitions = rows_of(&report["partitions"]);
-    let has_spared = partitions.any(|row| row["uncertainKeys"].as_u64() > Some(0));
-    outcome.code == 0 || (outcome.code == NOT_REACHED && has_spared && report["verified"] == true)
 }
 
 /// The limits that an undo leaves unset, according to its warnings.
@@ -188,9 +177,7 @@ impl<'a, S> Operator<'a, S> {
         let Event { topic, change, .. } = damage.first;
         let is_intended = damage.first.is_intended;
         let subcommand = if is_intended { "accept" } else { "undo" };
-        let has_wrong_values = change == Change::WrongValues;
-        let may_be_unnoticed = !change.deletes_topic() && C::UNREVEALING.contains(&topic);
-        let is_advised = !has_wrong_values && !may_be_unnoticed;
+        let is_advised = change.deletes_topic() || !C::UNREVEALING.contains(&topic);
         scene.pause()?;
         if is_advised || damage.is_lost() {
             let goal = format!("an {subcommand} of {}", topic.name());
@@ -207,16 +194,7 @@ impl<'a, S> Operator<'a, S> {
             return Ok(line);
         }
         let began = time_argument(damage.began_ms);
-        let ended = time_argument(damage.ended_ms);
-        let last_write = scene.ledger().written(topic).last();
-        let is_last = last_write.is_some_and(|written| written.fate == Some(Fate::Wrong))
-            && !self.plan.has(Feature::NewerWrites);
-        let times = match has_wrong_values {
-            true if is_last && self.plan.has(Feature::PlainRollback) => format!("--to {began}"),
-            true => format!("--to {began} --keep-after {ended}"),
-            false => format!("--since {began}"),
-        };
-        Ok(format!("{line} {times}{}", C::LOGIN))
+        Ok(format!("{line} --since {began}{}", C::LOGIN))
     }
 
     fn undo(&mut self, scene: &mut impl Scene, damage: &Damage, line: &str) -> Result {
@@ -269,7 +247,7 @@ impl<'a, S> Operator<'a, S> {
         let mut progress = Progress::default();
         for _ in 0..ATTEMPTS_MAX {
             let outcome = self.attempt(scene, damage.first.topic, &line, interruption)?;
-            if is_finished(&outcome) {
+            if outcome.code == 0 {
                 return self.set_limits(scene, damage).map(|()| true);
             }
             if outcome.is_interrupted {
@@ -302,22 +280,18 @@ impl<'a, S> Operator<'a, S> {
         };
         let stop = interruption.map(|(stop, _)| stop.after(preview.requests));
         let mut outcome = scene.run(topic, &command, stop)?;
-        let is_interrupted = outcome.is_interrupted && !is_finished(&outcome);
+        let is_interrupted = outcome.is_interrupted && outcome.code != 0;
         if is_interrupted && matches!(interruption, Some((_, Sequel::Repeat))) {
             outcome = scene.run(topic, &command, None)?;
         }
         let mut bounds = Bounds::default();
         for report in [&preview.report, &outcome.report] {
             bounds.raise_to_plan(report, &scene.running_groups(topic))?;
-            // Otherwise a rollback that spares every key would pass.
-            if has_word(line, "--to") && !self.plan.is_rollback_decidable(topic) {
-                bounds.raise_to_spared_keys(report)?;
-            }
             self.withheld.extend(withheld_limits(report));
         }
         let warnings = outcome.report["warnings"].to_string();
         let is_advised = |config| warnings.contains(&format!("--set {config}="));
-        if is_finished(&outcome) && !withheld_limits(&outcome.report).all(is_advised) {
+        if outcome.code == 0 && !withheld_limits(&outcome.report).all(is_advised) {
             return Err(format!("no command sets a limit that is unset: {warnings}"));
         }
         if is_interrupted || outcome.code != REJECTED {

@@ -32,12 +32,6 @@ enum Harm {
         expected: Option<u64>,
         found: Option<u64>,
     },
-    /// More keys than a rollback has announced still have the value of the faulty producer.
-    WrongValuesStay {
-        topic: Topic,
-        keys: Vec<String>,
-        bound: u64,
-    },
     /// A reader or a topic exceeds its bound. A group that has lost its progress repeats records.
     BeyondBound {
         measure: Measure,
@@ -235,41 +229,31 @@ impl Oracle<'_> {
     fn values_gone(&self, topic: Topic) -> Vec<Harm> {
         let on_kafka = table_of(self.on_kafka(topic));
         let mut harms = Vec::new();
-        let mut keys = Vec::new();
         for key in table_of(self.ledger.messages(topic)).into_keys() {
             let found = on_kafka.get(key).copied().flatten();
             let (expected, later) = self.right_value(topic, key);
-            if found == expected || later.contains(&(Fate::Unmirrored, found)) {
+            if found == expected || later.contains(&found) {
                 continue;
             }
-            let key = key.to_owned();
-            match later.first() == Some(&(Fate::Wrong, found)) {
-                true => keys.push(key),
-                false => harms.push(Harm::ValueGone {
-                    topic,
-                    key,
-                    expected,
-                    found,
-                }),
-            }
-        }
-        let bound = self.bounds.get(Measure::Spared, NO_GROUP, topic);
-        if keys.len() as u64 > bound {
-            harms.push(Harm::WrongValuesStay { topic, keys, bound });
+            harms.push(Harm::ValueGone {
+                topic,
+                key: key.to_owned(),
+                expected,
+                found,
+            });
         }
         harms
     }
 
-    /// The last value of a key that must stay, and the wrong or unmirrored values that follow it.
-    /// The latest of those comes first.
-    fn right_value(&self, topic: Topic, key: &str) -> (Option<u64>, Vec<(Fate, Option<u64>)>) {
+    /// The last value of a key that must stay, and the unmirrored values that follow it.
+    fn right_value(&self, topic: Topic, key: &str) -> (Option<u64>, Vec<Option<u64>>) {
         let mut later = Vec::new();
         let writes = self.ledger.written(topic).iter().rev();
         for written in writes.filter(|written| written.message.key.as_deref() == Some(key)) {
             match written.fate {
                 None => return (written.message.number, later),
                 Some(Fate::Erased) => break,
-                Some(fate) => later.push((fate, written.message.number)),
+                Some(Fate::Unmirrored) => later.push(written.message.number),
             }
         }
         (None, later)

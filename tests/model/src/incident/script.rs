@@ -3,7 +3,6 @@
 //! A script names every command, so its states do not depend on what a release advises.
 //! `crates/cli/tests/diagnoses/scripts.txt` describes the lines.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
@@ -70,8 +69,8 @@ struct Progress {
     /// The commands that run in every scene.
     queries: Vec<String>,
     scene: String,
-    /// The time of each `mark NAME`, which replaces `$NAME` in later lines. `mark` sets `$MARK`.
-    marks: BTreeMap<String, String>,
+    /// The time of the last `mark`, which replaces `$MARK` in later lines.
+    mark: String,
     printed: Vec<Printed>,
 }
 
@@ -93,10 +92,7 @@ impl World<'_> {
         let script = fs::read_to_string(self.dir.join(SCRIPT_FILE)).map_err(text)?;
         let mut progress = Progress::default();
         for line in script.lines() {
-            let mut line = line.to_owned();
-            for (name, time) in &progress.marks {
-                line = line.replace(&format!("${name}"), time);
-            }
+            let line = line.replace("$MARK", &progress.mark);
             self.note(&line);
             let words = Vec::from_iter(line.split_whitespace());
             self.run_line(&words, &mut progress)
@@ -139,11 +135,7 @@ impl World<'_> {
             ["kill-at-deletion", ref command @ ..] => {
                 self.kill_at(DELETE_TOPICS, 0, &command.join(" "))?;
             }
-            ["mark"] | ["mark", _] => {
-                let name = words.get(1).copied().unwrap_or("MARK");
-                let time = format!("{:.3}", jiff::Timestamp::now());
-                progress.marks.insert(name.to_owned(), time);
-            }
+            ["mark"] => progress.mark = format!("{:.3}", jiff::Timestamp::now()),
             ["settle"] => self.host.sleep(SETTLE_TIME),
             ["skip-hours", hours] => self.host.skip(Duration::from_hours(number(hours)?)),
             ["file", name, ref content @ ..] => {

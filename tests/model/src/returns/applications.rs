@@ -588,19 +588,6 @@ impl<'a> Applications<'a> {
         self.producers.remove(&topic);
     }
 
-    /// A faulty producer writes so many keys of a table, and one key that the table never had.
-    pub(super) fn write_wrong_values(&mut self, topic: Topic, keys: usize) -> Result {
-        let mut records = Vec::from_iter((0..keys).map(|_| self.next_input(topic)));
-        records.push(self.next_record(Some(topics::keys(topic))));
-        self.world
-            .note(&format!("  the wrong values are {records:?}"));
-        let timestamp_ms = now_ms();
-        self.send(KAFKA, topic, &records, timestamp_ms)?;
-        let messages = messages_of(topic, &records, timestamp_ms);
-        self.ledger.wrote_wrongly(topic, messages);
-        Ok(())
-    }
-
     /// Lets every reader catch up on Kafka.
     pub(super) fn read_to_the_end(&mut self) -> Result {
         self.process(KAFKA, Topic::Orders, Topic::Repartition)?;

@@ -412,10 +412,7 @@ impl Partition {
     /// A consumer on Tarn beyond this offset has passed a record that was written since the
     /// failover, even if Tarn has removed that record. Below it are markers and aborted records.
     pub(crate) async fn first_new_offset(&self, tarn: &Brokers) -> Result<i64> {
-        self.first_record_from(self.state.start, tarn).await
-    }
-
-    async fn first_record_from(&self, start: i64, tarn: &Brokers) -> Result<i64> {
+        let start = self.state.start;
         let mut offset = start;
         loop {
             let fetched = records::read(tarn, &self.key, offset, SCAN_BYTES).await?;

@@ -68,11 +68,7 @@ async fn partition(
     end: i64,
 ) -> Result<(Partition, Option<Shortage>)> {
     let state = &topic.partitions[key.1 as usize];
-    let mut offsets = state.lost.clone();
-    if topic.task.is_rollback() && offsets.is_empty() {
-        // The restore point has no records, and the keys of the target still get tombstones.
-        offsets.push(0..state.planned_end);
-    } else if state.lost_from(state.next).is_none() {
+    if state.lost_from(state.next).is_none() {
         return Ok((Partition::default(), None));
     }
     let addition = loads.get(&key).map(|it| it.addition).unwrap_or_default();
@@ -94,7 +90,7 @@ async fn partition(
     let extent = topic.task.extent;
     let loss = Loss {
         cause: Cause::UnusualDeletion,
-        offsets,
+        offsets: state.lost.clone(),
         first_ms: extent.oldest_ms,
         last_ms: extent.newest_ms,
         bytes,

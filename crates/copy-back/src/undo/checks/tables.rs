@@ -74,9 +74,8 @@ pub(crate) async fn check_transactions(context: &Context<'_>, topics: &[TopicUnd
     let is_merged = |it: &&TopicUndo| it.task.is_table && it.step != Step::Verified;
     let mut keys = Vec::new();
     for topic in topics.iter().filter(is_merged) {
-        let is_rollback = topic.task.is_rollback();
         for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
-            keys.extend((is_rollback || !state.lost.is_empty()).then_some(key));
+            keys.extend((!state.lost.is_empty()).then_some(key));
         }
     }
     if keys.is_empty() {

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use tarn_admin::cluster_plan::{Append, ClusterPlan, GroupBounds, ResourceKind, ShortForm};
+use tarn_admin::cluster_plan::{Append, ClusterPlan, GroupBounds, ResourceKind};
 use tarn_admin::some_of;
-use tarn_mirror_model::words::count;
 
 use crate::undo::context::{TopicUndo, UndoOptions};
 use crate::undo::report::rows::{GroupEffect, UndoReport};
@@ -42,16 +41,6 @@ fn add_records(plan: &mut ClusterPlan, topic: &TopicUndo) {
     let mut records = 0;
     for state in &topic.partitions {
         records += state.lost_below(i64::MAX) - state.lost_below(state.next);
-    }
-    if topic.task.is_rollback() {
-        records = topic.task.changed_keys.unwrap_or(records);
-        let keys = count(records, "key");
-        let detail = format!("give up to {keys} their earlier value or a tombstone");
-        plan.replace(name, records, detail);
-        let what = format!("the exact number of keys that differ in {name}");
-        // The line about the replaced keys has their upper bound.
-        plan.abridge(&what, ShortForm::Omitted);
-        plan.unchecked.push(what);
     }
     if records > 0 {
         plan.appends.push(Append {

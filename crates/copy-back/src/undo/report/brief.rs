@@ -82,8 +82,6 @@ mod tests {
                 new_start_offset: 0,
                 new_end_offset: None,
                 records: 10,
-                uncertain_keys: 0,
-                uncertain_offsets: Vec::new(),
             });
             report.groups.push(GroupEffect {
                 group: "shop".into(),

@@ -11,7 +11,6 @@ use crate::copy::configs::TopicConfigs;
 use crate::copy::target::Topic;
 use crate::undo::checkpoint::Mistake;
 use crate::undo::context::{Step, TopicUndo};
-use crate::undo::report::rollback_text;
 use crate::undo::run::compaction;
 
 /// What an undo will do, or has done.
@@ -26,7 +25,7 @@ pub struct UndoReport {
     pub unchanged: Vec<String>,
     /// The partitions of `topics`.
     pub partitions: Vec<UndonePartition>,
-    /// Their groups. In a rollback, all groups keep their offsets and none is listed.
+    /// Their groups.
     pub groups: Vec<GroupEffect>,
     /// What is not exact.
     pub warnings: Vec<String>,
@@ -71,10 +70,6 @@ pub struct UndonePartition {
     pub new_end_offset: Option<i64>,
     /// The records that have been appended and read back.
     pub records: i64,
-    /// The keys that may not have their value of the time of a rollback afterwards.
-    pub uncertain_keys: i64,
-    /// The offset of a record of each of the first thousand.
-    pub uncertain_offsets: Vec<i64>,
 }
 
 /// What an undo means for a group in one partition.
@@ -113,13 +108,7 @@ fn copy_step(topic: &TopicUndo) -> String {
         Mistake::LostTopic if !topic.is_lost_at_source() => {
             "the records of the deleted topic".to_owned()
         }
-        Mistake::Deletion { since_ms: None } | Mistake::LostTopic => {
-            "the records that only Tarn has".to_owned()
-        }
-        Mistake::BadValues {
-            point_ms,
-            keep_after_ms,
-        } => return rollback_text::copy_step(topic, point_ms, keep_after_ms),
+        _ => "the records that only Tarn has".to_owned(),
     };
     match topic.task.is_table {
         true => format!("of {records}, append the last one of each key that has no newer record"),
@@ -129,10 +118,6 @@ fn copy_step(topic: &TopicUndo) -> String {
 
 /// The words that complete [`copy_step`] for a compacted topic.
 fn copied_keys(topic: &TopicUndo) -> String {
-    if topic.task.is_rollback() {
-        let keys = topic.task.changed_keys.map(|keys| count(keys, "key"));
-        return keys.map_or(String::new(), |keys| format!(" of up to {keys}"));
-    }
     if !topic.task.is_table {
         return String::new();
     }
@@ -254,9 +239,7 @@ impl UndoReport {
                 let lead = "Until the undo is complete, compaction stays paused in";
                 self.warn_about(&topic.name, lead, warning);
             }
-            self.warnings.extend(rollback_text::warnings(topic));
             for (partition, state) in (0..).zip(&topic.partitions) {
-                let uncertain = state.uncertain.clone().unwrap_or_default();
                 let copy = state.copy.as_ref();
                 self.partitions.push(UndonePartition {
                     topic: topic.name.to_string(),
@@ -266,8 +249,6 @@ impl UndoReport {
                     new_start_offset: copy.map_or(state.planned_end, |copy| copy.start),
                     new_end_offset: copy.map(|copy| copy.end),
                     records: state.records,
-                    uncertain_keys: uncertain.keys(),
-                    uncertain_offsets: Vec::from_iter(uncertain.offsets),
                 });
                 if state.duplicates > 0 {
                     self.warnings.push(format!(

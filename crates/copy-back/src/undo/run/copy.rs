@@ -91,11 +91,10 @@ impl<'a> Job<'a> {
         let meter = self.size_guard();
         TableCopy {
             tarn: &context.tarn,
-            keys: Keys::new(self.task.mistake, self.state.planned_end, KEYS_MAX),
+            keys: Keys::new(self.state.planned_end, KEYS_MAX),
             // Each run has its own producer, because it may write other keys than an earlier run.
             producer: (producer_id(&Uuid::random().0), 0),
             target,
-            task: self.task,
             key: self.key,
             rules: self.rules,
             state: self.state,
@@ -159,14 +158,13 @@ pub(crate) async fn run(
     let mut jobs = VecDeque::new();
     for topic in topics.iter_mut().filter(|topic| topic.step == Step::Staged) {
         let limit = CurrentLimit::default();
-        let is_rollback = topic.task.is_rollback();
         for (key, state) in topic.keys().into_iter().zip(&mut topic.partitions) {
             let rules = *topic_rules
                 .get(&key.0)
                 .ok_or_else(|| context.target.omitted(&key))?;
             let displaced_end = displaced.get(&key).copied();
             let planned_bytes = loads.get(&key).map_or(0, |load| load.addition.bytes());
-            if is_rollback || !state.lost.is_empty() {
+            if !state.lost.is_empty() {
                 jobs.push_back(Job {
                     task: &topic.task,
                     key,

@@ -123,9 +123,9 @@ async fn read_passable(
     Ok((key, passable(&batches, offsets)))
 }
 
-/// In a rollback, and after a verified copy, all groups keep their offsets.
+/// After a verified copy, all groups keep their offsets.
 fn is_reviewed(topic: &TopicUndo) -> bool {
-    topic.step != Step::Verified && !topic.task.is_rollback()
+    topic.step != Step::Verified
 }
 
 /// What a review of the groups does.

@@ -27,7 +27,6 @@ use crate::undo::context::{
     Context, STAGING_PREFIX, Step, TopicUndo, parse, staging_key, staging_name,
 };
 use crate::undo::obstacle::Obstacle;
-use crate::undo::report::rollback_text;
 
 /// Announces an undo of no topics, which only a broker of an earlier release does not know.
 /// Returns the denial that a run would get, if the caller lacks ALTER on the mirror.
@@ -184,10 +183,8 @@ pub(crate) async fn store_finished(
             Mistake::LostTopic => {
                 receipt = receipt.of_successor(covered_ms(task.restored_since_ms))
             }
-            Mistake::BadValues { point_ms, .. } => {
-                receipt.rolled_back_to_ms = Some(point_ms);
-                receipt.rollback_time_ms = Some(rollback_text::time_ms(topic, point_ms));
-            }
+            // No later undo depends on what a rollback has written.
+            Mistake::BadValues { .. } => {}
         }
         receipts.insert(key, json!(receipt));
     }

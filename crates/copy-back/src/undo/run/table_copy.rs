@@ -6,12 +6,10 @@
 //! 3. Append one batch of old values, and read the target to its end.
 //! 4. If a producer wrote one of these keys just before the batch, append its record again. Then
 //!    continue with step 3.
-//! 5. For a rollback, append the old values that the target got after the restore point, and then a
-//!    tombstone for each new key, in the same way as in steps 3 and 4.
 //!
 //! No progress is stored. A kill leaves some keys without their old value. **A kill between steps 3
-//! and 4 leaves an old value or a tombstone after a newer record,** and consumers see it until the
-//! next run's step 2. The paused compaction keeps the newer record for that run.
+//! and 4 leaves an old value after a newer record,** and consumers see it until the next run's
+//! step 2. The paused compaction keeps the newer record for that run.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -20,24 +18,21 @@ use std::time::Instant;
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_client::Bound;
-use tarn_types::now_ms;
 
 use crate::copy::batches::{Batch, Producer, TopicRules, pack_selected};
 use crate::copy::disks::DiskGuard;
 use crate::copy::records::{self, unreadable};
-use crate::undo::checkpoint::{CopyState, Task};
+use crate::undo::checkpoint::CopyState;
 use crate::undo::checks::size_guard::SizeGuard;
 use crate::undo::checks::tables::{RUN_WAIT, stable_ends};
 use crate::undo::context::staging_key;
 use crate::undo::keys::{Keys, Purpose};
 use crate::undo::producer::is_undo;
 use crate::undo::reader::{Deleted, Reader};
-use crate::undo::survey::rollback_scan;
 
 pub(crate) struct TableCopy<'a> {
     pub(crate) tarn: &'a Brokers,
     pub(crate) target: &'a Brokers,
-    pub(crate) task: &'a Task,
     pub(crate) key: Key,
     pub(crate) rules: TopicRules,
     pub(crate) state: &'a mut CopyState,
@@ -60,28 +55,11 @@ impl TableCopy<'_> {
         let staging = staging_key(&key);
         // The last batch of an interrupted run must be readable before the tables are compared.
         self.target.replicated_ends(slice::from_ref(&key)).await?;
-        let cut = self.state.cut.clone();
-        if let Some(cut) = cut.clone() {
-            // Compaction can have removed more records since the plan. It is paused now.
-            let end = self.state.planned_end;
-            let rule = rollback_scan::read_rule(self.target, &key, cut, end).await?;
-            self.keys.limit_to(rule);
-        }
         while self.keys.needs_pass() {
             self.load(&staging).await?;
             self.repair().await?;
             let old = Reader::new(self.tarn, &staging, self.state.span(), Deleted::Fail);
-            self.append_all(old, Purpose::OldValue).await?;
-            if let Some(cut) = &cut {
-                let offsets = cut.point_stable..cut.around_to.start;
-                let later = Reader::new(self.target, &key, offsets, Deleted::Skip);
-                self.append_all(later, Purpose::ValueAfterPoint).await?;
-            }
-            if self.task.is_rollback() {
-                let current =
-                    Reader::new(self.target, &key, 0..self.state.planned_end, Deleted::Skip);
-                self.append_all(current, Purpose::Tombstone).await?;
-            }
+            self.append_old_values(old).await?;
             if let wrong @ 1.. = self.keys.end_pass() {
                 return Err(AdminError::Differs(format!(
                     "{} was compacted or truncated during the undo, and {wrong} of its keys may \
@@ -89,9 +67,6 @@ impl TableCopy<'_> {
                     label(&key)
                 )));
             }
-        }
-        if cut.is_some() {
-            self.state.uncertain = Some(self.keys.uncertain);
         }
         Ok(())
     }
@@ -157,9 +132,9 @@ impl TableCopy<'_> {
         Ok(())
     }
 
-    async fn append_all(&mut self, mut reader: Reader<'_>, purpose: Purpose) -> Result<()> {
+    async fn append_old_values(&mut self, mut reader: Reader<'_>) -> Result<()> {
         while let Some(batches) = reader.next().await? {
-            while self.append(&batches, purpose).await? {
+            while self.append(&batches, Purpose::OldValue).await? {
                 self.repair().await?;
             }
         }
@@ -170,10 +145,9 @@ impl TableCopy<'_> {
     async fn append(&mut self, batches: &[Batch], purpose: Purpose) -> Result<bool> {
         match purpose {
             Purpose::NewerValue => self.catch_up().await?,
-            _ => self.keep_up().await?,
+            Purpose::OldValue => self.keep_up().await?,
         }
-        let now_ms = now_ms();
-        let select = |record| self.keys.select(purpose, record, now_ms);
+        let select = |record| self.keys.select(purpose, record);
         let packed = pack_selected(batches, select, self.producer, &self.rules);
         // Only the first batch is sent. Producers may write the other keys in the meantime.
         let Some(batch) = packed

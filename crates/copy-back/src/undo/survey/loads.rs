@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::slice;
 
 use tarn_admin::RestorePlan;
 use tarn_admin::brokers::{Brokers, Key, Result};
@@ -15,7 +14,7 @@ use tarn_wire::messages::mirror_archive_response::RestoredPartition;
 
 use crate::copy::addition::{self, Addition, Depth, READ_BYTES};
 use crate::copy::batch_limit::BatchLimit;
-use crate::copy::batches::{Batch, TopicRules, pack_selected, tombstone};
+use crate::copy::batches::{Batch, TopicRules, pack_selected};
 use crate::copy::key_slices::KeySlices;
 use crate::copy::lanes::LANES;
 use crate::copy::limits::Limits;
@@ -182,7 +181,7 @@ impl Log<'_> {
             let (bytes, offsets) = (log.bytes, log.end_offset - log.start_offset);
             total.record_bytes = Density { bytes, offsets }.bytes_of(total.records.min(offsets));
         } else if is_limited && task.is_table {
-            total = last_values(&context.tarn, &self.source, &lost, &self.rules, |it| it).await?;
+            total = last_values(&context.tarn, &self.source, &lost, &self.rules).await?;
         } else {
             let is_packed = self.load.can_reject || depth == Depth::Whole;
             let weigh = |batches: &mut [Batch], from: i64| match is_packed {
@@ -194,43 +193,18 @@ impl Log<'_> {
                 total.include(&part.await?);
             }
         }
-        if is_limited && task.is_rollback() {
-            total = self.of_rollback(&context.target, total).await?;
-        }
         self.load.addition = total;
         Ok(self.load)
     }
-
-    /// A rollback appends the `old` values only of the keys that have changed. It adds the values
-    /// from between its restore point and its time, and at most a tombstone for each later key.
-    async fn of_rollback(&self, target: &Brokers, mut old: Addition) -> Result<Addition> {
-        let cut = self.state.cut.as_ref();
-        let values = cut.map_or(0..0, |cut| cut.point_stable..cut.around_to.start);
-        let later = values.end..self.state.planned_end;
-        let key = &self.load.key;
-        let values = last_values(target, key, slice::from_ref(&values), &self.rules, |it| it);
-        old.include(&values.await?);
-        let keys = self.topic.task.changed_keys.unwrap_or(i64::MAX);
-        let (bytes, offsets) = (old.record_bytes, old.records);
-        old.records = offsets.min(keys);
-        old.record_bytes = Density { bytes, offsets }.bytes_of(old.records);
-        if keys > 0 {
-            let delete = |record| tombstone(record, tarn_types::now_ms());
-            let tombstones = last_values(target, key, slice::from_ref(&later), &self.rules, delete);
-            old.include(&tombstones.await?);
-        }
-        Ok(old)
-    }
 }
 
-/// The batches that `convert` makes of the last record of each key. If there are too many keys,
-/// every record of some keys counts.
+/// The batches with the last record of each key. If there are too many keys, every record of some
+/// keys counts.
 async fn last_values(
     brokers: &Brokers,
     key: &Key,
     ranges: &[Range<i64>],
     rules: &TopicRules,
-    convert: fn(Record) -> Record,
 ) -> Result<Addition> {
     let mut last = KeySlices::<i64>::new(KEYS_MAX);
     for offsets in ranges {
@@ -248,7 +222,7 @@ async fn last_values(
     for offsets in ranges {
         let select = |record: Record| {
             let is_last = last.get(&record).is_none_or(|it| *it == record.offset);
-            (is_last && offsets.contains(&record.offset)).then(|| convert(record))
+            (is_last && offsets.contains(&record.offset)).then_some(record)
         };
         let weigh = |batches: &mut [Batch], _: i64| {
             Addition::of(batches, pack_selected(batches, select, (0, 0), rules)?)

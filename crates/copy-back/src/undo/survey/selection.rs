@@ -41,8 +41,6 @@ fn mixed(text: String) -> AdminError {
 
 fn selected(topics: &Topics, options: &UndoOptions) -> Selected {
     match (topics, options.scope) {
-        // A rollback compares whole tables.
-        (_, UndoScope::Rollback { .. }) => Selected::ByForce,
         (Topics::Names(_), UndoScope::Since(_)) if options.force => Selected::ByForce,
         (Topics::Names(_), _) => Selected::ByName,
         (Topics::All | Topics::Patterns(_), _) => Selected::WithOthers,

@@ -32,8 +32,8 @@ use crate::undo::obstacle::Obstacle;
 use crate::undo::run::groups::Readers;
 use crate::undo::run::target;
 use crate::undo::survey::losses::{Available, Former, restore_options};
+use crate::undo::survey::remains;
 use crate::undo::survey::selection::{Selection, Standing};
-use crate::undo::survey::{remains, rollback};
 
 async fn failovers(context: &Context<'_>, selection: &Selection) -> Result<BTreeMap<Str, i64>> {
     let mut times = BTreeMap::new();
@@ -124,9 +124,9 @@ impl<'a> Survey<'a> {
                 definition.former.clear();
             }
         }
-        let past = match context.options.scope {
-            UndoScope::Reported | UndoScope::Since(_) if has_archive => Past::read(context).await,
-            _ => Past::default(),
+        let past = match has_archive {
+            true => Past::read(context).await,
+            false => Past::default(),
         };
         Ok(Survey {
             definitions,
@@ -267,7 +267,7 @@ impl<'a> Survey<'a> {
     fn look_back_ms(&self, name: &Str) -> Option<i64> {
         match self.context.options.scope {
             UndoScope::Since(time_ms) => Some(time_ms),
-            _ => self.reported_since_ms(name),
+            UndoScope::Reported => self.reported_since_ms(name),
         }
     }
 
@@ -408,6 +408,9 @@ impl<'a> Survey<'a> {
         let Some(mut task) = checkpoints.first().map(|first| first.task.clone()) else {
             return Ok(None);
         };
+        if matches!(task.mistake, Mistake::BadValues { .. }) {
+            return Err(Obstacle::Rollback.error(&self.context.mirror, name));
+        }
         let staging_id = self.on_tarn[&staging].id.0;
         let mut ids = checkpoints
             .iter()
@@ -418,13 +421,6 @@ impl<'a> Survey<'a> {
         task.staging_id = Some(staging_id);
         if task.failover_ms != self.failovers.get(name).copied() {
             return Err(Obstacle::ChangedTarget.error(&self.context.mirror, name));
-        }
-        let is_rollback = matches!(self.context.options.scope, UndoScope::Rollback { .. });
-        if is_rollback != task.is_rollback() && self.context.options.scope != UndoScope::Reported {
-            return Err(AdminError::Precondition(format!(
-                "Another undo of {name} is unfinished. To see what remains of it, run the command \
-                 with --dry-run and without a time"
-            )));
         }
         let mut topic = TopicUndo::resumed(name, task, checkpoints);
         // A checkpoint below format level 6 does not say what the topic had kept.
@@ -445,11 +441,10 @@ impl<'a> Survey<'a> {
         let reject = |text: &str| Err(AdminError::Precondition(format!("Topic {name} {text}")));
         let replaced_ms = self.receipt(&(name.clone(), 0))?.replaced_ms;
         if let Some(time_ms) = self.last_point_ms(name) {
-            return match self.context.options.scope {
-                UndoScope::Rollback { .. } => Err(rollback::deleted(name)),
-                _ if replaced_ms.is_some() => Ok(Origin::Nothing),
-                _ => Ok(Origin::Archive(time_ms)),
-            };
+            return Ok(match replaced_ms {
+                Some(_) => Origin::Nothing,
+                None => Origin::Archive(time_ms),
+            });
         }
         let Some(on_tarn) = self.on_tarn.get(name) else {
             return Ok(Origin::Nothing);
@@ -478,10 +473,6 @@ impl<'a> Survey<'a> {
             .notice(name, Cause::Deletion)
             .and_then(|notice| notice.since_ms);
         Ok(match self.context.options.scope {
-            UndoScope::Rollback { to_ms, .. } => {
-                rollback::check_topic(name, is_lost, self.compacts_on_target(name))?;
-                Origin::Archive(to_ms)
-            }
             _ if is_lost => Origin::MirrorTopic(Mistake::LostTopic),
             UndoScope::Since(time_ms) if replaced_ms > Some(time_ms) && noticed_ms.is_none() => {
                 Origin::Nothing
@@ -520,10 +511,6 @@ impl<'a> Survey<'a> {
     ) -> Result<(RestorePlan, Mistake)> {
         let context = self.context;
         let is_deleted = self.is_deleted_on_tarn();
-        if let UndoScope::Rollback { .. } = context.options.scope {
-            let options = restore_options(time_ms, None);
-            return rollback::plan_restore(context, names, options).await;
-        }
         let mut restore = match context.options.scope {
             _ if !is_deleted => restore_options(i64::MAX, Some(time_ms)),
             UndoScope::Since(since_ms) => restore_options(time_ms, Some(since_ms.min(time_ms))),
@@ -662,7 +649,6 @@ impl<'a> Survey<'a> {
             extent: Extent::default(),
             last_point_ms: last_point_ms.filter(|_| !self.is_retired()),
             restored_since_ms: None,
-            changed_keys: None,
             staging_id: None,
         };
         Ok(TopicUndo {

@@ -61,8 +61,6 @@ pub enum Change {
     RecreateTopic,
     /// It is deleted, and a producer creates it automatically, without its configs.
     RecreateWithDefaults,
-    /// A faulty producer writes to the table.
-    WrongValues,
 }
 
 /// A circumstance of the events.
@@ -76,16 +74,10 @@ pub enum Feature {
     WritesDuringUndo,
     /// The operator corrects a wrong config only when a rejection names it.
     LateCorrection,
-    /// The operator gives `--keep-after` only if a correct value can follow the wrong ones.
-    PlainRollback,
     /// The operator waits or adds `--force` if an error says so. Otherwise that error is a failure.
     Persistence,
     /// Kafka does not compact the profiles of the last hour.
     CompactionLag,
-    /// The wrong values have yesterday's timestamps.
-    OldWrongValues,
-    /// The wrong values have no timestamps.
-    UndatedWrongValues,
     /// Each topic has two replicas and `min.insync.replicas=2`. Neither is Kafka's default.
     TwoReplicas,
 }
@@ -102,10 +94,10 @@ pub enum Sequel {
 }
 
 impl Change {
-    /// Every kind.
+    /// Every kind. DeleteRecords removes all records, or a part of them.
     pub const ALL: [Self; 8] = [
         Self::RecreateTopic,
-        Self::WrongValues,
+        Self::DeleteRecords(100),
         Self::LoseCleanupPolicy,
         Self::DeleteRecords(50),
         Self::LowerRetentionMs,
@@ -168,13 +160,5 @@ impl<S> Plan<S> {
     /// The events of all stages.
     pub fn events(&self) -> impl Iterator<Item = Event> {
         self.stages.iter().flatten().copied()
-    }
-
-    /// Whether Kafka's log shows when each wrong value was written, and what it has replaced.
-    pub(super) fn is_rollback_decidable(&self, table: Topic) -> bool {
-        let keeps_replaced = table == Topic::Prices || self.has(Feature::CompactionLag);
-        let is_misdated =
-            self.has(Feature::OldWrongValues) || self.has(Feature::UndatedWrongValues);
-        keeps_replaced && !is_misdated && !self.events().any(|event| event.has_lag)
     }
 }

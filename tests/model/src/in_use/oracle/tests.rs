@@ -34,7 +34,6 @@ fn ledger_of(topic: Topic, written: Vec<Message>) -> Ledger {
 fn bounds_of(report: &Value) -> Bounds {
     let mut bounds = Bounds::default();
     bounds.raise_to_plan(report, &["running"]).unwrap();
-    bounds.raise_to_spared_keys(report).unwrap();
     bounds
 }
 
@@ -271,34 +270,6 @@ fn only_a_record_that_was_deleted_before_it_was_mirrored_need_not_return() {
         ledger.deleted_by_mistake(LOG, &messages(&[3]));
         let harms = judge(&ledger, messages(&on_kafka), &Value::Null);
         assert_eq!(harms, gone(LOG, missing), "{on_kafka:?}");
-    }
-}
-
-#[test]
-fn a_rollback_may_spare_the_announced_keys_and_gives_none_an_older_value() {
-    let topic = TABLE;
-    let mut ledger = ledger_of(topic, entries(&[("a", 1), ("a", 2)]));
-    let wrong = entries(&[("a", 7), ("a", 3), ("new", 4), ("later", 5)]);
-    ledger.wrote_wrongly(topic, wrong);
-    ledger.wrote(Kafka, topic, entries(&[("later", 6)]));
-    let stay = |keys: &[&str], bound| {
-        let keys = Vec::from_iter(keys.iter().map(|key| (*key).to_owned()));
-        vec![Harm::WrongValuesStay { topic, keys, bound }]
-    };
-    // The values of the three keys, the announced number, and the harms.
-    for (a, new, later, spared, expected) in [
-        (2, 0, 6, 0, Vec::new()),
-        (3, 4, 6, 2, Vec::new()),
-        (3, 4, 6, 1, stay(&["a", "new"], 1)),
-        (2, 4, 6, 0, stay(&["new"], 0)),
-        (1, 0, 6, 2, replaced("a", Some(2), Some(1))),
-        (7, 0, 6, 2, replaced("a", Some(2), Some(7))),
-        (2, 0, 5, 2, replaced("later", Some(6), Some(5))),
-    ] {
-        let on_kafka = entries(&[("a", a), ("new", new), ("later", later)]);
-        let report = json!({"partitions": [{"topic": "profiles", "uncertainKeys": spared}]});
-        let harms = judge(&ledger, on_kafka, &report);
-        assert_eq!(harms, expected, "{a} {new} {later} {spared}");
     }
 }
 

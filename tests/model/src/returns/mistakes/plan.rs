@@ -15,7 +15,6 @@ use crate::returns::world::Site;
 const DEFAULT_POINT_INTERVAL_MS: u64 = 60_000;
 /// About how many more requests an undo sends than its dry run.
 const UNDO_REQUESTS: usize = 120;
-const HABITS: [Feature; 2] = [Feature::PlainRollback, Feature::Persistence];
 const RUNNING_PRODUCERS: [Feature; 2] = [Feature::NewerWrites, Feature::WritesDuringUndo];
 
 /// A plan for the simulator.
@@ -53,7 +52,6 @@ fn topics_of(change: Change) -> &'static [Topic] {
         Change::LowerRetentionMs => &[Orders, Invoices, Receipts],
         Change::LowerRetentionBytes => &[Orders, Metrics, Reminders],
         Change::LoseCleanupPolicy => &[Prices],
-        Change::WrongValues => &[Profiles, Prices],
         Change::DeleteTopic | Change::RecreateTopic | Change::RecreateWithDefaults => &[
             Orders, Invoices, Readings, Metrics, Profiles, Traces, Receipts, Prices, Reminders,
         ],
@@ -85,8 +83,7 @@ fn draw_event(random: &mut Random, change: Change, topic: Topic) -> (Event, bool
 
 /// A deletion in the topic of the `first` event, or any change in another topic.
 fn draw_second(random: &mut Random, first: Event) -> (Change, Topic) {
-    let can_continue = !first.change.deletes_topic() && first.change != Change::WrongValues;
-    if can_continue && random.percent(60) {
+    if !first.change.deletes_topic() && random.percent(60) {
         // Kafka rejects DeleteRecords in a table.
         let change = match !first.topic.is_table() && random.percent(50) {
             true => Change::DeleteRecords(100),
@@ -137,7 +134,9 @@ impl Plan {
                 reaction_rounds: 2,
             },
             stages: vec![Vec::from_iter(events)],
-            features: BTreeSet::from_iter([HABITS, RUNNING_PRODUCERS].concat()),
+            features: BTreeSet::from_iter(
+                RUNNING_PRODUCERS.into_iter().chain([Feature::Persistence]),
+            ),
             interruption: None,
             extra_option: None,
         }
@@ -164,7 +163,7 @@ impl Plan {
             records_per_round: 1 + random.below(4),
         };
         let point_interval_ms = random.pick([1_000, 7_000, DEFAULT_POINT_INTERVAL_MS]);
-        let mut features = BTreeSet::from(HABITS);
+        let mut features = BTreeSet::from([Feature::Persistence]);
         if random.percent(65) {
             features.extend(RUNNING_PRODUCERS);
         }

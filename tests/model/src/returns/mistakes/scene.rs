@@ -38,8 +38,7 @@ const WORKLOAD: Workload = Workload {
     ],
 };
 
-const WRONG_KEYS: usize = 3;
-/// No write is closer than this to the times of a [`Damage`].
+/// No write is closer than this to the time of a [`Damage`].
 const MARGIN: Duration = Duration::from_millis(50);
 
 pub(super) struct Scene<'a> {
@@ -110,7 +109,6 @@ impl<'a> Scene<'a> {
         world.host.sleep(MARGIN);
         let has_effect = self.apply(event.change, topic)?;
         world.host.sleep(MARGIN);
-        let ended_ms = now_ms();
         world.host.sleep(REPLAY_TIME);
 
         if event.has_lag {
@@ -135,7 +133,6 @@ impl<'a> Scene<'a> {
             first: event,
             last: event,
             began_ms,
-            ended_ms,
         }))
     }
 
@@ -174,7 +171,6 @@ impl<'a> Scene<'a> {
                     cluster.request_topic(name)
                 })?;
             }
-            Change::WrongValues => self.applications.write_wrong_values(topic, WRONG_KEYS)?,
         }
         if change.config().is_some() {
             world.host.sleep(CLEANUP_INTERVAL);

@@ -15,10 +15,7 @@ const CONSENT: &str = "name the topic with --since and --force";
 
 impl Found {
     pub(super) fn add_accepted(&mut self, topic: &TopicUndo) {
-        // A rollback compares whole tables, so its offsets do not show what returns.
-        if !topic.task.is_rollback() {
-            self.accepted.push(topic.name.to_string());
-        }
+        self.accepted.push(topic.name.to_string());
     }
 
     pub(super) fn warn_of_accepted(&mut self, selected: Selected) {
@@ -49,7 +46,7 @@ impl Survey<'_> {
             let accepted_below = self.accepted.start_offset(topic_id, partition);
             state.lost.iter().any(|range| range.start < accepted_below)
         });
-        if !has_accepted || topic.task.is_rollback() {
+        if !has_accepted {
             return Ok(());
         }
         if self.selection.selected == Selected::ByForce {

@@ -38,7 +38,7 @@ impl RecordedDeletion {
     }
 }
 
-/// Empty without an archive, and in a rollback.
+/// Empty without an archive.
 #[derive(Default)]
 pub(super) struct Past {
     /// Ascending.

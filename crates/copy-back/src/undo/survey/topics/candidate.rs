@@ -160,13 +160,11 @@ impl Survey<'_> {
         if topic.is_snapshot() && last_times.iter().all(Option::is_some) {
             topic.task.extent.newest_ms = last_times.into_iter().flatten().max();
         }
-        if !topic.task.is_rollback() {
-            topic.task.extent.former = Some(self.former_keeping(&topic, former));
-            // No later undo can return what this one leaves out of a lost topic.
-            topic.task.extent.is_former_certain = former.is_certain && is_deletion;
-            // Whatever its policy is now, the old values of a table must not replace newer ones.
-            topic.task.is_table |= former.keeping.compacts && !self.may_return_as_log(&topic);
-        }
+        topic.task.extent.former = Some(self.former_keeping(&topic, former));
+        // No later undo can return what this one leaves out of a lost topic.
+        topic.task.extent.is_former_certain = former.is_certain && is_deletion;
+        // Whatever its policy is now, the old values of a table must not replace newer ones.
+        topic.task.is_table |= former.keeping.compacts && !self.may_return_as_log(&topic);
         topic.task.extent.awaits_retention = !self.knows_retention(&topic);
         if has_work {
             found.topics.push(topic);

@@ -201,7 +201,7 @@ impl Survey<'_> {
             && definition.is_some_and(|it| !Keeping::of(|name| it.get(name)).compacts)
     }
 
-    pub(super) fn compacts_on_target(&self, name: &Str) -> bool {
+    fn compacts_on_target(&self, name: &Str) -> bool {
         let on_target = self.target_configs.get(name);
         on_target.is_some_and(|configs| configs.has_policy("compact"))
     }
@@ -231,8 +231,7 @@ impl Survey<'_> {
     /// Tarn's copy of the other records.
     fn check_omitted_records(&self, found: &mut Found) -> Result<()> {
         for topic in &found.topics {
-            let is_rollback = topic.task.is_rollback();
-            let is_new_table = topic.step == Step::Planned && topic.task.is_table && !is_rollback;
+            let is_new_table = topic.step == Step::Planned && topic.task.is_table;
             if is_new_table && self.has_ended_as_log(topic) {
                 let name = &topic.name;
                 let is_replaced = topic.is_lost() && self.compacts_on_target(name);

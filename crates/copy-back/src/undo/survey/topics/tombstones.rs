@@ -64,7 +64,7 @@ impl Survey<'_> {
         let now_ms = tarn_types::now_ms();
         for topic in &found.topics {
             let name = &topic.name;
-            if !topic.task.is_table || topic.task.is_rollback() || topic.step == Step::Verified {
+            if !topic.task.is_table || topic.step == Step::Verified {
                 continue;
             }
             let Some(retention_ms) = self
