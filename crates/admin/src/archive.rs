@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use tarn_metadata::ARCHIVE_FORMAT;
-use tarn_metadata::archive::{DURABLE_ARCHIVE_FORMAT, RETENTION_CONFIG};
+use tarn_metadata::archive::RETENTION_CONFIG;
 use tarn_mirror_model::accepted::Acceptances;
 use tarn_mirror_model::archive::{ArchiveAction, UNDO_TOPIC_PREFIX};
 use tarn_mirror_model::remedy::{Command, Subcommand};
@@ -138,17 +137,13 @@ pub fn request(mirror: &str, action: ArchiveAction) -> MirrorArchiveRequest {
 }
 
 impl Admin {
-    /// Whether a mirror has an archive, on a cluster of this format level. The default depends on
-    /// the broker's release, so the broker is asked for it.
-    pub async fn has_archive(&self, mirror: &str, format_level: i16) -> Result<bool, AdminError> {
+    /// Whether a mirror has an archive. The default depends on the broker's release, so the broker
+    /// is asked for it.
+    pub async fn has_archive(&self, mirror: &str) -> Result<bool, AdminError> {
         let rows = self.config_rows(mirror).await?;
         let row = rows.iter().find(|row| row.key == RETENTION_CONFIG);
         let window_ms = row.and_then(|row| row.value.as_ref()?.trim().parse::<i64>().ok());
-        let format = match row {
-            Some(row) if row.is_set => ARCHIVE_FORMAT,
-            _ => DURABLE_ARCHIVE_FORMAT,
-        };
-        Ok(format_level >= format && window_ms.is_some_and(|ms| ms > 0))
+        Ok(window_ms.is_some_and(|ms| ms > 0))
     }
 
     /// The archive of a mirror, which may have been deleted or belong to another cluster. `from`

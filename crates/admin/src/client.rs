@@ -444,20 +444,6 @@ impl Admin {
         Ok(config.get(key).map(Str::from))
     }
 
-    /// As [`Admin::mirror_config_value`], by the metadata that one broker has replayed.
-    pub async fn mirror_config_at(
-        &self,
-        broker: NodeId,
-        mirror: &str,
-        key: &str,
-    ) -> Result<Option<Str>, AdminError> {
-        let query = ConfigQuery::of_keys(ResourceType::MIRROR, &[key]);
-        let broker = self.cluster.broker(broker).await?;
-        let result = describe_resource(&broker, &query, mirror).await?;
-        let mut configs = self.accepted(result, mirror)?.into_iter();
-        Ok(configs.find(|it| it.name == key).and_then(|it| it.value))
-    }
-
     /// The whole configuration of a mirror, defaults and secret keys included where the cluster
     /// names them; sorted by key.
     pub async fn config_rows(&self, mirror: &str) -> Result<Vec<ConfigRow>, AdminError> {

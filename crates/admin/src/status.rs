@@ -14,7 +14,6 @@ use crate::describe::{Description, MirrorRow, NoticeRow, PartitionRow};
 use crate::diagnosis::Diagnosis;
 use crate::error::AdminError;
 use crate::format::{as_text, known};
-use crate::format_level::format_level;
 use crate::health::Health;
 use crate::lag::Lag;
 use crate::overlap::overlap;
@@ -245,12 +244,10 @@ impl Admin {
             return;
         }
         let find = async {
-            let level = format_level(self).await?;
             for mirror in &mut status.mirrors {
-                let found = self.has_archive(&mirror.mirror, level).await;
+                let found = self.has_archive(&mirror.mirror).await;
                 mirror.has_archive = found.unwrap_or(false);
             }
-            Ok::<(), AdminError>(())
         };
         let _ = tokio::time::timeout(HINT_WAIT_MAX, find).await;
     }

@@ -25,8 +25,8 @@
 //!    has finished. A kill leaves some of the ACL changes, and an unfinished failback.
 //! 7. With `--resume-mirroring`, verify on Kafka again what Tarn will not save (`recheck.rs`). Then
 //!    add the topics to the mirror, which truncates them on Tarn (`resume.rs`). A kill can leave
-//!    the consent to truncate these topics. **Below format level 6, it applies to the whole
-//!    mirror.** The next run completes this step, or removes the consent.
+//!    the consent to truncate these topics. The next run completes this step, or removes the
+//!    consent.
 //!
 //! The applications are stopped from the end of step 3 on. In a default failback, no later read may
 //! grow with a log, so step 3 makes those reads before it advises the stop.
@@ -55,8 +55,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use tarn_admin::brokers::Result;
-use tarn_admin::{AdminError, Cancellation, Event, Phase, format_level};
-use tarn_metadata::WAY_BACK_FORMAT;
+use tarn_admin::{AdminError, Cancellation, Event, Phase};
 
 use self::checks::recheck;
 pub use self::context::Failback;
@@ -119,15 +118,13 @@ impl Failback<'_> {
                     is_leftover: true,
                     ..Resumed::default()
                 };
-                let level = context.tarn.retrying(|| format_level(context.admin));
-                let level = cancellation.unless_aborted(level).await?;
-                let late = context.resume(&resumed, level, began, cancellation).await?;
+                let late = context.resume(&resumed, began, cancellation).await?;
                 context.report.resumed = self.copy.is_none();
                 late_outcome(late, &context.mirror.mirror)?;
             }
             // The brokers remove a consent for single topics when the run registers.
             Some(Leftover::Consent) => {
-                let resume = context.resumer(false);
+                let resume = context.resumer();
                 let withdrawal = resume.unset_config();
                 cancellation.unless_aborted(withdrawal).await?;
             }
@@ -148,8 +145,7 @@ impl Failback<'_> {
         if context.options.resume_mirroring {
             let prepared = context.prepare_resumption(copy);
             let resumed = cancellation.unless_aborted(prepared).await?;
-            let level = copy.known.format_level;
-            let outcome = context.resume(&resumed, level, began, cancellation).await;
+            let outcome = context.resume(&resumed, began, cancellation).await;
             context.report.has_failed_to_resume = resumed.has_failed_to_add.load(Ordering::Relaxed);
             late = outcome?;
             context.report.resumed = true;
@@ -204,14 +200,13 @@ impl Context<'_> {
         Ok(resumed)
     }
 
-    fn resumer(&self, has_topic_consent: bool) -> Resume<'_> {
+    fn resumer(&self) -> Resume<'_> {
         Resume {
             admin: self.admin,
             consent: self.admin.through(self.tarn.with_own_connections().cluster),
             tarn: &self.tarn,
             mirror: &self.mirror.mirror,
             fence: &self.fence,
-            has_topic_consent,
         }
     }
 
@@ -224,11 +219,10 @@ impl Context<'_> {
     async fn resume(
         &self,
         resumed: &Resumed,
-        format_level: i16,
         began: Instant,
         cancellation: &Cancellation,
     ) -> Result<usize> {
-        let resume = self.resumer(format_level >= WAY_BACK_FORMAT);
+        let resume = self.resumer();
         let late = resume.run(resumed, cancellation).await?;
         let topics = resumed.topics().into_iter().collect();
         self.completed(Phase::Resumed { topics }, began);

@@ -40,7 +40,6 @@
 mod checkpoint;
 mod checks;
 mod context;
-mod format;
 mod keys;
 mod obstacle;
 mod producer;
@@ -54,7 +53,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tarn_admin::archive::request;
 use tarn_admin::brokers::Result;
 use tarn_admin::cluster_plan::{ClusterPlan, ResourceKind};
-use tarn_admin::{Admin, AdminError, Cancellation, RestorePlan, Topics, format_level};
+use tarn_admin::{Admin, AdminError, Cancellation, RestorePlan, Topics};
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_wire::Str;
@@ -99,9 +98,9 @@ pub struct Undo<'a> {
 }
 
 /// The configs that are set on a mirror, and whether it has an archive.
-async fn read_config(admin: &Admin, mirror: &str, level: i16) -> Result<(MirrorConfig, bool)> {
+async fn read_config(admin: &Admin, mirror: &str) -> Result<(MirrorConfig, bool)> {
     let (config, has_archive) =
-        tokio::try_join!(biased; admin.mirror_config(mirror), admin.has_archive(mirror, level))?;
+        tokio::try_join!(biased; admin.mirror_config(mirror), admin.has_archive(mirror))?;
     Ok((MirrorConfig::new(config), has_archive))
 }
 
@@ -112,7 +111,7 @@ pub async fn plan<'a>(
     topics: &Topics,
     options: UndoOptions,
 ) -> Result<Undo<'a>> {
-    let denial = marks::probe(admin, mirror).await?;
+    let denial = marks::probe(admin, mirror).await;
     let row = admin.find(Some(mirror)).await?.remove(0);
     let description = admin.describe(Some(mirror)).await?;
     let mut stored = read_stored(admin, mirror, &options).await?;
@@ -134,10 +133,9 @@ pub async fn plan<'a>(
             .unwrap_or_else(|| row.source_bootstrap.clone());
         Some(target::connect(&report.target, &options, &row).await?)
     };
-    let level = format_level(admin).await?;
-    let context = Context::new(admin, mirror, &options, names, &stored, level, source);
+    let context = Context::new(admin, mirror, &options, names, &stored, source);
     marks::check_continuable(&context, names).await?;
-    let (config, has_archive) = read_config(admin, mirror, level).await?;
+    let (config, has_archive) = read_config(admin, mirror).await?;
     let mut survey = Survey::new(&context, &description, &selection, &config, has_archive).await?;
     let mut found = survey.run().await?;
     if let Some(denial) = denial.filter(|_| !found.topics.is_empty()) {

@@ -10,7 +10,7 @@ use tarn_wire::{ErrorCode, Str};
 
 pub(crate) type Definitions = BTreeMap<Str, TopicDefinition>;
 
-/// The definitions that Tarn has of `topics`. It has none below format level 6, of a topic whose
+/// The definitions that Tarn has of `topics`. It has none of a topic whose
 /// configs the mirror could never read, or of a topic that does not exist on Tarn.
 pub(crate) async fn read(tarn: &Brokers, topics: &[Str]) -> Result<Definitions> {
     tarn.retrying(|| describe(tarn, topics)).await

@@ -77,7 +77,7 @@ pub(crate) struct Checkpoint {
     /// Both logs have the same bytes below this offset.
     pub(crate) start: i64,
     /// The offset on Tarn at which the copy has begun. It is below `start` if it includes
-    /// transactions that span the failover. Stored from format level 5.
+    /// transactions that span the failover. A checkpoint from below format level 5 lacks it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<i64>,
     /// Every committed record before it has been read back from Kafka, or has `expired`.
@@ -110,7 +110,7 @@ pub(crate) struct Checkpoint {
     /// The group offsets that have been translated, and are not committed on Kafka again.
     #[serde(default)]
     pub(crate) translated: BTreeSet<u32>,
-    /// Set if the copy has kept offsets from its first record on. Stored from format level 5.
+    /// Set if the copy has kept offsets from its first record on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) kept: Option<Kept>,
     /// The plan rejects a partition that has one, so no run stores it.

@@ -51,7 +51,8 @@ impl Context<'_> {
 
 /// What an earlier run has left, which was interrupted while it resumed mirroring.
 pub(crate) enum Leftover {
-    /// Its consent to truncate may still be set. It has added none of the selected topics.
+    /// Its consent to truncate may still be set. It has added none of the selected topics. Below
+    /// format level 6, that consent was `mirror.allow.full.truncation`, for the whole mirror.
     Consent,
     /// It has added the topics of these checkpoints to the mirror.
     Added(BTreeMap<Key, Checkpoint>),

@@ -13,10 +13,9 @@ use std::time::Instant;
 
 use tarn_admin::brokers::{Brokers, Key, OPEN_TRANSACTION_REMEDY, Result, Retry, label};
 use tarn_admin::failback_state::checkpoint_group;
-use tarn_admin::{Admin, AdminError, PartitionRow, Topics, format_level, some_of};
+use tarn_admin::{Admin, AdminError, PartitionRow, Topics, some_of};
 use tarn_client::{Cluster, text_cut};
 use tarn_metadata::failback::FailbackPhase;
-use tarn_metadata::{PARTIAL_FAILURE_FORMAT, WAY_BACK_FORMAT};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_mirror_model::remedy::{Command, Subcommand};
@@ -51,9 +50,6 @@ pub async fn plan<'a>(
     topics: &Topics,
     options: FailbackOptions,
 ) -> Result<Failback<'a>> {
-    if !admin.is_tarn() {
-        return Err(AdminError::Unsupported("a failback"));
-    }
     let row = admin.list(Some(mirror)).await?.remove(0);
     let tarn = Brokers::new(
         "Tarn",
@@ -146,9 +142,6 @@ async fn select(
     if !options.copy_new_topics {
         return Ok((admin.partitions_of(mirror, topics).await?, false));
     }
-    if !fence.is_supported() {
-        return Err(AdminError::Unsupported("--copy-new-topics"));
-    }
     let mut rows = admin.describe(Some(mirror)).await?.rows;
     let members = rows.iter().map(|row| row.topic.as_str());
     let known = members.chain(fence.unmirrored_topics());
@@ -173,16 +166,6 @@ async fn explain_open_transaction(error: AdminError, kafka: &Brokers, key: &Key)
         _ => "No coordinator shows its transactional id".into(),
     };
     AdminError::Precondition(format!("{error}. {owner}.\n{OPEN_TRANSACTION_REMEDY}"))
-}
-
-fn check_format(known: &Known, option: &str) -> Result<()> {
-    if known.format_level < PARTIAL_FAILURE_FORMAT {
-        return Err(AdminError::Precondition(format!(
-            "{option} needs tarn.format.version {PARTIAL_FAILURE_FORMAT}. Finalize the upgrade of \
-             Tarn first"
-        )));
-    }
-    Ok(())
 }
 
 impl Context<'_> {
@@ -234,7 +217,7 @@ impl Context<'_> {
                 ));
             }
         }
-        self.check_preconditions(&config, &known).await?;
+        self.check_preconditions().await?;
         self.plan_configs(&kafka, &known).await?;
         let acls = self.plan_acls(&kafka, &config).await?;
         let (lanes, mut absent) = self.survey(&kafka, &known).await?;
@@ -333,16 +316,14 @@ impl Context<'_> {
                 .map(|(key, failover)| (key, failover.epoch)),
         );
         target::confirm_leaders(kafka, &topics, epochs).await?;
-        let format_level = || format_level(self.admin);
         Ok(Arc::new(Known {
             topics,
             failovers,
             checkpoints: checkpoints(&self.tarn, mirror).await?,
-            format_level: self.tarn.retrying(format_level).await?,
         }))
     }
 
-    async fn check_preconditions(&self, config: &MirrorConfig, known: &Known) -> Result<()> {
+    async fn check_preconditions(&self) -> Result<()> {
         let (mirror, report) = (&self.mirror.mirror, &self.report);
         let mut fenced = Vec::new();
         let members = Topics::Names(self.members());
@@ -365,11 +346,6 @@ impl Context<'_> {
                  command without --resume-mirroring; it prints the steps that mirror them again",
                 report.rebuilt.join(", ")
             )
-        } else if resumes && config.cut_bytes_max() == 0 && known.format_level < WAY_BACK_FORMAT {
-            "Below format level 6, --resume-mirroring needs mirror.cut.max.bytes above 0. \
-             Otherwise a record that is written after the verification would be truncated \
-             unnoticed. Raise that config, or finalize the upgrade of Tarn"
-                .into()
         } else {
             return Ok(());
         }))
@@ -386,7 +362,6 @@ impl Context<'_> {
         if topics.is_empty() {
             return Ok(());
         }
-        check_format(known, "--keep-offsets")?;
         let is_finished = topics
             .iter()
             .all(|topic| self.fence.candidate(topic).phase == FailbackPhase::Finished);

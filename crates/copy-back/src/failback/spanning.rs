@@ -87,7 +87,7 @@ impl SpanningTransaction {
 pub(crate) enum Origin {
     Unchosen,
     Stored(i64),
-    /// A release or a format level that does not store it. It copies what Kafka has aborted, and
+    /// A run below format level 5 has not stored it. Such a run copies what Kafka has aborted, and
     /// only if the failover has left a transaction open.
     EarlierRelease {
         has_prepared: bool,

@@ -1,6 +1,5 @@
 //! What an undo stores on Tarn, as the metadata of committed offsets. A [`Checkpoint`] belongs to a
 //! staging partition and is deleted with it. A [`Receipt`] stays with the original partition.
-//! Below format level 6, `format.rs` stores only some of their fields.
 
 use std::ops::Range;
 
@@ -89,9 +88,7 @@ pub(crate) struct Extent {
     pub(crate) oldest_ms: Option<i64>,
     /// The largest timestamp, if every partition begins with expired records.
     pub(crate) newest_ms: Option<i64>,
-    /// About the size of the largest partition. Only earlier releases read it.
-    pub(crate) bytes: i64,
-    /// What the topic had kept. `None` in a checkpoint below level 6.
+    /// What the topic had kept. `None` in a checkpoint from below format level 6.
     pub(crate) former: Option<Keeping>,
     /// Otherwise `former` has the last known configs, which may be the mistake.
     pub(crate) is_former_certain: bool,
@@ -103,9 +100,8 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    pub(crate) fn add_partition(&mut self, oldest_ms: Option<i64>, bytes: i64) {
+    pub(crate) fn add_partition(&mut self, oldest_ms: Option<i64>) {
         self.oldest_ms = self.oldest_ms.into_iter().chain(oldest_ms).min();
-        self.bytes = self.bytes.max(bytes);
     }
 }
 
@@ -383,7 +379,51 @@ fn merge(ranges: &mut Vec<Range<i64>>, offsets: &[Range<i64>]) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    /// The values are as the release fa04d19e stores them. Never change them.
+    #[test]
+    fn the_checkpoints_and_the_receipts_of_format_level_5_are_read() {
+        const ID: [u8; 16] = [1; 16];
+        for (mistake, expected) in [
+            (
+                json!({"kind": "deletion", "sinceMs": 1}),
+                Mistake::Deletion { since_ms: Some(1) },
+            ),
+            (json!({"kind": "lostTopic"}), Mistake::LostTopic),
+            (
+                json!({"kind": "badValues", "pointMs": 1, "keepAfterMs": 2}),
+                Mistake::BadValues { point_ms: 1 },
+            ),
+        ] {
+            let task = json!({
+                "mistake": mistake, "plannedMs": 1, "isTable": true, "failoverMs": 2,
+                "targetId": ID, "targetPartitions": 3, "lastPointMs": 4, "changedKeys": 5,
+                "mirrorTopic": {"id": ID, "replicas": 3, "configs": [["name", "value"]]},
+                "extent": {"oldestMs": 6, "bytes": 7}, "stagingId": ID,
+            });
+            let state = json!({
+                "lost": [{"start": 0, "end": 9}], "plannedEnd": 10, "producerId": 11, "sequence": 2,
+                "next": 2, "targetNext": 12, "records": 2, "copy": {"start": 10, "end": 12},
+                "contiguous": 2, "duplicates": 0,
+            });
+            let stored = json!({"task": task, "state": state, "isVerified": false});
+            let checkpoint: Checkpoint = serde_json::from_value(stored).unwrap();
+            assert_eq!(checkpoint.task.mistake, expected);
+            assert_eq!(checkpoint.task.extent.former, None);
+            assert_eq!(checkpoint.state.lost_from(2), Some(2..9));
+            assert!(!checkpoint.is_abandoned);
+        }
+        let stored = json!({
+            "returned": [{"start": 2, "end": 9}], "rolledBackToMs": 1, "replacedMs": 2,
+            "failoverMs": 3,
+        });
+        let receipt = Receipt::current(serde_json::from_value(stored).unwrap(), Some(3));
+        assert_eq!(receipt.outstanding(0..12), [0..2, 9..12]);
+        assert_eq!(receipt.replaced_ms, Some(2));
+    }
 
     #[test]
     fn an_offset_is_returned_once() {

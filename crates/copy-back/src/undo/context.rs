@@ -9,14 +9,12 @@ use serde_json::json;
 use tarn_admin::brokers::{Brokers, Key, Offsets, Result, label};
 use tarn_admin::{Admin, AdminError};
 use tarn_client::{Bound, Cluster, Retention};
-use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_model::archive::{UNDO_GROUP_PREFIX, UNDO_TOPIC_PREFIX};
 use tarn_security::ClientSecurity;
 use tarn_wire::Str;
 
 use crate::copy::space::Load;
 use crate::undo::checkpoint::{Checkpoint, CopyState, Mistake, Task};
-use crate::undo::format;
 
 /// The prefix of the topics on Tarn that an undo copies from.
 pub(crate) const STAGING_PREFIX: &str = UNDO_TOPIC_PREFIX;
@@ -173,8 +171,6 @@ pub(crate) struct Context<'a> {
     pub(crate) group: Str,
     /// Those on which the plan is based.
     pub(crate) stored: Offsets,
-    /// Tarn's format level in the plan. It applies to the whole run.
-    level: i16,
 }
 
 fn group_of(mirror: &str) -> Str {
@@ -204,7 +200,6 @@ impl<'a> Context<'a> {
         options: &UndoOptions,
         names: &[Str],
         stored: &Offsets,
-        level: i16,
         source: Option<Cluster>,
     ) -> Context<'a> {
         let target = match source {
@@ -224,13 +219,7 @@ impl<'a> Context<'a> {
             target,
             group: group_of(mirror),
             stored: stored.clone(),
-            level,
         }
-    }
-
-    /// Otherwise checkpoints and receipts have only the fields of format level 5.
-    pub(crate) fn stores_all_fields(&self) -> bool {
-        self.level >= WAY_BACK_FORMAT
     }
 
     /// The partitions that the target has of these topics.
@@ -254,7 +243,7 @@ impl<'a> Context<'a> {
         self.save_checkpoints(topic, false).await
     }
 
-    /// From format level 6, only a forced undo then continues from the staging topic.
+    /// Only a forced undo then continues from the staging topic.
     pub(crate) async fn save_abandoned(&self, topic: &TopicUndo) -> Result<()> {
         self.save_checkpoints(topic, true).await
     }
@@ -276,7 +265,7 @@ impl<'a> Context<'a> {
     pub(crate) async fn store(&self, values: BTreeMap<Key, serde_json::Value>) -> Result<()> {
         let mut offsets = Offsets::new();
         for (key, value) in values {
-            offsets.insert(key, (0, format::encode(value, self.level).into()));
+            offsets.insert(key, (0, value.to_string().into()));
         }
         self.tarn
             .commit(&self.group, &offsets, Retention::Unlimited)

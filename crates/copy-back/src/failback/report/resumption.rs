@@ -24,10 +24,10 @@ pub struct Resumption {
     pub records: i64,
     #[serde(skip)]
     pub(crate) records_by_topic: BTreeMap<String, i64>,
-    /// Their size. `None` below format level 6.
-    pub bytes: Option<i64>,
+    /// Their size.
+    pub bytes: i64,
     /// An estimate of the time that the busiest broker needs to copy its share again.
-    pub seconds: Option<i64>,
+    pub seconds: i64,
     /// The rate of each broker on which that estimate is based.
     pub bytes_per_second: i64,
     /// Whether that rate is `mirror.throttled.rate`. Otherwise it is an assumption.
@@ -50,12 +50,9 @@ impl Resumption {
             notes.push(self.standby_note());
         }
         if self.records > self.late_records {
-            notes.push(match (self.unsaved_partitions, self.bytes) {
-                (0, Some(_)) => HAS_ROOM.into(),
-                (0, None) => "Below format level 6, mirroring resumes only if what was written \
-                              since the failover fits in mirror.cut.max.bytes."
-                    .into(),
-                (partitions, _) => format!(
+            notes.push(match self.unsaved_partitions {
+                0 => HAS_ROOM.into(),
+                partitions => format!(
                     "The copied records of {} will not be saved, because they exceed \
                      mirror.cut.max.bytes or the free disk space. The command that resumes \
                      mirroring verifies them on Kafka again first.",
@@ -136,17 +133,11 @@ impl Resumption {
 
     fn amount(&self) -> String {
         let records = count(self.records, "record");
-        match self.bytes {
-            Some(bytes) => format!("up to {records} ({})", count(bytes, "byte")),
-            None => format!("up to {records}"),
-        }
+        format!("up to {records} ({})", count(self.bytes, "byte"))
     }
 
     fn duration(&self) -> String {
-        let Some(seconds) = self.seconds else {
-            return String::new();
-        };
-        let time = span(seconds.saturating_mul(1_000));
+        let time = span(self.seconds.saturating_mul(1_000));
         let basis = match self.is_throttled {
             true => "the mirror.throttled.rate of",
             false => "an assumed",
@@ -164,8 +155,8 @@ mod tests {
     fn the_plan_and_the_result_state_the_size_the_time_and_what_is_not_saved() {
         let resumption = Resumption {
             records: 5_001,
-            bytes: Some(6_000_000),
-            seconds: Some(60),
+            bytes: 6_000_000,
+            seconds: 60,
             bytes_per_second: 100_000,
             is_throttled: true,
             unsaved_partitions: 2,

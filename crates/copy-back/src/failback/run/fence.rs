@@ -1,7 +1,7 @@
 //! The run's registration with Tarn. A run writes to Kafka only while it is the latest one of the
 //! failover that it was planned for.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tarn_admin::brokers::{Brokers, Key, Result, Retry};
@@ -42,8 +42,7 @@ pub(crate) struct Fence {
     /// The choice that the run stores when it begins.
     keep_offsets: Option<bool>,
     retry_limit: Duration,
-    /// `None` if the broker does not support FailbackMirrorTopics.
-    planned_at_offset: Option<i64>,
+    planned_at_offset: i64,
     lacks_alter: bool,
     /// As they were when the run was planned.
     candidates: BTreeMap<Str, Candidate>,
@@ -63,15 +62,12 @@ impl Fence {
             run: Uuid::random(),
             keep_offsets: options.keep_offsets,
             retry_limit: tarn.retry_limit,
-            planned_at_offset: None,
+            planned_at_offset: -1,
             lacks_alter: false,
             candidates: BTreeMap::new(),
         };
         let request = fence.request(FailbackAction::Describe, &[]);
-        let response = match tarn.retrying(|| admin.call_own(&request)).await {
-            Err(AdminError::Unsupported(_)) => return Ok(fence),
-            response => response?,
-        };
+        let response = tarn.retrying(|| admin.call_own(&request)).await?;
         // With `resume_mirroring`, the plan is rejected instead.
         if response.lacks_alter && !options.resume_mirroring {
             admin.events().warn(format!(
@@ -81,7 +77,7 @@ impl Fence {
             ));
         }
         fence.lacks_alter = response.lacks_alter;
-        fence.planned_at_offset = Some(response.metadata_offset);
+        fence.planned_at_offset = response.metadata_offset;
         for topic in response.topics {
             let unknown = || AdminError::failed("The failback is in a phase of a later release");
             let candidate = Candidate {
@@ -119,11 +115,6 @@ impl Fence {
             Ok(Err(error)) if error.is_denial() => Err(error),
             _ => Ok(()),
         }
-    }
-
-    /// Whether the brokers store the state of failbacks.
-    pub(crate) fn is_supported(&self) -> bool {
-        self.planned_at_offset.is_some()
     }
 
     /// The topics on Tarn that are in no mirror.
@@ -172,7 +163,7 @@ impl Fence {
         }
     }
 
-    /// Changes the consent to truncate the topics, from format level 6. Fails if the run is fenced.
+    /// Changes the consent to truncate the topics. Fails if the run is fenced.
     pub(crate) async fn consent(
         &self,
         change: ConsentChange,
@@ -204,7 +195,7 @@ impl Fence {
         for ((topic, _), count) in counts {
             *totals.entry(topic).or_default() += count;
         }
-        if totals.is_empty() || !self.is_supported() {
+        if totals.is_empty() {
             return;
         }
         let topics = Vec::from_iter(totals.keys().cloned());
@@ -224,7 +215,7 @@ impl Fence {
     }
 
     /// Lets the status advise stopping the applications. Returns whether another attempt is
-    /// pointless: brokers of an earlier release reject the request, and the copy does not need it.
+    /// pointless. The copy does not depend on the report.
     pub(crate) async fn report_caught_up(&self, topics: &[Str]) -> bool {
         let report = self.send(FailbackAction::CaughtUp, topics, FailbackMarks::default());
         !report.await.is_err_and(|error| error.is_retriable())
@@ -259,23 +250,13 @@ impl Fence {
         topics: &[Str],
         marks: FailbackMarks,
     ) -> Result<Option<String>> {
-        if self.is_supported() {
-            let request = FailbackMirrorTopicsRequest {
-                options: marks.options,
-                differences: marks.differences,
-                ..self.request(action, topics)
-            };
-            match self.admin.call_own(&request).await {
-                // A broker that a rolling upgrade has not reached yet.
-                Err(AdminError::Unsupported(_)) if action == FailbackAction::Confirm => {}
-                response => return Ok(response?.fenced_because.map(|reason| reason.to_string())),
-            }
-        }
-        let rows = self.admin.describe(Some(&self.mirror)).await?.rows;
-        let mirrored = rows.iter().filter(|row| !row.is_removed());
-        let mirrored = BTreeSet::from_iter(mirrored.map(|row| row.topic.as_str()));
-        let topic = topics.iter().find(|it| mirrored.contains(it.as_str()));
-        Ok(topic.map(|topic| format!("topic {topic} is being mirrored")))
+        let request = FailbackMirrorTopicsRequest {
+            options: marks.options,
+            differences: marks.differences,
+            ..self.request(action, topics)
+        };
+        let response = self.admin.call_own(&request).await?;
+        Ok(response.fenced_because.map(|reason| reason.to_string()))
     }
 
     fn request(&self, action: FailbackAction, topics: &[Str]) -> FailbackMirrorTopicsRequest {
@@ -284,7 +265,7 @@ impl Fence {
             action: action as i8,
             run_id: self.run,
             topics: topics.to_vec(),
-            planned_at_offset: self.planned_at_offset.unwrap_or(-1),
+            planned_at_offset: self.planned_at_offset,
             keep_offsets: self.keep_offsets.map_or(-1, i8::from),
             ..Default::default()
         }

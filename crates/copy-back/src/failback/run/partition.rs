@@ -53,8 +53,6 @@ pub(crate) struct Partition {
     /// The offsets that the failover skipped.
     pub(crate) gap: Range<i64>,
     pub(crate) spanning: Spanning,
-    /// Tarn's format level allows [`Checkpoint::origin`].
-    pub(crate) stores_origin: bool,
     /// An earlier run of this failback has reached the phase of the copy.
     pub(crate) may_have_written: bool,
     /// Until then, Tarn removes no tombstone that has to be copied.

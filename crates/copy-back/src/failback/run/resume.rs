@@ -3,15 +3,12 @@
 //! be saved.
 //!
 //! 1. Store the consent to truncate, and wait until the brokers have replayed it. A kill from here
-//!    to step 3 leaves the consent. From format level 6, it applies only to the latest failover of
-//!    these topics, and only for a day. After 15 minutes, the leaders save the verified records
-//!    too. **Below that level, it is `mirror.allow.full.truncation`, which applies to every topic
-//!    of the mirror** until the next run removes it.
+//!    to step 3 leaves the consent. It applies only to the latest failover of these topics, and
+//!    only for a day. After 15 minutes, the leaders save the verified records too.
 //! 2. Check what would be truncated, and add the topics. After a kill, the brokers continue to
 //!    truncate and to mirror the topics that were added.
-//! 3. Remove the consent, also after an error. From format level 6, an error leaves it for the
-//!    topics that were added, so that their leaders can finish. Below that level, the first Ctrl-C
-//!    waits for an add that has been sent, and the second one leaves the consent.
+//! 3. Remove the consent, also after an error. An error leaves it for the topics that were added,
+//!    so that their leaders can finish.
 //! 4. Report the records that were written to Tarn after the verification. Tarn has saved them with
 //!    the truncation. After a kill, the next run reports them.
 //! 5. Delete the checkpoints. They are last, because they tell a later run that a consent may be
@@ -38,6 +35,7 @@ use tarn_wire::messages::failback_mirror_topics_request::VerifiedOffsets;
 use crate::failback::checkpoint::Checkpoint;
 use crate::failback::run::fence::Fence;
 
+/// Below format level 6, a run set this config as its consent. A killed run has left it set.
 const CONSENT: &str = "mirror.allow.full.truncation";
 
 /// The partitions whose mirroring resumes.
@@ -114,14 +112,12 @@ impl Resumed {
 
 pub(crate) struct Resume<'a> {
     pub(crate) admin: &'a Admin,
-    /// Sets and unsets the config. On the connections of `admin`, its withdrawal would wait
+    /// Unsets the config. On the connections of `admin`, its withdrawal would wait
     /// behind an interrupted request that is still waiting for the source.
     pub(crate) consent: Admin,
     pub(crate) tarn: &'a Brokers,
     pub(crate) mirror: &'a str,
     pub(crate) fence: &'a Fence,
-    /// Whether the format level allows a consent for single topics.
-    pub(crate) has_topic_consent: bool,
 }
 
 impl Resume<'_> {
@@ -142,12 +138,9 @@ impl Resume<'_> {
         let withdrawal = self.remove_consent(resumed, change);
         let withdrawn = cancellation.unless_abandoned(withdrawal).await;
         if withdrawn.is_err() {
-            let consent = match self.has_topic_consent {
-                true => "The consent to truncate these topics",
-                false => CONSENT,
-            };
             self.admin.events().warn(format!(
-                "{consent} may still be set on mirror {}. Run the command again",
+                "The consent to truncate these topics may still be set on mirror {}. Run the \
+                 command again",
                 self.mirror
             ));
         }
@@ -164,21 +157,16 @@ impl Resume<'_> {
     }
 
     async fn remove_consent(&self, resumed: &Resumed, change: ConsentChange) -> Result<()> {
-        if self.has_topic_consent {
-            self.change_consent(resumed, change, Vec::new()).await?;
-        }
-        if resumed.is_leftover || !self.has_topic_consent {
+        self.change_consent(resumed, change, Vec::new()).await?;
+        if resumed.is_leftover {
             self.unset_config().await?;
         }
         Ok(())
     }
 
     pub(crate) async fn unset_config(&self) -> Result<()> {
-        self.alter(ConfigChange::Unset(CONSENT.into())).await
-    }
-
-    async fn alter(&self, change: ConfigChange) -> Result<()> {
-        let alter = || (self.consent).alter_config(self.mirror, vec![change.clone()], false);
+        let changes = || vec![ConfigChange::Unset(CONSENT.into())];
+        let alter = || self.consent.alter_config(self.mirror, changes(), false);
         self.tarn.retrying(alter).await
     }
 
@@ -203,27 +191,11 @@ impl Resume<'_> {
             return Ok(());
         }
         // An abort waits for the response, or the withdrawal could overtake this request.
-        let consent = self.give_consent(resumed);
+        let consent = self.change_consent(resumed, ConsentChange::Give, resumed.verified_offsets());
         cancellation.unless_abandoned(consent).await?;
-        let replayed = async {
-            match self.has_topic_consent {
-                true => self.tarn.retrying(|| self.await_metadata()).await,
-                false => self.tarn.retrying(|| self.check_config()).await,
-            }
-        };
+        let replayed = self.tarn.retrying(|| self.await_metadata());
         cancellation.unless_aborted(replayed).await?;
         self.tarn.retrying(|| self.add(resumed, cancellation)).await
-    }
-
-    async fn give_consent(&self, resumed: &Resumed) -> Result<()> {
-        if self.has_topic_consent {
-            let verified = resumed.verified_offsets();
-            self.change_consent(resumed, ConsentChange::Give, verified)
-                .await
-        } else {
-            self.alter(ConfigChange::Set(CONSENT.into(), "true".into()))
-                .await
-        }
     }
 
     /// A broker responds to a describe only when it has replayed all committed metadata. One that
@@ -242,34 +214,14 @@ impl Resume<'_> {
         Ok(())
     }
 
-    /// Fails while a broker has not replayed the config. One that is down replays it before it
-    /// leads a partition again.
-    async fn check_config(&self) -> Result<()> {
-        for broker in self.admin.brokers().await? {
-            let value = self.admin.mirror_config_at(broker, self.mirror, CONSENT);
-            if value
-                .await
-                .is_ok_and(|value| value.as_deref() != Some("true"))
-            {
-                let text = format!("broker {broker} has not replayed {CONSENT}");
-                return Err(AdminError::Retriable(text));
-            }
-        }
-        Ok(())
-    }
-
     async fn add(&self, resumed: &Resumed, cancellation: &Cancellation) -> Result<()> {
         let plan = cancellation.unless_aborted(self.plan_add(resumed)).await?;
         let add = async {
             let report = self.admin.apply(&plan, Some(self.tarn.retry_limit)).await;
             report.outcome(Action::Add)
         };
-        match self.has_topic_consent {
-            // The controller puts the add and the withdrawal in an order, and both orders are safe.
-            true => cancellation.unless_aborted(add).await,
-            // The leaders need the config until they have truncated.
-            false => cancellation.unless_abandoned(add).await,
-        }
+        // The controller puts the add and the withdrawal in an order, and both orders are safe.
+        cancellation.unless_aborted(add).await
     }
 
     async fn plan_add(&self, resumed: &Resumed) -> Result<ChangePlan> {

@@ -26,15 +26,9 @@ pub(crate) async fn survey(
         true => Spanning::new(Vec::new(), start),
         false => read(partition, tarn, kafka).await?,
     };
-    spanning.choose_origin(match origin {
-        // Every later run must find the same origin, also one of an earlier release.
-        Origin::Unchosen if !partition.stores_origin => partition.recorded.origin(None),
-        origin => origin,
-    });
+    spanning.choose_origin(origin);
     spanning.count_into(&mut partition.state.kafka_only);
-    if partition.stores_origin {
-        partition.state.origin = Some(spanning.origin);
-    }
+    partition.state.origin = Some(spanning.origin);
     partition.spanning = spanning;
     Ok(())
 }

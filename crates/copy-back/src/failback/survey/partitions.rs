@@ -10,7 +10,6 @@ use tarn_admin::failback_state::REPLACEMENT_CHOICES;
 use tarn_admin::overlap::overlap;
 use tarn_admin::{Admin, AdminError, LossState};
 use tarn_client::Bound;
-use tarn_metadata::PARTIAL_FAILURE_FORMAT;
 use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::Str;
@@ -144,7 +143,6 @@ pub(crate) async fn partitions(
             recorded,
             gap: (failover.offset).map_or(0..0, |from| from..from + i64::from(failover.offset_gap)),
             spanning: Spanning::default(),
-            stores_origin: known.format_level >= PARTIAL_FAILURE_FORMAT,
             may_have_written,
             tombstones_held_until_ms: failover.at_ms.saturating_add(hold_ms),
             compared_to: None,
@@ -187,7 +185,6 @@ pub(crate) struct Known {
     pub(crate) topics: TargetTopics,
     pub(crate) failovers: Failovers,
     pub(crate) checkpoints: BTreeMap<Key, Checkpoint>,
-    pub(crate) format_level: i16,
 }
 
 /// Gives each partition its stored checkpoint, or else the offset at which the logs diverge.

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Key, Result, label};
 use tarn_admin::overlap::overlap;
-use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_types::NodeId;
 use tarn_wire::messages::PreviewMirrorCutsRequest;
 use tarn_wire::messages::preview_mirror_cuts_request::CutQuestion;
@@ -84,15 +83,12 @@ pub(crate) async fn measure(context: &Context<'_>, copy: &Transfer) -> Result<Op
         }
     }
     resumption.late_topics.dedup();
-    let mut unsaved = BTreeSet::new();
-    if copy.known.format_level >= WAY_BACK_FORMAT {
-        let tarn = &context.tarn;
-        let mut sizes = tarn.retrying(|| tail_sizes(context, &truncated)).await?;
-        unsaved = saving::unsaved(&sizes);
-        resumption.unsaved_partitions = unsaved.len();
-        sizes.extend(tarn.retrying(|| tail_sizes(context, &only_late)).await?);
-        add_sizes(&mut resumption, &sizes);
-    }
+    let tarn = &context.tarn;
+    let mut sizes = tarn.retrying(|| tail_sizes(context, &truncated)).await?;
+    let unsaved = saving::unsaved(&sizes);
+    resumption.unsaved_partitions = unsaved.len();
+    sizes.extend(tarn.retrying(|| tail_sizes(context, &only_late)).await?);
+    add_sizes(&mut resumption, &sizes);
     Ok(Some(Measurement {
         resumption,
         unsaved,
@@ -180,6 +176,6 @@ fn add_sizes(resumption: &mut Resumption, sizes: &BTreeMap<Key, TailSize>) {
         *by_leader.entry(size.leader).or_default() += size.bytes;
     }
     let busiest = by_leader.values().copied().max().unwrap_or(0);
-    resumption.bytes = Some(by_leader.values().sum());
-    resumption.seconds = Some((busiest / resumption.bytes_per_second).max(1));
+    resumption.bytes = by_leader.values().sum();
+    resumption.seconds = (busiest / resumption.bytes_per_second).max(1);
 }

@@ -51,11 +51,6 @@ impl Context<'_> {
         kafka: &Brokers,
         selection: &Topics,
     ) -> Result<()> {
-        if !self.fence.is_supported() {
-            let detail = "topics that were created on Tarn are not listed, because its brokers \
-                          run an earlier release";
-            self.leave(StateKind::Topic, "*", detail.into());
-        }
         let local = selection.select(self.fence.unmirrored_topics()).topics;
         if local.is_empty() {
             return Ok(());

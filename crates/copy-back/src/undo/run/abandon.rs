@@ -22,7 +22,7 @@ use std::slice;
 use serde::Serialize;
 use tarn_admin::brokers::{Result, TopicInfo};
 use tarn_admin::cluster_plan::{Append, ClusterPlan, ResourceKind};
-use tarn_admin::{Admin, AdminError, Archive, Cancellation, Description, Topics, format_level};
+use tarn_admin::{Admin, AdminError, Archive, Cancellation, Description, Topics};
 use tarn_mirror_model::words::count;
 use tarn_security::acl::Operation;
 use tarn_wire::{Str, Uuid};
@@ -143,9 +143,6 @@ pub async fn plan_abandonment<'a>(
     topics: &Topics,
     options: UndoOptions,
 ) -> Result<Abandonment<'a>> {
-    if !admin.is_tarn() {
-        return Err(AdminError::Unsupported("an undo"));
-    }
     let row = admin.find(Some(mirror)).await?.remove(0);
     let description = admin.describe(Some(mirror)).await?;
     let stored = read_stored(admin, mirror, &options).await?;
@@ -158,8 +155,7 @@ pub async fn plan_abandonment<'a>(
     let chosen = topics.choose(known, admin.events())?;
     let names = Vec::from_iter(chosen.iter().map(Str::from));
     let mirrored = mirrored_topics(&description);
-    let level = format_level(admin).await?;
-    let context = |source| Context::new(admin, mirror, &options, &names, &stored, level, source);
+    let context = |source| Context::new(admin, mirror, &options, &names, &stored, source);
     let tarn = Side::read(context(None), &mirrored).await?;
     let on_tarn = tarn.context.tarn.topics().await?;
     let mut undos = Vec::new();
@@ -209,12 +205,6 @@ const SOURCE_CHOICE: &str = "If the source is lost, --force gives the undo up on
 const WITHOUT_SOURCE: &str = "\
 the source, which does not respond. Its compaction stays paused, its keys can have an outdated \
 value, and a later undo can append records a second time";
-const STAYS_UNFINISHED: &str = "\
-leave the undo reported as unfinished until it is continued or that topic is deleted, because only \
-format level 6 can record its abandonment";
-const FORGETS_RECORDS: &str = "\
-forget which records have returned, because only format level 6 can record that. A later undo \
-needs --force, and appends them a second time";
 
 impl<'a> Abandonment<'a> {
     fn sides(&self) -> Vec<&Side<'a>> {
@@ -358,18 +348,7 @@ impl<'a> Abandonment<'a> {
             Fate::Kept => format!("keep {staging} on Tarn, which may be the last copy"),
         }));
         let keeps_staging_topic = matches!(leftover.staging, Some((_, Fate::Kept)));
-        let is_recorded = self.tarn.context.stores_all_fields();
-        steps.push(match keeps_staging_topic && !is_recorded {
-            true => STAYS_UNFINISHED.to_owned(),
-            false => "end the report of the undo".to_owned(),
-        });
-        let is_lost = |recorded: &Recorded| recorded.undo.is_lost();
-        let is_partly_replaced = leftover.recorded.as_ref().is_some_and(is_lost)
-            && !leftover.is_complete
-            && leftover.returned.iter().any(|it| !it.offsets.is_empty());
-        if is_partly_replaced && !keeps_staging_topic && !is_recorded {
-            steps.push(FORGETS_RECORDS.to_owned());
-        }
+        steps.push("end the report of the undo".to_owned());
         match &leftover.recorded {
             None => plan.unchecked.push(format!(
                 "what an undo has appended to {name}, because Tarn has no record of it. A later \
@@ -406,7 +385,7 @@ impl<'a> Abandonment<'a> {
         }
         let context = &self.tarn.context;
         let events = context.admin.events();
-        if let Ok(Some(denial)) = marks::probe(context.admin, &context.mirror).await {
+        if let Some(denial) = marks::probe(context.admin, &context.mirror).await {
             return Err(denial);
         }
         for side in self.sides() {

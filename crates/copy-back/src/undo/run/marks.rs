@@ -28,19 +28,12 @@ use crate::undo::context::{
 };
 use crate::undo::obstacle::Obstacle;
 
-/// Announces an undo of no topics, which only a broker of an earlier release does not know.
-/// Returns the denial that a run would get, if the caller lacks ALTER on the mirror.
-pub(crate) async fn probe(admin: &Admin, mirror: &str) -> Result<Option<AdminError>> {
-    let unsupported = AdminError::Unsupported("an undo");
-    if !admin.is_tarn() {
-        return Err(unsupported);
-    }
+/// Announces an undo of no topics. Returns the denial that a run would get, if the caller lacks
+/// ALTER on the mirror.
+pub(crate) async fn probe(admin: &Admin, mirror: &str) -> Option<AdminError> {
     let request = request(mirror, ArchiveAction::Undone);
-    match admin.call_own(&request).await {
-        Err(AdminError::Unsupported(_)) => Err(unsupported),
-        Err(error) if error.is_unknown_action() => Err(unsupported),
-        outcome => Ok(outcome.err().filter(AdminError::is_denial)),
-    }
+    let outcome = admin.call_own(&request).await;
+    outcome.err().filter(AdminError::is_denial)
 }
 
 /// The topics whose undo the brokers report as unfinished.
@@ -83,16 +76,12 @@ pub(crate) async fn check_continuable(context: &Context<'_>, names: &[Str]) -> R
     Ok(())
 }
 
-/// A broker of an earlier release does not know the request, and reports no unfinished undo.
 async fn send(context: &Context<'_>, request: MirrorArchiveRequest) -> Result<()> {
     if request.topics.is_empty() {
         return Ok(());
     }
     let attempt = || context.admin.call_own(&request);
-    match context.tarn.retrying(attempt).await {
-        Err(error) if !error.is_unknown_action() => Err(error),
-        _ => Ok(()),
-    }
+    context.tarn.retrying(attempt).await.map(drop)
 }
 
 fn mark(context: &Context<'_>, action: ArchiveAction, topics: Vec<Str>) -> MirrorArchiveRequest {
@@ -136,7 +125,7 @@ pub(crate) async fn end_abandoned(
 
 pub(crate) async fn store_beginnings(context: &Context<'_>, topics: &[TopicUndo]) -> Result<()> {
     let staged = Vec::from_iter(topics.iter().filter(|topic| topic.step == Step::Staged));
-    if staged.is_empty() || !context.stores_all_fields() {
+    if staged.is_empty() {
         return Ok(());
     }
     let on_tarn = context.tarn.topics().await?;

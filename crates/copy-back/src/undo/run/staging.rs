@@ -110,13 +110,12 @@ async fn remove_unused(context: &Context<'_>, topics: &[TopicUndo]) -> Result<()
     Ok(())
 }
 
+fn unstaged(topic: &TopicUndo) -> AdminError {
+    AdminError::Failed(format!("The plan has no staging topic for {}", topic.name))
+}
+
 async fn keep(tarn: &Brokers, topic: &TopicUndo) -> Result<()> {
-    let id = Uuid(
-        topic
-            .task
-            .staging_id
-            .ok_or(AdminError::Unsupported("an undo"))?,
-    );
+    let id = Uuid(topic.task.staging_id.ok_or_else(|| unstaged(topic))?);
     if claim::decide(tarn, &topic.name, id, Vote::Keep).await? == Vote::Discard {
         delete(tarn, &staging_name(&topic.name), id).await?;
         return Err(claim::overtaken(&topic.name));
@@ -214,7 +213,7 @@ fn assign_ids(
             true => Some(copy_id(drill_id, original_id, &staging_name(&topic.name))),
             false => restore.and_then(|plan| plan.copy_id(&topic.name)),
         };
-        topic.task.staging_id = Some(id.ok_or(AdminError::Unsupported("an undo"))?.0);
+        topic.task.staging_id = Some(id.ok_or_else(|| unstaged(topic))?.0);
     }
     Ok(())
 }

@@ -423,7 +423,7 @@ impl<'a> Survey<'a> {
             return Err(Obstacle::ChangedTarget.error(&self.context.mirror, name));
         }
         let mut topic = TopicUndo::resumed(name, task, checkpoints);
-        // A checkpoint below format level 6 does not say what the topic had kept.
+        // A checkpoint from below format level 6 does not say what the topic had kept.
         topic.task.extent.awaits_retention |= topic.task.extent.former.is_none();
         if topic.task.extent.former.is_none()
             && topic.is_snapshot()
@@ -546,9 +546,6 @@ impl<'a> Survey<'a> {
     ) -> Result<()> {
         let context = self.context;
         let (plan, mistake) = self.plan_restore(names, time_ms).await?;
-        if plan.originals.len() != plan.topics.len() {
-            return Err(AdminError::Unsupported("an undo"));
-        }
         found.warnings.extend_from_slice(&plan.warnings);
         let names = Vec::from_iter(plan.originals.iter().map(|original| &original.topic_name));
         let on_target = context.target_logs(&names).await?;
@@ -664,7 +661,7 @@ impl<'a> Survey<'a> {
         let topics = BTreeMap::from_iter(found.topics.iter().map(|topic| (&topic.name, topic)));
         let mut snapshots = BTreeSet::new();
         for topic in found.topics.iter().filter(|topic| topic.is_snapshot()) {
-            // Below format level 6, a lost topic from the archive continues like a snapshot.
+            // In a checkpoint from below format level 6, a restored topic looks like a snapshot.
             let is_doubtful = topic.is_lost() && topic.step == Step::Staged;
             if !is_doubtful
                 || remains::has_original(self.context, topic, &self.on_tarn, None).await?

@@ -151,7 +151,7 @@ impl Survey<'_> {
                 lost = receipt.missing_in(topic.task.target_id, lost);
             }
             if !lost.is_empty() {
-                topic.task.extent.add_partition(log.first_ms, log.bytes);
+                topic.task.extent.add_partition(log.first_ms);
                 last_times.push(log.last_ms);
             }
             let state = self.copy_state(&topic.task, lost, target);

@@ -89,7 +89,7 @@ impl Survey<'_> {
         self.receipt(&(name.clone(), 0)).ok()?.replaced_ms
     }
 
-    /// Empty below format level 6.
+    /// A receipt from below format level 6 has none.
     fn covered_ms(&self, name: &Str) -> Vec<Range<i64>> {
         let receipt = self.receipt(&(name.clone(), 0));
         receipt.map(|it| it.covered_ms).unwrap_or_default()
