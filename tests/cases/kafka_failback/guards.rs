@@ -199,6 +199,10 @@ fn records_written_after_the_verification_are_reported() {
     let report = rejected(&tarn, "--all --resume-mirroring", 2, "stays writable");
     assert_eq!([&report["verified"], &report["resumed"]], [true, false]);
     assert!(!has_consent(&tarn));
+    // As if a run below format level 6 was killed before the add.
+    run(&tarn, &format!("config m --set {CONSENT}=true"));
+    rejected(&tarn, "--all --resume-mirroring", 2, "stays writable");
+    assert!(!has_consent(&tarn));
     target.call("txn_abort", json!({"name": topic}));
     target.call("producer_close", json!({"name": topic}));
 
