@@ -8,13 +8,16 @@ use crate::Record;
 /// Name of the feature that gates Tarn's stored formats and inter-node protocol. Level 0 stands for
 /// format 2, which was written before the feature existed.
 pub const FORMAT_VERSION: &str = "tarn.format.version";
-/// The format of the single-node release, which has no SCRAM records.
-pub const FORMAT_FIRST: i16 = 1;
+/// The oldest format at which a broker runs. A broker raises a lower level to it when it starts.
+pub const FORMAT_OLDEST: i16 = 7;
 /// The newest format that this release supports. New clusters start with it.
 pub const FORMAT_LATEST: i16 = 7;
-/// The first format whose release checks the level when it reads the metadata log. It is the lowest
-/// level that an upgrade can be finalized at.
-pub const FORMAT_CHECKED: i16 = 3;
+const _: () = assert!(
+    FORMAT_LATEST <= FORMAT_OLDEST + 1,
+    "a release rolls only from the previous one"
+);
+/// The first format whose release checks the level when it reads the metadata log.
+const FORMAT_CHECKED: i16 = 3;
 /// Name of the feature that enables transactions: 0 disables them, 1 allows the original protocol,
 /// and 2 also that of KIP-890.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
@@ -93,7 +96,7 @@ mod tests {
                 .iter()
                 .any(|r| matches!(r, Record::FormatBarrier(_)))
         };
-        let levels = [0, FORMAT_FIRST, FORMAT_LATEST];
+        let levels = [0, 1, FORMAT_LATEST];
         assert_eq!(levels.map(has_barrier), [false, false, true]);
     }
 }

@@ -1,16 +1,15 @@
-//! Checks that every controller supports a format before it is finalized. Brokers are checked by
-//! their registrations (`plan/features.rs`); controllers do not register, so each one is asked.
+//! Raises the format level only if the nodes support it. Brokers are checked by their
+//! registrations. Controllers do not register, so each one is asked.
 
 use std::time::Duration;
 
-use tarn_metadata::{
-    FORMAT_CHECKED, FORMAT_LATEST, FORMAT_VERSION, Image, NEW_CLUSTER_FEATURES, feature_records,
-};
+use tarn_metadata::{FORMAT_LATEST, FORMAT_OLDEST, FORMAT_VERSION, Image};
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 
+use crate::plan::{MigrationError, plan_migration};
 use crate::quorum::active;
-use crate::{ApiError, Controller};
+use crate::{ApiError, Controller, Ctx};
 
 /// Maximum wait for one controller.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
@@ -27,9 +26,9 @@ impl Controller {
             return reject("the active controller is unreachable".to_owned());
         }
         for id in voters {
-            let problem = match self.supports(id, level).await {
-                Ok(true) => continue,
-                Ok(false) => "does not support it; upgrade it first".to_owned(),
+            let problem = match self.newest_format(id).await {
+Ok(newest) if newest >= level => continue,
+Ok(_) => "does not support it; upgrade it first".to_owned(),
                 Err(unreachable) => unreachable,
             };
             return reject(format!("controller {id} {problem}"));
@@ -37,56 +36,42 @@ impl Controller {
         Ok(())
     }
 
-    /// Gives a cluster without brokers and topics the newest feature levels that its running
-    /// controllers support. It gets none if one of them runs 0.1.0 or Apache Kafka.
+    /// Raises the format level to the oldest one at which this node's broker runs, and returns once
+    /// the local image has it. A voter that does not respond is no obstacle, unless it is the active
+    /// controller: it halts when it reads the level.
     ///
     /// # Errors
-    /// When the decision cannot be committed.
-    pub async fn finalize_if_new(&self) -> Result<(), ApiError> {
-        let is_new = |image: &Image| {
-            let is_empty = image.brokers().is_empty() && image.topics().iter().next().is_none();
-            is_empty && image.feature(FORMAT_VERSION) == 0
-        };
-        if !is_new(&self.image()) {
+    /// While an earlier release runs, or when the decision cannot be committed.
+    pub async fn migrate_format(&self) -> Result<(), MigrationError> {
+        if self.image().allows_format(FORMAT_OLDEST) {
             return Ok(());
         }
-        let mut format = FORMAT_LATEST;
+        let active = self.quorum_status().await?.leader;
         for id in self.voters().ids() {
-            while self.supports(id, format).await == Ok(false) {
-                if format == FORMAT_CHECKED {
-                    return Ok(());
+            match self.newest_format(id).await {
+                Ok(newest) if newest < FORMAT_OLDEST => return Err(MigrationError::OlderNode(id)),
+                Err(reason) if active == Some(id) => {
+                    return Err(MigrationError::UnknownRelease { id, reason });
                 }
-                format -= 1;
+                Ok(_) | Err(_) => {}
             }
         }
-        let finalized = self.submit("finalize a new cluster", move |image, _| {
-            let mut records = Vec::new();
-            if is_new(image) {
-                for (name, level) in NEW_CLUSTER_FEATURES {
-                    let level = if name == FORMAT_VERSION {
-                        format
-                    } else {
-                        level
-                    };
-                    records.extend(feature_records(name, level));
-                }
-            }
-            Ok((records, ()))
-        });
-        finalized.await
+        let own = self.settings.me();
+        let decide = move |image: &Image, _: &mut Ctx| Ok((plan_migration(image, own)?, ()));
+        self.submit("migrate the format", decide).await
     }
 
-    /// Whether a voter supports a format, or why that is unknown.
-    async fn supports(&self, id: NodeId, level: i16) -> Result<bool, String> {
+    /// The newest format level of a voter, or why it is unknown.
+    async fn newest_format(&self, id: NodeId) -> Result<i16, String> {
         if id == self.settings.me() {
-            return Ok(true);
+            return Ok(FORMAT_LATEST);
         }
         let mut addresses = self.voter_addresses().into_iter();
         let address = addresses.find(|(voter, _)| *voter == id);
         let (_, address) = address.ok_or("has no known address")?;
         let asked = active::supported_levels(&self.settings, id, address, FORMAT_VERSION);
         match tokio::time::timeout(RESPONSE_MAX, asked).await {
-            Ok(Ok((min, max))) => Ok((min..=max).contains(&level)),
+            Ok(Ok((_, newest))) => Ok(newest),
             Ok(Err(error)) => Err(format!("is unreachable ({error})")),
             Err(_) => Err("does not respond".to_owned()),
         }

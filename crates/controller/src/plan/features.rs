@@ -1,8 +1,8 @@
 //! Finalized features: which exist, which levels they may have, and how they change.
 
 use tarn_metadata::{
-    FORMAT_CHECKED, FORMAT_LATEST, FORMAT_VERSION, GROUP_FORMAT, GROUP_VERSION, Image,
-    METADATA_VERSION, MIRROR_VERSION, Record, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_FORMAT,
+    FORMAT_LATEST, FORMAT_OLDEST, FORMAT_VERSION, GROUP_VERSION, Image,
+    METADATA_VERSION, MIRROR_VERSION, Record, SHARE_VERSION, STREAMS_VERSION, 
     TRANSACTION_LATEST, TRANSACTION_VERSION, feature_records,
 };
 use tarn_wire::messages::BrokerRegistrationRequest;
@@ -40,7 +40,7 @@ pub fn supported_features() -> &'static [SupportedFeature] {
         },
         SupportedFeature {
             name: FORMAT_VERSION,
-            min: 0,
+ min: FORMAT_OLDEST,
             max: FORMAT_LATEST,
         },
         SupportedFeature {
@@ -104,8 +104,7 @@ pub(crate) fn check_features(
 /// caller asked for a downgrade.
 ///
 /// Rejects (95) an unknown feature or level, a level that a registered broker does not support, a
-/// lower level without `may_lower`, any older format, transactions or group protocols before the
-/// upgrade is finalized, and mirror.version 0 while mirrors exist.
+/// lower level without `may_lower`, any older format, and mirror.version 0 while mirrors exist.
 pub fn plan_feature(
     image: &Image,
     name: &str,
@@ -129,20 +128,9 @@ pub fn plan_feature(
     if level == present {
         return Ok(Vec::new());
     }
-    if name == FORMAT_VERSION && (level < FORMAT_CHECKED || level < present) {
+    if name == FORMAT_VERSION && level < present {
         return refuse(format!(
-            "{name} can only be raised, to {FORMAT_CHECKED} or higher: stored data is not \
-             converted to an older format"
-        ));
-    }
-    let format = match name {
-        TRANSACTION_VERSION => TRANSACTION_FORMAT,
-        GROUP_VERSION | STREAMS_VERSION | SHARE_VERSION => GROUP_FORMAT,
-        _ => 0,
-    };
-    if !image.allows_format(format) {
-        return refuse(format!(
-            "{name} requires {FORMAT_VERSION} {format}: finalize the upgrade first"
+            "{name} can only be raised: stored data is not converted to an older format"
         ));
     }
     if level < present && !may_lower {

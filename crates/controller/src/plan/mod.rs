@@ -12,6 +12,7 @@ mod features;
 pub(crate) mod internal_topics;
 mod isr;
 mod leaders;
+mod migration;
 mod partitions;
 mod producer_ids;
 mod quotas;
@@ -53,6 +54,8 @@ pub use leaders::{
     plan_stale_directories, unfence_broker,
 };
 pub(crate) use leaders::{awaits_log_ends, end_eligibility};
+pub(crate) use migration::plan_migration;
+pub use migration::{MigrationError, older_broker};
 pub use partitions::{plan_partitions, read_only_refusal};
 pub use producer_ids::{PRODUCER_ID_BLOCK, low_producer_ids_end, plan_producer_ids};
 pub(crate) use quotas::plan_quotas;

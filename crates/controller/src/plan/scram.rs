@@ -1,6 +1,6 @@
 //! Which changes of SCRAM credentials are taken. Not here: the exchange that uses them.
 
-use tarn_metadata::{FORMAT_FIRST, FORMAT_VERSION, Image, Record};
+use tarn_metadata::{  Image, Record};
 use tarn_security::sasl::{SCRAM_ITERATIONS, ScramHash};
 use tarn_wire::messages::RemoveUserScramCredentialRecord;
 use tarn_wire::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -29,11 +29,6 @@ pub(crate) fn plan_scram_user(
         deletions,
         upsertions,
     } = changes;
-    if image.feature(FORMAT_VERSION) == FORMAT_FIRST {
-        let text = "a SCRAM user would prevent a rollback to the previous release: finalize the \
-                    upgrade first (tarn features upgrade)";
-        return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, text));
-    }
     check_length("the user name", user.as_bytes())?;
     let is_mixed = !deletions.is_empty() && !upsertions.is_empty();
     let mut seen = Vec::new();

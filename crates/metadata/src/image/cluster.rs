@@ -56,6 +56,13 @@ impl BrokerImage {
         !self.fenced && !self.in_controlled_shutdown
     }
 
+    /// The newest format level of the release that has registered. 0.1.0 names none, and has 0.
+    pub fn newest_format(&self) -> i16 {
+        let mut features = self.features.iter();
+        let format = features.find(|feature| feature.name == crate::FORMAT_VERSION);
+        format.map_or(0, |feature| feature.max)
+    }
+
     /// The endpoint of a listener.
     pub fn endpoint(&self, listener: &str) -> Option<&BrokerEndpoint> {
         self.endpoints

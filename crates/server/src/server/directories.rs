@@ -27,7 +27,7 @@ use crate::node::Node;
 use crate::storage::unusable;
 
 /// Beside the metadata log: where each directory was last seen.
-pub(super) const SEEN: &str = "log-directories";
+const SEEN: &str = "log-directories";
 
 /// Refuses a metadata directory whose log is gone although partitions are there: they would all be
 /// taken for strays. A newly formatted one passes if other nodes can supply the metadata.

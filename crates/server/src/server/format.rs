@@ -1,40 +1,25 @@
-//! The format level at startup: finalizes a new cluster, recognizes data of format 1, and logs an
-//! unfinalized upgrade.
+//! The migration at the start of a broker. It converts no data, and only raises the format level.
 
-use tarn_controller::{ApiError, Controller};
-use tarn_metadata::{FORMAT_FIRST, FORMAT_LATEST, FORMAT_VERSION, feature_records};
+use std::time::Duration;
 
-use super::directories::SEEN;
-use crate::config::Config;
-use crate::error::StartError;
+use tarn_controller::Controller;
+use tokio::time::Instant;
 
-/// Must run before the broker registers and records its log directories.
-pub(super) async fn check(config: &Config, controller: &Controller) -> Result<(), StartError> {
-    let failed = |error: ApiError| StartError::Component {
-        component: "the controller",
-        reason: error.to_string(),
-    };
-    controller.finalize_if_new().await.map_err(failed)?;
-    let image = controller.image();
-    if image.allows_format(FORMAT_LATEST) {
-        return Ok(());
+const RETRY_EVERY: Duration = Duration::from_millis(200);
+/// How often the same reason for the wait is logged.
+const TOLD_EVERY: Duration = Duration::from_secs(30);
+
+/// Waits until the cluster has a format level at which this broker runs. Call it before the broker
+/// registers or opens a partition, so that an earlier release can return during the wait.
+pub(super) async fn migrate(controller: &Controller) {
+    let mut told = None;
+    while let Err(error) = controller.migrate_format().await {
+        let reason = error.to_string();
+        let is_due = |(last, at): &(String, Instant)| *last != reason || at.elapsed() >= TOLD_EVERY;
+        if told.as_ref().is_none_or(is_due) {
+            tracing::warn!("waiting to raise the format level: {reason}");
+            told = Some((reason, Instant::now()));
+        }
+        tokio::time::sleep(RETRY_EVERY).await;
     }
-    tracing::info!(
-        "the upgrade is not finalized, so a rollback is possible; run `tarn features upgrade` once \
-         every node runs this release"
-    );
-    // Format 1 was single-node only, and every later broker writes the file when it starts.
-    let is_first = image.feature(FORMAT_VERSION) == 0
-        && image.broker(config.node_id).is_some()
-        && controller.is_only_voter()
-        && controller.kraft_version() == 0
-        && image.scram_users().names().next().is_none()
-        && matches!(config.metadata_log_dir.join(SEEN).try_exists(), Ok(false));
-    if !is_first {
-        return Ok(());
-    }
-    let recorded = controller.submit("record the format", |_, _| {
-        Ok::<_, ApiError>((feature_records(FORMAT_VERSION, FORMAT_FIRST), ()))
-    });
-    recorded.await.map_err(failed)
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tarn_controller::plan::plan_stale_directories;
 use tarn_controller::{ApiError, Controller};
 use tarn_log::LogDir;
-use tarn_metadata::{BrokerImage, FORMAT_VERSION};
+use tarn_metadata::{BrokerImage, };
 use tarn_replica::directory_id;
 use tarn_types::NodeId;
 use tarn_wire::Uuid;
@@ -28,6 +28,8 @@ const FILE: &str = "incarnations";
 const STALE: &str = "stale\n";
 /// Earlier ids that are kept: their registrations may still be committed. All fit in one sector.
 const KEPT_MAX: usize = 16;
+/// Releases that support this format write the file.
+const FILE_FORMAT: i16 = 3;
 /// Releases that support this format keep the record of whether a directory has a journal.
 const JOURNAL_MARKER_FORMAT: i16 = 4;
 
@@ -43,14 +45,12 @@ pub(super) async fn register(
         NodeId(request.broker_id),
         request.incarnation_id,
     );
-    // Earlier releases do not write the file.
-    let last = image.broker(broker).filter(|_| image.allows_format(3));
+    let last = image.broker(broker);
     let is_stale = |dir: &&Arc<LogDir>| {
         let is_marked = || fs::read(dir.path().join(FILE)).is_ok_and(|it| it == STALE.as_bytes());
         last.zip(directory_id(dir)).is_some_and(|(last, id)| {
-            reports_lost_journal(dir, last)
-                || is_marked()
-                || last.log_dirs.contains(&id) && !read(dir.path()).contains(&last.incarnation)
+            let was_stamped = last.newest_format() >= FILE_FORMAT && last.log_dirs.contains(&id);
+reports_lost_journal(dir, last) || is_marked() || was_stamped && !read(dir.path()).contains(&last.incarnation)
         })
     };
     let (stale, current): (Vec<_>, Vec<_>) = dirs.iter().partition(is_stale);
@@ -94,10 +94,7 @@ pub(super) async fn register(
 /// Logs the loss of the journal that the process of `last` left, and returns whether there is one.
 fn reports_lost_journal(dir: &LogDir, last: &BrokerImage) -> bool {
     // After a rollback, the earlier release removes the journal without the record of it.
-    let mut features = last.features.iter();
-    let kept_record = features
-        .any(|feature| feature.name == FORMAT_VERSION && feature.max >= JOURNAL_MARKER_FORMAT);
-    let is_lost = dir.has_lost_journal() && kept_record;
+    let is_lost = dir.has_lost_journal() && last.newest_format() >= JOURNAL_MARKER_FORMAT;
     if is_lost {
         tracing::error!(
             dir = %dir.path().display(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tarn_archive::Bucket;
 use tarn_controller::Controller;
+use tarn_controller::plan::older_broker;
 use tarn_coordinator::NetworkPeers;
 use tarn_group::GroupCoordinator;
 use tarn_log::{LogDir, LogError};
@@ -19,7 +20,7 @@ use tarn_wire::{Str, Uuid};
 
 use super::registration::{self, Registration};
 use super::serving::{self, Port, ServedNode, Serving, Socket};
-use super::{BoundListener, Followers, Server, directories, incarnations, settings};
+use super::{BoundListener, Followers, Server, directories, format, incarnations, settings};
 use crate::config::{BetweenNodes, Config, Listener, keys};
 use crate::console::ConsoleListener;
 use crate::error::StartError;
@@ -138,7 +139,10 @@ impl Assembly {
             .run_until_cancelled_owned(follow);
         self.serving.connections.spawn(follow);
         let is_alone = self.controller.is_only_voter();
-        let (node, served) = if self.config.is_broker && !is_alone {
+        // Without its heartbeats, a running broker of an earlier release would pass for a stopped one.
+        let is_needed = !is_alone
+            || older_broker(&self.controller.image(), self.config.node_id).is_some();
+        let (node, served) = if self.config.is_broker && is_needed {
             let alone = self.controller_alone().await?;
             let served = ServedNode::new(alone.clone());
             serving::serve(&served, quorum, &self.serving);
@@ -262,7 +266,7 @@ impl Assembly {
         dirs: &mut Dirs,
     ) -> Result<(Registration, Vec<Uuid>), StartError> {
         let (config, controller) = (&self.config, &self.controller);
-        super::format::check(config, controller).await?;
+        self.unless_halted(format::migrate(controller)).await?;
         let missing = compare_dirs(config, identity, controller, dirs).await?;
         let request = wiring::registration(config, identity, &self.advertised, dirs);
         let session = settings::broker_session(config);
