@@ -20,8 +20,8 @@ generated=(generated_incidents_keep_every_claim generated_archives_keep_every_cl
   simulated_sequences_agree_with_the_model no_lost_or_late_marker_moves_a_record)
 # At the lowest priority, the simulator would share its time with the idle loops.
 simulator_nice=12
-# The releases that a cluster can be upgraded from node by node.
-rolling_releases=(7c0e33cb fa04d19e 2c6efc13 c2014736 4652932)
+# The release that a cluster can be upgraded from node by node.
+previous_release=89414a92
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # Always the whole workspace: another selection changes the features of dependencies and rebuilds them.
@@ -291,34 +291,17 @@ memcheck() { # the tests of the log under valgrind
 # The storm's ceilings and the gates' counts hold only for the profile `optimized`.
 storm() { TARN_BIN=${given_bin:-$target/optimized/tarn} cargo_test -q --workspace --test storm -- --nocapture --test-threads=1; }
 
-rolling_upgrade_from() { # binary
-  TARN_TEST_FORMER_BIN=$1 \
-    cases --include-ignored combined::upgrade::{rolling,quotas,start} one_node_becomes_three
-}
-
 build_former() { # commit, directory
   mkdir -p "$2" && git archive "$1" | tar -xC "$2" &&
     (cd "$2" && CARGO_PROFILE_DEV_DEBUG=0 cargo build -q -p tarn-cli --target-dir target)
 }
 
-rolling_upgrades() {
-  local release tree
-  if [ -n "${TARN_TEST_FORMER_BIN:-}" ]; then
-    phase "rolling upgrade" rolling_upgrade_from "$TARN_TEST_FORMER_BIN"
-    return
-  fi
-  for release in "${rolling_releases[@]}"; do
-    tree=$target/released/$release
-    phase "build $release" build_former "$release" "$tree" &&
-      phase "rolling upgrade from $release" rolling_upgrade_from "$tree/target/debug/tarn"
-  done
-  TARN_TEST_FORMER_BIN=$target/released/2c6efc13/target/debug/tarn \
-    phase "a broken link and a bucket at level 4" \
-    cases --include-ignored cluster::links::before_the_upgrade upgrade::mixed_bucket
-  tree=$target/released/89414a92
-  phase "build 89414a92" build_former 89414a92 "$tree" &&
-    TARN_TEST_FORMER_BIN=$tree/target/debug/tarn \
-      phase "tools and brokers of 0.5.0" cases --ignored transactions::defaults
+rolling_upgrade() {
+  local tree=$target/released/$previous_release
+  [ -n "${TARN_TEST_FORMER_BIN:-}" ] ||
+    required "build $previous_release" build_former "$previous_release" "$tree"
+  TARN_TEST_FORMER_BIN=${TARN_TEST_FORMER_BIN:-$tree/target/debug/tarn} phase "rolling upgrade" \
+    cases --ignored upgrade::rolling upgrade::mixed_bucket transactions::defaults
 }
 
 long_form() ( # test target, name filter, setting…
@@ -413,7 +396,7 @@ case $#:${1:-} in
     [ "${2:-}" != --long ] || export STORM_REQUESTS=${STORM_REQUESTS:-5000000}
     prepare; build_optimized
     phase storm storm ;;
-  1:rolling-upgrade) prepare; build; rolling_upgrades ;;
+  1:rolling-upgrade) prepare; build; rolling_upgrade ;;
   1:full)
     for part in "" lint remaining portable memcheck gates storm rolling-upgrade; do
       phase "bin/test.sh $part" bin/test.sh "$part"

@@ -12,7 +12,6 @@ use crate::fixture::SOON;
 
 const GROUP: i8 = 32;
 const DYNAMIC_GROUP_CONFIG: i8 = 8;
-const UNSUPPORTED_VERSION: i64 = 35;
 
 fn call(port: u16, api: &str, version: i16, fields: &Value) -> Value {
     let mut client = RawClient::connect(port).unwrap();
@@ -172,16 +171,11 @@ fn they_are_validated_described_and_listed_as_by_kafka() {
 }
 
 #[test]
-fn they_and_the_group_features_wait_until_an_upgrade_is_finalized() {
+fn an_upgraded_cluster_has_them_and_gets_the_group_features_on_request() {
     let mut tarn = open(SECOND, "source", &[]);
     let set = || alter(tarn.port(), "g", "share.auto.offset.reset=earliest");
     let names = ["group.version", "share.version", "streams.version"];
     let enable = |name| features(&tarn, &format!("upgrade --feature {name}=1"));
-    assert_eq!(set(), UNSUPPORTED_VERSION);
-    for name in names {
-        assert!(enable(name).stderr.contains("finalize the upgrade first"));
-    }
-    assert_eq!(features(&tarn, "upgrade").code, 0);
     assert_eq!(set(), 0);
     let levels = |node: &Tarn| {
         let described = features(node, "describe").stdout;

@@ -87,7 +87,7 @@ fn every_command_parses_and_keeps_its_names_and_kafkas_data() {
             let kind = remedy.kind();
             let line = remedy.advice(scope(name)).command().expect(kind);
             let has_name = values(&line).iter().any(|value| value.contains(name));
-            assert_eq!(has_name, remedy != Remedy::Finalize, "{line}");
+            assert!(has_name, "{line}");
             assert_keeps_kafkas_data(remedy, &line);
         }
         assert_eq!(untested, BTreeSet::new());

@@ -476,6 +476,41 @@ mod tests {
         batch.build().unwrap()
     }
 
+    /// The replay of some records depends on the format level, and nodes must agree on the image
+    /// whether they start from the log or from a snapshot.
+    #[test]
+    fn the_log_of_each_release_gives_the_image_of_its_snapshot() {
+        let releases = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/releases");
+        for name in [
+            "59f14b2/source",
+            "4652932/source",
+            "4652932/nodes-source",
+            "c2014736/failback-tarn",
+            "2c6efc13/failback-tarn",
+            "fa04d19e/copies-tarn",
+            "7c0e33cb/copies-tarn",
+            "89414a92/copies-tarn",
+            "89414a92/unfinished-tarn",
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let mut tar = std::process::Command::new("tar");
+            tar.arg("-xzf").arg(format!("{releases}/{name}.tar.gz"));
+            assert!(tar.current_dir(root.path()).status().unwrap().success());
+            let settings = Settings::single(1, "cluster", &root.path().join("data"));
+            let journal = Journal::open(&settings, 1).unwrap();
+            let snapshot = crate::snapshot::load_newest(journal.dir())
+                .unwrap()
+                .unwrap();
+            let mut replay = Replay::new(tarn_metadata::Image::default());
+            journal.replay(0..snapshot.end.offset, &mut replay).unwrap();
+            assert_eq!(
+                replay.finish().0.to_records(),
+                snapshot.image.to_records(),
+                "{name}"
+            );
+        }
+    }
+
     #[test]
     fn the_log_is_readable_while_partitions_hold_all_their_open_files() {
         let root = tempfile::tempdir().unwrap();

@@ -6,7 +6,6 @@
 
 use bytes::{Buf, Bytes};
 use tarn_coordinator::{CoordinatorRecord, ReplayError};
-use tarn_metadata::{Image, WAY_BACK_FORMAT};
 use tarn_wire::messages::group_metadata_value::MemberMetadata;
 use tarn_wire::messages::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
@@ -18,31 +17,12 @@ use crate::offsets::{CommittedOffset, Origin};
 
 /// Lag monitors read these records, so each has an old version that holds its value.
 const OFFSET_VALUE_VERSION: i16 = 3;
-const OFFSET_VALUE_VERSION_TAGGED: i16 = 4;
 /// Written when the client asked for an expiry of its own.
 const OFFSET_VALUE_VERSION_EXPIRING: i16 = 1;
 /// The first version with the time of the last state change, from which offsets expire.
 const GROUP_VALUE_VERSION: i16 = 2;
 /// Written when a member has an instance ID.
 const GROUP_VALUE_VERSION_STATIC: i16 = 3;
-
-/// Where the record of an offset has its topic ID and its origin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OffsetFormat {
-    /// In the tagged fields of version 4, the only place where earlier releases find them.
-    Tagged,
-    /// After the fields of an older version.
-    Suffix,
-}
-
-impl OffsetFormat {
-    pub(crate) fn of(image: &Image) -> OffsetFormat {
-        match image.allows_format(WAY_BACK_FORMAT) {
-            true => OffsetFormat::Suffix,
-            false => OffsetFormat::Tagged,
-        }
-    }
-}
 
 /// A record, understood.
 #[derive(Clone, Debug)]
@@ -88,6 +68,7 @@ pub(crate) fn parse(key: &Bytes, value: Option<&Bytes>) -> Result<GroupRecord, R
     }
 }
 
+/// Releases before 0.4.0 wrote the topic ID and the origin as tagged fields of version 4.
 fn parse_offset(value: &Bytes) -> Result<CommittedOffset, ReplayError> {
     let (version, body) = split(value)?;
     let value = OffsetCommitValue::decode_with_suffix(&mut Reader::new(body), version);
@@ -172,7 +153,7 @@ pub(crate) fn offset(
     group: &Str,
     topic: &Str,
     partition: i32,
-    value: Option<(&CommittedOffset, OffsetFormat)>,
+    value: Option<&CommittedOffset>,
 ) -> Result<CoordinatorRecord, WireError> {
     let key = OffsetCommitKey {
         group: group.clone(),
@@ -180,11 +161,10 @@ pub(crate) fn offset(
         partition,
         ..Default::default()
     };
-    let value = value.map(|(offset, format)| -> Result<Bytes, WireError> {
-        let version = match format {
-            _ if offset.expire_ms.is_some() => OFFSET_VALUE_VERSION_EXPIRING,
-            OffsetFormat::Tagged => OFFSET_VALUE_VERSION_TAGGED,
-            OffsetFormat::Suffix => OFFSET_VALUE_VERSION,
+    let value = value.map(|offset| -> Result<Bytes, WireError> {
+        let version = match offset.expire_ms {
+            Some(_) => OFFSET_VALUE_VERSION_EXPIRING,
+            None => OFFSET_VALUE_VERSION,
         };
         let value = OffsetCommitValue {
             offset: offset.offset,
@@ -206,9 +186,7 @@ pub(crate) fn offset(
         let mut writer = Writer::new();
         writer.i16(version);
         value.encode(&mut writer, version)?;
-        if format == OffsetFormat::Suffix {
-            value.write_suffix(&mut writer);
-        }
+        value.write_suffix(&mut writer);
         writer.finish().to_bytes().ok_or(WireError::UnexpectedNull)
     });
     Ok(CoordinatorRecord {
@@ -291,8 +269,8 @@ mod tests {
         }
     }
 
-    fn offset_value(committed: &CommittedOffset, format: OffsetFormat) -> Bytes {
-        let value = Some((committed, format));
+    fn offset_value(committed: &CommittedOffset) -> Bytes {
+        let value = Some(committed);
         let record = offset(&Str::from("g"), &Str::from("t"), 3, value).expect("fits");
         assert_eq!(&record.key[..], b"\0\x01\0\x01g\0\x01t\0\0\0\x03");
         record.value.expect("a value")
@@ -304,13 +282,28 @@ mod tests {
             mirrored: false,
             ..SYNCED
         };
-        for (format, version) in [(OffsetFormat::Tagged, 4), (OffsetFormat::Suffix, 3)] {
-            for origin in [Origin::CLIENT, SYNCED, after_sync] {
-                let value = offset_value(&committed(origin), format);
-                assert_eq!(&value[..2], [0, version]);
-                assert_eq!(parse_offset(&value).expect("valid"), committed(origin));
-            }
+        for origin in [Origin::CLIENT, SYNCED, after_sync] {
+            let value = offset_value(&committed(origin));
+            assert_eq!(&value[..2], [0, 3]);
+            assert_eq!(parse_offset(&value).expect("valid"), committed(origin));
         }
+    }
+
+    #[test]
+    fn the_tagged_fields_of_earlier_releases_are_read() {
+        let value = OffsetCommitValue {
+            offset: 42,
+            leader_epoch: 7,
+            metadata: Str::from("xyz"),
+            commit_timestamp: 99,
+            topic_id: tarn_wire::Uuid([7; 16]),
+            source_offset: 50,
+            source_leader_epoch: 8,
+            mirrored: true,
+            ..Default::default()
+        };
+        let stored = join(4, &value, 4).expect("fits");
+        assert_eq!(parse_offset(&stored).expect("valid"), committed(SYNCED));
     }
 
     #[test]
@@ -323,7 +316,7 @@ mod tests {
             &99_i64.to_be_bytes()[..],
         ]
         .concat();
-        let value = offset_value(&committed(SYNCED), OffsetFormat::Suffix);
+        let value = offset_value(&committed(SYNCED));
         assert!(value.starts_with(&plain));
         let without_suffix = parse_offset(&Bytes::from(plain)).expect("valid");
         assert_eq!(without_suffix.origin, Origin::CLIENT);
@@ -337,12 +330,10 @@ mod tests {
             expire_ms: Some(1000),
             ..committed(SYNCED)
         };
-        for format in [OffsetFormat::Tagged, OffsetFormat::Suffix] {
-            let value = offset_value(&expiring, format);
-            assert_eq!(&value[..2], [0, 1]);
-            let read = parse_offset(&value).expect("valid");
-            assert_eq!((read.expire_ms, read.leader_epoch), (Some(1000), -1));
-        }
+        let value = offset_value(&expiring);
+        assert_eq!(&value[..2], [0, 1]);
+        let read = parse_offset(&value).expect("valid");
+        assert_eq!((read.expire_ms, read.leader_epoch), (Some(1000), -1));
     }
 
     #[test]

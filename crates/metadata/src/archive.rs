@@ -15,8 +15,7 @@ pub use self::partition::{ArchiveState, Contents, PartitionArchive, Tier, span};
 pub use self::retention::{RETENTION_CONFIG, Retention, Window};
 use crate::Record;
 
-/// The format that stored windows, partial purges, counts of lost objects, a replaced bucket,
-/// moved archives and the default window need.
+/// The first format with stored windows, departures and the time of a recovery.
 pub const DURABLE_ARCHIVE_FORMAT: i16 = 5;
 
 /// The partition of a record that is about a topic, or about the whole archive.
@@ -47,7 +46,7 @@ pub struct Identity {
     pub replaced_ms: i64,
     /// When the quorum was last recovered, or 0. The metadata may lack commits from before that.
     pub recovered_ms: i64,
-    /// The newest token. It needs format 6.
+    /// The newest token.
     pub writer: Writer,
 }
 
@@ -94,7 +93,7 @@ pub enum ArchiveChange {
     Retention(Str, Retention),
     /// The topic with this ID left this mirror at this time; `None` once those points have expired.
     Departure(Uuid, Str, Option<i64>),
-    /// Restore points expire as if the time were at most this one. It needs format 6.
+    /// Restore points expire as if the time were at most this one.
     ExpiryLimit(i64),
     /// The state of a partition has changed.
     Partition(PartitionArchive),

@@ -23,30 +23,18 @@ const FORMAT_CHECKED: i16 = 3;
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// The highest level of [`TRANSACTION_VERSION`]. New clusters start with it.
 pub const TRANSACTION_LATEST: i16 = 2;
-/// The format that transactions need: earlier releases load aborted offset commits as committed.
-pub const TRANSACTION_FORMAT: i16 = 3;
 /// Name of the feature that enables consumer groups (KIP-848) at level 1.
 pub const GROUP_VERSION: &str = "group.version";
 /// Name of the feature that enables streams groups (KIP-1071) at level 1.
 pub const STREAMS_VERSION: &str = "streams.version";
 /// Name of the feature that enables share groups (KIP-932) at level 1.
 pub const SHARE_VERSION: &str = "share.version";
-/// The format that these group types and group configs need.
-pub const GROUP_FORMAT: i16 = 3;
-/// The format that offset gaps, adopted transactions and rewound connector offsets need.
-pub const APPLICATION_FORMAT: i16 = 4;
 /// The format that the archive and tiered storage need.
 pub const ARCHIVE_FORMAT: i16 = 4;
 /// The format that deferred offset gaps and the protections against partial failures need.
 pub const PARTIAL_FAILURE_FORMAT: i16 = 5;
-/// The format that stores whether standby listeners are open.
-pub const STANDBY_FORMAT: i16 = 5;
-/// The format that stores the RPO of mirrors over time, and the other data of their reports.
-pub const TIMELINE_FORMAT: i16 = 5;
 /// The format that stores more about a failback, its salvage and the resumption of mirroring.
 pub const WAY_BACK_FORMAT: i16 = 6;
-/// The format that stores which topics the source had lost before their failover.
-pub const LOST_TOPIC_FORMAT: i16 = 7;
 /// The feature levels of a new cluster, in the order in which they are set.
 pub const NEW_CLUSTER_FEATURES: [(&str, i16); 5] = [
     (FORMAT_VERSION, FORMAT_LATEST),

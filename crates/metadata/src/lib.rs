@@ -32,10 +32,9 @@ pub use config::InvalidConfig;
 pub use delta::{Change, Delta, TopicChange};
 pub use error::MetadataError;
 pub use features::{
-    APPLICATION_FORMAT, ARCHIVE_FORMAT, FORMAT_LATEST, FORMAT_OLDEST,
-    FORMAT_VERSION, GROUP_FORMAT, GROUP_VERSION, LOST_TOPIC_FORMAT, NEW_CLUSTER_FEATURES,
-    PARTIAL_FAILURE_FORMAT, SHARE_VERSION, STANDBY_FORMAT, STREAMS_VERSION, TIMELINE_FORMAT,
-    TRANSACTION_FORMAT, TRANSACTION_LATEST, TRANSACTION_VERSION, WAY_BACK_FORMAT, feature_records,
+    ARCHIVE_FORMAT, FORMAT_LATEST, FORMAT_OLDEST, FORMAT_VERSION, GROUP_VERSION,
+    NEW_CLUSTER_FEATURES, PARTIAL_FAILURE_FORMAT, SHARE_VERSION, STREAMS_VERSION,
+    TRANSACTION_LATEST, TRANSACTION_VERSION, WAY_BACK_FORMAT, feature_records,
 };
 pub use group_type::GroupType;
 pub use image::{
@@ -43,10 +42,7 @@ pub use image::{
     METADATA_VERSION, MIRROR_VERSION, Membership, PartitionImage, PatternAcls, ProducerIds,
     QuotaKey, ResourceType, SOURCE_DEFINITION, ScramCredential, ScramUsers, TopicImage, Topics,
 };
-pub use image::{
-    ConsistentPoint, Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, OffsetGap,
-    StaleReplicas,
-};
+pub use image::{ConsistentPoint, Failover, MirrorPartitionImage, OffsetGap, StaleReplicas};
 pub use image::{LogEnd, ReplicaCondition, ReplicaReport, ReportedLogEnd};
 pub use names::{TopicNameProblem, check_topic_name, collision_key, names_collide};
 pub use record::Record;

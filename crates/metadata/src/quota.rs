@@ -14,9 +14,6 @@ pub const CLIENT_ID: &str = "client-id";
 pub const IP: &str = "ip";
 /// The longest name of an entity.
 pub const ENTITY_NAME_BYTES_MAX: usize = 1024;
-/// The format from which quotas can be set and are enforced. Older releases do not enforce them,
-/// and drop the [`QuotaOrigin`] from their snapshots.
-pub const QUOTA_FORMAT: i16 = 3;
 /// The broker config that makes copied quotas take effect.
 pub const ENFORCE_COPIES: &str = "mirror.quotas.enforce";
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tarn_coordinator::{InternalTopic, TopicCreator};
-use tarn_metadata::{Image, TIMELINE_FORMAT};
+use tarn_metadata::Image;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::config::BrokerSettings;
@@ -130,11 +130,8 @@ impl RecordTopics {
         );
     }
 
-    /// An earlier release would take this topic for a client's.
+    /// Creates the topic of the timeline, unless it exists.
     pub async fn ensure_timeline(&self) -> Result<(), MirrorError> {
-        if !self.broker.image().allows_format(TIMELINE_FORMAT) {
-            return Ok(());
-        }
         self.ensure(MIRROR_TIMELINE).await
     }
 

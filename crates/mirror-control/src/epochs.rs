@@ -9,9 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_metadata::{
-    Failover, Image, MIRROR_PARTITION_FORMAT, OffsetGap, PARTIAL_FAILURE_FORMAT, Record,
-};
+use tarn_metadata::{Failover, Image, OffsetGap, Record};
 use tarn_mirror_model::task::Task;
 use tarn_replica::Partition;
 use tarn_types::{Counter, LeaderEpoch, TopicIdPartition, pace};
@@ -128,7 +126,6 @@ impl EpochBumper {
         let recorded = || partition.last_failover().filter(|it| it.epoch > stopping);
         let log = partition.log();
         let used = log.latest_epoch().unwrap_or_default().max(stopping);
-        let image = self.broker.replicas.image();
         let offset = log.log_end_offset();
         let gap = || OffsetGap {
             start: log.empty_tail_start(),
@@ -138,9 +135,9 @@ impl EpochBumper {
             epoch: failover_epoch(used.max(before.source)),
             offset,
             source_epoch: before.source,
-            gap: image.allows_format(PARTIAL_FAILURE_FORMAT).then(gap),
+            gap: Some(gap()),
         });
-        if image.allows_format(MIRROR_PARTITION_FORMAT) && recorded().is_none() {
+        if recorded().is_none() {
             self.failovers.lock().insert(key, failover);
             self.wake.notify_one();
             let mut progress = self.broker.replicas.progress();

@@ -170,7 +170,7 @@ impl Event {
         self
     }
 
-    /// It is not part of [`Event::to_record`], because only format level 6 stores it.
+    /// It is not part of [`Event::to_record`].
     pub fn effect(&self) -> Option<&Effect> {
         self.effect.as_deref()
     }

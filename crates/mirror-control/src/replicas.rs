@@ -32,18 +32,13 @@ pub async fn hold(partition: &Arc<Partition>, end: i64) -> Result<(), String> {
 }
 
 /// Resolves when no replica has more than this broker's log: what they had beyond it could differ
-/// from what is copied next. Asks all replicas where leader epochs may not tell the two apart, for
-/// one that is away comes back with what was cut, and where any may be elected; else those in sync.
+/// from what is copied next. Asks all replicas if any may be elected, and otherwise those in sync.
 /// An error when that takes too long, or this broker leads no more.
-pub async fn cut(
-    partition: &Arc<Partition>,
-    image: &Image,
-    epochs_may_repeat: bool,
-) -> Result<(), String> {
+pub async fn cut(partition: &Arc<Partition>, image: &Image) -> Result<(), String> {
     let resource = ConfigResource::topic(partition.topic());
     let value = image.config(&resource, ALL_REPLICAS_KEY);
     let any_may_lead = value.is_some_and(|value| value.as_str() == "true");
-    let (who, asked) = match epochs_may_repeat || any_may_lead {
+    let (who, asked) = match any_may_lead {
         true => ("all replicas", Replicas::All),
         false => ("the in-sync replicas", Replicas::InSync),
     };

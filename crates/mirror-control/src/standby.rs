@@ -63,8 +63,7 @@ impl<'a> ListenerState<'a> {
     }
 
     fn notice(&self) -> Notice {
-        let is_blocked = self.mode == StandbyMode::Closed
-            || matches!(self.stage, Stage::NotFinalized | Stage::UnknownMirror);
+        let is_blocked = self.mode == StandbyMode::Closed || self.stage == Stage::UnknownMirror;
         let cause = match self.phase() {
             StandbyPhase::Open if self.has_read_only_topics() => Cause::ListenerOpenEarly,
             StandbyPhase::Open => Cause::ListenerOpen,
@@ -103,7 +102,6 @@ impl fmt::Display for ListenerState<'_> {
             Stage::Mirroring | Stage::Returned => {
                 return f.write_str("closed until all topics have failed over");
             }
-            Stage::NotFinalized => "the upgrade is not finalized".to_owned(),
             Stage::UnknownMirror => format!("its mirror {mirror} does not exist"),
             Stage::Partial(topics) => named(topics, ["has", "have"], "not failed over"),
             Stage::Stopping(topics) => named(topics, ["is", "are"], "still failing over"),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use tarn_controller::plan::low_producer_ids_end;
 use tarn_log::OpenTransaction;
-use tarn_metadata::{Failover, Image, MIRROR_PARTITION_FORMAT};
+use tarn_metadata::{Failover, Image};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_source::claims;
 use tarn_records::{
@@ -125,15 +125,13 @@ pub(crate) async fn finish(
 }
 
 /// Producer state normally survives, so that a retry of a mirrored batch is not stored twice. It is
-/// dropped if a local producer may have the id of a mirrored one, and while the cluster can be
-/// rolled back to a release that depends on the reset.
+/// dropped if a local producer may have the id of a mirrored one.
 fn needs_reset(partition: &Partition, image: &Image) -> bool {
     let ambiguous = 0..low_producer_ids_end(image);
     let producers = partition.log().active_producers();
-    !image.allows_format(MIRROR_PARTITION_FORMAT)
-        || producers
-            .iter()
-            .any(|it| ambiguous.contains(&it.producer_id))
+    producers
+        .iter()
+        .any(|it| ambiguous.contains(&it.producer_id))
 }
 
 /// Whether a failover can leave transactions open. A reset of the producers would forget them.

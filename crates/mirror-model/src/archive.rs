@@ -131,7 +131,7 @@ pub struct ArchiveConfig {
 }
 
 impl MirrorConfig {
-    /// `None` while the archive of `mirror` is disabled, or the upgrade is not finalized.
+    /// `None` while the archive of `mirror` is disabled.
     pub fn archive(&self, image: &Image, mirror: &str) -> Option<ArchiveConfig> {
         let interval_ms = self.number("mirror.archive.point.interval.ms");
         Some(ArchiveConfig {
@@ -143,11 +143,6 @@ impl MirrorConfig {
     /// `mirror.archive.retention.ms`, with the default of this release. A tool must ask the broker.
     pub fn archive_retention_ms(&self) -> i64 {
         self.number(RETENTION_CONFIG)
-    }
-
-    /// Whether the mirror asks for an archive itself, and not only by default.
-    pub fn requests_archive(&self) -> bool {
-        self.get(RETENTION_CONFIG).is_some() && self.archive_retention_ms() > 0
     }
 
     /// `mirror.archive.expected.deletions`, as written.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use tarn_metadata::{Image, Record, ResourceType, SOURCE_DEFINITION, WAY_BACK_FORMAT};
+use tarn_metadata::{Image, Record, ResourceType, SOURCE_DEFINITION};
 use tarn_wire::Str;
 use tarn_wire::messages::ConfigRecord;
 
@@ -121,9 +121,6 @@ impl TopicDefinition {
 
     /// The record that stores it, unless it is stored already or cannot be stored.
     pub fn to_record(&self, image: &Image, topic: &Str) -> Option<Record> {
-        if !image.allows_format(WAY_BACK_FORMAT) {
-            return None;
-        }
         let text = self.to_text();
         let stored = image.source_definition(topic).map(Str::as_str);
         if stored == Some(text.as_str()) || text.len() > STORED_BYTES_MAX {
@@ -201,7 +198,6 @@ fn storable(configs: &[(Str, Str)]) -> BTreeMap<Str, Str> {
 
 #[cfg(test)]
 mod tests {
-    use tarn_metadata::{FORMAT_VERSION, feature_records};
     use tarn_wire::Uuid;
     use tarn_wire::messages::{RemoveTopicRecord, TopicRecord};
 
@@ -224,24 +220,21 @@ mod tests {
         image.apply(records, offset, 1).unwrap().0
     }
 
-    fn image_with_topic(format: i16) -> Image {
-        let mut records = feature_records(FORMAT_VERSION, format);
-        records.push(Record::Topic(TopicRecord {
+    fn image_with_topic() -> Image {
+        let topic = Record::Topic(TopicRecord {
             name: Str::from("t"),
             topic_id: TOPIC_ID,
             ..Default::default()
-        }));
-        applied(&Image::default(), &records)
+        });
+        applied(&Image::default(), &[topic])
     }
 
     #[test]
     fn a_definition_is_written_on_change_and_lasts_as_long_as_the_mirror_topic() {
         let topic = Str::from("t");
         let first = definition(&[("min.insync.replicas", "2"), ("vendor.rule", "a=b;c")]);
-        let too_early = image_with_topic(WAY_BACK_FORMAT - 1);
-        assert_eq!(first.to_record(&too_early, &topic), None);
 
-        let image = image_with_topic(WAY_BACK_FORMAT);
+        let image = image_with_topic();
         let image = applied(&image, &[first.to_record(&image, &topic).unwrap()]);
         assert_eq!(first.to_record(&image, &topic), None);
         assert!(definition(&[]).to_record(&image, &topic).is_some());

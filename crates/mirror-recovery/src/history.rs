@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use tarn_client::Backoff;
 use tarn_coordinator::{CoordinatorRecord, LedPartition, ReplicaStore, Store};
-use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_consistency::topics::{PARTITION, RecordTopics, encode, in_time};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::{MirrorError, unavailable};
@@ -101,10 +100,9 @@ impl HistoryLog {
 
     async fn write(&self, events: &[Event]) -> Result<(), MirrorError> {
         let mut records = Vec::new();
-        let stores_effects = self.broker.image().allows_format(WAY_BACK_FORMAT);
         for event in events {
             let (mirror, mut value) = event.to_record(self.broker.id());
-            if let Some(effect) = event.effect().filter(|_| stores_effects) {
+            if let Some(effect) = event.effect() {
                 effect.write_to(&mut value);
             }
             records.push((Bytes::copy_from_slice(mirror.as_bytes()), encode(&value)?));

@@ -167,7 +167,7 @@ impl Readiness {
             self.losses.add_usage(mirror, &mut response).await;
         }
         hide_groups(&mut response, &caller.rights);
-        response.default_offset_gap = self.broker.config(mirror).offset_gap(&image).unwrap_or(-1);
+        response.default_offset_gap = self.broker.config(mirror).offset_gap();
         let is_preview = !wait.is_zero();
         response.findings = self.findings(&caller.rights, mirror, &unjoined, is_preview);
         let more = of_configs.into_iter().chain(of_logs);

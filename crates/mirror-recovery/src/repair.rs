@@ -266,8 +266,8 @@ impl Repairs {
             }
             if is_undecided && is_compacted && room > 0 && replicas.keeps_history(&topic[0]) {
                 let text = "the mirror topic is not compacted, because the mirror predates \
-                    tarn.format.version 3. Finalize the upgrade and set mirror.local.compaction to \
-                    true, or to false to keep the full history";
+                    tarn.format.version 3. Set mirror.local.compaction to true, or to false to \
+                    keep the full history";
                 notices.push(Notice::of_topic(Cause::Uncompacted, topic[0].topic(), text));
             }
         }

@@ -21,7 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_metadata::PARTIAL_FAILURE_FORMAT;
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::describe::Describer;
 use tarn_mirror_control::error::{MirrorError, unavailable};
@@ -122,11 +121,6 @@ impl Salvages {
         let image = self.describer.broker.image();
         if image.mirror(mirror).is_none() {
             return Err(MirrorError::UnknownMirror(mirror.to_string()));
-        }
-        if !request.dry_run && !image.allows_format(PARTIAL_FAILURE_FORMAT) {
-            let text = "saving salvaged records needs a finalized upgrade; --dry-run shows their \
-                        offsets at the source";
-            return Err(MirrorError::InvalidRequest(text.into()));
         }
         Ok(())
     }

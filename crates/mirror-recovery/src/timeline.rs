@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_coordinator::{ReplicaStore, Runtime, RuntimeConfig};
-use tarn_metadata::{Image, TIMELINE_FORMAT};
+use tarn_metadata::Image;
 use tarn_mirror_consistency::topics::{self, PARTITION, RecordTopics, in_time};
 use tarn_mirror_control::access::{need, need_broker};
 use tarn_mirror_control::broker::Broker;
@@ -95,7 +95,7 @@ impl Timeline {
             let image = self.broker.image();
             let has_mirrors = image.mirrors().next().is_some();
             let mut result = Ok(());
-            if image.allows_format(TIMELINE_FORMAT) && self.runtime.is_active(PARTITION) {
+            if self.runtime.is_active(PARTITION) {
                 result = self.record(image, &mut previous).await;
                 let day = previous.time_ms / DAY_MS;
                 if has_mirrors && day != marked_day && self.history.mark_time().await.is_ok() {
@@ -183,8 +183,7 @@ impl Timeline {
             let mirror = mirror.ok_or_else(|| MirrorError::UnknownMirror(name.to_string()))?;
             periods.read(&mirror, &request, now_ms)
         };
-        let is_recorded = image.allows_format(TIMELINE_FORMAT);
-        let response = if is_recorded && image.topic(MIRROR_TIMELINE).is_some() {
+        let response = if image.topic(MIRROR_TIMELINE).is_some() {
             let leader = self.topics.leader(MIRROR_TIMELINE)?;
             if leader != self.broker.id() {
                 return Ok(ReadMirrorTimelineResponse {
@@ -197,7 +196,7 @@ impl Timeline {
             read(&Periods::default(), self.broker.now_ms())?
         };
         Ok(ReadMirrorTimelineResponse {
-            is_recorded,
+            is_recorded: true,
             target_ms,
             ..response
         })

@@ -29,7 +29,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_metadata::{TIMELINE_FORMAT, WAY_BACK_FORMAT};
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::error::MirrorError;
@@ -38,7 +37,7 @@ use tarn_mirror_control::lifecycle::LifeCycle;
 use tarn_mirror_control::revision::Caller;
 use tarn_mirror_control::store::StateStore;
 use tarn_mirror_model::verify::{
-    ALL_PPM, PASS_PARTITIONS_MAX, SIDES, Share, Totals, VerifiedCounts, difference_text,
+    ALL_PPM, PASS_PARTITIONS_MAX, SIDES, Totals, VerifiedCounts, difference_text,
 };
 use tarn_mirror_source::seam::DataPlane;
 use tarn_security::acl::{Operation, Resource};
@@ -116,15 +115,9 @@ impl Verifier {
     }
 
     /// Records the event of a pass or a round, which `tarn mirror report` adds up.
-    fn record(&self, mirror: &str, text: &str, mut counts: VerifiedCounts) {
-        if !self.broker.image().allows_format(WAY_BACK_FORMAT) {
-            counts.share = Share::default();
-        }
-        let mut event = Event::of_mirror(mirror, EventKind::Verify, text);
-        if self.broker.image().allows_format(TIMELINE_FORMAT) {
-            event = event.with_counts(counts);
-        }
-        self.history.record(event);
+    fn record(&self, mirror: &str, text: &str, counts: VerifiedCounts) {
+        let event = Event::of_mirror(mirror, EventKind::Verify, text);
+        self.history.record(event.with_counts(counts));
     }
 
     fn record_requested(&self, mirror: &str, counts: VerifiedCounts) {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tarn_log::{LogError, PartitionLog, SnapshotOptions};
-use tarn_metadata::{DesiredState, Image, PARTIAL_FAILURE_FORMAT};
+use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_consistency::offsets::GroupSync;
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::broker::Broker;
@@ -116,7 +116,7 @@ impl Drills {
                 let creator = caller.principal.clone();
                 let config = broker.config(&mirror);
                 let decide = move |image: &Image, planner: &mut dyn Planner| {
-                    let offset_gap = config.offset_gap(image).unwrap_or(0);
+                    let offset_gap = config.offset_gap();
                     drill::create(image, planner, &request, offset_gap, &creator)
                         .map(Decision::without_topics)
                 };
@@ -323,11 +323,10 @@ async fn on_partition(
                 .await
                 .map_err(|error| failed(error.to_string()))?;
             let is_written = || {
-                !image.allows_format(PARTIAL_FAILURE_FORMAT)
-                    || config.is_gap_immediate(topic)
+                config.is_gap_immediate(topic)
                     || !can_defer_gap(&partition, last_contact(data, &partition, broker.now_ms()))
             };
-            let offset_gap = config.offset_gap(&image);
+            let offset_gap = Some(config.offset_gap());
             choose_end(
                 &partition,
                 offset_gap.filter(|gap| *gap > 0 && is_written()),

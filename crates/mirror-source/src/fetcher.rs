@@ -38,7 +38,7 @@ use tarn_mirror_model::config::SourceSettings;
 use tarn_mirror_model::counters::FetchCounters;
 use tarn_mirror_model::partition::{FailureKind, MirrorPartition};
 use tarn_replica::ReplicaManager;
-use tarn_types::{BoxFuture, LeaderEpoch, TopicIdPartition};
+use tarn_types::{BoxFuture, TopicIdPartition};
 use tarn_wire::Str;
 use tokio_util::sync::CancellationToken;
 
@@ -47,7 +47,7 @@ use crate::seam::{
     DataPlane, FetchEvents, FetchFailure, FetchProgress, PartitionAssignment, PersistIntent,
     PlannedCut, PrepareOutcome, PrepareRequest, Source, SourceError, SourceLog, SourceTopic,
 };
-use crate::source::{LeaderOf, SourceClient, SourceReader};
+use crate::source::{SourceClient, SourceReader};
 use crate::throttles::ThrottleSettings;
 use mirror::MirrorPlane;
 use threads::Threads;
@@ -228,25 +228,6 @@ impl DataPlane for FetchPlane {
                 .source();
             prepare::preview(&source, &self.replicas, request).await
         })
-    }
-
-    fn continues_above<'a>(
-        &'a self,
-        name: &'a MirrorPartition,
-        epoch: LeaderEpoch,
-    ) -> BoxFuture<'a, bool> {
-        let asked = async move {
-            let source = self.mirror(&name.mirror)?.source();
-            let local = self
-                .replicas
-                .partition_by_id(&name.topic_id, name.partition);
-            let end = local.ok()?.log().log_end_offset();
-            let leader = LeaderOf::find(&source, &name.topic, name.partition)
-                .await
-                .ok()?;
-            leader.continues_above(end, epoch).await.ok()
-        };
-        Box::pin(async move { asked.await == Some(true) })
     }
 
     fn is_throttled(&self, mirror: &Str) -> bool {

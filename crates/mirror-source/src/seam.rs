@@ -401,7 +401,7 @@ pub struct LogOrigin {
 /// Limits a start position to the records that the source had when the position was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartLimit {
-    /// The format level cannot store a limit, so only the timestamps decide.
+    /// Only the timestamps decide.
     Unlimited,
     /// The source's end offsets are not stored yet.
     Pending,
@@ -654,15 +654,6 @@ pub trait DataPlane: Send + Sync + 'static {
         _: PrepareRequest,
     ) -> BoxFuture<'_, Result<Option<PlannedCut>, FetchFailure>> {
         Box::pin(std::future::ready(Ok(None)))
-    }
-    /// Whether it is certain that all the source has, or will have, beyond our log end is of leader
-    /// epochs above this one.
-    fn continues_above<'a>(
-        &'a self,
-        _: &'a MirrorPartition,
-        _: LeaderEpoch,
-    ) -> BoxFuture<'a, bool> {
-        Box::pin(std::future::ready(false))
     }
     /// Whether a rate applies to the mirror or to one of its topics.
     fn is_throttled(&self, _mirror: &Str) -> bool {

@@ -33,9 +33,6 @@ const REOPEN_MS: u64 = 5_000;
 /// How often the work on a journal is retried that a full disk has prevented.
 const JOURNAL_RETRY: Duration = Duration::from_secs(1);
 
-/// Earlier releases would leave a segment checkpoint in place when they truncate its log.
-const SEGMENT_CHECKPOINT_FORMAT: i16 = 4;
-
 /// A log directory as DescribeLogDirs shows it.
 #[derive(Clone, Debug)]
 pub struct LogDirDescription {
@@ -275,9 +272,6 @@ impl ReplicaManager {
     }
 
     fn checkpoint_with_segments(&self, dir: &LogDir) {
-        if !self.image().allows_format(SEGMENT_CHECKPOINT_FORMAT) {
-            return self.checkpoint_of(dir);
-        }
         let segments = dir.begin_segment_checkpoints();
         self.checkpoint_of(dir);
         if let Err(error) = segments.write(|| self.cancel.is_cancelled()) {

@@ -92,9 +92,6 @@ impl ReplicaManager {
         let mut due = Vec::new();
         for partition in self.hosted.compacted() {
             let key = (partition.topic().clone(), partition.index());
-            if let Err(error) = self.allow_for_rollback(&partition) {
-                note_failure(failed, &partition, &error);
-            }
             if !self.may_clean(&partition) || failed.contains_key(&key) {
                 continue;
             }
@@ -146,20 +143,6 @@ impl ReplicaManager {
             }
             Ok(_) => {}
             Err(error) => note_failure(failed, partition, &error),
-        }
-    }
-
-    /// After a rollback, an older release changes the log without updating its stored integrity.
-    fn allow_for_rollback(&self, partition: &Partition) -> Result<(), LogError> {
-        let log = partition.log();
-        if !log.config().compact || log.segment_count() == 0 || self.image().allows_format(3) {
-            return Ok(());
-        }
-        match (log.generation(), log.integrity()) {
-            (now, Integrity::Intact | Integrity::Repaired) => {
-                log.set_integrity(now, Integrity::Unknown)
-            }
-            _ => Ok(()),
         }
     }
 

@@ -129,7 +129,7 @@ impl Reporter {
             self.waiting.insert(key, since);
             let timed_out = now >= since + self.recovery_wait(partition, hosted);
             let condition = self
-                .condition(&image, partition, hosted, timed_out)
+                .condition(partition, hosted, timed_out)
                 .or_else(|| self.unreachable_leader(&image, hosted, since));
             reports.extend(condition.map(|condition| ReplicaReport {
                 topic_id: *topic_id,
@@ -202,13 +202,12 @@ impl Reporter {
     /// What the controller has yet to act on for this replica.
     fn condition(
         &self,
-        image: &Image,
         partition: &PartitionImage,
         hosted: &Hosted,
         timed_out: bool,
     ) -> Option<ReplicaCondition> {
         let node = self.manager.node_id();
-        let needs_log_end = !partition.leader.is_known() && image.allows_format(3);
+        let needs_log_end = !partition.leader.is_known();
         let reported = partition.log_end_of(node, self.broker_epoch());
         let open = match hosted {
             Hosted::Online(open) if !is_offline(open) => open,

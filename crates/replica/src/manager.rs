@@ -35,8 +35,6 @@ use crate::topic_config::{self, BrokerValues, TopicConfig};
 /// Syncs under way at the same time. They wait for the disk, not for a core, and syncs of several
 /// files share one commit of the file system's journal.
 const SYNC_THREADS: usize = 8;
-/// The format that the write-ahead journal needs: earlier releases would not replay it.
-const JOURNAL_FORMAT: i16 = 3;
 
 /// Settings of the manager.
 #[derive(Clone, Debug)]
@@ -358,9 +356,7 @@ impl ReplicaManager {
     pub async fn enforce(&self, image: Arc<Image>, delta: &Delta) {
         let mut backlog = self.applying.lock().await;
         let before = self.shared.image.swap(image.clone());
-        if image.allows_format(JOURNAL_FORMAT) {
-            self.dirs.iter().for_each(|dir| dir.enable_journal());
-        }
+        self.dirs.iter().for_each(|dir| dir.enable_journal());
         health::log_elections(&before, delta, &image, self.config.node_id);
         // The first delta of a subscription names what exists, not what was deleted while the logs
         // were opened. Such a log would be served for the next topic of its name.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tarn_log::{LocalRetention, LogConfig, TimestampType};
 use tarn_metadata::config::{ConfigValue, topic};
-use tarn_metadata::{ARCHIVE_FORMAT, ConfigResource, Image, Membership, ResourceType};
+use tarn_metadata::{ConfigResource, Image, Membership, ResourceType};
 use tarn_records::{Compression, Compressor};
 use tarn_types::{NodeId, defaults, topics};
 use tarn_wire::Str;
@@ -101,14 +101,12 @@ impl TopicConfig {
                 local_retention: None,
             },
         };
-        if image.allows_format(ARCHIVE_FORMAT) {
-            // Without mirroring, no task would delete what the logs keep.
-            let mirror = image
-                .removals_mirror(topic)
-                .filter(|_| has_mirroring(broker));
-            config.log.archive = mirror.map(|mirror| Arc::from(mirror.as_str()));
-            apply_tiering(&lookup, &mut config.log);
-        }
+        // Without mirroring, no task would delete what the logs keep.
+        let mirror = image
+            .removals_mirror(topic)
+            .filter(|_| has_mirroring(broker));
+        config.log.archive = mirror.map(|mirror| Arc::from(mirror.as_str()));
+        apply_tiering(&lookup, &mut config.log);
         config
     }
 }
@@ -220,8 +218,7 @@ pub(crate) fn local_compaction(
     node_id: NodeId,
     broker: &BrokerValues,
 ) -> Option<bool> {
-    // Older releases take records that the destination has dropped for a different history.
-    let keys = image.mirror(mirror).filter(|_| image.allows_format(3))?;
+    let keys = image.mirror(mirror)?;
     Lookup::new(image, "", node_id, broker)
         .mirror_value(mirror, "mirror.local.compaction")
         .map(|value| value.trim().eq_ignore_ascii_case("true"))

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tarn_client::RateLimiter;
-use tarn_metadata::quota::{CLIENT_ID, IP, QUOTA_FORMAT, QuotaOrigin, QuotaType, quota_name};
+use tarn_metadata::quota::{CLIENT_ID, IP, QuotaOrigin, QuotaType, quota_name};
 use tarn_metadata::{Image, QuotaKey};
 use tarn_types::Counter;
 use tokio::time::Instant;
@@ -54,7 +54,6 @@ impl Usage {
 /// How the stored quotas were last applied.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Status {
-    is_finalized: bool,
     enforces_copies: bool,
     pub(crate) enforced: usize,
     pub(crate) inactive: usize,
@@ -99,16 +98,15 @@ impl Quotas {
 
     /// Applies the quotas of an image. `changed` says whether they differ from the previous one's.
     pub(crate) fn follow(&self, image: &Image, changed: bool, enforces_copies: bool) {
-        let (mut status, is_finalized) = (self.status.lock(), image.allows_format(QUOTA_FORMAT));
-        let policy = (is_finalized, enforces_copies);
-        if !changed && policy == (status.is_finalized, status.enforces_copies) {
+        let mut status = self.status.lock();
+        if !changed && enforces_copies == status.enforces_copies {
             return;
         }
         let mut rates = QuotaType::ALL.map(|_| Rates::new());
         let mut inactive = Vec::new();
         for (quota, &value) in image.quotas() {
             let is_wanted = enforces_copies || image.quota_origin(quota) == QuotaOrigin::Local;
-            let found = (is_finalized && is_wanted).then(|| self.rate(quota, value));
+            let found = is_wanted.then(|| self.rate(quota, value));
             match found.flatten() {
                 Some((kind, entity, rate)) => _ = rates[kind as usize].insert(entity, rate),
                 None => inactive.push(quota),
@@ -121,10 +119,9 @@ impl Quotas {
         }
         self.active.store(active, Ordering::Relaxed);
         if !inactive.is_empty() && (status.inactive == 0 || !changed) {
-            log_inactive(&inactive, policy);
+            log_inactive(&inactive, enforces_copies);
         }
         *status = Status {
-            is_finalized,
             enforces_copies,
             enforced: image.quotas().len() - inactive.len(),
             inactive: inactive.len(),
@@ -213,12 +210,10 @@ fn bit(kind: QuotaType) -> u8 {
     1 << kind as u8
 }
 
-fn log_inactive(inactive: &[&QuotaKey], (is_finalized, enforces_copies): (bool, bool)) {
-    let advice = match (is_finalized, enforces_copies) {
-        (false, false) => "finalize the upgrade and set mirror.quotas.enforce=true to enforce them",
-        (false, true) => "finalize the upgrade to enforce them",
-        (true, false) => "set mirror.quotas.enforce=true to enforce them",
-        (true, true) => "they have a rate of 0 or a host name",
+fn log_inactive(inactive: &[&QuotaKey], enforces_copies: bool) {
+    let advice = match enforces_copies {
+        false => "set mirror.quotas.enforce=true to enforce them",
+        true => "they have a rate of 0 or a host name",
     };
     let first = inactive.iter().take(INACTIVE_LOGGED_MAX);
     let first = Vec::from_iter(first.map(|quota| quota_name(quota))).join("; ");

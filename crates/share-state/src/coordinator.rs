@@ -22,7 +22,7 @@ use crate::shard::{Host, ShareStateStats, StateShard};
 use crate::state::Key;
 
 /// The error message while `share.version` is 0.
-pub const DISABLED: &str = "share groups are disabled on this cluster; finalize the upgrade, then \
+pub const DISABLED: &str = "share groups are disabled on this cluster; \
     run `tarn features upgrade --feature share.version=1`";
 
 /// The share coordinator of this broker.

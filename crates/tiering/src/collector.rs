@@ -266,7 +266,7 @@ impl Step {
         is_purged: bool,
     ) -> Result<(), TieringError> {
         let mut next = current.clone();
-        next.lost_objects = service.storable(lost);
+        next.lost_objects = i32::try_from(lost).unwrap_or(i32::MAX);
         if lost > current.lost_objects as usize {
             tracing::error!(key = ?next.key, objects = lost, "the bucket has lost objects");
         }

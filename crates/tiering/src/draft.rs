@@ -7,9 +7,7 @@ use std::sync::Arc;
 use tarn_archive::{ArchiveError, KnownLog, Manifest, ObjectId, PartitionFolder, Upload, Uploaded};
 use tarn_log::{Generation, LogError};
 use tarn_metadata::Image;
-use tarn_metadata::archive::{
-    ArchiveState, Contents, DURABLE_ARCHIVE_FORMAT, PartitionArchive, Tier,
-};
+use tarn_metadata::archive::{ArchiveState, Contents, PartitionArchive, Tier};
 use tarn_mirror_model::task::blocking;
 use tarn_replica::Partition;
 use tarn_types::{LeaderEpoch, NodeId, now_ms};
@@ -235,13 +233,7 @@ impl Job {
         manifest
     }
 
-    fn adopt(
-        &self,
-        service: &Service,
-        id: ObjectId,
-        manifest: Manifest,
-        remote: Range<i64>,
-    ) -> Draft {
+    fn adopt(&self, id: ObjectId, manifest: Manifest, remote: Range<i64>) -> Draft {
         warn!(partition = ?self.partition, "continuing from the bucket's newest manifest");
         let mut next = PartitionArchive::clone(&self.base);
         if next.state == ArchiveState::Empty {
@@ -250,7 +242,7 @@ impl Job {
             next.window_ms = self.policy.window_ms.unwrap_or(0);
         }
         next.is_stale &= remote.is_empty();
-        next.unverified = self.unverified(service, now_ms());
+        next.unverified = self.unverified(now_ms());
         next.contents = contents(id, &manifest, remote.end);
         next.contents.captured_ms = manifest.captured_ms.min(self.base.contents.captured_ms);
         if self.base.tier_offsets().is_some() || !remote.is_empty() {
@@ -304,12 +296,8 @@ impl Job {
     }
 
     /// The times up to `now_ms` that are not captured yet, and whose states this replica may lack.
-    fn unverified(&self, service: &Service, now_ms: i64) -> Range<i64> {
-        let is_stored = service
-            .controller
-            .image()
-            .allows_format(DURABLE_ARCHIVE_FORMAT);
-        if !is_stored || self.policy.horizon_ms.is_none() {
+    fn unverified(&self, now_ms: i64) -> Range<i64> {
+        if self.policy.horizon_ms.is_none() {
             return 0..0;
         }
         if self.policy.is_replacing(&self.base) {
@@ -331,7 +319,7 @@ impl Job {
         let id = service.next_manifest_id(&self.base);
         let mut manifest = match self.find_base(service, folder).await? {
             Base::Committed(manifest) => manifest,
-            Base::Adopted(manifest, remote) => return Ok(self.adopt(service, id, manifest, remote)),
+            Base::Adopted(manifest, remote) => return Ok(self.adopt(id, manifest, remote)),
         };
         let log = self.partition.log();
         if log.has_remote_part() && service.replicas.applies_retention(&self.partition) {
@@ -360,13 +348,10 @@ impl Job {
             lost = uploaded.manifest.lost(&folder.object_sizes().await?);
         }
         let mut next = self.next_state(id, &uploaded, upload.now_ms)?;
-        next.unverified = self.unverified(service, upload.now_ms);
-        let image = service.controller.image();
-        if image.allows_format(DURABLE_ARCHIVE_FORMAT) {
-            self.add_timestamps(&mut next, &uploaded.manifest).await?;
-        }
+        next.unverified = self.unverified(upload.now_ms);
+        self.add_timestamps(&mut next, &uploaded.manifest).await?;
         let objects = lost.intersection(&kept).count();
-        next.lost_objects = service.storable(objects);
+        next.lost_objects = i32::try_from(objects).unwrap_or(i32::MAX);
         if objects > self.base.lost_objects as usize {
             error!(partition = ?self.partition, objects, "the bucket has lost objects");
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tarn_controller::Controller;
+use tarn_metadata::Image;
 use tarn_metadata::archive::ArchiveChange;
-use tarn_metadata::{Image, WAY_BACK_FORMAT};
 use tarn_mirror_model::task::Task;
 use tarn_replica::ReplicaManager;
 use tarn_types::now_ms;
@@ -60,8 +60,7 @@ impl ExpiryLimit {
         now_ms: i64,
     ) {
         let image = controller.image();
-        let is_responsible = image.allows_format(WAY_BACK_FORMAT)
-            && !image.stored_retentions().is_empty()
+        let is_responsible = !image.stored_retentions().is_empty()
             && image.active_brokers().next() == Some(replicas.node_id());
         if !is_responsible {
             self.clock = None;

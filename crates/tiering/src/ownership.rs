@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tarn_archive::{ArchiveFolder, ObjectId};
 use tarn_controller::{Controller, Ctx};
 use tarn_metadata::archive::{ArchiveChange, Identity, Writer};
-use tarn_metadata::{Image, Record, WAY_BACK_FORMAT};
+use tarn_metadata::{Image, Record};
 use tarn_wire::Uuid;
 use tracing::{debug, warn};
 
@@ -171,9 +171,6 @@ impl Ownership {
         before: Token,
         listed: &[ObjectId],
     ) -> Result<(), TieringError> {
-        if !controller.image().allows_format(WAY_BACK_FORMAT) {
-            return Ok(());
-        }
         let _renewing = self.renewing.lock().await;
         let current = *self.token.lock();
         let token = match current {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tarn_archive::{OBJECT_BYTES, ObjectId, PartitionFolder, UploadBuffers};
 use tarn_controller::Controller;
-use tarn_metadata::archive::{DURABLE_ARCHIVE_FORMAT, PartitionArchive};
+use tarn_metadata::archive::PartitionArchive;
 use tarn_replica::ReplicaManager;
 use tarn_types::now_ms;
 use tarn_wire::Str;
@@ -77,17 +77,5 @@ impl Service {
             .max(identity.replaced_ms)
             .max(identity.recovered_ms);
         ObjectId::new(earliest.max(archive.contents.sequence + 1))
-    }
-
-    /// A number of lost objects, as far as the metadata can store it.
-    pub(crate) fn storable(&self, lost: usize) -> i32 {
-        match self
-            .controller
-            .image()
-            .allows_format(DURABLE_ARCHIVE_FORMAT)
-        {
-            true => i32::try_from(lost).unwrap_or(i32::MAX),
-            false => 0,
-        }
     }
 }

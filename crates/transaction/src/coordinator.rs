@@ -8,7 +8,7 @@ use tarn_coordinator::{
     CoordinatorError, Outcome, PeerClient, ReplicaStore, Runtime, RuntimeConfig, TopicCreator,
 };
 use tarn_group::GroupCoordinator;
-use tarn_metadata::{Delta, Image, PARTIAL_FAILURE_FORMAT, TRANSACTION_VERSION};
+use tarn_metadata::{Delta, Image, TRANSACTION_VERSION};
 use tarn_replica::{Producer, ReplicaManager};
 use tarn_types::{Clock, NodeId, partition_for_key, topics};
 use tarn_wire::{ErrorCode, Str};
@@ -22,7 +22,7 @@ use crate::shard::{MarkerSink, TransactionShard, TransactionStats, is_overtaken_
 use crate::state::{Context, Decision, Rejection, Transaction};
 
 /// The error message while `transaction.version` is 0.
-pub const DISABLED: &str = "transactions are disabled on this cluster; finalize the upgrade, then \
+pub const DISABLED: &str = "transactions are disabled on this cluster; \
     run `tarn features upgrade --feature transaction.version=2`";
 
 /// Requests that wait for a transaction to complete share this many signals.
@@ -193,16 +193,12 @@ impl TransactionCoordinator {
     {
         let partition = self.partition_of(id)?;
         let deadline = Instant::now() + patience;
-        let stores_origin = self.image().allows_format(PARTIAL_FAILURE_FORMAT);
         loop {
             let completed = self.completion(id).notified();
             let (id, decide) = (id.clone(), decide.clone());
             let turn = move |shard: &mut TransactionShard, now_ms: i64| {
                 let stored = shard.transactions.get(&id);
-                let mut step = decide(stored, Context { now_ms, fresh_id })?;
-                if !stores_origin && let Some(next) = &mut step.next {
-                    next.origin = None;
-                }
+                let step = decide(stored, Context { now_ms, fresh_id })?;
                 if let (Some(stored), Some(next)) = (stored, &step.next) {
                     stored.check_replacement(next);
                 }

@@ -9,7 +9,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::{http, wait};
 
 use super::{ANY_DISK, NO_GAP, Tool};
-use crate::combined::upgrade::fixtures::{FOURTH, SECOND, open};
+use crate::combined::upgrade::fixtures::{SECOND, open};
 use crate::fixture::three_transactions;
 use crate::security::acls::{call_until, create_topic};
 
@@ -122,7 +122,7 @@ fn features_that_the_source_uses_must_be_enabled_after_an_upgrade() {
     tarn.create_mirror("m", &source.bootstrap(), &[ANY_DISK, NO_GAP]);
     tarn.add_topics("m", "used");
     tool.ok("verify m");
-    tool.expect_details("features=warn", &[("features", "tarn.format.version is 0")]);
+    tool.expect("");
 
     let find = |key: &str, kind: i8| json!({"Key": key, "KeyType": kind});
     call_until(&mut client, 0, "FindCoordinator", 3, find("app", 1));
@@ -142,8 +142,6 @@ fn features_that_the_source_uses_must_be_enabled_after_an_upgrade() {
     ];
     tool.expect_details("features=fail", &details);
 
-    tool.follow("finalize", "features");
-    tool.expect("features=fail");
     tool.follow("enable-feature", "features");
     tool.expect("");
     tarn.cluster().create_topic("own", 1, json!({}));
@@ -177,15 +175,6 @@ fn undo_a_deletion(source: &Tarn, tarn: &Tarn) {
     let undo = tool.ok("undo m used --yes");
     assert!(undo.contains("Returned 10 records"), "{undo}");
     assert_eq!(source.cluster().consume("used", 0, true).len(), 10);
-}
-
-#[test]
-fn a_strict_check_passes_at_format_level_4() {
-    let source = Tarn::start_with(&SMALL);
-    let tarn = open(FOURTH, "source", &[]);
-    let tool = mirror_one_topic(&source, &tarn);
-    tool.expect_details("", &[("features", "tarn.format.version is 4")]);
-    tool.ok("check m --strict");
 }
 
 fn mirror_one_topic(source: &Tarn, tarn: &Tarn) -> Tool {

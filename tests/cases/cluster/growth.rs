@@ -147,8 +147,6 @@ fn joining(placements: &[Placement]) -> [(&'static str, String); 2] {
     ]
 }
 
-/// `TARN_TEST_FORMER_BIN` may name a release from before the metadata log named voters: then the
-/// node begins with it.
 #[test]
 fn one_node_becomes_three_while_it_serves_and_one_of_them_gets_a_new_disk() {
     let mut placements = placements(3);
@@ -159,19 +157,6 @@ fn one_node_becomes_three_while_it_serves_and_one_of_them_gets_a_new_disk() {
         .map(|(key, value)| (*key, value.as_str()));
     let first = Scratch::new("grows");
     write_config(first.path(), &placements[0], &[]);
-    if let Some(former) = std::env::var_os("TARN_TEST_FORMER_BIN") {
-        let mut command = Command::new(former);
-        let config = first.path().join("server.properties");
-        command.args(["server", "--config"]).arg(config);
-        let log = first.path().join("former.log");
-        let mut former = process::Process::spawn("former", command, &log).unwrap();
-        wait::until(SETTLE_LIMIT, "the former release starts", || {
-            let started = former.output().contains("started");
-            started.then_some(()).ok_or_else(|| former.tail(5))
-        });
-        former.terminate();
-        former.wait(SETTLE_LIMIT).unwrap();
-    }
     let mut operator = Operator {
         nodes: BTreeMap::from([(1, Tarn::launch_in(first, &placements[0]))]),
         prepared: BTreeMap::new(),

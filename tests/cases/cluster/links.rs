@@ -258,37 +258,3 @@ fn a_separate_controller_relays_around_a_one_way_loss_and_its_restart_is_ridden_
     assert_eq!(stopped(cluster.node(1), "late"), PARTITIONS);
     cluster.check_healthy();
 }
-
-#[test]
-#[ignore = "needs TARN_TEST_FORMER_BIN, a release of format level 4"]
-fn before_the_upgrade_is_finalized_a_failover_names_the_link_and_the_remedy() {
-    let former = std::env::var("TARN_TEST_FORMER_BIN").unwrap();
-    let Some(network) = network() else { return };
-    let places = placements_at(&network.addresses());
-    let mut cluster = TarnCluster::start_separate_at(places, 2, |placement, dir| {
-        let mut launcher = network.launcher(placement.id).to_vec();
-        if placement.id == 3 {
-            let script = dir.join("former.sh");
-            std::fs::write(&script, format!("shift; exec '{former}' \"$@\"")).unwrap();
-            launcher.extend(["sh".to_owned(), script.display().to_string()]);
-        }
-        run_under(dir, &launcher);
-        settings(2)
-    });
-    mirror_and_lose_source(&network, &mut cluster);
-    network.lose(1, 2);
-    let failovers = ["plain --consistent=false", "exact --consistent"]
-        .map(|what| format!("mirror failover m {what} --yes"));
-    for failover in &failovers {
-        let output = tarn(&cluster.bootstrap(), &format!("{failover} --timeout 15s"));
-        assert_ne!(output.code, 0, "{output:?}");
-        for words in ["cannot reach broker", "stop one of them", "not finalized"] {
-            assert!(output.stderr.contains(words), "{output:?}");
-        }
-        assert!(!output.stderr.contains("no leader"), "{output:?}");
-    }
-    network.deliver(1, 2);
-    for failover in &failovers {
-        tarn_ok(&cluster.bootstrap(), failover);
-    }
-}

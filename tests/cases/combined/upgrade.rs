@@ -13,9 +13,7 @@ mod nodes;
 mod quorum_recovery;
 mod quotas;
 mod rolling;
-mod source_ends;
 mod standby;
-mod start;
 mod subcommands;
 mod unfinished;
 

@@ -298,7 +298,6 @@ fn an_upgraded_cluster_says_that_the_protocol_is_disabled_until_it_is_enabled() 
             .to_string()
             .contains("group.version=1")
     );
-    assert_eq!(features(&tarn, "upgrade").code, 0);
     assert_eq!(features(&tarn, "upgrade --feature group.version=1").code, 0);
     let response = wait::until(SOON, "the member joins", || {
         match script.join("m", json!({})) {

@@ -159,9 +159,7 @@ fn an_upgraded_cluster_says_that_they_are_disabled_until_they_are_enabled() {
         assert!(answer.to_string().contains("share.version=1"), "{answer}");
     }
     assert!(!tarn.partition_dir(STATE_TOPIC, 0).exists());
-    for command in ["upgrade", "upgrade --feature share.version=1"] {
-        assert_eq!(features(&tarn, command).code, 0);
-    }
+    assert_eq!(features(&tarn, "upgrade --feature share.version=1").code, 0);
     await_value("they are enabled", true, || {
         errors(&group.heartbeat("a", 0)).is_empty()
     });

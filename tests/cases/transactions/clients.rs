@@ -103,10 +103,9 @@ fn an_upgraded_cluster_says_that_they_are_disabled_until_they_are_enabled() {
     let start = || Producer::open(Client::Java, &bootstrap, "app", 60_000);
     let error = start().err().unwrap();
     assert!(error.contains("transactions are disabled"), "{error}");
-    let enable = || features(&tarn, "upgrade --feature transaction.version=2");
-    assert!(enable().stderr.contains("finalize the upgrade first"));
     assert!(!tarn.partition_dir("__transaction_state", 0).exists());
-    assert_eq!((features(&tarn, "upgrade").code, enable().code), (0, 0));
+    let enabled = features(&tarn, "upgrade --feature transaction.version=2");
+    assert_eq!(enabled.code, 0);
 
     cluster.create_topic("after", 1, json!({}));
     let producer = start().unwrap();

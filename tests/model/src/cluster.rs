@@ -189,10 +189,6 @@ impl<'a> Cluster<'a> {
         self.client().brokers_listed_by(broker).map_err(text)
     }
 
-    pub(crate) fn finalize_format(&self, level: i16) -> Result {
-        self.client().finalize_format(level).map_err(text)
-    }
-
     /// Runs the mirror tool, whatever its exit code.
     fn run_tool(&self, mirror: &str, arguments: &str) -> Result<Output> {
         let bootstrap = self.layout.bootstrap(self.client().brokers.into_iter());

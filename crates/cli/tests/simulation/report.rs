@@ -55,7 +55,7 @@ fn a_new_mirror_inherits_nothing_from_one_with_its_name() {
 }
 
 #[test]
-fn nothing_is_recorded_until_the_upgrade_is_finalized() {
+fn the_time_before_an_upgrade_is_unknown() {
     let plan = Plan {
         shapes: [Single; 2],
         steps: vec![Step::Write, Step::Audit(Audit::Upgrade)],

@@ -27,8 +27,8 @@ impl Controller {
         }
         for id in voters {
             let problem = match self.newest_format(id).await {
-Ok(newest) if newest >= level => continue,
-Ok(_) => "does not support it; upgrade it first".to_owned(),
+                Ok(newest) if newest >= level => continue,
+                Ok(_) => "does not support it; upgrade it first".to_owned(),
                 Err(unreachable) => unreachable,
             };
             return reject(format!("controller {id} {problem}"));

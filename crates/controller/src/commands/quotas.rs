@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use tarn_metadata::quota::QUOTA_FORMAT;
 use tarn_metadata::{Image, Record};
 use tarn_wire::messages::alter_client_quotas_request::OpData;
 use tarn_wire::messages::alter_client_quotas_response::{EntityData, EntryData};
@@ -52,11 +51,6 @@ impl Controller {
 }
 
 fn alter(image: &Image, changes: &Changes) -> Result<(Vec<Record>, Outcomes), ApiError> {
-    if !image.allows_format(QUOTA_FORMAT) {
-        let text = "the previous release does not enforce quotas: finalize the upgrade first \
-                    (tarn features upgrade)";
-        return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, text));
-    }
     if changes.values().flatten().map(Vec::len).sum::<usize>() > QUOTA_CHANGES_MAX {
         let text = format!(
             "a request can change at most {QUOTA_CHANGES_MAX} quota values; split it into several \

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_metadata::config::{self, ConfigDef, ConfigType, split_list, topic as topic_keys};
 use tarn_metadata::group_config::{GROUP_CONFIGS, GroupDefaults};
-use tarn_metadata::{ConfigResource, FORMAT_VERSION, GROUP_FORMAT, Image, Record, ResourceType};
+use tarn_metadata::{ConfigResource, Image, Record, ResourceType};
 use tarn_types::NodeId;
 use tarn_wire::messages::ConfigRecord;
 use tarn_wire::{ErrorCode, Str};
@@ -111,13 +111,7 @@ fn check_resource(image: &Image, ctx: &Ctx, resource: &ConfigResource) -> Result
         ResourceType::GROUP if resource.name.is_empty() => {
             invalid("the name of a group must not be empty".to_owned())
         }
-        ResourceType::GROUP if image.allows_format(GROUP_FORMAT) => Ok(()),
-        ResourceType::GROUP => Err(ApiError::new(
-            ErrorCode::UNSUPPORTED_VERSION,
-            format!(
-                "group configs require {FORMAT_VERSION} {GROUP_FORMAT}: finalize the upgrade first"
-            ),
-        )),
+        ResourceType::GROUP => Ok(()),
         kind if ctx
             .rules
             .alter_hooks

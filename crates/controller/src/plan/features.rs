@@ -1,9 +1,9 @@
 //! Finalized features: which exist, which levels they may have, and how they change.
 
 use tarn_metadata::{
-    FORMAT_LATEST, FORMAT_OLDEST, FORMAT_VERSION, GROUP_VERSION, Image,
-    METADATA_VERSION, MIRROR_VERSION, Record, SHARE_VERSION, STREAMS_VERSION, 
-    TRANSACTION_LATEST, TRANSACTION_VERSION, feature_records,
+    FORMAT_LATEST, FORMAT_OLDEST, FORMAT_VERSION, GROUP_VERSION, Image, METADATA_VERSION,
+    MIRROR_VERSION, Record, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_LATEST,
+    TRANSACTION_VERSION, feature_records,
 };
 use tarn_wire::messages::BrokerRegistrationRequest;
 use tarn_wire::messages::broker_registration_request::Feature;
@@ -40,7 +40,7 @@ pub fn supported_features() -> &'static [SupportedFeature] {
         },
         SupportedFeature {
             name: FORMAT_VERSION,
- min: FORMAT_OLDEST,
+            min: FORMAT_OLDEST,
             max: FORMAT_LATEST,
         },
         SupportedFeature {

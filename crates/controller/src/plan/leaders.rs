@@ -49,7 +49,7 @@ pub(super) fn replace_broker(
 }
 
 /// Records for a fenced broker whose log directories `stale` are older copies: the replicas in them
-/// are no longer candidates for leadership. Needs format 3.
+/// are no longer candidates for leadership.
 pub fn plan_stale_directories(
     image: &Image,
     rules: &Rules,

@@ -8,7 +8,7 @@ use tarn_metadata::{Image, LogEnd, PartitionImage};
 use tarn_types::NodeId;
 
 /// Whether every node reports log ends, and commits nothing while a partition has eligible
-/// replicas outside its ISR.
+/// replicas outside its ISR. The quorum also runs before the first broker has raised the level.
 pub(super) fn is_enabled(image: &Image) -> bool {
     image.allows_format(3)
 }

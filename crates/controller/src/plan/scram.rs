@@ -1,6 +1,6 @@
 //! Which changes of SCRAM credentials are taken. Not here: the exchange that uses them.
 
-use tarn_metadata::{  Image, Record};
+use tarn_metadata::{Image, Record};
 use tarn_security::sasl::{SCRAM_ITERATIONS, ScramHash};
 use tarn_wire::messages::RemoveUserScramCredentialRecord;
 use tarn_wire::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;

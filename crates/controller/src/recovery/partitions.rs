@@ -70,6 +70,7 @@ pub(super) fn without(
     after.eligible_leader_replicas.clear();
     after.last_known_elr.clear();
     after.log_ends.clear();
+    // A recovery can precede the migration.
     if after.replicas.len() > 1 && image.allows_format(3) {
         // This ISR may be outdated. Without one, the controller elects the most complete log, which
         // should not be one that missed a truncation of the mirror.

@@ -12,7 +12,6 @@ use tarn_client::{
     Handle, HostPort,
 };
 use tarn_controller::{Controller, RelayClient};
-use tarn_metadata::PARTIAL_FAILURE_FORMAT;
 use tarn_types::{BoxFuture, NodeId};
 use tarn_wire::messages::{ApiVersionsRequest, MetadataRequest, MetadataResponse};
 use tarn_wire::{ApiKey, Str, Uuid, VersionRange};
@@ -328,21 +327,12 @@ impl Peers {
         }
     }
 
-    fn may_relay(&self) -> bool {
-        self.controller
-            .image()
-            .allows_format(PARTIAL_FAILURE_FORMAT)
-    }
-
     async fn send_relayed(
         &self,
         node: NodeId,
         request: PeerRequest,
         stamp: Bytes,
     ) -> Result<Bytes, String> {
-        if !self.may_relay() {
-            return Err("the upgrade is not finalized; see tarn features upgrade".into());
-        }
         let id = u128::from_be_bytes(Uuid::random().0);
         let (reply, response) = oneshot::channel();
         self.pending.lock().insert(id, reply);
@@ -363,7 +353,7 @@ impl Peers {
         let mut backoff = Backoff::new(POLL_BACKOFF_MIN, PROBE_EVERY);
         loop {
             self.pending.lock().retain(|_, reply| !reply.is_closed());
-            if !self.may_relay() || self.controller.image().brokers().len() < 2 {
+            if self.controller.image().brokers().len() < 2 {
                 sleep(PROBE_EVERY).await;
                 continue;
             }

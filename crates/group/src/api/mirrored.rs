@@ -25,7 +25,7 @@ use crate::coordinator::{GroupCoordinator, PIECE_PARTITIONS, Refused};
 use crate::group::Group;
 use crate::managed::GroupType;
 use crate::offsets::{CommittedOffset, Origin};
-use crate::records::{self, OffsetFormat};
+use crate::records;
 use crate::shard::GroupShard;
 
 /// How often in its retention an offset that does not change is due to be written again.
@@ -263,7 +263,6 @@ fn record(
         topic_id: topic.id,
         origin: origin(new),
     };
-    let format = OffsetFormat::of(image);
-    records::offset(id, &topic.name, new.partition, Some((&value, format)))
+    records::offset(id, &topic.name, new.partition, Some(&value))
         .map_err(|_| ErrorCode::INVALID_REQUEST)
 }

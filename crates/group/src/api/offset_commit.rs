@@ -19,7 +19,7 @@ use crate::config::{OFFSET_METADATA_BYTES_MAX, ZOOKEEPER_OFFSETS_VERSION};
 use crate::coordinator::{GroupCoordinator, PIECE_PARTITIONS, Refused};
 use crate::managed::{CommitPartition, Committer, GroupType};
 use crate::offsets::{CommittedOffset, Origin};
-use crate::records::{self, OffsetFormat};
+use crate::records;
 use crate::shard::GroupShard;
 
 /// First version that names topics by id.
@@ -152,7 +152,6 @@ impl GroupCoordinator {
         commit: Commit,
         items: Vec<Item>,
     ) -> Result<Vec<ErrorCode>, Refused> {
-        let format = OffsetFormat::of(&self.replicas.image());
         let commit = move |shard: &mut GroupShard, now_ms: i64| {
             let Commit {
                 group,
@@ -185,8 +184,7 @@ impl GroupCoordinator {
                     value.origin = offsets.origin_of_commit(&item.topic, item.partition);
                     value.expire_ms =
                         (retention_ms >= 0).then(|| now_ms.saturating_add(retention_ms));
-                    let value = Some((&value, format));
-                    match records::offset(&group, &item.topic, item.partition, value) {
+                    match records::offset(&group, &item.topic, item.partition, Some(&value)) {
                         Ok(record) => records.push(record),
                         Err(_) => {
                             codes.pop();

@@ -17,7 +17,7 @@ use super::offset_commit::{Item, commit_partitions, is_missing};
 use crate::coordinator::{GroupCoordinator, PIECE_PARTITIONS, Refused};
 use crate::managed::Committer;
 use crate::offsets::Origin;
-use crate::records::{self, OffsetFormat};
+use crate::records;
 use crate::shard::GroupShard;
 
 /// A version of OffsetCommit that identifies topics by name, as TxnOffsetCommit does.
@@ -175,14 +175,13 @@ fn pending_records(
     now_ms: i64,
 ) -> (Vec<CoordinatorRecord>, Vec<ErrorCode>) {
     let (group, mut records) = (shard.groups.get(id), Vec::new());
-    let format = OffsetFormat::of(&(shard.shared.image)());
     let add = |item: Item| -> Result<(), ErrorCode> {
         let mut value = item.value?;
         value.commit_ms = now_ms;
         value.origin = group.map_or(Origin::CLIENT, |group| {
             group.offsets.origin_of_commit(&item.topic, item.partition)
         });
-        let record = records::offset(id, &item.topic, item.partition, Some((&value, format)));
+        let record = records::offset(id, &item.topic, item.partition, Some(&value));
         records.push(record.map_err(|_| ErrorCode::INVALID_REQUEST)?);
         Ok(())
     };

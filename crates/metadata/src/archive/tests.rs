@@ -9,10 +9,7 @@ use tarn_wire::messages::{
 
 use super::ArchiveState::{Borrowed, Closed, Empty, Open};
 use super::*;
-use crate::{
-    ARCHIVE_FORMAT, DesiredState, FORMAT_LATEST, FORMAT_VERSION, Image, ResourceType,
-    feature_records,
-};
+use crate::{DesiredState, FORMAT_LATEST, FORMAT_VERSION, Image, ResourceType, feature_records};
 
 const TOPIC: Uuid = Uuid([1; 16]);
 const OTHER: Uuid = Uuid([2; 16]);
@@ -188,39 +185,36 @@ fn membership(mirror: Option<&str>) -> Record {
 }
 
 #[test]
-fn a_mirror_has_a_window_of_one_day_unless_its_config_or_the_format_level_says_otherwise() {
-    for (level, config, expected) in [
-        (FORMAT_LATEST, None, Some(DAY_MS)),
-        (FORMAT_LATEST, Some("0"), None),
-        (FORMAT_LATEST, Some("5"), Some(5)),
-        (DURABLE_ARCHIVE_FORMAT, None, Some(DAY_MS)),
-        (ARCHIVE_FORMAT, None, None),
-        (ARCHIVE_FORMAT, Some("5"), Some(5)),
-        (ARCHIVE_FORMAT - 1, Some("5"), None),
+fn a_mirror_has_a_window_of_one_day_unless_its_config_says_otherwise() {
+    for (config, expected) in [
+        (None, Some(DAY_MS)),
+        (Some("0"), None),
+        (Some("5"), Some(5)),
     ] {
-        let image = mirror_image(level, config);
+        let image = mirror_image(FORMAT_LATEST, config);
         let found = image.archive_window("m").map(|window| window.retention_ms);
-        assert_eq!(found, expected, "{level} {config:?}");
+        assert_eq!(found, expected, "{config:?}");
         assert_eq!(image.removals_mirror("t").is_some(), expected.is_some());
         assert_eq!(image.archive_window("another"), None);
     }
 }
 
 #[test]
-fn the_default_changes_no_replay_until_its_window_is_recorded() {
-    for (config, is_recorded, has_departure) in [
-        (None, false, false),
-        (None, true, true),
-        (Some("5"), false, true),
-        (Some("0"), false, false),
+fn a_replay_has_only_the_departures_that_the_release_of_its_log_had() {
+    for (level, config, is_recorded, has_departure) in [
+        (FORMAT_LATEST, None, false, false),
+        (FORMAT_LATEST, None, true, true),
+        (FORMAT_LATEST, Some("5"), false, true),
+        (FORMAT_LATEST, Some("0"), false, false),
+        (DURABLE_ARCHIVE_FORMAT - 1, Some("5"), false, false),
     ] {
-        let image = mirror_image(FORMAT_LATEST, config);
+        let image = mirror_image(level, config);
         let retention = image.archive_retention("m", 0).filter(|_| is_recorded);
         let recorded = retention.map(|it| ArchiveChange::Retention("m".into(), it).into());
         let records = Vec::from_iter(recorded.into_iter().chain([membership(None)]));
         let (image, _) = image.apply(&records, 20, 1).unwrap();
         let found = image.former_horizon_ms(TOPIC, 0).is_some();
-        assert_eq!(found, has_departure, "{config:?} {is_recorded}");
+        assert_eq!(found, has_departure, "{level} {config:?} {is_recorded}");
     }
 }
 

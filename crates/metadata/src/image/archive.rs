@@ -7,12 +7,12 @@ use std::time::Duration;
 use tarn_types::{TimeMs, TopicIdPartition};
 use tarn_wire::{Str, Uuid};
 
-use super::{ConfigResource, DesiredState, Image, Membership};
+use super::{ConfigResource, Image, Membership};
 use crate::archive::{
     ArchiveChange, DURABLE_ARCHIVE_FORMAT, Identity, PartitionArchive, Purge, RETENTION_CONFIG,
     Retention, Window,
 };
-use crate::{ARCHIVE_FORMAT, Delta, Record};
+use crate::{Delta, Record};
 
 /// The default and the largest value of `mirror.archive.point.interval.ms`.
 const POINT_INTERVAL_MS_MAX: i64 = 60_000;
@@ -126,7 +126,8 @@ impl Image {
         now_ms.max(latest_ms + 1)
     }
 
-    /// The change that tells the leaders that the quorum was recovered from this image.
+    /// The change that tells the leaders that the quorum was recovered from this image. A recovery
+    /// can precede the migration.
     pub fn archive_recovery(&self, now_ms: i64) -> Option<ArchiveChange> {
         let mut identity = self.archives.identity?;
         identity.recovered_ms = self.after_all_manifests(now_ms);
@@ -152,19 +153,16 @@ impl Image {
         let interval_ms = number("mirror.archive.point.interval.ms");
         let interval_ms = interval_ms.unwrap_or(POINT_INTERVAL_MS_MAX).unsigned_abs();
         let interval = Duration::from_millis(interval_ms);
-        let (window, format) = match number(RETENTION_CONFIG) {
-            Some(retention_ms) => (Window::new(retention_ms, interval), ARCHIVE_FORMAT),
-            // Below this format, an archive allows no undo, and makes a drain fail.
-            None => (Window::by_default(interval), DURABLE_ARCHIVE_FORMAT),
+        let window = match number(RETENTION_CONFIG) {
+            Some(retention_ms) => Window::new(retention_ms, interval),
+            None => Window::by_default(interval),
         };
-        (window.retention_ms > 0 && self.allows_format(format)).then_some(window)
+        (window.retention_ms > 0).then_some(window)
     }
 
     /// Whether new restore points have a topic of a mirror.
     pub fn archives_topic(&self, member: &Membership) -> bool {
-        let is_mirrored = member.desired != DesiredState::Stopped;
-        (is_mirrored || self.allows_format(DURABLE_ARCHIVE_FORMAT))
-            && self.archive_window(&member.mirror).is_some()
+        self.archive_window(&member.mirror).is_some()
     }
 
     /// Whether the logs of a mirror keep what they remove, for new points or for earlier ones.
@@ -241,7 +239,8 @@ impl Image {
             || window.is_some_and(|window| !window.is_default())
     }
 
-    /// Call it before the mirror of a topic becomes `next`.
+    /// Call it before the mirror of a topic becomes `next`. A log of an earlier format must give the
+    /// image that its release has stored in a snapshot, so the level counts here.
     pub(super) fn leave_mirror(&mut self, topic: &str, next: Option<&Str>, delta: &mut Delta) {
         if let Some(member) = self.membership(topic)
             && Some(&member.mirror) != next

@@ -5,9 +5,6 @@ use tarn_types::{LeaderEpoch, NodeId};
 use tarn_wire::Uuid;
 use tarn_wire::messages::MirrorPartitionRecord;
 
-/// The format that introduced [`MirrorPartitionRecord`].
-pub const MIRROR_PARTITION_FORMAT: i16 = 3;
-
 /// The point at which a mirror partition became writable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failover {

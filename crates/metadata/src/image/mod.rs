@@ -27,8 +27,7 @@ pub use acls::{Acls, PatternAcls};
 pub use cluster::{BrokerEndpoint, BrokerFeature, BrokerImage, ProducerIds};
 pub use membership::{DesiredState, Membership};
 pub use mirror_partition::{
-    ConsistentPoint, Failover, MIRROR_PARTITION_FORMAT, MirrorPartitionImage, OffsetGap,
-    StaleReplicas,
+    ConsistentPoint, Failover, MirrorPartitionImage, OffsetGap, StaleReplicas,
 };
 pub use replicas::{LogEnd, ReplicaCondition, ReplicaReport, ReportedLogEnd};
 pub use scram::{ScramCredential, ScramUsers};
@@ -308,7 +307,8 @@ impl Image {
         self.features.get(name).copied().unwrap_or(0)
     }
 
-    /// Whether nodes may store and send what `format` introduced.
+    /// Whether nodes may store and send what `format` introduced. A running broker has at least
+    /// [`crate::FORMAT_OLDEST`], but the quorum and a replay can have any level.
     pub fn allows_format(&self, format: i16) -> bool {
         self.feature(crate::FORMAT_VERSION) >= format
     }

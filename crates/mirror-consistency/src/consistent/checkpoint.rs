@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use tarn_coordinator::{
     CoordinatorRecord, LoadedRecord, ReplayError, ReplicaStore, Runtime, RuntimeConfig, Shard,
 };
-use tarn_metadata::{APPLICATION_FORMAT, Image, PARTIAL_FAILURE_FORMAT};
+use tarn_metadata::Image;
 use tarn_mirror_control::access::need_broker;
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::revision::Caller;
@@ -28,21 +28,14 @@ const VERSION: u8 = 1;
 /// Below the topic's `max.message.bytes`.
 pub(super) const CHECKPOINT_BYTES_MAX: usize = 8_000_000;
 
-/// The checkpoint of a follower of the source with this cluster id, in the format of `image`.
-pub(super) fn encode(cluster_id: &str, follower: &Follower, image: &Image) -> Bytes {
+/// The checkpoint of a follower of the source with this cluster id.
+pub(super) fn encode(cluster_id: &str, follower: &Follower) -> Bytes {
     let applications = &follower.tracker.applications;
-    let mut bytes = vec![VERSION];
-    let mut result = postcard::to_extend(&(cluster_id, follower), &mut bytes);
-    if image.allows_format(APPLICATION_FORMAT) {
-        result = result.and_then(|()| postcard::to_extend(applications, &mut bytes));
-    }
-    if image.allows_format(PARTIAL_FAILURE_FORMAT) {
-        result = result.and_then(|()| postcard::to_extend(&applications.ids.owners, &mut bytes));
-    }
-    result.map(|()| bytes.into()).unwrap_or_default()
+    encode_record(&(cluster_id, follower, applications, &applications.ids.owners))
 }
 
-/// `None` if it is empty, of another source or of an unknown version.
+/// `None` if it is empty, of another source or of an unknown version. Earlier releases wrote only
+/// the first part, or the first two.
 pub(super) fn decode(cluster_id: &str, checkpoint: &[u8]) -> Option<Follower> {
     let body = checkpoint.strip_prefix(&[VERSION])?;
     let ((source, mut follower), mut rest): ((&str, Follower), _) =

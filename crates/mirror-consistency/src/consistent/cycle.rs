@@ -26,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_metadata::{DesiredState, GroupType, Image, MIRROR_PARTITION_FORMAT};
+use tarn_metadata::{DesiredState, GroupType, Image};
 use tarn_mirror_control::commands::consistent;
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_model::config::MirrorConfig;
@@ -410,8 +410,6 @@ impl<'a> Cycle<'a> {
     fn obstacle(&self) -> Option<NoPoint> {
         if !self.view.config.tracks_transactions() {
             Some(NoPoint::Disabled)
-        } else if !self.view.image.allows_format(MIRROR_PARTITION_FORMAT) {
-            Some(NoPoint::NotFinalized)
         } else {
             self.blocked.iter().flatten().next().map(|it| match it {
                 Blocked::Denied => NoPoint::Unreadable,
@@ -494,8 +492,7 @@ impl<'a> Cycle<'a> {
 
     fn update_outputs(&mut self) {
         let (view, now) = (&self.view, Instant::now());
-        // Without the new format, the end of a failover is not known after it.
-        let waits = !view.active.is_empty() && view.image.allows_format(MIRROR_PARTITION_FORMAT);
+        let waits = !view.active.is_empty();
         self.offsets.outputs.retain(|name, (id, until)| {
             let is_member = view
                 .image

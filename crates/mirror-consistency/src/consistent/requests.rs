@@ -203,11 +203,9 @@ impl ConsistentPoints {
         let broker = &self.sync.broker;
         let config = broker.config(&request.mirror_name);
         let requested = Some(request.offset_gap).filter(|gap| *gap != -1);
-        let image = broker.image();
-        let is_decided =
-            requested.is_some() || config.is_set(OFFSET_GAP) || config.offset_gap(&image).is_none();
+        let is_decided = requested.is_some() || config.is_set(OFFSET_GAP);
         Ok(Question {
-            offset_gap: is_decided.then_some(offset_gap(&image, &config, requested)?),
+            offset_gap: is_decided.then_some(offset_gap(&config, requested)?),
             is_unasked: request.is_unasked,
             ..Question::new(action, topics)
         })

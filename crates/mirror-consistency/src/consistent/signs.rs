@@ -10,11 +10,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tarn_metadata::{Image, TopicImage};
-use tarn_mirror_model::config::MirrorConfig;
+use tarn_metadata::TopicImage;
 use tarn_mirror_model::config::applications::is_connect_offsets;
 use tarn_mirror_model::config::patterns::Patterns;
-use tarn_mirror_model::config::policy::POLICY_FORMAT;
 use tarn_types::NodeId;
 use tarn_wire::Str;
 use tarn_wire::messages::ReadMirrorBoundsRequest;
@@ -24,12 +22,6 @@ use crate::offsets::{GroupSync, bounds};
 
 /// How long a failover waits for a broker that has the only in-sync replica of a partition.
 const SILENT_BROKER_WAIT: Duration = Duration::from_secs(2);
-
-/// Whether a failover that nobody has asked to be consistent is so. To disable the tracking accepts
-/// torn transactions, and a cluster below the format could not set the config to false.
-fn is_consistent_by_default(image: &Image, config: &MirrorConfig) -> bool {
-    config.tracks_transactions() && image.allows_format(POLICY_FORMAT)
-}
 
 /// Whether the copy has anything for a point to protect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +39,8 @@ pub(super) enum Sign {
 /// Looks for a sign in the copy.
 pub(super) async fn find(sync: &GroupSync, mirror: &Str, is_unasked: bool) -> Sign {
     let (image, config) = (sync.broker.image(), sync.broker.config(mirror));
-    if is_unasked && !is_consistent_by_default(&image, &config) {
+    // To disable the tracking accepts torn transactions.
+    if is_unasked && !config.tracks_transactions() {
         return Sign::Irrelevant;
     }
     let topics = bounds::copied_topics(&image, mirror);

@@ -21,9 +21,6 @@ pub enum NoPoint {
     /// It is disabled for the mirror.
     #[error("mirror.transactions.tracking.enable is false")]
     Disabled,
-    /// The cluster has an older format.
-    #[error("the upgrade of this cluster is not finalized")]
-    NotFinalized,
     /// The mirror lacks permissions at the source, or the source hides the topics.
     #[error(
         "the mirror cannot read __transaction_state and __consumer_offsets at the source; it \

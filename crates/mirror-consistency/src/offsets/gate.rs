@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_metadata::{DesiredState, Image, MIRROR_PARTITION_FORMAT};
+use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::output_rules::OutputRules;
 use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_wire::Str;
@@ -35,8 +35,7 @@ impl Gate {
         source: SourceGroups,
         deadline: Instant,
     ) -> Result<Gate, String> {
-        let has_ends = image.allows_format(MIRROR_PARTITION_FORMAT);
-        let topics = round.topics(image, |it| has_ends || !it.stopped);
+        let topics = round.topics(image, |_| true);
         let mut gate = Gate::closed(round, image, &topics, source, deadline).await?;
         gate.read_copies(round, &topics, bounds::stable_offset, deadline)
             .await;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use tarn_controller::plan::plan_deletion;
 use tarn_metadata::failback::FailbackState;
-use tarn_metadata::{DesiredState, Image, Membership, Record, WAY_BACK_FORMAT};
+use tarn_metadata::{DesiredState, Image, Membership, Record};
 use tarn_mirror_model::accepted::{Acceptance, Acceptances, AcceptedKind};
 use tarn_types::TimeMs;
 use tarn_wire::{Str, Uuid};
@@ -53,16 +53,10 @@ pub fn has_unfinished_undo(image: &Image, topic: &str) -> bool {
     member.is_some_and(|member| undo::is_unfinished(image, &member.mirror, topic))
 }
 
-/// Fails unless the mirror exists, and its cluster can store an acceptance.
+/// Fails unless the mirror exists.
 pub fn check_mirror(image: &Image, mirror: &str) -> Result<(), MirrorError> {
     if !members::mirror_exists(image, mirror) {
         return Err(MirrorError::UnknownMirror(mirror.to_owned()));
-    }
-    if !image.allows_format(WAY_BACK_FORMAT) {
-        return Err(MirrorError::InvalidRequest(format!(
-            "Accepting a deletion needs tarn.format.version {WAY_BACK_FORMAT}. Finalize the \
-             upgrade with tarn features upgrade"
-        )));
     }
     Ok(())
 }

@@ -97,23 +97,13 @@ impl ChangeTopics {
 }
 
 /// The offset gap of an operator's failover: the `requested` one, or the mirror's default.
-pub fn offset_gap(
-    image: &Image,
-    config: &MirrorConfig,
-    requested: Option<i32>,
-) -> Result<i32, MirrorError> {
-    let invalid = |text: String| Err(MirrorError::InvalidRequest(text));
-    match (requested, config.offset_gap(image)) {
-        (None, default) => Ok(default.unwrap_or(0)),
-        (Some(1..), None) => invalid(
-            "an offset gap needs a finalized upgrade; run tarn features upgrade, or fail over \
-             without one"
-                .into(),
-        ),
-        (Some(gap @ 0..=OFFSET_GAP_MAX), _) => Ok(gap),
-        _ => invalid(format!(
+pub fn offset_gap(config: &MirrorConfig, requested: Option<i32>) -> Result<i32, MirrorError> {
+    match requested {
+        None => Ok(config.offset_gap()),
+        Some(gap @ 0..=OFFSET_GAP_MAX) => Ok(gap),
+        Some(_) => Err(MirrorError::InvalidRequest(format!(
             "the offset gap must be between 0 and {OFFSET_GAP_MAX}"
-        )),
+        ))),
     }
 }
 

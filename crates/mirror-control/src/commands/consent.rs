@@ -13,7 +13,7 @@ use std::ops::{Bound, Range};
 
 use tarn_log::EpochEntry;
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
-use tarn_metadata::{DesiredState, Image, Record, WAY_BACK_FORMAT};
+use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::failback::ConsentChange;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_types::LeaderEpoch;
@@ -104,11 +104,6 @@ pub struct ConsentStep {
 impl ConsentStep {
     /// The records of all topics, or [`MirrorError::InvalidStates`] if the run is fenced for any.
     pub fn decide(&self, image: &Image) -> Result<Vec<Record>, MirrorError> {
-        if !image.allows_format(WAY_BACK_FORMAT) {
-            return Err(MirrorError::InvalidRequest(format!(
-                "a consent for single topics needs tarn.format.version {WAY_BACK_FORMAT}"
-            )));
-        }
         let mut records = Vec::new();
         for topic in &self.topics {
             let member = image.membership(topic);

@@ -5,13 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use tarn_metadata::config::{ConfigType, split_list};
-use tarn_metadata::{DesiredState, Image, Record, WAY_BACK_FORMAT};
+use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::accepted::ACCEPT_AFTER;
 use tarn_mirror_model::config::acl_rules::ACL_SYNC;
-use tarn_mirror_model::config::policy::{self, POLICY_FORMAT};
 use tarn_mirror_model::config::start::{self, LATEST_SET_AT, START_POSITION, StartPosition};
 use tarn_mirror_model::config::{self, BOOTSTRAP_SERVERS, MirrorConfig, SOURCE_CLUSTER_ID};
-use tarn_mirror_model::verify::BUDGET_PERCENT;
 use tarn_wire::messages::{ConfigRecord, FeatureLevelRecord};
 use tarn_wire::{ProtocolRevision, Str};
 
@@ -87,9 +85,6 @@ pub fn check_create(image: &Image, request: &CreateMirror) -> Result<MirrorConfi
         .filter(|(key, _)| !config::unknown::is_client_setting(key));
     config::validate_all(configs.clone())?;
     let definition = MirrorConfig::new(configs);
-    for (key, _) in definition.iter() {
-        check_format(image, key)?;
-    }
     check_acceptance(&definition)?;
     if definition.get(BOOTSTRAP_SERVERS).is_none() {
         return Err(MirrorError::InvalidRequest(format!(
@@ -142,14 +137,12 @@ pub fn create_mirror(image: &Image, request: &CreateMirror) -> Result<Vec<Record
             .iter()
             .map(|(key, value)| config_record(&request.name, key, Some(value))),
     );
-    if image.allows_format(3) {
-        let key = tarn_replica::COMPACTS_BY_DEFAULT;
-        records.push(config_record(&request.name, key, Some("true")));
-    }
-    if image.allows_format(tarn_metadata::TIMELINE_FORMAT) {
-        let time = request.now_ms.to_string();
-        records.push(config_record(&request.name, CREATED, Some(&time)));
-    }
+    let (compacts, time) = (
+        tarn_replica::COMPACTS_BY_DEFAULT,
+        request.now_ms.to_string(),
+    );
+    records.push(config_record(&request.name, compacts, Some("true")));
+    records.push(config_record(&request.name, CREATED, Some(&time)));
     if let Some(creator) = request.creator {
         records.push(config_record(
             &request.name,
@@ -235,7 +228,6 @@ pub fn alter_mirror(
         };
         if let Some(value) = &value {
             config::validate(key, value)?;
-            check_format(image, def.name)?;
         }
         check_immutable(&before, def.name, value.as_deref())?;
         // A tool that sets all of its configs again must not move the position.
@@ -292,20 +284,6 @@ fn check_acceptance(config: &MirrorConfig) -> Result<(), MirrorError> {
     if config.number(ACCEPT_AFTER) > 0 && config.archive_retention_ms() == 0 {
         return Err(MirrorError::InvalidConfig(format!(
             "{ACCEPT_AFTER} needs an archive, but mirror.archive.retention.ms is 0"
-        )));
-    }
-    Ok(())
-}
-
-fn check_format(image: &Image, key: &str) -> Result<(), MirrorError> {
-    if [ACCEPT_AFTER, BUDGET_PERCENT].contains(&key) && !image.allows_format(WAY_BACK_FORMAT) {
-        return Err(MirrorError::InvalidConfig(format!(
-            "{key} needs tarn.format.version {WAY_BACK_FORMAT}. Finalize the upgrade first"
-        )));
-    }
-    if policy::KEYS.contains(&key) && !image.allows_format(POLICY_FORMAT) {
-        return Err(MirrorError::InvalidConfig(format!(
-            "{key} needs tarn.format.version {POLICY_FORMAT}. Finalize the upgrade first"
         )));
     }
     Ok(())

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tarn_controller::plan::{low_producer_ids_end, plan_deletion};
 use tarn_log::PartitionLog;
 use tarn_metadata::{
-    DesiredState, Failover, Image, MirrorPartitionImage, OffsetGap, PARTIAL_FAILURE_FORMAT,
-    PartitionImage, Record, TopicImage, check_topic_name,
+    DesiredState, Failover, Image, MirrorPartitionImage, OffsetGap, PartitionImage, Record,
+    TopicImage, check_topic_name,
 };
 use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 use tarn_mirror_model::drill::copy_id;
@@ -89,18 +89,16 @@ pub fn marker_epoch(last_epoch: i32) -> Result<LeaderEpoch, MirrorError> {
 }
 
 /// Whether a copy must end with a producer reset. A producer of this cluster starts at sequence 0
-/// in the new topic, so state from the original could make its first batch a duplicate. Below
-/// format level 5, a replica of an earlier release always appends the reset.
+/// in the new topic, so state from the original could make its first batch a duplicate.
 pub fn needs_reset(image: &Image, copy: &PartitionLog) -> bool {
     let next = image.producer_ids().next;
     let low = 0..low_producer_ids_end(image);
     let issued = next.saturating_sub(ISSUED_IDS_MAX)..next;
     let may_be_local = |id| low.contains(&id) || issued.contains(&id);
     let producers = copy.active_producers();
-    !image.allows_format(PARTIAL_FAILURE_FORMAT)
-        || producers
-            .iter()
-            .any(|producer| may_be_local(producer.producer_id))
+    producers
+        .iter()
+        .any(|producer| may_be_local(producer.producer_id))
 }
 
 /// Records the offset gap of a drill partition as a failover does. If the snapshot has skipped
@@ -208,10 +206,8 @@ pub fn create(
         // Before the topic, so that its logs are never seen without their remote parts.
         records.extend(tiers.into_iter().map(Record::from));
         records.extend(copy.create(image, planner, creator)?);
-        if image.allows_format(PARTIAL_FAILURE_FORMAT) {
-            let created = snapshots.range(0..original.partition_count());
-            records.extend(created.filter_map(|(_, it)| gap_record(id, it, offset_gap)));
-        }
+        let created = snapshots.range(0..original.partition_count());
+        records.extend(created.filter_map(|(_, it)| gap_record(id, it, offset_gap)));
         let value = format!(
             "{id};{};{};{}",
             request.drill_id, request.time_ms, request.prefix

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
-use tarn_metadata::{DesiredState, Image, PARTIAL_FAILURE_FORMAT, Record, WAY_BACK_FORMAT};
+use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_types::topics::is_internal;
 use tarn_wire::{Str, Uuid};
@@ -59,14 +59,8 @@ impl FailbackStep {
             }
             let stored = FailbackState::of(image, &self.mirror, topic);
             let mut next = self.next_state(topic, stored)?;
-            // An earlier format has no room for a claim, and the next run must know of this one.
-            if !image.allows_format(PARTIAL_FAILURE_FORMAT) && next.claimed_phase.take().is_some() {
-                next.phase = next.phase.max(FailbackPhase::Begun);
-            }
-            if self.may_alter && image.allows_format(PARTIAL_FAILURE_FORMAT) {
+            if self.may_alter {
                 self.note_for_advice(&mut next);
-            }
-            if self.may_alter && image.allows_format(WAY_BACK_FORMAT) {
                 self.note_progress(&mut next);
             }
             if next.phase != stored.phase {
@@ -173,7 +167,7 @@ impl FailbackStep {
 #[cfg(test)]
 mod tests {
     use FailbackAction::{Begin, Confirm, Copy, Finish, Release};
-    use tarn_wire::messages::{FeatureLevelRecord, TopicRecord};
+    use tarn_wire::messages::TopicRecord;
 
     use super::super::definition::config_record;
     use super::*;
@@ -255,30 +249,22 @@ mod tests {
     #[test]
     fn a_reader_can_run_a_failback_but_not_declare_it_finished() {
         use FailbackPhase::{Begun, Finished, NotBegun};
-        for (level, phase, run_phase) in [(4, Begun, Begun), (5, NotBegun, Finished)] {
-            let mut cluster = Cluster::failed_over();
-            cluster.apply(&[Record::FeatureLevel(FeatureLevelRecord {
-                name: "tarn.format.version".into(),
-                feature_level: level,
-                ..Default::default()
-            })]);
-            assert!(cluster.accepts(0, Release));
-            for action in [Begin, Copy, Confirm, Finish] {
-                assert!(cluster.accepts(READER, action));
-                assert_eq!(cluster.state().phase, phase);
-                assert!(cluster.state().is_released);
-            }
-            assert_eq!(cluster.state().run_phase(), run_phase);
-            let marks = |state: FailbackState| (state.options, state.differences);
-            assert_eq!(marks(cluster.state()), (0, 0));
-            assert!(cluster.accepts(1, Begin));
-            assert_eq!(cluster.state().phase, Begun);
-            assert!(cluster.accepts(1, Finish));
-            let stored = if level == 4 { (0, 0) } else { (3, 1) };
-            assert_eq!(marks(cluster.state()), stored);
-            assert!(cluster.accepts(READER, Begin) && cluster.accepts(READER, Copy));
-            assert_eq!(cluster.state().phase, Finished);
+        let mut cluster = Cluster::failed_over();
+        assert!(cluster.accepts(0, Release));
+        for action in [Begin, Copy, Confirm, Finish] {
+            assert!(cluster.accepts(READER, action));
+            assert_eq!(cluster.state().phase, NotBegun);
+            assert!(cluster.state().is_released);
         }
+        assert_eq!(cluster.state().run_phase(), Finished);
+        let marks = |state: FailbackState| (state.options, state.differences);
+        assert_eq!(marks(cluster.state()), (0, 0));
+        assert!(cluster.accepts(1, Begin));
+        assert_eq!(cluster.state().phase, Begun);
+        assert!(cluster.accepts(1, Finish));
+        assert_eq!(marks(cluster.state()), (3, 1));
+        assert!(cluster.accepts(READER, Begin) && cluster.accepts(READER, Copy));
+        assert_eq!(cluster.state().phase, Finished);
     }
 
     #[test]
@@ -292,21 +278,14 @@ mod tests {
                 state.rejected_options,
             )
         };
-        for (level, expected) in [(5, (false, 0, 0)), (6, (true, 5, 3))] {
-            let mut cluster = Cluster::failed_over();
-            cluster.apply(&[Record::FeatureLevel(FeatureLevelRecord {
-                name: "tarn.format.version".into(),
-                feature_level: level,
-                ..Default::default()
-            })]);
-            assert!(cluster.accepts(READER, Rejected));
-            assert_eq!(cluster.state(), FailbackState::default());
-            assert!(cluster.accepts(1, Begin) && !cluster.accepts(2, CaughtUp));
-            assert!(cluster.accepts(1, CaughtUp) && cluster.accepts(0, Rejected));
-            assert_eq!(noted(&cluster), expected);
-            assert!(cluster.accepts(1, Confirm) && cluster.accepts(2, Begin));
-            assert_eq!(noted(&cluster), (false, 0, 0));
-        }
+        let mut cluster = Cluster::failed_over();
+        assert!(cluster.accepts(READER, Rejected));
+        assert_eq!(cluster.state(), FailbackState::default());
+        assert!(cluster.accepts(1, Begin) && !cluster.accepts(2, CaughtUp));
+        assert!(cluster.accepts(1, CaughtUp) && cluster.accepts(0, Rejected));
+        assert_eq!(noted(&cluster), (true, 5, 3));
+        assert!(cluster.accepts(1, Confirm) && cluster.accepts(2, Begin));
+        assert_eq!(noted(&cluster), (false, 0, 0));
     }
 
     #[test]

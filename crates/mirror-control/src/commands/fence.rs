@@ -5,12 +5,12 @@
 //! The controller commits `Setting` before each request to the source. So whatever withdraws the
 //! fence either prevents that request, or knows that there may be something to lift.
 //!
-//! From format 6, the stored value also has the fence's [`Denial`], as in `kept;own`.
+//! The stored value also has the fence's [`Denial`], as in `kept;own`.
 
 use std::collections::BTreeSet;
 
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
-use tarn_metadata::{DesiredState, Image, PARTIAL_FAILURE_FORMAT, Record, WAY_BACK_FORMAT};
+use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::config::SOURCE_CLUSTER_ID;
 use tarn_mirror_model::promotion::fence::{Denial, denies_all_writes};
 use tarn_wire::Str;
@@ -40,8 +40,6 @@ pub enum Fence {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe them")]
 pub enum NoFence {
-    #[error("it needs tarn.format.version 5; finalize the upgrade")]
-    NotFinalized,
     #[error("the topic has not failed over")]
     NotFailedOver,
     #[error("the source's cluster id is unknown")]
@@ -60,7 +58,7 @@ pub enum NoFence {
     NoAcl,
 }
 
-/// The stored values. All but the first three need format 5. A state without one is not stored.
+/// The stored values.   A state without one is not stored.
 const NAMES: [(Fence, &str); 12] = [
     (Fence::Held, "held"),
     (Fence::Kept, "kept"),
@@ -157,7 +155,7 @@ pub(super) fn fence_record(
     record(mirror, topic, fence, denial)
 }
 
-/// What the mirror last knew about the denial of a topic's fence. Always `None` below format 6.
+/// What the mirror last knew about the denial of a topic's fence.
 pub fn stored_denial(image: &Image, mirror: &str, topic: &str) -> Option<Denial> {
     let (_, stored_name) = stored_value(image, mirror, topic)?.split_once(';')?;
     DENIAL_NAMES
@@ -172,9 +170,6 @@ pub(crate) fn denial_records(
     fence: Fence,
     denials: &[(Str, Option<Denial>)],
 ) -> Vec<Record> {
-    if !image.allows_format(WAY_BACK_FORMAT) {
-        return Vec::new();
-    }
     let mut records = Vec::new();
     for (topic, denial) in denials {
         let is_current = Fence::of(image, mirror, topic) == Some(fence);
@@ -187,10 +182,7 @@ pub(crate) fn denial_records(
 
 /// Whether a failover's fence denies writes at the source, as far as the metadata shows.
 pub fn is_in_force(image: &Image, mirror: &str, topic: &str) -> bool {
-    let exists = match stored_denial(image, mirror, topic) {
-        Some(denial) => denial != Denial::Vanished,
-        None => !image.allows_format(WAY_BACK_FORMAT),
-    };
+    let exists = stored_denial(image, mirror, topic).is_some_and(|it| it != Denial::Vanished);
     exists && Fence::of(image, mirror, topic) == Some(Fence::Kept)
 }
 
@@ -236,9 +228,7 @@ pub fn source_cluster_id<'a>(image: &'a Image, mirror: &str) -> Option<&'a Str> 
 
 /// What would prevent a late fence once the topic has failed over.
 pub fn preview(image: &Image, mirror: &str, topic: &Str) -> Result<(), NoFence> {
-    if !image.allows_format(PARTIAL_FAILURE_FORMAT) {
-        Err(NoFence::NotFinalized)
-    } else if source_cluster_id(image, mirror).is_none() {
+    if source_cluster_id(image, mirror).is_none() {
         Err(NoFence::UnknownSource)
     } else if FailbackState::of(image, mirror, topic).phase != FailbackPhase::NotBegun {
         Err(NoFence::Failback)

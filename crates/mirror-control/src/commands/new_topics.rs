@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
-use tarn_metadata::{DesiredState, Image, Record, TopicImage, WAY_BACK_FORMAT};
+use tarn_metadata::{DesiredState, Image, Record, TopicImage};
 use tarn_types::topics::is_internal;
 use tarn_wire::{Str, Uuid};
 
@@ -132,7 +132,7 @@ pub fn list<'a>(image: &'a Image, mirror: &str) -> Vec<&'a TopicImage> {
 /// The record of a failover. The new topics of an earlier outage stay new.
 pub(super) fn begin_outage(image: &Image, mirror: &str) -> Option<Record> {
     let has_begun = matches!(current_listing(image, mirror), Some(Listing::AllExcept(_)));
-    if has_begun || !image.allows_format(WAY_BACK_FORMAT) {
+    if has_begun {
         return None;
     }
     let local = local_topics(image);
@@ -176,7 +176,7 @@ pub(super) fn exempt(image: &Image, topic_id: Uuid) -> Vec<Record> {
 
 #[cfg(test)]
 mod tests {
-    use tarn_wire::messages::{FeatureLevelRecord, TopicRecord};
+    use tarn_wire::messages::TopicRecord;
 
     use self::Step::{Add, Create, FailBack, FailOver, Release, Restore};
     use super::super::{Change, ChangeTopics, change_topics, members, rejoin};
@@ -238,14 +238,9 @@ mod tests {
     }
 
     /// The mirror has `a` and `b`, of which `a` has failed over. `earlier` is in no mirror.
-    fn new_topics_after(format: i16, steps: &[Step]) -> String {
-        let level = Record::FeatureLevel(FeatureLevelRecord {
-            name: "tarn.format.version".into(),
-            feature_level: format,
-            ..Default::default()
-        });
+    fn new_topics_after(steps: &[Step]) -> String {
         let mirror = config_record("m", "bootstrap.servers", Some("a:1"));
-        let mut image = apply(&Image::default(), &[level, mirror]);
+        let mut image = apply(&Image::default(), &[mirror]);
         let setup = [
             Create("a"),
             Create("b"),
@@ -278,8 +273,7 @@ mod tests {
             (&[Create("x"), Add("a"), Create("y"), FailOver("a"), Create("z")], "x z"),
         ];
         for (steps, expected) in cases {
-            assert_eq!(new_topics_after(6, steps), expected, "{steps:?}");
-            assert_eq!(new_topics_after(5, steps), "", "{steps:?}");
+            assert_eq!(new_topics_after(steps), expected, "{steps:?}");
         }
     }
 }

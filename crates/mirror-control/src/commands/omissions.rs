@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
-use tarn_metadata::{DesiredState, Image, LOST_TOPIC_FORMAT, Record};
+use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE};
 use tarn_mirror_model::failback::Omission;
 use tarn_wire::Str;
@@ -62,8 +62,7 @@ pub(crate) fn note_loss(image: &Image, mirror: &str, topic: &str, is_lost: bool)
         ..FailbackState::default()
     };
     let is_news = is_mirrored && state != FailbackState::of(image, mirror, topic);
-    let can_store = image.allows_format(LOST_TOPIC_FORMAT);
-    (is_news && can_store).then(|| state.to_record(image, mirror, topic))
+    is_news.then(|| state.to_record(image, mirror, topic))
 }
 
 /// Whether the source has lost a topic that has not failed over.

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
-use tarn_metadata::{ConfigResource, DesiredState, Image, Record, ResourceType, STANDBY_FORMAT};
+use tarn_metadata::{ConfigResource, DesiredState, Image, Record, ResourceType};
 use tarn_wire::Str;
 use tarn_wire::messages::ConfigRecord;
 
@@ -44,8 +44,7 @@ impl Move {
             Move::Automatic => Some(AUTOMATIC.to_owned()),
             Move::Failback => Some(FAILBACK.to_owned()),
         };
-        let can_store = image.mirror(mirror).is_some() && image.allows_format(STANDBY_FORMAT);
-        (can_store && latest_move(image, mirror) != value.as_deref())
+        (image.mirror(mirror).is_some() && latest_move(image, mirror) != value.as_deref())
             .then(|| config_record(mirror, LATEST_MOVE, value.as_deref()))
     }
 }
@@ -80,8 +79,6 @@ pub fn has_taken_over(image: &Image, mirror: &str) -> bool {
 /// What a mirror means for its standby listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The format level does not allow storing an opening.
-    NotFinalized,
     /// There is no such mirror.
     UnknownMirror,
     /// No topic has failed over.
@@ -103,9 +100,6 @@ pub enum Stage {
 impl Stage {
     /// The stage of `mirror` in `image`.
     pub fn of(image: &Image, mirror: &str) -> Stage {
-        if !image.allows_format(STANDBY_FORMAT) {
-            return Stage::NotFinalized;
-        }
         if opened_for(image, mirror).next().is_some() {
             // A failback of all topics leaves the omitted ones out, and must close the listeners.
             let mut served = served_topics(image, mirror);

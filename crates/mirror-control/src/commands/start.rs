@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use tarn_metadata::{Image, Record, WAY_BACK_FORMAT};
+use tarn_metadata::{Image, Record};
 use tarn_mirror_model::config::start::start_time_ms;
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_source::seam::StartLimit;
@@ -39,8 +39,7 @@ fn stored_for(image: &Image, mirror: &str) -> Option<i64> {
 
 /// Whether the stored ends do not belong to the mirror's current start position.
 pub fn is_outdated(image: &Image, mirror: &str) -> bool {
-    image.allows_format(WAY_BACK_FORMAT)
-        && stored_for(image, mirror) != start_time_ms(image, mirror)
+    stored_for(image, mirror) != start_time_ms(image, mirror)
 }
 
 /// Replaces the stored ends with `topics`, which were read for the position `time_ms`. Changes
@@ -81,9 +80,6 @@ pub(crate) fn store(
 
 /// How far the start position may move the start of a partition's log.
 pub(crate) fn limit(image: &Image, partition: &MirrorPartition) -> StartLimit {
-    if !image.allows_format(WAY_BACK_FORMAT) {
-        return StartLimit::Unlimited;
-    }
     if is_outdated(image, &partition.mirror) {
         return StartLimit::Pending;
     }
@@ -109,7 +105,6 @@ fn end_in(value: &str, source_id: Uuid, partition: i32) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use tarn_mirror_model::config::start::{LATEST_SET_AT, START_POSITION};
-    use tarn_wire::messages::FeatureLevelRecord;
 
     use super::*;
 
@@ -117,15 +112,10 @@ mod tests {
         image.apply(records, image.offset() + 10, 1).unwrap().0
     }
 
-    fn with_latest(image: &Image, level: i16, time_ms: &str) -> Image {
-        let format = Record::FeatureLevel(FeatureLevelRecord {
-            name: Str::from(tarn_metadata::FORMAT_VERSION),
-            feature_level: level,
-            ..Default::default()
-        });
+    fn with_latest(image: &Image, time_ms: &str) -> Image {
         let position = config_record("m", START_POSITION, Some("latest"));
         let time = config_record("m", LATEST_SET_AT, Some(time_ms));
-        apply(image, &[format, position, time])
+        apply(image, &[position, time])
     }
 
     fn ends(name: &str, offsets: &[i64]) -> [TopicEnds; 1] {
@@ -148,11 +138,7 @@ mod tests {
 
     #[test]
     fn only_the_first_ends_of_the_current_position_limit_a_start() {
-        let earlier = with_latest(&Image::default(), WAY_BACK_FORMAT - 1, "1");
-        assert_eq!(limit_of(&earlier, "t", 0), StartLimit::Unlimited);
-        assert!(store(&earlier, "m", Some(1), &ends("t", &[5])).is_empty());
-
-        let image = with_latest(&earlier, WAY_BACK_FORMAT, "1");
+        let image = with_latest(&Image::default(), "1");
         assert_eq!(limit_of(&image, "t", 0), StartLimit::Pending);
         let image = apply(&image, &store(&image, "m", Some(1), &ends("t", &[5, 7])));
         assert!(store(&image, "m", Some(1), &ends("t", &[9, 9])).is_empty());
@@ -160,7 +146,7 @@ mod tests {
             assert_eq!(limit_of(&image, topic, partition), StartLimit::Offset(end));
         }
 
-        let image = with_latest(&image, WAY_BACK_FORMAT, "2");
+        let image = with_latest(&image, "2");
         assert_eq!(limit_of(&image, "t", 0), StartLimit::Pending);
         assert!(store(&image, "m", Some(1), &ends("t", &[9])).is_empty());
         let image = apply(&image, &store(&image, "m", Some(2), &ends("later", &[3])));

@@ -1,15 +1,14 @@
 //! Which topics of a mirror have an unfinished undo (docs/restore.md). Pure.
 //!
 //! The evidence is in the metadata, so it survives restarts, pauses and failovers. A hidden key of
-//! the mirror marks the undo from before its first change to the target. Below the format level of
-//! that key, and for a tool of an earlier release, the staging topic or a paused compaction shows
-//! the undo.
+//! the mirror marks the undo from before its first change to the target. If an earlier release has
+//! begun the undo without that key, the staging topic or a paused compaction shows it.
 //!
 //! Guards A-13.
 
 use std::collections::BTreeSet;
 
-use tarn_metadata::{Image, Record, ResourceType, WAY_BACK_FORMAT};
+use tarn_metadata::{Image, Record, ResourceType};
 use tarn_mirror_model::archive::{PAUSED_COMPACTION_LAGS_MS, UNDO_TOPIC_PREFIX};
 use tarn_mirror_model::compaction_pause::{self, MIN_LAG, SIZE_LIMIT};
 use tarn_mirror_model::notice::{Cause, Notice};
@@ -143,9 +142,6 @@ pub fn begin(
         return Err(MirrorError::UnknownMirror(mirror.to_owned()));
     }
     let mut records = Vec::new();
-    if !image.allows_format(WAY_BACK_FORMAT) {
-        return Ok(records);
-    }
     let value = now_ms.to_string();
     for topic in topics {
         let has_begun = mark(image, mirror, topic).is_some_and(|text| !text.starts_with(KEPT));
@@ -169,8 +165,7 @@ pub fn end(image: &Image, mirror: &str, topics: &[Str], kept_id: Uuid) -> Vec<Re
         if staging_id.is_some_and(|id| id != kept_id) {
             continue;
         }
-        let kept = staging_id.filter(|_| image.allows_format(WAY_BACK_FORMAT));
-        let value = kept.map(kept_value);
+        let value = staging_id.map(kept_value);
         if mark(image, mirror, topic) != value.as_deref() {
             records.push(config_record(mirror, &key(topic), value.as_deref()));
         }
@@ -206,7 +201,7 @@ fn resume_copy(image: &Image, topic: &Str) -> Vec<Record> {
 #[cfg(test)]
 mod tests {
     use tarn_metadata::DesiredState;
-    use tarn_wire::messages::{FeatureLevelRecord, RemoveTopicRecord, TopicRecord};
+    use tarn_wire::messages::{RemoveTopicRecord, TopicRecord};
 
     use super::*;
 
@@ -218,12 +213,7 @@ mod tests {
 
     impl Cluster {
         /// The topic `t` is in the mirror, and has a staging topic.
-        fn staged(level: i16, desired: DesiredState) -> Cluster {
-            let format = FeatureLevelRecord {
-                name: "tarn.format.version".into(),
-                feature_level: level,
-                ..Default::default()
-            };
+        fn staged(desired: DesiredState) -> Cluster {
             let topic = |name: &str, topic_id| TopicRecord {
                 name: name.into(),
                 topic_id,
@@ -231,7 +221,6 @@ mod tests {
             };
             let mut cluster = Cluster(Image::default());
             cluster.apply(&[
-                Record::FeatureLevel(format),
                 config_record("m", "bootstrap.servers", Some("a:1")),
                 topic("t", TOPIC_ID).into(),
                 topic("tarn-undo.t", STAGING_ID).into(),
@@ -288,7 +277,7 @@ mod tests {
             DesiredState::Paused,
             DesiredState::Stopped,
         ] {
-            let mut cluster = Cluster::staged(WAY_BACK_FORMAT, desired);
+            let mut cluster = Cluster::staged(desired);
             assert_eq!(cluster.causes(), UNFINISHED);
             cluster.begin();
             cluster.end(Uuid::ZERO);
@@ -307,7 +296,7 @@ mod tests {
 
     #[test]
     fn an_undo_holds_its_topic_from_its_beginning_until_the_copy_is_gone() {
-        let mut cluster = Cluster::staged(WAY_BACK_FORMAT, DesiredState::Mirroring);
+        let mut cluster = Cluster::staged(DesiredState::Mirroring);
         let waiting = policy::mark(&cluster.0, "m", TOPIC_ID, Some(policy::Mark::Waiting(1)));
         cluster.apply(waiting.as_slice());
         cluster.begin();
@@ -321,9 +310,8 @@ mod tests {
     }
 
     #[test]
-    fn a_copied_pause_shows_an_undo_at_any_level_and_ends_with_it() {
-        let mut cluster = Cluster::staged(WAY_BACK_FORMAT - 1, DesiredState::Stopped);
-        cluster.begin();
+    fn a_copied_pause_shows_an_unmarked_undo_and_ends_with_it() {
+        let mut cluster = Cluster::staged(DesiredState::Stopped);
         assert_eq!(mark(&cluster.0, "m", "t"), None);
         assert!(policy::marks(&cluster.0, "m").is_empty());
         cluster.pause(60_000);
@@ -338,7 +326,7 @@ mod tests {
 
     #[test]
     fn a_staging_topic_that_is_kept_is_no_problem_until_its_undo_continues() {
-        let mut cluster = Cluster::staged(WAY_BACK_FORMAT, DesiredState::Mirroring);
+        let mut cluster = Cluster::staged(DesiredState::Mirroring);
         cluster.begin();
         cluster.end(STAGING_ID);
         assert_eq!(cluster.causes(), [Cause::UndoCopy]);

@@ -49,10 +49,6 @@ impl Truncations {
         }
         let work = move |cuts: &KeptCuts, rights: &Rights| Ok(list(cuts, rights, &request));
         let mut response = on_disk(self, caller, work).await?;
-        let tracks_exports = self.tracks_exports();
-        for cut in &mut response.cuts {
-            cut.needs_export &= tracks_exports;
-        }
         let image = self.broker.image();
         response.broker_ids = image.brokers().keys().map(|id| id.0).collect();
         Ok(response)
@@ -185,10 +181,6 @@ impl Truncations {
     ) -> Result<(), MirrorError> {
         if !request.cut_ids.is_empty() {
             let text = "a request cannot both delete truncations and mark exported ones";
-            return Err(MirrorError::InvalidRequest(text.into()));
-        }
-        if !self.tracks_exports() {
-            let text = "marking an export needs a finalized upgrade";
             return Err(MirrorError::InvalidRequest(text.into()));
         }
         let ids = request.exported_ids.clone();

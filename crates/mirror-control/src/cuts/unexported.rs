@@ -1,7 +1,7 @@
 //! Reports the files that may be the last copy of their records, until somebody exports them. They
 //! have salvaged records, or records that a failback has truncated and that Kafka may lack.
 //!
-//! From format level 6, the empty file `ID.cut.exported` marks the export of `ID.cut`. The files
+//! The empty file `ID.cut.exported` marks the export of `ID.cut`. The files
 //! are the truth. Memory has a copy, so that a notice never waits for a disk.
 //!
 //! Guards M-47.
@@ -12,7 +12,6 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
-use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::remedy::Command;
 use tarn_mirror_model::words::subject;
@@ -105,11 +104,6 @@ impl Unexported {
 }
 
 impl Truncations {
-    /// Below format level 6, an export could not end the notice, so there is none.
-    pub(super) fn tracks_exports(&self) -> bool {
-        self.broker.image().allows_format(WAY_BACK_FORMAT)
-    }
-
     /// Reports the salvaged and the late records of a mirror that this broker has, and that nobody
     /// has exported.
     pub fn export_notices(&self, mirror: &str) -> Vec<Notice> {
@@ -121,7 +115,7 @@ impl Truncations {
             (Cause::LateRecords, "truncated record", truncated),
         ] {
             let records = self.kept.unexported.records_of(mirror, cause);
-            if records > 0 && self.tracks_exports() {
+            if records > 0 {
                 let text = format!(
                     "{} not been exported, and no other broker has a replica: {export}",
                     subject(records, noun, ["has", "have"])

@@ -73,7 +73,7 @@ impl LifeCycle {
                 .map_err(|(CutError::NotNow(why) | CutError::Failed(why))| why)?;
         }
         if partition.assignment().replicas.len() > 1 {
-            replicas::cut(partition, &image, false).await?;
+            replicas::cut(partition, &image).await?;
             stale_replicas::record(&self.broker, partition).await?;
         }
         if first.is_some() {

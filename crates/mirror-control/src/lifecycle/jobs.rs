@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_metadata::{Image, MIRROR_PARTITION_FORMAT};
+use tarn_metadata::Image;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_mirror_model::config::start::start_time_ms;
 use tarn_mirror_model::partition::{MirrorPartition, PrepareReason};
 use tarn_mirror_model::transition::{Event, PartitionRecord};
 use tarn_mirror_source::seam::{COMPARISONS_MAX, PersistIntent, PrepareOutcome, PrepareRequest};
-use tarn_types::{LeaderEpoch, TopicIdPartition};
+use tarn_types::TopicIdPartition;
 use tarn_wire::Str;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -306,7 +306,6 @@ impl LifeCycle {
         // A fetcher that was told to go on just before the divergence was reported must not run
         // beside the preparation.
         self.data.remove_partition(partition).await;
-        let newest = self.newest_epoch(&request);
         let outcome = self.data.prepare(request, intent).await;
         // Others have their turn while this one waits for its replicas.
         drop(permit);
@@ -315,7 +314,7 @@ impl LifeCycle {
             let was_cut = truncated_to.is_some() || self.has_decided_cut(key);
             let delayed = |why| self.with_partition(partition, |it, at| it.delayed(why, at.ms));
             hooks.prepared(partition, was_cut, &delayed).await;
-            self.cut_replicas(partition, was_cut, newest).await;
+            self.cut_replicas(partition).await;
             if was_cut {
                 self.truncations.shorten_archive(key).await;
             }
@@ -351,23 +350,6 @@ impl LifeCycle {
         semaphore.acquire_many_owned(permits as u32).await.ok()
     }
 
-    /// Before a cut: the highest leader epoch that any replica can have in its log. One that is
-    /// away may have written under an epoch of this cluster that no other replica has seen.
-    fn newest_epoch(&self, request: &PrepareRequest) -> Option<LeaderEpoch> {
-        let key = request.assignment.partition.key();
-        let local = self
-            .broker
-            .replicas
-            .partition_by_id(&key.topic_id, key.partition)
-            .ok()?;
-        let (in_log, end) = (local.log().latest_epoch(), local.log().log_end_offset());
-        let is_whole = request.pending_truncation.is_none_or(|offset| offset < end);
-        match request.reason {
-            PrepareReason::Divergence if is_whole => in_log,
-            _ => in_log.max(Some(local.leader_epoch())),
-        }
-    }
-
     fn has_decided_cut(&self, key: TopicIdPartition) -> bool {
         let partitions = self.partitions.lock();
         let state = partitions.get(&key);
@@ -377,36 +359,19 @@ impl LifeCycle {
     /// The second phase of a preparation: resolves when the other replicas have cut what this one
     /// has cut. Describe says so while one of them has not.
     ///
-    /// An offline replica is recorded as stale and truncates when it returns. Until the upgrade to
-    /// format 3 is finalized it has only leader epochs to go by, so it is waited for unless the
-    /// source continues above the `newest` epoch that it can have.
-    async fn cut_replicas(
-        &self,
-        partition: &MirrorPartition,
-        was_cut: bool,
-        newest: Option<LeaderEpoch>,
-    ) {
-        let mut epochs_may_repeat = was_cut;
+    /// An offline replica is recorded as stale and truncates when it returns.
+    async fn cut_replicas(&self, partition: &MirrorPartition) {
         loop {
             let image = self.broker.replicas.image();
-            epochs_may_repeat &= !image.allows_format(MIRROR_PARTITION_FORMAT);
             let found = self
                 .broker
                 .replicas
                 .partition_by_id(&partition.topic_id, partition.partition);
             let done = match found {
-                Ok(found) => {
-                    let assigned = found.assignment();
-                    let is_one_away = assigned.isr.len() < assigned.replicas.len();
-                    if let Some(newest) = newest.filter(|_| epochs_may_repeat && is_one_away) {
-                        let is_above = self.data.continues_above(partition, newest);
-                        epochs_may_repeat = !is_above.await;
-                    }
-                    match replicas::cut(&found, &image, epochs_may_repeat).await {
-                        Ok(()) => super::stale_replicas::record(&self.broker, &found).await,
-                        waiting => waiting,
-                    }
-                }
+                Ok(found) => match replicas::cut(&found, &image).await {
+                    Ok(()) => super::stale_replicas::record(&self.broker, &found).await,
+                    waiting => waiting,
+                },
                 Err(error) => Err(error.to_string()),
             };
             let Err(reason) = done else { return };

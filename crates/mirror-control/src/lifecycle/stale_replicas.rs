@@ -4,7 +4,7 @@
 //! This also applies when the leader truncated nothing: an offline replica may have uncommitted
 //! records in a leader epoch that the source uses too.
 
-use tarn_metadata::{Image, MIRROR_PARTITION_FORMAT, Record};
+use tarn_metadata::{Image, Record};
 use tarn_replica::Partition;
 use tarn_types::{LeaderEpoch, NodeId, TopicIdPartition};
 
@@ -58,9 +58,6 @@ impl Unconfirmed {
                 "waiting for broker {id}, which is eligible to lead, to truncate to offset {}",
                 self.log_end
             )));
-        }
-        if !image.allows_format(MIRROR_PARTITION_FORMAT) {
-            return Ok(Vec::new());
         }
         let mut mirror = partition.mirror.clone();
         mirror.add_stale(&self.replicas, self.log_end);

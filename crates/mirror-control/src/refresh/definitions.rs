@@ -115,7 +115,6 @@ pub(super) async fn confirmed(
 
 #[cfg(test)]
 mod tests {
-    use tarn_metadata::{FORMAT_VERSION, WAY_BACK_FORMAT, feature_records};
     use tarn_mirror_source::seam::SourcePartition;
     use tarn_types::NodeId;
     use tarn_wire::messages::MirrorMembershipRecord;
@@ -145,16 +144,15 @@ mod tests {
     }
 
     fn mirrored() -> Image {
-        let mut records = feature_records(FORMAT_VERSION, WAY_BACK_FORMAT);
-        records.push(Record::MirrorMembership(MirrorMembershipRecord {
+        let membership = Record::MirrorMembership(MirrorMembershipRecord {
             topic_name: Str::from("t"),
             topic_id: Uuid([MIRRORED; 16]),
             source_topic_id: Uuid([MIRRORED; 16]),
             mirror_name: Some(Str::from("m")),
             desired_state: DesiredState::Mirroring.code(),
             ..Default::default()
-        }));
-        applied(&Image::default(), &records)
+        });
+        applied(&Image::default(), &[membership])
     }
 
     fn with_min_isr(value: &str) -> SourceEntries {

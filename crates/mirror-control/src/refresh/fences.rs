@@ -137,7 +137,7 @@ impl Refresher {
         let mut readings = Vec::new();
         for (topic, state) in checked {
             let stored = stored_denial(&image, mirror, &topic);
-            // Below format 6, only this broker's memory shows that the topic had a denial.
+            // Until a denial is stored, only this broker's memory shows that the topic had one.
             let remembered = seen_denial(seen, &topic, state).flatten();
             let if_missing = remembered.and(Some(Denial::Vanished));
             let denial = found.denial(&topic, stored).or(if_missing);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tarn_metadata::{Configs, GROUP_FORMAT, Image};
+use tarn_metadata::{Configs, Image};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::notice::Cause;
@@ -56,13 +56,10 @@ struct Compared {
     overridden: Tally,
 }
 
-fn compare(image: &Image, sync: &GroupConfigSync<'_>, source: SourceGroupConfigs) -> Compared {
+fn compare(sync: &GroupConfigSync<'_>, source: SourceGroupConfigs) -> Compared {
     let mut compared = Compared::default();
     for (group, configs) in source.groups {
         let configs = configs.and_then(|configs| match configs.is_empty() {
-            false if !image.allows_format(GROUP_FORMAT) => {
-                Err("the upgrade of this cluster is not finalized".to_owned())
-            }
             false if group.len() > ID_BYTES_MAX => {
                 Err(format!("the group id is longer than {ID_BYTES_MAX} bytes"))
             }
@@ -123,7 +120,7 @@ impl Refresher {
         }
         let (name, limits) = (mirror.clone(), defaults.clone());
         let compared = blocking(move || {
-            GroupConfigSync::new(&image, &name, &limits).map(|sync| compare(&image, &sync, read))
+            GroupConfigSync::new(&image, &name, &limits).map(|sync| compare(&sync, read))
         });
         let compared = compared.await.unwrap_or_default();
         for (item, text) in compared.rejected.texts() {

@@ -1,6 +1,6 @@
 //! The configs for applications that store their position outside a consumer group.
 
-use tarn_metadata::{APPLICATION_FORMAT, Image};
+use tarn_metadata::Image;
 
 use super::MirrorConfig;
 use super::patterns::Patterns;
@@ -81,11 +81,9 @@ impl MirrorConfig {
         !topics.is_empty() && Patterns::shared(&topics).unwrap_or_default().matches(topic)
     }
 
-    /// `mirror.failover.offset.gap`; `None` until the upgrade is finalized.
-    pub fn offset_gap(&self, image: &Image) -> Option<i32> {
-        let gap = self.number(OFFSET_GAP);
-        let gap = gap.clamp(0, OFFSET_GAP_MAX.into()) as i32;
-        image.allows_format(APPLICATION_FORMAT).then_some(gap)
+    /// `mirror.failover.offset.gap`.
+    pub fn offset_gap(&self) -> i32 {
+        self.number(OFFSET_GAP).clamp(0, OFFSET_GAP_MAX.into()) as i32
     }
 }
 

@@ -314,7 +314,7 @@ pub static KEYS: &[ConfigDef] = &[
     key("mirror.archive.retention.ms", Long, Some(text::MIRROR_ARCHIVE_RETENTION_MS), AtLeast(0),
         "How far back a restore or an undo can go. Records that deletion, retention, compaction or \
          truncation removes are kept for this time, unless disk space runs short or they are \
-         purged; 0 disables the archive. The default needs format level 5."),
+         purged; 0 disables the archive."),
     key("mirror.archive.point.interval.ms", Long, Some("60000"), Between(100, 60_000),
         "Interval between restore points."),
     key("mirror.archive.expected.deletions", List, Some(".*-repartition"), REGEXES,
@@ -344,7 +344,7 @@ pub static KEYS: &[ConfigDef] = &[
         "Fraction of the offsets that a round of continuous verification compares."),
     key("mirror.verify.budget.percent", Int, Some("-1"), ExactOrBetween(-1, 1, 100),
         "Bytes that a round of continuous verification reads, in percent of those mirrored since \
-         the last round; -1 disables the budget. Requires format level 6."),
+         the last round; -1 disables the budget."),
     key("mirror.check.interval.ms", Long, Some("300000"), ExactOrBetween(0, 1_000, 86_400_000),
         "Interval between the readiness checks that update the metrics; 0 disables them."),
     key("mirror.check.max.rpo.ms", Long, Some("60000"), AtLeast(0),

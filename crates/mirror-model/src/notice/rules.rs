@@ -411,7 +411,7 @@ causes! {
         attention: Attention::Problem,
         visibility: Visibility::Topic,
         summary: "Topics that are not compacted because their mirror predates format 3:",
-        advice: "Finalize the upgrade, and set mirror.local.compaction.",
+        advice: "Set mirror.local.compaction.",
         remedy: Remedy::CorrectMirror,
     }
     Recall = "recall" {

@@ -101,7 +101,6 @@ impl Command {
             Remedy::SelectTwoPhase(all) => {
                 config("mirror.transactions.two.phase.ids", &all.join(","))
             }
-            Remedy::Finalize => Command::new(Subcommand::UpgradeFeatures),
             Remedy::EnableFeature(name, level) => Command::new(Subcommand::UpgradeFeatures)
                 .option("--feature", &format!("{name}={level}")),
             Remedy::SetTopicConfig(key, value) => Command::new(Subcommand::ConfigureTopic)

@@ -100,7 +100,6 @@ remedies! {
         SyncAcls = destination("sync-acls", "Enable the ACL sync");
         TrackTransactions = destination("track-transactions", "Track transactions");
         SetOffsetGap = destination("set-offset-gap", "Set an offset gap");
-        Finalize = destination("finalize", "Finalize the upgrade, which rules out a rollback");
     }
     commands_with_values {
         EnableFeature(&'a str, i16) = destination("enable-feature", "Enable the feature");

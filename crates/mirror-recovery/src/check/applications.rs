@@ -38,7 +38,7 @@ const NOT_REWOUND: Problem<'_> = Applications.warn(
 
 pub(super) fn check(facts: &Facts, report: &mut Report) {
     report.passing(Applications, "No recognized application needs a config");
-    let has_gap = facts.config.offset_gap(&facts.image) > Some(0);
+    let has_gap = facts.config.offset_gap() > 0;
     let two_phase = Patterns::shared(&facts.config.two_phase_ids()).unwrap_or_default();
     let jobs = facts.sync_status.iter().flat_map(|it| it.flink_jobs.iter());
     let jobs = jobs.filter(|(job, _)| !facts.ignored.matches(job));
@@ -93,8 +93,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
 }
 
 fn undecided_gap(facts: &Facts, report: &mut Report) {
-    let is_possible = facts.config.offset_gap(&facts.image).is_some();
-    if is_possible && !facts.mirrored.is_empty() && !facts.config.is_set(OFFSET_GAP) {
+    if !facts.mirrored.is_empty() && !facts.config.is_set(OFFSET_GAP) {
         let text = format_args!("{OFFSET_GAP} is not set, so a failover reuses lost offsets");
         report.add(UNDECIDED_GAP, &[], text);
     }

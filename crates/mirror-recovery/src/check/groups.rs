@@ -1,6 +1,6 @@
 //! The items about consumers and transactions: `groups`, `consistent-point` and `features`.
 
-use tarn_metadata::{APPLICATION_FORMAT, FORMAT_LATEST, FORMAT_VERSION, TRANSACTION_VERSION};
+use tarn_metadata::TRANSACTION_VERSION;
 use tarn_mirror_consistency::consistent::status::NoPoint;
 use tarn_mirror_consistency::offsets::promotion::Risk;
 use tarn_mirror_model::config::patterns::{Patterns, escaped};
@@ -94,11 +94,6 @@ const HANGING: Problem<'_> = ConsistentPoint.warn(
     "A failover aborts them. To end them at the source, restart their producers. If a producer is \
      gone, an administrator of the source must abort its transaction.",
     Remedy::StopProducers,
-);
-const NOT_FINALIZED: Problem<'_> = Features.warn(
-    "The upgrade of this cluster is not finalized",
-    "Run tarn features upgrade.",
-    Remedy::Finalize,
 );
 const NO_TRANSACTIONS: Problem<'_> = Features.fail(
     "The source uses transactions, which are disabled on this cluster",
@@ -230,7 +225,6 @@ fn no_point(facts: &Facts, reason: &NoPoint, report: &mut Report) {
     };
     let remedy = match reason {
         NoPoint::Disabled => Remedy::TrackTransactions,
-        NoPoint::NotFinalized => Remedy::Finalize,
         NoPoint::Unreadable => Remedy::ConfigureSource,
         NoPoint::NotEstablished(_) => Remedy::Wait,
         NoPoint::Unproven(_) => Remedy::ResolveError,
@@ -264,16 +258,6 @@ pub(super) fn features(facts: &Facts, report: &mut Report) {
     let image = &facts.image;
     let summary = "Transactions and group protocols are enabled if the source uses them";
     report.passing(Features, summary);
-    if !image.allows_format(FORMAT_LATEST) {
-        let level = image.feature(FORMAT_VERSION);
-        let text = format!("{FORMAT_VERSION} is {level}; this release supports {FORMAT_LATEST}");
-        // A strict check that passes at level 4 must still pass during an upgrade.
-        let problem = match image.allows_format(APPLICATION_FORMAT) {
-            true => Features.note(),
-            false => NOT_FINALIZED,
-        };
-        report.add(problem, &[], text);
-    }
     if image.feature(TRANSACTION_VERSION) > 0 {
         return;
     }

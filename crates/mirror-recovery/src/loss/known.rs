@@ -90,19 +90,6 @@ pub(super) fn merge(known: &mut Known, other: &Known, now_ms: i64) {
     }
 }
 
-/// Drops what is kept only in memory below format level 5. Release 2c6efc13 would not update it, so
-/// after a rollback it would describe an earlier failover or truncation.
-pub(super) fn in_format_4(known: Known) -> Known {
-    Known {
-        source_leader_epoch: -1,
-        truncated_end: -1,
-        truncated_offsets: -1,
-        truncated_at_ms: -1,
-        spanning_transactions: Vec::new(),
-        ..known
-    }
-}
-
 pub(super) fn is_worth_storing(known: &Known, stored: &Known, now_ms: i64) -> bool {
     let facts = |it: &Known| {
         (
@@ -200,25 +187,6 @@ mod tests {
         let confirmed = observed(7, TimeMs(now_ms - CONFIRMED_EVERY_MS));
         assert!(is_worth_storing(&confirmed, &stored, now_ms));
         assert_eq!([now_ms, i64::MAX, 0].map(wait_ms), [0, 0, 70_000]);
-    }
-
-    #[test]
-    fn format_4_has_none_of_the_later_tags() {
-        let earlier = observed(7, TimeMs(100));
-        let known = Known {
-            source_leader_epoch: 1,
-            truncated_end: 2,
-            truncated_offsets: 3,
-            truncated_at_ms: 4,
-            spanning_transactions: vec![Default::default()],
-            ..earlier.clone()
-        };
-        assert_eq!(in_format_4(known), earlier);
-        // The fixed fields, and a count of no tags.
-        assert_eq!(
-            tarn_mirror_consistency::topics::encode(&earlier).unwrap()[61..],
-            [0]
-        );
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tarn_coordinator::{CoordinatorRecord, LoadedRecord, ReplayError, Shard};
-use tarn_metadata::PARTIAL_FAILURE_FORMAT;
 use tarn_mirror_consistency::topics::{self, PARTITION, decode, encode};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::revision::Caller;
@@ -19,7 +18,7 @@ use tarn_wire::messages::{
 };
 
 use super::Losses;
-use super::known::{Known, in_format_4, merge};
+use super::known::{Known, merge};
 
 /// Most partitions of one read or write.
 pub(super) const PARTITIONS_PER_REQUEST_MAX: usize = 5_000;
@@ -148,15 +147,11 @@ impl Losses {
 
     /// As [`Self::merge_source_ends`], for valid keys and their decoded values.
     async fn merge_decoded(&self, news: Vec<(Bytes, Known)>) -> Result<(), MirrorError> {
-        let stores_all = self.broker.image().allows_format(PARTIAL_FAILURE_FORMAT);
         let decide = move |ends: &mut SourceEnds, now_ms| {
             let mut records = Vec::with_capacity(news.len());
             for (key, new) in news {
                 let mut known: Known = ends.0.get(&key).and_then(decode).unwrap_or_default();
                 merge(&mut known, &new, now_ms);
-                if !stores_all {
-                    known = in_format_4(known);
-                }
                 records.push(CoordinatorRecord {
                     key,
                     value: Some(encode(&known)?),

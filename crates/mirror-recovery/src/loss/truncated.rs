@@ -1,7 +1,7 @@
-//! What a mirror has truncated and not copied again. From format level 5, it is stored with the
-//! source's end offset, so it survives restarts and leader changes.
+//! What a mirror has truncated and not copied again. It is stored with the source's end offset,
+//! so it survives restarts and leader changes.
 
-use tarn_metadata::{DesiredState, PARTIAL_FAILURE_FORMAT};
+use tarn_metadata::DesiredState;
 use tarn_mirror_consistency::topics::in_time;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::notice::{Cause, Notice};
@@ -48,12 +48,8 @@ impl Losses {
         partition: &MirrorPartition,
         shortfall: &Shortfall,
     ) -> Result<(), MirrorError> {
-        let news = if self.broker.image().allows_format(PARTIAL_FAILURE_FORMAT) {
-            let stored = in_time(MIRROR_SOURCE_ENDS, self.store_note(partition, shortfall)).await;
-            stored.map_err(|error| unavailable(format!("{MIRROR_SOURCE_ENDS}: {error}")))?
-        } else {
-            note(&self.known(partition), shortfall, self.broker.now_ms())
-        };
+        let stored = in_time(MIRROR_SOURCE_ENDS, self.store_note(partition, shortfall)).await;
+        let news = stored.map_err(|error| unavailable(format!("{MIRROR_SOURCE_ENDS}: {error}")))?;
         self.learn(partition, &news);
         Ok(())
     }

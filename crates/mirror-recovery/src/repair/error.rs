@@ -15,8 +15,8 @@ pub(super) enum RepairError {
     Replica(NodeId),
     #[error("waiting until every replica has the remote records on disk")]
     Tiered,
-    #[error("waiting until the upgrade is finalized")]
-    NotFinalized,
+    #[error("a replica cannot be read while mirror.enable is false")]
+    MirroringDisabled,
     #[error("the log or its leader changed; retrying")]
     Changed,
     #[error("the log was compacted while it was read, which took over half of delete.retention.ms")]

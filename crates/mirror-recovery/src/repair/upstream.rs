@@ -30,11 +30,6 @@ pub(super) struct Peer {
     pub(super) state: ReadReplicaResponse,
 }
 
-/// ReadReplica needs format 3 on every broker.
-fn may_read_replicas(repairs: &Repairs) -> bool {
-    repairs.broker.settings.enabled && repairs.broker.image().allows_format(3)
-}
-
 impl Peer {
     /// `None` if the replica needs repair itself.
     async fn open(
@@ -91,8 +86,8 @@ impl Upstream {
     ) -> Result<Option<Upstream>, RepairError> {
         if !local.is_leader() {
             let assignment = local.assignment();
-            if !may_read_replicas(repairs) {
-                return Err(RepairError::NotFinalized);
+            if !repairs.broker.settings.enabled {
+                return Err(RepairError::MirroringDisabled);
             }
             if !assignment.isr.contains(&repairs.broker.id()) {
                 return Err(RepairError::NotCaughtUp);
@@ -105,7 +100,7 @@ impl Upstream {
         for follower in local
             .followers()
             .iter()
-            .filter(|_| may_read_replicas(repairs))
+            .filter(|_| repairs.broker.settings.enabled)
         {
             // The log end is unknown until the follower has applied the leader's last truncation.
             let peer = match follower.in_sync && follower.log_end >= 0 {
@@ -192,7 +187,7 @@ pub(super) async fn check_followers(
     local: &Partition,
 ) -> Result<(), RepairError> {
     for follower in local.followers() {
-        if follower.in_sync && may_read_replicas(repairs) {
+        if follower.in_sync && repairs.broker.settings.enabled {
             let peer = Peer::open(repairs, local, follower.id).await?;
             peer.ok_or(RepairError::Replica(follower.id))?;
         }

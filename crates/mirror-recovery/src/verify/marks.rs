@@ -10,7 +10,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tarn_log::private::replace_file;
-use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_model::task::blocking;
 use tarn_types::TopicIdPartition;
@@ -87,7 +86,7 @@ impl Marks {
     /// Writes the marks of the topics that exist. After a failure, they remain in memory.
     pub(super) async fn save(&self, broker: &Broker) {
         let image = broker.image();
-        let Some(path) = path(broker).filter(|_| image.allows_format(WAY_BACK_FORMAT)) else {
+        let Some(path) = path(broker) else {
             return;
         };
         let writing = self.writing.clone().lock_owned().await;

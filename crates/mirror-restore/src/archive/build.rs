@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use tarn_archive::ArchiveError;
 use tarn_archive::point::{PointPartition, PointTopic};
 use tarn_log::{LogDirState, LogError, RestoredLog};
-use tarn_metadata::archive::DURABLE_ARCHIVE_FORMAT;
 use tarn_mirror_control::commands::drill::marker_epoch;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::task::blocking;
@@ -162,7 +161,7 @@ impl Archive {
             point: point.clone(),
             name,
             id,
-            is_tiered: asked.is_tiered && self.broker.image().allows_format(DURABLE_ARCHIVE_FORMAT),
+            is_tiered: asked.is_tiered,
             local_start_offset: asked.local_start_offset,
             ending: Ending {
                 epoch: marker_epoch(topic.epoch_bound(point))?,

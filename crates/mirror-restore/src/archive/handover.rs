@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_log::{LogDirState, LogKey, Removal, RemovalKind};
-use tarn_metadata::archive::DURABLE_ARCHIVE_FORMAT;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::task::blocking;
@@ -92,11 +91,6 @@ impl Archive {
         let stays = |id: &NodeId| !drained.contains(&id.0) && *id != self.broker.id();
         let staying = Vec::from_iter(image.active_brokers().filter(stays));
         for mirror in self.store.mirrors() {
-            if !image.allows_format(DURABLE_ARCHIVE_FORMAT) {
-                return Err(rejected(
-                    "moving an archive needs a finalized upgrade".to_owned(),
-                ));
-            }
             self.copy_points(&mirror, &staying).await?;
             for history in self.unique_histories(&mirror, &staying).await? {
                 let replicas = self.staying_replicas(parse_key(&history.name), &staying);

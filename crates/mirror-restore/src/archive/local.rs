@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_log::{LogDirState, LogKey, Removal};
-use tarn_metadata::archive::{ArchiveChange, DURABLE_ARCHIVE_FORMAT, RETENTION_CONFIG, Retention};
+use tarn_metadata::archive::{ArchiveChange, RETENTION_CONFIG, Retention};
 use tarn_metadata::{Image, Record, ResourceType};
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_model::task::{Task, blocking};
@@ -208,9 +208,7 @@ impl Archive {
     pub(super) async fn record_windows(&self) {
         let image = self.broker.image();
         let clock = self.broker.clock.clone();
-        if !image.allows_format(DURABLE_ARCHIVE_FORMAT)
-            || window_changes(&image, clock()).is_empty()
-        {
+        if window_changes(&image, clock()).is_empty() {
             return;
         }
         let decide = move |image: &Image| window_changes(image, clock());

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_archive::point::{Point, PointGroup, PointOffset};
-use tarn_metadata::archive::DURABLE_ARCHIVE_FORMAT;
-use tarn_metadata::{DesiredState, WAY_BACK_FORMAT};
+use tarn_metadata::DesiredState;
 use tarn_mirror_consistency::consistent::CurrentPoint;
 use tarn_mirror_consistency::offsets::bounds::{Bounds, Extras, with_extras};
 use tarn_mirror_consistency::offsets::plan::{key, own_metadata};
@@ -129,9 +128,6 @@ impl Archive {
         stored: &mut [StoredGroup],
     ) -> Result<CurrentPoint, MirrorError> {
         let image = self.broker.image();
-        if !image.allows_format(DURABLE_ARCHIVE_FORMAT) {
-            return self.consistent.current(mirror, Arc::default()).await;
-        }
         let extras = Extras {
             is_for_archive: true,
             ..Extras::default()
@@ -186,8 +182,7 @@ impl Archive {
         }
         let time_ms = current.time_ms;
         let source_cluster_id = self.broker.config(mirror).source_cluster_id();
-        let tiers_by_default =
-            image.allows_format(WAY_BACK_FORMAT) && space::tiers_by_default(&image, mirror);
+        let tiers_by_default = space::tiers_by_default(&image, mirror);
         let encode = move || {
             let point = Point {
                 source_cluster_id: source_cluster_id.unwrap_or_default().into(),

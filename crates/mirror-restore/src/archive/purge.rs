@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tarn_metadata::Image;
-use tarn_metadata::archive::{ArchiveChange, DURABLE_ARCHIVE_FORMAT, PartitionArchive, Purge};
+use tarn_metadata::archive::{ArchiveChange, PartitionArchive, Purge};
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::{Event, EventKind};
 use tarn_mirror_control::revision::Caller;
@@ -86,18 +86,8 @@ impl Archive {
         blocking(purge).await
     }
 
-    fn need_finalized_upgrade(&self, what: &str) -> Result<(), MirrorError> {
-        if self.broker.image().allows_format(DURABLE_ARCHIVE_FORMAT) {
-            return Ok(());
-        }
-        Err(rejected(format!(
-            "{what} needs a finalized upgrade; run tarn features upgrade"
-        )))
-    }
-
     /// Serves [`ArchiveAction::ReplaceBucket`].
     pub(super) async fn replace_bucket(&self, caller: &Caller) -> Result<Response, MirrorError> {
-        self.need_finalized_upgrade("replacing the bucket")?;
         let Some(remote) = &self.remote else {
             return Err(rejected(
                 "archive.url is not set on this cluster".to_owned(),
@@ -184,7 +174,6 @@ impl Archive {
         let topics = self.topics_to_purge(request).await?;
         let mut time_ms = request.time_ms;
         if action == ArchiveAction::PurgeBefore {
-            self.need_finalized_upgrade("--before")?;
             let time = point_time(time_ms);
             if time_ms > self.broker.now_ms() {
                 return Err(rejected(format!("{time} is in the future")));

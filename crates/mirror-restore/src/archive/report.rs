@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use tarn_metadata::ARCHIVE_FORMAT;
 use tarn_mirror_control::commands::undo;
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
 use tarn_mirror_model::words;
@@ -120,12 +119,7 @@ impl Archive {
 
     fn local_problems(&self, mirror: &Str, now_ms: i64) -> Vec<String> {
         let Some(config) = self.config(mirror) else {
-            let image = self.broker.image();
-            let is_wanted = !image.allows_format(ARCHIVE_FORMAT)
-                && self.groups.store.coordinates(&image, mirror)
-                && self.broker.config(mirror).requests_archive();
-            let text = "mirror.archive.retention.ms has no effect until the upgrade is finalized";
-            return Vec::from_iter(is_wanted.then(|| text.to_owned()));
+            return Vec::new();
         };
         let (mut problems, oldest_ms) = (Vec::new(), now_ms.saturating_sub(config.retention_ms));
         let failure = self

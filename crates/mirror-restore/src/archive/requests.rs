@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_controller::Ctx;
-use tarn_metadata::{ARCHIVE_FORMAT, Image};
+use tarn_metadata::Image;
 use tarn_mirror_control::access::{need, need_broker};
 use tarn_mirror_control::commands::restore;
 use tarn_mirror_control::error::{MirrorError, unavailable, unknown_action};
@@ -97,11 +97,6 @@ impl Archive {
             ArchiveAction::Move => return self.hand_over(request.drained_brokers).await,
             // The name becomes a part of paths.
             _ => validate_mirror_name(&request.mirror_name)?,
-        }
-        if !self.broker.image().allows_format(ARCHIVE_FORMAT) {
-            return Err(rejected(
-                "the archive needs a finalized upgrade; run tarn features upgrade".to_owned(),
-            ));
         }
         let point = async || {
             let foreign = self.foreign(&caller.rights, &request.archive_id)?;

@@ -139,8 +139,8 @@ impl Archive {
             .await?;
         let mut point = later.point.clone();
         if point.topics.iter().any(|topic| topic.details.is_none()) {
-            let text = "--since needs a point from after the upgrade was finalized; run tarn \
-                        features upgrade";
+            let text =
+                "--since needs a later restore point; this one was taken below format level 5";
             return Err(rejected(text.to_owned()));
         }
         let mut since = Since {

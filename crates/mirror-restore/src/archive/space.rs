@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tarn_metadata::Image;
-use tarn_metadata::archive::DURABLE_ARCHIVE_FORMAT;
 use tarn_mirror_control::commands::restore::{RestoredTopic, TIERING};
 use tarn_mirror_control::error::MirrorError;
 use tarn_wire::Str;
@@ -108,10 +107,7 @@ impl Archive {
                 policies.iter().flatten().any(|policy| policy == "compact")
             }
         };
-        self.remote.is_some()
-            && !is_compacted
-            && topic.configs.get(TIERING).is_none_or(is_true)
-            && self.broker.image().allows_format(DURABLE_ARCHIVE_FORMAT)
+        self.remote.is_some() && !is_compacted && topic.configs.get(TIERING).is_none_or(is_true)
     }
 
     /// Marks the logs that stay in the bucket, and returns warnings.
@@ -135,7 +131,7 @@ impl Archive {
                 rejected(format!(
                     "the restore needs {} MB on broker {broker}, which has {} MB free; free disk \
                  space, or restore fewer topics. A topic can stay in the bucket unless it is \
-                 compacted, has {TIERING}=false, or the upgrade is not finalized",
+                 compacted, or has {TIERING}=false",
                     needed / MB + 1,
                     free / MB
                 ))

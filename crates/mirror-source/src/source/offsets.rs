@@ -248,21 +248,6 @@ impl<'a> LeaderOf<'a> {
         self.compare_batch(local, agreed, Compared::Last).await
     }
 
-    /// Whether all its records from `offset` on, those to come too, have epochs above `epoch`.
-    pub(crate) async fn continues_above(
-        &self,
-        offset: i64,
-        epoch: LeaderEpoch,
-    ) -> Result<bool, AskError> {
-        // Asked first: a record that comes in between must not pass for one of a later epoch.
-        let has_next = self.bound(true).await? > offset;
-        let (_, end) = self.end_of_epoch(epoch).await?;
-        // A mirror appends batches of lower epochs than its own.
-        let is_origin = !crate::source::lookup::has_mirroring(self.handle.versions());
-        let writes_above = is_origin && self.leader_epoch > epoch;
-        Ok((0..=offset).contains(&end) && (has_next || writes_above))
-    }
-
     async fn compare_batch(
         &self,
         local: &Arc<Partition>,

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use tarn_client::text_cut;
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
-use tarn_metadata::{DesiredState, Image, Membership, PARTIAL_FAILURE_FORMAT};
+use tarn_metadata::{DesiredState, Image, Membership};
 use tarn_mirror_control::access::need;
 use tarn_mirror_control::commands::{new_topics, omissions};
 use tarn_mirror_control::describe::{self, DescribedPartition, DescribedTopic};
@@ -177,7 +177,7 @@ impl MirrorService {
         let created = created.map(|topic| &topic.name);
         topics.extend(created.filter(|topic| is_topic_visible(rights, topic)));
         for topic in topics {
-            mirror.records_steps = image.allows_format(PARTIAL_FAILURE_FORMAT);
+            mirror.records_steps = true;
             let state = FailbackState::of(image, name, topic);
             if state != FailbackState::default() {
                 let omission = omissions::of(image, topic);

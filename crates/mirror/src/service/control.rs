@@ -586,7 +586,7 @@ impl MirrorService {
         let refused = refuse_members(rights, &image, &mut request);
         let config = MirrorConfig::of(&image, &request.mirror, &self.broker.settings);
         let requested_gap = request.offset_gap;
-        request.offset_gap = Some(commands::offset_gap(&image, &config, requested_gap)?);
+        request.offset_gap = Some(commands::offset_gap(&config, requested_gap)?);
         if let Err(error) = check_stored(config.topic_lists().1, &request.stored_patterns).await {
             if request.topics.is_empty() {
                 return Err(error);

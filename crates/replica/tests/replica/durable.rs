@@ -6,7 +6,7 @@ use tarn_records::{Unpaced, batches};
 use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, Partition, fetch};
 use tarn_types::LeaderEpoch;
 use tarn_wire::Str;
-use tarn_wire::messages::{ConfigRecord, FeatureLevelRecord};
+use tarn_wire::messages::ConfigRecord;
 
 use crate::world::{
     NOW, World, batch, bytes_of, fetch_now, mirror, params, produce, read, source_batch,
@@ -104,11 +104,6 @@ async fn a_mirror_shows_what_it_copied_at_once_unless_its_key_says_durable() {
 /// A broker that buffers appends at any rate.
 async fn buffering_world() -> World {
     let mut world = World::with(Durability::Disk).await;
-    let journal = FeatureLevelRecord {
-        name: Str::from("tarn.format.version"),
-        feature_level: 3,
-        ..Default::default()
-    };
     let always_buffer = ConfigRecord {
         resource_type: ResourceType::BROKER.0,
         resource_name: Str::from(""),
@@ -116,8 +111,7 @@ async fn buffering_world() -> World {
         value: Some(Str::from("0")),
         ..Default::default()
     };
-    let records = [Record::from(journal), Record::Config(always_buffer)];
-    world.apply(&records).await;
+    world.apply(&[Record::Config(always_buffer)]).await;
     world
 }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tarn_metadata::quota::{USER, quota_record};
-use tarn_metadata::{FORMAT_VERSION, feature_records};
 
 use super::*;
 
@@ -14,8 +13,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The entity's type and name, the quota's type and its value.
 type Row = (&'static str, Option<&'static str>, QuotaType, f64);
 
-fn image(format: i16, origin: QuotaOrigin, rows: &[Row]) -> Image {
-    let mut records = feature_records(FORMAT_VERSION, format);
+fn image(origin: QuotaOrigin, rows: &[Row]) -> Image {
+    let mut records = Vec::new();
     for &(entity_type, name, kind, value) in rows {
         let entity = vec![(entity_type.into(), name.map(Into::into))];
         let quota = (entity, kind.key().into());
@@ -31,7 +30,7 @@ fn quotas(rows: &[Row]) -> Arc<Quotas> {
         size: SECOND,
     };
     let quotas = Quotas::new(windows, windows);
-    quotas.follow(&image(QUOTA_FORMAT, QuotaOrigin::Local, rows), true, false);
+    quotas.follow(&image(QuotaOrigin::Local, rows), true, false);
     Arc::new(quotas)
 }
 
@@ -136,8 +135,8 @@ fn copies_are_enforced_only_on_request_and_after_finalizing() {
     ];
     let quotas = quotas(&[]);
     assert!(!quotas.limit_requests());
-    for (format, enforces, enforced) in [(0, true, 0), (3, false, 0), (3, true, 1), (3, false, 0)] {
-        quotas.follow(&image(format, QuotaOrigin::Copied, &rows), false, enforces);
+    for (enforces, enforced) in [(false, 0), (true, 1), (false, 0)] {
+        quotas.follow(&image(QuotaOrigin::Copied, &rows), false, enforces);
         let status = quotas.status();
         assert_eq!((status.enforced, status.inactive), (enforced, 3 - enforced));
         assert_eq!(quotas.limit_requests(), enforced > 0);

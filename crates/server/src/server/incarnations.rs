@@ -14,7 +14,7 @@ use std::time::Duration;
 use tarn_controller::plan::plan_stale_directories;
 use tarn_controller::{ApiError, Controller};
 use tarn_log::LogDir;
-use tarn_metadata::{BrokerImage, };
+use tarn_metadata::BrokerImage;
 use tarn_replica::directory_id;
 use tarn_types::NodeId;
 use tarn_wire::Uuid;
@@ -50,7 +50,9 @@ pub(super) async fn register(
         let is_marked = || fs::read(dir.path().join(FILE)).is_ok_and(|it| it == STALE.as_bytes());
         last.zip(directory_id(dir)).is_some_and(|(last, id)| {
             let was_stamped = last.newest_format() >= FILE_FORMAT && last.log_dirs.contains(&id);
-reports_lost_journal(dir, last) || is_marked() || was_stamped && !read(dir.path()).contains(&last.incarnation)
+            reports_lost_journal(dir, last)
+                || is_marked()
+                || was_stamped && !read(dir.path()).contains(&last.incarnation)
         })
     };
     let (stale, current): (Vec<_>, Vec<_>) = dirs.iter().partition(is_stale);

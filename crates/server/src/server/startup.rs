@@ -140,8 +140,8 @@ impl Assembly {
         self.serving.connections.spawn(follow);
         let is_alone = self.controller.is_only_voter();
         // Without its heartbeats, a running broker of an earlier release would pass for a stopped one.
-        let is_needed = !is_alone
-            || older_broker(&self.controller.image(), self.config.node_id).is_some();
+        let is_needed =
+            !is_alone || older_broker(&self.controller.image(), self.config.node_id).is_some();
         let (node, served) = if self.config.is_broker && is_needed {
             let alone = self.controller_alone().await?;
             let served = ServedNode::new(alone.clone());

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use tarn_archive::ObjectId;
 use tarn_log::{Generation, LogError};
-use tarn_metadata::{ARCHIVE_FORMAT, Image};
+use tarn_metadata::Image;
 use tarn_replica::Partition;
 use tarn_types::{TimeMs, TopicIdPartition, now_ms};
 use tarn_wire::Str;
@@ -112,7 +112,7 @@ impl Survey {
         let periods = Periods::of(&service.replicas);
         let mut survey = Survey::default();
         for partition in service.replicas.partitions() {
-            if partition.is_leader() && image.allows_format(ARCHIVE_FORMAT) {
+            if partition.is_leader() {
                 survey.visit(service, &image, periods, partition, &mut before);
             }
         }

@@ -1,7 +1,7 @@
 //! Adding a writable topic to a mirror never costs its records or its producers without consent.
 
 use super::*;
-use crate::combined::upgrade::{features, fixtures};
+use crate::combined::upgrade::fixtures;
 
 fn assert_rejected(tarn: &Tarn, mirror: &str, pattern: &str, lost: &str) {
     let output = tarn.mirrors(&["--add", "--mirror", mirror, "--topic", pattern]);
@@ -78,23 +78,19 @@ fn a_pattern_does_not_make_a_topic_with_local_writes_read_only() {
 }
 
 #[test]
-fn a_failback_before_finalizing_an_upgrade_is_protected_too() {
-    let (home, standby) = (
-        fixtures::open("4652932", "source", &[]),
-        Tarn::start_with(&SMALL),
+fn a_failover_of_the_second_release_is_protected_too() {
+    let source = fixtures::open(fixtures::SECOND, "source", &[]);
+    let address = source.bootstrap();
+    // The stored address may belong to another process by now.
+    let allowed = [("mirror.source.allowed.addresses", address.as_str())];
+    let standby = fixtures::open(fixtures::SECOND, "destination", &allowed);
+    run(
+        &standby,
+        &format!("--alter --mirror dr --add-config bootstrap.servers={address}"),
     );
-    create_topic(home.port(), "t");
-    write(&[home.port()], "t", "mirrored", 0..10);
-    follow(&standby, "out", &home, &[]);
-    fail_over(&standby, "out");
-    follow(&home, "back", &standby, &[]);
-    fail_over(&home, "back");
-    // Offset 10 is the producer reset.
-    write(&[home.port()], "t", "new", 11..20);
-    assert_rejected(&home, "back", "t", "10 to 19");
-
-    assert_eq!(features(&home, "upgrade").code, 0);
-    run(&home, "--delete --mirror back");
-    home.create_mirror("again", &standby.bootstrap(), &[]);
-    assert_rejected(&home, "again", "t", "10 to 19");
+    let before = standby.cluster().consume("stopped", 0, true);
+    let output = standby.mirrors(&["--add", "--mirror", "dr", "--topic", "stopped"]);
+    assert_eq!(output.code, 1, "{output:?}");
+    assert!(output.stderr.contains(CONSENT.0), "{output:?}");
+    assert_eq!(standby.cluster().consume("stopped", 0, true), before);
 }

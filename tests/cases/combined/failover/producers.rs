@@ -5,7 +5,7 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::Writer;
 
 use super::*;
-use crate::combined::upgrade::{features, fixtures};
+use crate::combined::upgrade::fixtures;
 use crate::fixture::{mirrored, new_producer, unique};
 
 const LEADER_NOT_AVAILABLE: i16 = 5;
@@ -125,7 +125,6 @@ fn no_batch_of_a_moved_java_producer_overtakes_an_earlier_one() {
 fn an_upgraded_cluster_resets_only_producer_ids_that_it_may_have_issued() {
     let (source, upgraded) = (Tarn::start(), fixtures::open("4652932", "source", &[]));
     assert!(new_producer(upgraded.port()).producer_id >= 1 << 62);
-    assert_eq!(features(&upgraded, "upgrade").code, 0);
     upgraded.create_mirror("in", &source.bootstrap(), &[]);
     // With the ambiguous id the batch is a local producer's, and follows the reset record.
     for (topic, producer_id, offset) in [("ambiguous", 0, 3), ("foreign", 1_000_000, 0)] {

@@ -3,7 +3,9 @@
 //! Mirror `m` has restore points, a tiered topic, and a topic whose records the source deleted
 //! after the recorded point. Mirror `gaps` has failed over with an offset gap.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use tarn_tests::cluster::SETTLE_LIMIT;
@@ -17,7 +19,7 @@ use super::fixtures::{
     self, FIFTH, FOURTH, SEVENTH, SIXTH, fill, keep_history, open, start_former, unpack,
 };
 use super::subcommands::{Tool, ask_for_plain_failovers};
-use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
+use super::{LATEST_FORMAT, format_level, former_program};
 use crate::archive::{await_uploaded, next_point, time_text};
 use crate::fixture::three_transactions;
 use crate::offset_gap::idle::{QUICK_RETENTION, assert_continues, expire};
@@ -83,34 +85,50 @@ fn an_empty_cluster_restores_from_the_bucket_of_the_seventh_release() {
 fn restore_from_bucket(release: &str) {
     let recorded = fixtures::read_json(release, "bucket");
     let bucket = unpack(release, "bucket");
+    let objects = objects_in(bucket.path());
     let mut node = Tarn::start_with(&settings(&bucket).pairs());
     let restore = recorded["changes"][0]["command"].as_str().unwrap();
     tool(&node, &recorded).json(restore);
     assert_eq!(content(&node.cluster(), "restore."), recorded["atPoint"]);
+    // The bucket can belong to a cluster that still runs its release.
+    assert!(!objects.is_empty() && objects.is_subset(&objects_in(bucket.path())));
     node.check_healthy();
+}
+
+/// The path and the content of each file.
+fn objects_in(dir: &Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
+    let mut objects = BTreeSet::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        match path.is_dir() {
+            true => objects.extend(objects_in(&path)),
+            false => objects.extend(fs::read(&path).map(|content| (path, content))),
+        }
+    }
+    objects
 }
 
 #[test]
 fn restore_points_tiers_and_offset_gaps_of_the_fourth_release_keep_working() {
-    use_standby(FOURTH, 4);
+    use_standby(FOURTH);
 }
 
 #[test]
 fn restore_points_tiers_and_offset_gaps_of_the_fifth_release_keep_working() {
-    use_standby(FIFTH, 5);
+    use_standby(FIFTH);
 }
 
 #[test]
 fn restore_points_tiers_and_offset_gaps_of_the_sixth_release_keep_working() {
-    use_standby(SIXTH, 6);
+    use_standby(SIXTH);
 }
 
 #[test]
 fn restore_points_tiers_and_offset_gaps_of_the_seventh_release_keep_working() {
-    use_standby(SEVENTH, 7);
+    use_standby(SEVENTH);
 }
 
-fn use_standby(release: &str, level: i16) {
+fn use_standby(release: &str) {
     let mut recorded = fixtures::read_json(release, "bucket");
     ask_for_plain_failovers(&mut recorded["changes"]);
     let bucket = unpack(release, "bucket");
@@ -124,10 +142,8 @@ fn use_standby(release: &str, level: i16) {
     assert_eq!(cluster.end_offset("tiered", 0), recorded["tieredEnd"]);
     cluster.produce_many("gap-expired", 1, 1, 8, json!({}));
     assert_continues(&cluster, "gap-expired", GAP_START, GAP_END);
-    assert_eq!(format_level(&node), level);
 
     tool(&node, &recorded).json("delete gaps --yes");
-    succeeds(features(&node, "upgrade"));
     node.kill();
     node.restart();
     assert_eq!(format_level(&node), LATEST_FORMAT);

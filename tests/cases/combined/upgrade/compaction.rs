@@ -5,7 +5,6 @@ use tarn_tests::cluster::SETTLE_LIMIT;
 use tarn_tests::wait;
 
 use super::fixtures::{SECOND, open};
-use super::{features, succeeds};
 
 #[test]
 fn an_existing_mirror_shows_a_notice_and_is_compacted_only_on_request() {
@@ -32,7 +31,6 @@ fn an_existing_mirror_shows_a_notice_and_is_compacted_only_on_request() {
     };
     source.cluster().call("alter_topic", compact("a-live"));
     alter(&format!("bootstrap.servers={address}"));
-    succeeds(features(&tarn, "upgrade"));
     wait::until(SETTLE_LIMIT, "the notice appears", || {
         notices()
             .contains("mirror.local.compaction")

@@ -19,12 +19,12 @@ use tarn_tests::wait;
 
 use super::fixtures::{self, FOURTH, THIRD, keep_history, open, start_former};
 use super::subcommands::Tool;
-use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
+use super::{LATEST_FORMAT, format_level, former_program};
 use crate::fixture::{leave_open, three_transactions};
 use crate::quotas::connect;
 use crate::security::acls::call_until;
 
-/// Named by when their failback ends, relative to finalizing the upgrade.
+/// Named by when their failback ends, relative to a restart after the upgrade.
 const MIRRORS: [&str; 3] = ["before", "across", "after"];
 const PARTITIONS: i32 = 3;
 /// Of each partition.
@@ -108,15 +108,15 @@ pub(super) fn finish_and_resume(node: &Tarn, kafka: &Kafka, mirror: &str, record
 
 #[test]
 fn failbacks_that_the_third_release_began_copy_every_record_once() {
-    finish_failbacks(THIRD, 3);
+    finish_failbacks(THIRD);
 }
 
 #[test]
 fn failbacks_that_the_fourth_release_began_copy_every_record_once() {
-    finish_failbacks(FOURTH, 4);
+    finish_failbacks(FOURTH);
 }
 
-fn finish_failbacks(release: &str, level: i16) {
+fn finish_failbacks(release: &str) {
     let recorded = fixtures::read_json(release, "failback");
     let kafka = Kafka::start_on(fixtures::unpack(release, "failback-kafka"), &KAFKA_SETTINGS);
     let address = kafka.bootstrap();
@@ -130,32 +130,21 @@ fn finish_failbacks(release: &str, level: i16) {
         ));
         tool.await_queries(&recorded[mirror]["queries"]);
     }
-    // At this level, resuming needs the room for everything that it truncates.
-    let resume = failback("before") + " --resume-mirroring";
-    for (limit, error) in [(0, (1, "rejected")), (1, (2, "notReached"))] {
-        tool(&node, &kafka).json(&format!("config before --set mirror.cut.max.bytes={limit}"));
-        crate::subcommands::fails(&node, &resume, error);
-    }
-    tool(&node, &kafka).json("config before --unset mirror.cut.max.bytes");
     finish_and_resume(&node, &kafka, "before", &recorded);
     let report = tool(&node, &kafka).json(&failback("across"));
     assert_eq!([&report["verified"], &report["resumed"]], [true, false]);
     assert_copied(&kafka, "across", &recorded);
-    assert_eq!(format_level(&node), level);
     let stored = checkpoints(&node, "across");
     assert_eq!(stored[2]["start"], MIRRORED_RECORDS);
-    assert_eq!(stored[2].get("origin"), None);
+    assert_eq!(stored[2]["origin"], MIRRORED_RECORDS);
     let salvage = "salvage after --all";
     let planned = tool(&node, &kafka).json(&format!("{salvage} --dry-run"));
-    crate::subcommands::fails(&node, salvage, (1, "rejected"));
 
-    succeeds(features(&node, "upgrade"));
     node.kill();
     node.restart();
     assert_eq!(format_level(&node), LATEST_FORMAT);
     tool(&node, &kafka).await_queries(&recorded["after"]["queries"]);
     tool(&node, &kafka).json(&failback("across"));
-    assert_eq!(checkpoints(&node, "across")[2]["origin"], MIRRORED_RECORDS);
     let plan = tool(&node, &kafka).json(&(failback("after") + " --dry-run"));
     let lost = &plan["partitions"][0]["kafkaOnlyRecords"];
     let saved = tool(&node, &kafka).json(salvage);

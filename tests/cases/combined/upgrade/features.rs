@@ -1,116 +1,122 @@
-//! The format level rises only when every node supports it, and never falls.
-
-use std::time::Duration;
+//! The format level rises once no earlier release runs, and never falls.
 
 use kafka_protocol::messages::broker_registration_request::Feature;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{
-    BrokerRegistrationRequest, MetadataRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
+    ApiVersionsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
+    BrokerRegistrationResponse, DescribeClusterRequest, UpdateFeaturesRequest,
 };
-use serde_json::json;
+use kafka_protocol::protocol::Request;
+use tarn_tests::cluster::SETTLE_LIMIT;
+use tarn_tests::ports::placements;
 use tarn_tests::raw::RawClient;
-use tarn_tests::tarn::Tarn;
-use tarn_tests::{tools, wait};
+use tarn_tests::tarn::{Tarn, write_config};
+use tarn_tests::wait;
 
-use super::fixtures::{FIRST, SECOND, open};
-use super::{
-    FORMAT, LATEST_FORMAT, add_scram_user, call, fails, features, format_level, succeeds, text,
-};
+use super::fixtures::{ARCHIVED_SETTINGS, SECOND, unpack};
+use super::{FORMAT, LATEST_FORMAT, call, features, format_level, succeeds, text};
 
-/// Registers broker 7 with these features, and returns the error code.
-fn register(node: &Tarn, supported: &[(&str, i16, i16)]) -> i16 {
+const OLD_BROKER: i32 = 7;
+
+fn call_controller<R: Request>(node: &Tarn, version: i16, request: &R) -> R::Response {
+    wait::until(SETTLE_LIMIT, "the controller responds", || {
+        let client = RawClient::connect_to(node.controller_address());
+        let response = client.and_then(|mut client| client.call(version, request));
+        response.map_err(|error| error.to_string())
+    })
+}
+
+fn stored_level(node: &Tarn) -> i16 {
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name(text("test"))
+        .with_client_software_version(text("1"));
+    let levels = call_controller(node, 3, &request).finalized_features;
+    let format = levels
+        .iter()
+        .find(|feature| feature.name.as_str() == FORMAT);
+    format.map_or(0, |feature| feature.max_version_level)
+}
+
+/// Registers [`OLD_BROKER`] with these features.
+fn register(node: &Tarn, supported: &[(&str, i16, i16)]) -> BrokerRegistrationResponse {
     let feature = |&(name, min, max): &(&str, i16, i16)| {
         Feature::default()
             .with_name(text(name))
             .with_min_supported_version(min)
             .with_max_supported_version(max)
     };
+    let cluster = DescribeClusterRequest::default().with_endpoint_type(2);
     let request = BrokerRegistrationRequest::default()
-        .with_broker_id(7.into())
-        .with_cluster_id(
-            call(node, 9, &MetadataRequest::default())
-                .cluster_id
-                .unwrap(),
-        )
+        .with_broker_id(OLD_BROKER.into())
+        .with_cluster_id(call_controller(node, 1, &cluster).cluster_id)
         .with_incarnation_id(uuid::Uuid::from_bytes([7; 16]))
         .with_features(supported.iter().map(feature).collect());
-    let mut controller = RawClient::connect_to(node.controller_address()).unwrap();
-    controller.call(4, &request).unwrap().error_code
+    call_controller(node, 4, &request)
 }
 
 #[test]
-fn an_old_broker_prevents_finalizing_and_cannot_register_afterwards() {
-    let mut node = open(SECOND, "source", &[]);
-    succeeds(features(&node, "upgrade --feature kraft.version=1"));
-    let old = ("metadata.version", 30, 30);
-    assert_eq!(register(&node, &[("metadata.version", 7, 8)]), 35);
-    assert_eq!(register(&node, &[old]), 0);
-    fails(&features(&node, "upgrade"), "broker 7 does not support");
-    fails(
-        &features(&node, "upgrade --dry-run"),
-        "broker 7 does not support",
+fn a_running_broker_of_an_older_release_delays_the_start_and_cannot_register_afterwards() {
+    let (scratch, placement) = (unpack(SECOND, "source"), placements(1).remove(0));
+    let listener = format!(
+        "CONTROLLER://{}:{}",
+        placement.host, placement.controller_port
     );
-    let unregister = UnregisterBrokerRequest::default().with_broker_id(7.into());
-    assert_eq!(call(&node, 0, &unregister).error_code, 0);
-    succeeds(features(&node, "upgrade --dry-run"));
-    assert_eq!(format_level(&node), 0);
-
-    let (address, level) = (node.bootstrap(), format!("{FORMAT}=3"));
-    let arguments = [
-        "--bootstrap-server",
-        &address,
-        "upgrade",
-        "--feature",
-        &level,
+    // A controller alone does not migrate, so the old broker can join.
+    let only = [
+        ("process.roles", "controller"),
+        ("listeners", &listener),
+        ("advertised.listeners", &listener),
     ];
-    succeeds(tools::run(
-        "org.apache.kafka.tools.FeatureCommand",
-        &arguments,
-    ));
-    assert_eq!(format_level(&node), 3);
-    assert_eq!(register(&node, &[old]), 35);
-    assert_eq!(register(&node, &[old, (FORMAT, 0, 3)]), 0);
-    fails(&features(&node, "upgrade"), "broker 7 does not support");
-    assert_eq!(call(&node, 0, &unregister).error_code, 0);
-    succeeds(features(&node, "upgrade"));
-    assert_eq!(format_level(&node), LATEST_FORMAT);
-    succeeds(features(&node, "upgrade"));
-    assert_eq!(register(&node, &[old, (FORMAT, 0, LATEST_FORMAT - 1)]), 35);
-    assert_eq!(register(&node, &[old, (FORMAT, 0, LATEST_FORMAT)]), 0);
-    node.check_healthy();
-}
-
-#[test]
-fn segment_checkpoints_wait_for_finalizing() {
-    let interval = [("log.flush.offset.checkpoint.interval.ms", "100")];
-    let (mut node, limit) = (open(SECOND, "source", &interval), Duration::from_secs(30));
-    succeeds(features(&node, &format!("upgrade --feature {FORMAT}=3")));
-    let (cluster, dir) = (node.cluster(), node.partition_dir("large", 0));
-    cluster.create_topic("large", 1, json!({}));
-    // A round of checkpoints is complete when the next one has stored a later recovery point.
-    for end in [1_000, 2_000] {
-        cluster.produce_many("large", 1, 1_000, 1_000, json!({}));
-        wait::until(limit, "the recovery point is stored", || {
-            let path = dir.with_file_name("recovery-point-offset-checkpoint");
-            let points = std::fs::read_to_string(path).unwrap_or_default();
-            let is_stored = points.contains(&format!("large 0 {end}"));
-            is_stored.then_some(()).ok_or(points)
-        });
-    }
-    let checkpoint = dir.join("segment-checkpoint");
-    assert!(!checkpoint.exists());
-
-    succeeds(features(&node, "upgrade"));
-    cluster.produce_many("large", 1, 1_000, 1_000, json!({}));
-    wait::until(limit, "the segment has a checkpoint", || {
-        checkpoint.exists().then_some(()).ok_or(String::new())
-    });
-    cluster.produce_many("large", 1, 10, 1_000, json!({}));
+    write_config(scratch.path(), &placement, &only);
+    let mut node = Tarn::launch_in(scratch, &placement);
+    let dynamic = FeatureUpdateKey::default()
+        .with_feature(text("kraft.version"))
+        .with_max_version_level(1)
+        .with_upgrade_type(1);
+    let request = UpdateFeaturesRequest::default().with_feature_updates(vec![dynamic]);
+    assert_eq!(call_controller(&node, 1, &request).error_code, 0);
+    let old = ("metadata.version", 30, 30);
+    assert_eq!(
+        register(&node, &[("metadata.version", 7, 8)]).error_code,
+        35
+    );
+    let registered = register(&node, &[old]);
+    assert_eq!(registered.error_code, 0);
+    let heartbeat = BrokerHeartbeatRequest::default()
+        .with_broker_id(OLD_BROKER.into())
+        .with_broker_epoch(registered.broker_epoch)
+        .with_current_metadata_offset(registered.broker_epoch)
+        .with_want_fence(false);
+    assert!(!call_controller(&node, 0, &heartbeat).is_fenced);
     node.kill();
+
+    let endless = [("broker.session.timeout.ms", "3600000")];
+    write_config(
+        node.dir(),
+        &placement,
+        &[&ARCHIVED_SETTINGS[..], &endless].concat(),
+    );
     node.launch_again();
+    super::await_log(&mut node, "node 7 runs a release before 0.5.0");
+    // The only voter serves the old broker while it waits.
+    let response = call_controller(&node, 0, &heartbeat);
+    assert_eq!((response.error_code, response.is_fenced), (0, false));
+    assert_eq!(stored_level(&node), 0);
+
+    call_controller(&node, 0, &heartbeat.with_want_shut_down(true));
     node.await_ready();
-    assert_eq!(node.cluster().end_offset("large", 0), 3_010);
-    assert!(checkpoint.exists(), "the recovery did not use it");
+    assert_eq!(format_level(&node), LATEST_FORMAT);
+    let described = succeeds(features(&node, "describe"));
+    for name in ["transaction", "group", "share", "streams"] {
+        let name = format!("{name}.version");
+        let line = described.lines().find(|line| line.contains(&name));
+        assert!(line.unwrap().ends_with(" 0"), "{described}");
+    }
+    succeeds(features(&node, "upgrade"));
+    for (newest, error_code) in [(0, 35), (LATEST_FORMAT - 1, 35), (LATEST_FORMAT, 0)] {
+        let response = register(&node, &[old, (FORMAT, 0, newest)]);
+        assert_eq!(response.error_code, error_code, "{newest}");
+    }
     node.check_healthy();
 }
 
@@ -128,15 +134,4 @@ fn a_new_cluster_has_the_newest_format_and_keeps_it() {
         }
     }
     assert_eq!(format_level(&node), LATEST_FORMAT);
-}
-
-#[test]
-fn scram_users_wait_for_finalizing_only_where_they_would_prevent_a_rollback() {
-    assert_eq!(add_scram_user(&open(SECOND, "source", &[]), "bob"), 0);
-    let mut node = open(FIRST, "source", &[]);
-    node.stop();
-    node.restart();
-    assert_eq!(add_scram_user(&node, "bob"), 35);
-    succeeds(features(&node, "upgrade"));
-    assert_eq!(add_scram_user(&node, "bob"), 0);
 }

@@ -22,8 +22,8 @@ use tarn_tests::wait;
 
 use super::subcommands::Tool;
 use super::{
-    LATEST_FORMAT, add_scram_user, alter_brokers, call, features, format_level,
-    former_has_format_3, former_program, install, run, succeeds, text,
+    LATEST_FORMAT, add_scram_user, alter_brokers, call, format_level, former_has_format_3,
+    former_program, install, run, succeeds, text,
 };
 
 pub(super) const FIRST: &str = "59f14b2";
@@ -283,7 +283,7 @@ pub(super) fn fill(cluster: &Cluster, topic: &str) {
     }
 }
 
-fn upgrade(release: &str, level: i16) -> Tarn {
+fn upgrade(release: &str) -> Tarn {
     let recorded = recorded(release);
     let source = open(release, "source", &[]);
     let address = source.bootstrap();
@@ -302,9 +302,7 @@ fn upgrade(release: &str, level: i16) -> Tarn {
     let moved = format!("mirrors --alter --mirror dr --add-config bootstrap.servers={address}");
     succeeds(pair.tool(&moved));
     pair.await_recorded(&recorded);
-    assert_eq!(format_level(&pair.destination), level);
 
-    succeeds(features(&pair.destination, "upgrade"));
     pair.destination.kill();
     pair.destination.restart();
     assert_eq!(format_level(&pair.destination), LATEST_FORMAT);
@@ -339,7 +337,7 @@ fn upgrade(release: &str, level: i16) -> Tarn {
 
 #[test]
 fn data_patterns_and_commands_of_the_first_release_keep_working() {
-    let mut node = upgrade(FIRST, 1);
+    let mut node = upgrade(FIRST);
     let stored = "sasl.enabled.mechanisms";
     super::await_log(
         &mut node,
@@ -350,34 +348,34 @@ fn data_patterns_and_commands_of_the_first_release_keep_working() {
 
 #[test]
 fn data_users_and_commands_of_the_second_release_keep_working() {
-    let node = upgrade(SECOND, 0);
+    let node = upgrade(SECOND);
     let all = DescribeUserScramCredentialsRequest::default().with_users(None);
     assert_eq!(call(&node, 0, &all).results[0].user.as_str(), "alice");
 }
 
 #[test]
 fn data_and_subcommands_of_the_third_release_keep_working() {
-    upgrade(THIRD, 3);
+    upgrade(THIRD);
 }
 
 #[test]
 fn data_and_subcommands_of_the_fourth_release_keep_working() {
-    upgrade(FOURTH, 4);
+    upgrade(FOURTH);
 }
 
 #[test]
 fn data_and_subcommands_of_the_fifth_release_keep_working() {
-    upgrade(FIFTH, 5);
+    upgrade(FIFTH);
 }
 
 #[test]
 fn data_and_subcommands_of_the_sixth_release_keep_working() {
-    upgrade(SIXTH, 6);
+    upgrade(SIXTH);
 }
 
 #[test]
 fn data_and_commands_of_the_seventh_release_keep_working() {
-    upgrade(SEVENTH, 7);
+    upgrade(SEVENTH);
 }
 
 /// The broker configs that can be set at run time, each with a value that was accepted.

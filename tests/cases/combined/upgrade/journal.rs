@@ -1,4 +1,4 @@
-//! An earlier release cannot replay a journal, so there is none while a rollback is possible.
+//! The journal of a cluster that was upgraded from a release without one.
 
 use std::fs::File;
 
@@ -6,7 +6,6 @@ use tarn_tests::raw::{self, Topic};
 use tarn_tests::tarn::Tarn;
 
 use super::fixtures::{SECOND, open};
-use super::{features, succeeds};
 use crate::quotas::connect;
 use crate::security::acls::{create_topic, write_one};
 
@@ -17,12 +16,9 @@ fn write(node: &Tarn, topic: &str) {
 }
 
 #[test]
-fn the_journal_starts_with_finalizing_and_a_clean_shutdown_removes_it() {
+fn the_journal_starts_with_the_upgrade_and_a_clean_shutdown_removes_it() {
     let mut node = open(SECOND, "source", &[]);
     let has_journal = |node: &Tarn| node.dir().join("data/replay-checkpoint").exists();
-    write(&node, "before");
-    assert!(!has_journal(&node));
-    succeeds(features(&node, "upgrade"));
     write(&node, "after");
     assert!(has_journal(&node));
     node.kill();

@@ -10,7 +10,7 @@ use tarn_tests::process::Scratch;
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::wait;
 
-use super::{features, former_program, install};
+use super::{former_program, install};
 use crate::archive::{
     ARCHIVE, await_uploaded, delete_records, directory_bucket, next_point, succeeds, time_text,
 };
@@ -101,7 +101,7 @@ impl Standby {
 }
 
 #[test]
-#[ignore = "needs the fourth release in TARN_TEST_FORMER_BIN"]
+#[ignore = "needs the previous release in TARN_TEST_FORMER_BIN"]
 fn every_point_survives_an_upgrade_and_a_rollback() {
     let bucket = Scratch::new("bucket");
     let mut standby = Standby::start(bucket.path());
@@ -111,8 +111,6 @@ fn every_point_survives_an_upgrade_and_a_rollback() {
             standby.replace(id, &release);
         }
     }
-    super::succeeds(features(standby.nodes.node(1), "upgrade"));
-    standby.work();
     standby.assert_restores(&standby.nodes.cluster(), "upgraded");
     standby.nodes.check_healthy();
 

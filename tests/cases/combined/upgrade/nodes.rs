@@ -10,11 +10,11 @@ use tarn_tests::cluster::{CLUSTER_ID, SETTLE_LIMIT, partitions, storage_format};
 use tarn_tests::driver::Cluster;
 use tarn_tests::ports::{Placement, placements, placements_at};
 use tarn_tests::process::Scratch;
-use tarn_tests::tarn::{Tarn, write_config};
+use tarn_tests::tarn::{Tarn, program, write_config};
 use tarn_tests::{segments, wait};
 
 use super::fixtures::{self, ARCHIVED_SETTINGS, SECOND, SIXTH, open, start_former, unpack};
-use super::{LATEST_FORMAT, features, format_level, former_program, install, succeeds};
+use super::{LATEST_FORMAT, await_log, format_level, former_program, install, run, succeeds};
 
 const NODES: usize = 3;
 const PARTITIONS: i32 = 3;
@@ -115,15 +115,15 @@ fn assert_content(nodes: &mut [Tarn], recorded: &Value) {
 
 #[test]
 fn three_killed_nodes_of_the_second_release_keep_their_data_and_their_mirror() {
-    upgrade(SECOND, 0);
+    upgrade(SECOND);
 }
 
 #[test]
 fn three_killed_nodes_of_the_sixth_release_keep_their_data_and_their_mirror() {
-    upgrade(SIXTH, 6);
+    upgrade(SIXTH);
 }
 
-fn upgrade(release: &str, level: i16) {
+fn upgrade(release: &str) {
     let recorded = fixtures::read_json(release, "nodes");
     let mut source = open(release, "nodes-source", &[]);
     let address = source.bootstrap();
@@ -134,18 +134,27 @@ fn upgrade(release: &str, level: i16) {
         configure(&scratch, placement, &allowed);
         Tarn::launch_in(scratch, placement)
     };
-    let mut nodes = Vec::from_iter(placements(NODES).iter().map(launch));
+    // Neither a dead voter nor a kill during the first start holds the migration up.
+    let places = placements(NODES);
+    let mut nodes = Vec::from_iter(places[..2].iter().map(launch));
+    await_log(&mut nodes[0], "waiting to raise the format level");
+    nodes[0].kill();
+    nodes[0].launch_again();
+    nodes.iter_mut().for_each(Tarn::await_ready);
+    assert_eq!(format_level(&nodes[0]), LATEST_FORMAT);
+    nodes.push(launch(&places[2]));
     await_in_sync(&mut nodes, &[MOVED]);
     let moved = format!("bootstrap.servers={address}");
     nodes[0].mirrors_ok(&["--alter", "--mirror", "dr", "--add-config", &moved]);
     assert_content(&mut nodes, &recorded);
-    assert_eq!(format_level(&nodes[0]), level);
+    for node in &mut nodes {
+        let log = node.process().output();
+        assert!(!log.contains("older than this broker's last run"), "{log}");
+    }
 
-    succeeds(features(&nodes[0], "upgrade"));
     nodes.iter_mut().for_each(Tarn::kill);
     nodes.iter_mut().for_each(Tarn::launch_again);
     assert_content(&mut nodes, &recorded);
-    assert_eq!(format_level(&nodes[0]), LATEST_FORMAT);
 
     // Copying resumes, and the topic that has failed over stays writable.
     let (origin, cluster) = (source.cluster(), nodes[0].cluster());
@@ -160,6 +169,24 @@ fn upgrade(release: &str, level: i16) {
     await_equal_replicas(&nodes);
     source.check_healthy();
     nodes.iter_mut().for_each(Tarn::check_healthy);
+}
+
+#[test]
+fn one_of_these_nodes_recovers_the_quorum_before_its_first_start() {
+    for release in [SECOND, SIXTH] {
+        let (scratch, places) = (unpack(release, &archive_name(1)), placements(NODES));
+        let no_source = [("mirror.source.allowed.addresses", "127.0.0.1:1")];
+        configure(&scratch, &places[0], &no_source);
+        let recover = "storage recover-quorum --config server.properties --lost 2,3 --execute";
+        succeeds(run(program(), scratch.path(), recover));
+        let mut node = Tarn::launch_in(scratch, &places[0]);
+        node.await_ready();
+        assert_eq!(format_level(&node), LATEST_FORMAT);
+        let cluster = node.cluster();
+        assert_eq!(topics(&cluster), fixtures::read_json(release, "nodes"));
+        await_offsets(&cluster);
+        node.check_healthy();
+    }
 }
 
 fn commit(cluster: &Cluster, (group, topic, offset): (&str, &str, i64)) {

@@ -3,17 +3,17 @@
 use serde_json::json;
 use tarn_tests::cluster::SETTLE_LIMIT;
 use tarn_tests::ports::free_port;
-use tarn_tests::tarn::{Tarn, program};
+use tarn_tests::tarn::Tarn;
 use tarn_tests::wait;
 
 use super::fixtures::{SECOND, open};
-use super::{alter_brokers, await_log, features, former_program, install, succeeds};
+use super::{alter_brokers, await_log};
 use crate::quotas::{PRODUCE, alter, connect, describe, metric, produce, set};
 use crate::security::acls::{create_topic, write_one};
 
 const ENFORCE: &str = "mirror.quotas.enforce";
 
-/// A cluster that is not finalized, and a source with quotas of 1 byte a second for `a` and `b`.
+/// An upgraded cluster, and a source with quotas of 1 byte a second for `a` and `b`.
 struct Pair {
     source: Tarn,
     node: Tarn,
@@ -70,13 +70,10 @@ impl Pair {
         });
     }
 
-    fn finalize_and_activate(mut self) {
+    fn activate(mut self) {
         let port = self.node.port();
         self.await_inactive(2.0);
         await_log(&mut self.node, r#"client-id="a" producer_byte_rate"#);
-        assert_eq!(self.throttled(), [false, false]);
-        assert_eq!(alter(port, "client-id=a", PRODUCE, Some(5.0)), 35);
-        succeeds(features(&self.node, "upgrade"));
         assert_eq!(self.throttled(), [false, false]);
 
         // The operator's value applies at once, and the sync leaves it alone.
@@ -115,21 +112,5 @@ impl Pair {
 fn copies_are_enforced_only_on_request_and_local_quotas_win() {
     let pair = Pair::start();
     pair.copy();
-    pair.finalize_and_activate();
-}
-
-#[test]
-#[ignore = "needs TARN_TEST_FORMER_BIN"]
-fn copies_of_the_former_binary_survive_an_upgrade_and_a_rollback() {
-    let mut pair = Pair::start();
-    install(pair.node.dir(), &former_program());
-    pair.restart();
-    pair.copy();
-    for binary in [program(), former_program(), program()] {
-        install(pair.node.dir(), &binary);
-        pair.restart();
-        pair.await_rates([1, 1]);
-        assert_eq!(pair.throttled(), [false, false]);
-    }
-    pair.finalize_and_activate();
+    pair.activate();
 }

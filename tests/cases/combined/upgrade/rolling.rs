@@ -1,18 +1,16 @@
-//! Rolling upgrades from the release in `TARN_TEST_FORMER_BIN`, and rollbacks to it.
+//! Rolling upgrades from the previous release in `TARN_TEST_FORMER_BIN`, and rollbacks to it.
 
 use std::path::Path;
 
 use serde_json::json;
-use tarn_tests::cluster::{CLUSTER_ID, SETTLE_LIMIT, TarnCluster, storage_format};
+use tarn_tests::cluster::{SETTLE_LIMIT, TarnCluster};
 use tarn_tests::load::{Load, Plan, assert_sound};
 use tarn_tests::ports::placements;
 use tarn_tests::process::Scratch;
 use tarn_tests::tarn::{Tarn, program, write_config};
 use tarn_tests::{segments, wait};
 
-use super::{
-    add_scram_user, fails, features, former_has_format_3, former_program, install, run, succeeds,
-};
+use super::{add_scram_user, former_program, install, run, succeeds};
 
 /// Three nodes with producers and a consumer group, which mirror a source that is under load too.
 struct Loaded {
@@ -100,7 +98,7 @@ impl Loaded {
         self.work();
     }
 
-    fn check(self) -> TarnCluster {
+    fn check(self) {
         let Loaded {
             loads,
             mut cluster,
@@ -135,44 +133,12 @@ impl Loaded {
             }
         }
         cluster.check_healthy();
-        cluster
     }
-}
-
-/// The former release does not start on the data of this stopped node.
-fn assert_former_is_locked_out(node: &Tarn) {
-    let arguments = "server --config server.properties";
-    let reason = match former_has_format_3() {
-        true => "which this release does not support",
-        false => "written by a newer",
-    };
-    fails(&run(former_program(), node.dir(), arguments), reason);
 }
 
 #[test]
 #[ignore = "needs the previous release in TARN_TEST_FORMER_BIN"]
-fn three_loaded_nodes_upgrade_and_finalizing_locks_the_old_release_out() {
-    let mut loaded = Loaded::start();
-    for id in 1..=3 {
-        fails(
-            &features(loaded.cluster.node(1), "upgrade"),
-            "does not support",
-        );
-        loaded.replace(id, &program());
-    }
-    succeeds(features(loaded.cluster.node(1), "upgrade"));
-    loaded.work();
-    let mut cluster = loaded.check();
-    let node = cluster.node(3);
-    node.stop();
-    assert_former_is_locked_out(node);
-    node.restart();
-    cluster.assert_same_bytes("own", 3);
-}
-
-#[test]
-#[ignore = "needs the previous release in TARN_TEST_FORMER_BIN"]
-fn three_loaded_nodes_roll_back_before_finalizing() {
+fn three_loaded_nodes_upgrade_and_roll_back() {
     let mut loaded = Loaded::start();
     for program in [program(), former_program()] {
         (1..=3).for_each(|id| loaded.replace(id, &program));
@@ -182,55 +148,7 @@ fn three_loaded_nodes_roll_back_before_finalizing() {
 
 #[test]
 #[ignore = "needs the previous release in TARN_TEST_FORMER_BIN"]
-fn an_old_or_unreachable_controller_prevents_finalizing() {
-    let mut nodes = Vec::new();
-    for placement in placements(3) {
-        let scratch = Scratch::new("roles");
-        let listener = format!(
-            "CONTROLLER://{}:{}",
-            placement.host, placement.controller_port
-        );
-        let only = [
-            ("process.roles", "controller"),
-            ("listeners", &listener),
-            ("advertised.listeners", &listener),
-        ];
-        write_config(
-            scratch.path(),
-            &placement,
-            if placement.id == 3 { &only } else { &[] },
-        );
-        succeeds(storage_format(scratch.path(), CLUSTER_ID));
-        install(scratch.path(), &former_program());
-        nodes.push(Tarn::launch_in(scratch, &placement));
-    }
-    for node in &mut nodes[..2] {
-        node.await_ready();
-        node.stop();
-        install(node.dir(), &program());
-        node.restart();
-    }
-    fails(
-        &features(&nodes[1], "upgrade"),
-        "controller 3 does not support",
-    );
-    nodes[2].stop();
-    fails(
-        &features(&nodes[1], "upgrade"),
-        "controller 3 is unreachable",
-    );
-    install(nodes[2].dir(), &program());
-    nodes[2].launch_again();
-    wait::until(SETTLE_LIMIT, "the controller is back", || {
-        tarn_tests::raw::api_versions_of(nodes[2].controller_address()).map_err(|e| e.to_string())
-    });
-    succeeds(features(&nodes[1], "upgrade"));
-}
-
-/// The only case here that the single-node release can run too.
-#[test]
-#[ignore = "needs an earlier release in TARN_TEST_FORMER_BIN"]
-fn a_single_node_rolls_back_until_it_is_finalized() {
+fn a_single_node_upgrades_and_rolls_back() {
     let source = Tarn::start();
     let (scratch, placement) = (Scratch::new("single"), placements(1).remove(0));
     write_config(scratch.path(), &placement, &[]);
@@ -260,9 +178,7 @@ fn a_single_node_rolls_back_until_it_is_finalized() {
         source.cluster().produce_many(&live, 1, 3, 8, json!({}));
         node.await_caught_up(&source.cluster(), &live, 1, SETTLE_LIMIT);
     }
-    succeeds(features(&node, "upgrade"));
     node.kill();
-    assert_former_is_locked_out(&node);
     node.restart();
     assert_eq!(node.cluster().consume("a", 0, true).len(), 5);
 }

@@ -14,7 +14,7 @@ use super::fixtures::{
     self, FIFTH, FOURTH, SEVENTH, SIXTH, THIRD, fill, keep_history, open, start_former,
 };
 use super::subcommands::{Tool, ask_for_plain_failovers};
-use super::{LATEST_FORMAT, features, format_level, former_program, succeeds};
+use super::{LATEST_FORMAT, format_level, former_program, succeeds};
 use crate::fixture::{leave_open, open_transactional, three_transactions};
 use crate::quotas::{self, connect};
 use crate::security::acls::call_until;
@@ -93,30 +93,30 @@ fn a_killed_standby_of_the_third_release_keeps_its_state_and_fails_over_consiste
     ] {
         *preview.pointer_mut(figure).unwrap() = result.pointer(figure).unwrap().clone();
     }
-    fail_over(THIRD, 3, &recorded);
+    fail_over(THIRD, &recorded);
 }
 
 #[test]
 fn a_killed_standby_of_the_fourth_release_keeps_its_state_and_fails_over_consistently() {
-    fail_over(FOURTH, 4, &fixtures::read_json(FOURTH, "standby"));
+    fail_over(FOURTH, &fixtures::read_json(FOURTH, "standby"));
 }
 
 #[test]
 fn a_killed_standby_of_the_fifth_release_keeps_its_state_and_fails_over_consistently() {
-    fail_over(FIFTH, 5, &fixtures::read_json(FIFTH, "standby"));
+    fail_over(FIFTH, &fixtures::read_json(FIFTH, "standby"));
 }
 
 #[test]
 fn a_killed_standby_of_the_sixth_release_keeps_its_state_and_fails_over_consistently() {
-    fail_over(SIXTH, 6, &fixtures::read_json(SIXTH, "standby"));
+    fail_over(SIXTH, &fixtures::read_json(SIXTH, "standby"));
 }
 
 #[test]
 fn a_killed_standby_of_the_seventh_release_keeps_its_state_and_fails_over_consistently() {
-    fail_over(SEVENTH, 7, &fixtures::read_json(SEVENTH, "standby"));
+    fail_over(SEVENTH, &fixtures::read_json(SEVENTH, "standby"));
 }
 
-fn fail_over(release: &str, level: i16, recorded: &Value) {
+fn fail_over(release: &str, recorded: &Value) {
     let mut node = open(release, "standby", &without_source());
     fn tool<'a>(node: &'a Tarn, recorded: &Value) -> Tool<'a> {
         Tool {
@@ -127,17 +127,16 @@ fn fail_over(release: &str, level: i16, recorded: &Value) {
     }
     let mut queries = recorded["queries"].clone();
     ask_for_plain_failovers(&mut queries);
-    let check = |node: &Tarn, level| {
+    let check = |node: &Tarn| {
         let tool = tool(node, recorded);
         tool.await_queries(&queries);
         assert_eq!(content(node), recorded["content"]);
-        assert_eq!(format_level(node), level);
+        assert_eq!(format_level(node), LATEST_FORMAT);
     };
-    check(&node, level);
-    succeeds(features(&node, "upgrade"));
+    check(&node);
     node.kill();
     node.restart();
-    check(&node, LATEST_FORMAT);
+    check(&node);
 
     // Only a coordinator that knows the open transaction aborts it for the next producer.
     let cluster = node.cluster();

@@ -1,7 +1,7 @@
 //! The clusters and the bucket of a run, and what the model knows about them.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
@@ -158,21 +158,10 @@ impl<'a> World<'a> {
         if plan.mode.has_mirror() {
             world.source.inject(1, Fault::Up)?;
         }
-        // A new cluster has the latest format level. For level 5, a test supplies an older node.
-        let earlier = dir.join("data");
-        let is_upgraded = earlier.exists();
-        if is_upgraded {
-            let data = world.destination.data_dir(1);
-            fs::remove_dir_all(&data).map_err(text)?;
-            fs::rename(earlier, data).map_err(text)?;
-        }
         for node in 1..=plan.nodes {
             world.destination.inject(node, Fault::Up)?;
         }
         world.await_in_sync()?;
-        if is_upgraded {
-            world.available("finalize", || world.destination.finalize_format(5))?;
-        }
         let create = Admin::CreateTopic(TOPIC.into(), plan.partitions, TOPIC_CONFIGS);
         world.available("create the topic", || world.writable().admin(&create))?;
         match plan.mode.has_mirror() {

@@ -235,14 +235,6 @@ impl Client<'_> {
         check(self.call(1, &request)?.entries[0].error_code)
     }
 
-    pub(super) fn finalize_format(&self, level: i16) -> Result<()> {
-        let update = m::update_features_request::FeatureUpdateKey::default()
-            .with_feature("tarn.format.version".into())
-            .with_max_version_level(level);
-        let request = m::UpdateFeaturesRequest::default().with_feature_updates(vec![update]);
-        check(self.call(1, &request)?.error_code)
-    }
-
     pub(super) fn grant(&self, topic: &str, user: usize) -> Result<()> {
         let acl = m::create_acls_request::AclCreation::default()
             .with_resource_type(TOPIC_RESOURCE)

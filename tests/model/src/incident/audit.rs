@@ -283,15 +283,6 @@ impl World<'_> {
         for command in [Command::Create, Command::Add, Command::Verify] {
             self.run(command)?;
         }
-        let old = self.report_after(25)?;
-        old.require(
-            "not recorded",
-            old.0["recorded"] == false && old.total("metMs") == 0,
-        )?;
-        old.require("no creation time", old.0["createdMs"].is_null())?;
-        old.require("no counts", old.list("/verifications/events").len() == 1)?;
-        old.require("no topic", self[B].cluster.leader(TIMELINE).is_err())?;
-        self.available(B, "finalize", |cluster| cluster.finalize_format(5))?;
         let new = self.report_after(35)?;
         new.require(
             "recorded",

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use serde::{Deserialize, Serialize};
-use tarn_metadata::{ConsistentPoint, DesiredState, Image, PARTIAL_FAILURE_FORMAT};
+use tarn_metadata::{ConsistentPoint, DesiredState, Image};
 use tarn_mirror_control::commands::consistent;
 use tarn_mirror_control::error::{MirrorError, unavailable};
 use tarn_mirror_control::history::{Event, EventKind};
@@ -111,7 +111,7 @@ impl Cycle<'_> {
         &mut self,
         (adoptions, effects): (Adoptions, Effects),
     ) -> Result<Option<i64>, MirrorError> {
-        if !self.has_applications() || effects == Effects::default() {
+        if effects == Effects::default() {
             return Ok(None);
         }
         let unread = || unavailable("the last failover has not been read yet");
@@ -183,10 +183,9 @@ impl Cycle<'_> {
         let members = image.members_of(self.round.mirror);
         let stopped = members.filter(|(_, member)| member.desired == DesiredState::Stopped);
         let stopped = BTreeSet::from_iter(stopped.map(|(topic, _)| topic.as_str()));
-        let is_due = !stopped.is_empty() && image.allows_format(PARTIAL_FAILURE_FORMAT);
         let Some(tracker) = self
             .tracker()
-            .filter(|tracker| is_due && tracker.is_started())
+            .filter(|tracker| !stopped.is_empty() && tracker.is_started())
         else {
             return;
         };

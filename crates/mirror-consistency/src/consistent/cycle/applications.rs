@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tarn_metadata::{APPLICATION_FORMAT, Image, TRANSACTION_VERSION};
+use tarn_metadata::{Image, TRANSACTION_VERSION};
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::stop;
 use tarn_mirror_model::config::MirrorConfig;
@@ -29,7 +29,6 @@ const NAMES_MAX: usize = 1_000;
 
 /// The applications that a mirror's configs select.
 pub(super) struct Selected {
-    /// Empty until the upgrade is finalized.
     patterns: Vec<String>,
     two_phase: Arc<Patterns>,
     /// Connect's offsets topics among the mirror's, also if they have failed over.
@@ -38,8 +37,7 @@ pub(super) struct Selected {
 
 impl Selected {
     pub(super) async fn new(image: &Image, mirror: &str, config: &MirrorConfig) -> Selected {
-        let mut patterns = config.two_phase_ids();
-        patterns.retain(|_| image.allows_format(APPLICATION_FORMAT));
+        let patterns = config.two_phase_ids();
         let names = compiled(config.connect_offsets_topics()).await;
         let topics = image.members_of(mirror).map(|(name, _)| name);
         let topics = topics.filter(|it| is_connect_offsets(image, config, &names, it));
@@ -52,27 +50,19 @@ impl Selected {
 }
 
 impl Cycle<'_> {
-    pub(super) fn has_applications(&self) -> bool {
-        self.view.image.allows_format(APPLICATION_FORMAT)
-    }
-
     pub(super) fn can_adopt(&self) -> bool {
-        self.has_applications()
-            && self.view.image.feature(TRANSACTION_VERSION) > 0
-            && self.adopter.local.is_some()
+        self.view.image.feature(TRANSACTION_VERSION) > 0 && self.adopter.local.is_some()
     }
 
     pub(super) fn select_applications(&mut self) {
-        let (selected, none) = (&self.view.applications, BTreeSet::new());
-        let topics = match self.has_applications() {
-            true => &selected.offsets_topics,
-            false => &none,
-        };
+        let selected = &self.view.applications;
         if let Some(follower) = self.follower.as_mut().filter(|it| it.tracks) {
             let ids = (&selected.patterns[..], |id: &str| {
                 selected.two_phase.matches(id)
             });
-            follower.tracker.select_applications(ids, topics);
+            follower
+                .tracker
+                .select_applications(ids, &selected.offsets_topics);
         }
     }
 
@@ -131,7 +121,7 @@ impl Cycle<'_> {
 
     /// Names a `selected` topic whose connectors no failover can move back behind their output.
     pub(super) fn uncovered_offsets(&self, selected: &impl Fn(&str) -> bool) -> Option<String> {
-        let tracker = self.tracker().filter(|_| self.has_applications())?;
+        let tracker = self.tracker()?;
         let mut topics = self.view.applications.offsets_topics.iter();
         let topic = topics.find(|topic| {
             self.view.active.contains_key(*topic)
@@ -182,9 +172,7 @@ impl Cycle<'_> {
         } else {
             RECENT_COMMITS_MAX.1
         };
-        let tracker = self
-            .tracker()
-            .filter(|it| it.is_started() && self.has_applications());
+        let tracker = self.tracker().filter(|it| it.is_started());
         let table = tracker.map(|it| &it.applications.ids.table);
         let Some(table) = table.filter(|it| it.recent_len() > recent_max) else {
             return;

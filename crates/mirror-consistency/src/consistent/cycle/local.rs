@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_source::seam::groups::{SourceGroup, SourceGroups};
 use tarn_types::{LeaderEpoch, TopicIdPartition};
 use tarn_wire::Uuid;
@@ -164,11 +163,7 @@ impl Cycle<'_> {
     fn selection_to_scan(&mut self, step: &Step) -> Option<BTreeSet<TopicIdPartition>> {
         // A copy can have got a new leader while the source was read.
         let is_view_outdated = self.round.broker.image().offset() != self.view.image.offset();
-        if step.is_poll
-            || is_view_outdated
-            || self.pace.is_full_scan_due(Instant::now())
-            || !self.view.image.allows_format(WAY_BACK_FORMAT)
-        {
+        if step.is_poll || is_view_outdated || self.pace.is_full_scan_due(Instant::now()) {
             return None;
         }
         let mut selection = BTreeSet::new();
@@ -344,7 +339,7 @@ impl Cycle<'_> {
     fn encode_checkpoint(&self) -> Bytes {
         let source = self.source_cluster_id();
         let follower = self.follower.as_ref().filter(|it| it.tracker.is_started());
-        let encoded = follower.map(|it| checkpoint::encode(&source, it, &self.view.image));
+        let encoded = follower.map(|it| checkpoint::encode(&source, it));
         encoded.unwrap_or_default()
     }
 

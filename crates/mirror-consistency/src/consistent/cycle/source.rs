@@ -168,7 +168,7 @@ impl Cycle<'_> {
             self.follow(true).await;
             self.select_applications();
         }
-        if !self.has_applications() || !self.tracker().is_some_and(Tracker::is_started) {
+        if !self.tracker().is_some_and(Tracker::is_started) {
             return;
         }
         let topics = self.view.applications.offsets_topics.iter();

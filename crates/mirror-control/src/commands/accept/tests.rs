@@ -1,7 +1,7 @@
 //! What an acceptance changes, and which lost topics the policy accepts.
 
 use tarn_mirror_model::accepted::Fate;
-use tarn_wire::messages::{FeatureLevelRecord, PartitionRecord, TopicRecord};
+use tarn_wire::messages::{PartitionRecord, TopicRecord};
 
 use super::policy::{Mark, Observed, Outcome, decide};
 use super::*;
@@ -35,14 +35,9 @@ fn topic(name: &str, topic_id: Uuid, partitions: i32) -> Vec<Record> {
     records
 }
 
-fn mirror_with(level: i16, desired: DesiredState, partitions: i32) -> Image {
-    let format = FeatureLevelRecord {
-        name: "tarn.format.version".into(),
-        feature_level: level,
-        ..Default::default()
-    };
+fn mirror_with(desired: DesiredState, partitions: i32) -> Image {
     let mirror = config_record("m", "bootstrap.servers", Some("a:1"));
-    let mut records = vec![Record::FeatureLevel(format), mirror];
+    let mut records = vec![mirror];
     records.extend(topic("t", TOPIC_ID, partitions));
     let member = members::desire(&"t".into(), TOPIC_ID, &"m".into(), desired, TOPIC_ID);
     records.push(member);
@@ -50,7 +45,7 @@ fn mirror_with(level: i16, desired: DesiredState, partitions: i32) -> Image {
 }
 
 fn mirroring(partitions: i32) -> Image {
-    mirror_with(WAY_BACK_FORMAT, DesiredState::Mirroring, partitions)
+    mirror_with(DesiredState::Mirroring, partitions)
 }
 
 fn records_of(image: &Image, topic_id: Uuid, loss: Loss) -> Result<Vec<Record>, MirrorError> {
@@ -101,7 +96,7 @@ fn accepted_offsets_only_rise_and_leave_the_topic_alone() {
 
 #[test]
 fn offsets_from_after_a_failover_are_forgotten_when_the_topic_rejoins() {
-    let failed_over = mirror_with(WAY_BACK_FORMAT, DesiredState::Stopped, 1);
+    let failed_over = mirror_with(DesiredState::Stopped, 1);
     let image = accepted(&failed_over, Loss::Records(vec![5]));
     assert_eq!(Acceptances::of(&image, "m").start_offset(TOPIC_ID, 0), 5);
     let image = apply(&image, &forget_reused(&image, "m", &["t".into()]));
@@ -127,11 +122,9 @@ fn accepted_offsets_outlast_a_failback_only_if_the_source_has_topic_ids() {
 
 #[test]
 fn nothing_is_accepted_that_the_plan_did_not_see() {
-    let earlier_level = mirror_with(WAY_BACK_FORMAT - 1, DesiredState::Mirroring, 1);
-    let failed_over = mirror_with(WAY_BACK_FORMAT, DesiredState::Stopped, 1);
+    let failed_over = mirror_with(DesiredState::Stopped, 1);
     let undoing = apply(&mirroring(1), &topic("tarn-undo.t", Uuid([8; 16]), 1));
     let cases = [
-        (earlier_level, TOPIC_ID, Loss::DeletedTopic, "Finalize"),
         (failed_over, TOPIC_ID, Loss::DeletedTopic, "has changed"),
         (
             mirroring(1),

@@ -1,7 +1,7 @@
 //! When a consent applies, and which offsets it lets a leader drop.
 
 use tarn_mirror_model::failback::ConsentChange::{End, Give, Withdraw};
-use tarn_wire::messages::{FeatureLevelRecord, PartitionRecord, TopicRecord};
+use tarn_wire::messages::{PartitionRecord, TopicRecord};
 
 use super::super::{members, rejoin};
 use super::*;
@@ -22,19 +22,14 @@ fn verified() -> Verified {
 }
 
 impl Cluster {
-    fn failed_back(level: i16) -> Cluster {
+    fn failed_back() -> Cluster {
         let topic = TopicRecord {
             name: "t".into(),
             topic_id: TOPIC_ID,
             ..Default::default()
         };
-        let format = FeatureLevelRecord {
-            name: "tarn.format.version".into(),
-            feature_level: level,
-            ..Default::default()
-        };
         let mirror = config_record("m", "bootstrap.servers", Some("a:1"));
-        let mut records = vec![Record::FeatureLevel(format), mirror, topic.into()];
+        let mut records = vec![mirror, topic.into()];
         for partition_id in 0..PARTITIONS {
             let partition = PartitionRecord {
                 partition_id,
@@ -116,7 +111,7 @@ impl Cluster {
 
 #[test]
 fn a_consent_outlasts_the_add_but_not_the_next_failover() {
-    let mut cluster = Cluster::failed_back(WAY_BACK_FORMAT);
+    let mut cluster = Cluster::failed_back();
     assert_eq!(cluster.consent(0, 0), None);
     cluster.change(Give);
     assert_eq!(cluster.stored_keys(), 3);
@@ -140,10 +135,7 @@ fn a_consent_outlasts_the_add_but_not_the_next_failover() {
 
 #[test]
 fn only_the_latest_run_of_a_finished_failback_gives_or_withdraws_a_consent() {
-    let earlier_level = Cluster::failed_back(WAY_BACK_FORMAT - 1);
-    assert!(earlier_level.step(Give).decide(&earlier_level.0).is_err());
-
-    let mut cluster = Cluster::failed_back(WAY_BACK_FORMAT);
+    let mut cluster = Cluster::failed_back();
     let mut invalid = cluster.step(Give);
     invalid
         .verified
@@ -163,7 +155,7 @@ fn only_the_latest_run_of_a_finished_failback_gives_or_withdraws_a_consent() {
 
 #[test]
 fn a_run_that_finishes_an_add_verifies_no_offsets() {
-    let mut cluster = Cluster::failed_back(WAY_BACK_FORMAT);
+    let mut cluster = Cluster::failed_back();
     let delayed = cluster.step(Give);
     cluster.change(Give);
     cluster.add();

@@ -1,9 +1,8 @@
 //! What other decisions do to a late fence, and to the stored denial of a fence.
 
-use tarn_metadata::FORMAT_VERSION;
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Uuid;
-use tarn_wire::messages::{FeatureLevelRecord, RemoveTopicRecord, TopicRecord};
+use tarn_wire::messages::{RemoveTopicRecord, TopicRecord};
 
 use super::Fence::{Kept, Pending, Released, Setting};
 use super::*;
@@ -23,19 +22,13 @@ fn desire(mirror: &str, desired: DesiredState) -> Record {
     members::desire(&"t".into(), TOPIC_ID, &mirror.into(), desired, TOPIC_ID)
 }
 
-fn failed_over(feature_level: i16, fence: Option<Fence>) -> Image {
-    let format = FeatureLevelRecord {
-        name: FORMAT_VERSION.into(),
-        feature_level,
-        ..Default::default()
-    };
+fn failed_over(fence: Option<Fence>) -> Image {
     let topic = TopicRecord {
         name: "t".into(),
         topic_id: TOPIC_ID,
         ..Default::default()
     };
     let records = [
-        Record::FeatureLevel(format),
         config_record("m", SOURCE_CLUSTER_ID, Some("source")),
         config_record("other", SOURCE_CLUSTER_ID, Some("elsewhere")),
         topic.into(),
@@ -85,7 +78,7 @@ fn add_again(image: &Image) -> Vec<Record> {
 #[test]
 fn a_withdrawn_fence_is_never_set_and_is_lifted_if_it_may_exist() {
     for (stored, expected) in [(Pending, None), (Setting, Some(Released))] {
-        let image = failed_over(PARTIAL_FAILURE_FORMAT, Some(stored));
+        let image = failed_over(Some(stored));
         assert!(conclude(&image, stored, Kept).is_some());
         for withdraw in [begin_failback, unfence, add_again] {
             let image = apply(&image, withdraw(&image));
@@ -100,13 +93,12 @@ fn a_withdrawn_fence_is_never_set_and_is_lifted_if_it_may_exist() {
 }
 
 #[test]
-fn a_request_needs_the_format_and_a_failover_that_still_stands() {
+fn a_request_needs_a_failover_that_still_stands() {
     let topic = Str::from("t");
-    let image = failed_over(PARTIAL_FAILURE_FORMAT, None);
+    let image = failed_over(None);
     assert!(request(&image, "m", &topic).is_some());
     let forget_source = config_record("m", SOURCE_CLUSTER_ID, Some(""));
     for (image, reason) in [
-        (failed_over(4, None), NoFence::NotFinalized),
         (apply(&image, begin_failback(&image)), NoFence::Failback),
         (apply(&image, add_again(&image)), NoFence::NotFailedOver),
         (apply(&image, [forget_source]), NoFence::UnknownSource),
@@ -122,13 +114,9 @@ fn with_denial(image: &Image, fence: Fence, denial: Denial) -> Image {
 }
 
 #[test]
-fn a_denial_is_stored_only_at_its_format_and_for_an_unchanged_fence() {
-    for (level, expected_fence, expected) in [
-        (WAY_BACK_FORMAT, Kept, Some(Denial::Own)),
-        (WAY_BACK_FORMAT, Setting, None),
-        (PARTIAL_FAILURE_FORMAT, Kept, None),
-    ] {
-        let image = failed_over(level, Some(Kept));
+fn a_denial_is_stored_only_for_an_unchanged_fence() {
+    for (expected_fence, expected) in [(Kept, Some(Denial::Own)), (Setting, None)] {
+        let image = failed_over(Some(Kept));
         let denials = [(Str::from("t"), Some(Denial::Own))];
         let records = denial_records(&image, "m", expected_fence, &denials);
         assert_eq!(records.len(), usize::from(expected.is_some()));
@@ -141,7 +129,7 @@ fn a_denial_is_stored_only_at_its_format_and_for_an_unchanged_fence() {
 #[test]
 fn an_own_denial_is_remembered_until_its_fence_is_forgotten() {
     let topics = BTreeSet::from([Str::from("t")]);
-    let kept = failed_over(WAY_BACK_FORMAT, Some(Kept));
+    let kept = failed_over(Some(Kept));
     assert!(!is_in_force(&kept, "m", "t"));
     let kept = with_denial(&kept, Kept, Denial::Own);
     assert!(is_in_force(&kept, "m", "t"));
@@ -161,7 +149,7 @@ fn an_own_denial_is_remembered_until_its_fence_is_forgotten() {
 
 #[test]
 fn a_vanished_fence_is_set_again_only_on_request() {
-    let kept = failed_over(WAY_BACK_FORMAT, Some(Kept));
+    let kept = failed_over(Some(Kept));
     let vanished = with_denial(&kept, Kept, Denial::Vanished);
     assert_eq!(Fence::of(&vanished, "m", "t"), Some(Kept));
     assert!(!is_in_force(&vanished, "m", "t"));
@@ -178,7 +166,7 @@ fn a_fence_is_left_over_only_if_it_was_released_or_its_topic_is_gone() {
         (Released, true, true),
         (Pending, false, false),
     ] {
-        let image = failed_over(WAY_BACK_FORMAT, Some(fence));
+        let image = failed_over(Some(fence));
         assert_eq!(is_left_over(&image, "m", "t"), with_topic, "{fence:?}");
         let removal = RemoveTopicRecord {
             topic_id: image.topic("t").unwrap().id,

@@ -1,6 +1,5 @@
 //! The stage after each sequence of changes to a mirror with the topics `a` and `b`.
 
-use tarn_metadata::{FORMAT_VERSION, LOST_TOPIC_FORMAT, feature_records};
 use tarn_mirror_model::config::TOPICS_EXCLUDE;
 use tarn_mirror_model::failback::Omission;
 use tarn_wire::Uuid;
@@ -12,7 +11,6 @@ use super::*;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    Format(i16),
     CreateMirror,
     DeleteMirror,
     Add(&'static str),
@@ -53,7 +51,6 @@ fn records(image: &Image, step: Step) -> Vec<Record> {
         change_topics(image, &request).unwrap().records
     };
     match step {
-        Format(level) => feature_records(FORMAT_VERSION, level),
         CreateMirror => vec![config_record("m", "bootstrap.servers", Some("a:1"))],
         DeleteMirror => [
             before_deletion(image, "m"),
@@ -93,9 +90,9 @@ fn records(image: &Image, step: Step) -> Vec<Record> {
     }
 }
 
-fn image_after(level: i16, steps: &[&[Step]]) -> Image {
+fn image_after(steps: &[&[Step]]) -> Image {
     let mut image = Image::default();
-    let setup = [Format(level), CreateMirror, Add("a"), Add("b")];
+    let setup = [CreateMirror, Add("a"), Add("b")];
     for step in setup.into_iter().chain(steps.concat()) {
         let records = records(&image, step);
         if !records.is_empty() {
@@ -107,8 +104,8 @@ fn image_after(level: i16, steps: &[&[Step]]) -> Image {
 }
 
 /// Also checks that a snapshot has the same stage.
-fn check(level: i16, steps: &[&[Step]], expected: &Stage) -> Image {
-    let image = image_after(level, steps);
+fn check(steps: &[&[Step]], expected: &Stage) -> Image {
+    let image = image_after(steps);
     assert_eq!(Stage::of(&image, "m"), *expected, "{steps:?}");
     let (restored, _) = Image::default()
         .apply(&image.to_records(), 1_000, 1)
@@ -142,7 +139,7 @@ fn only_an_operators_failover_of_the_last_topic_opens() {
         (&[&[Exclude("b"), Stop("b")], A], Stage::Open),
     ];
     for (steps, expected) in cases {
-        check(STANDBY_FORMAT, steps, &expected);
+        check(steps, &expected);
     }
 }
 
@@ -168,7 +165,7 @@ fn only_the_return_of_the_last_topic_closes() {
         (&[Add("a"), Add("b"), Advance], Stage::Mirroring),
     ];
     for (steps, expected) in cases {
-        check(STANDBY_FORMAT, &[A, B, steps], &expected);
+        check(&[A, B, steps], &expected);
     }
 }
 
@@ -177,12 +174,8 @@ fn an_omitted_topic_does_not_keep_the_listeners_open() {
     let excluded = [SetExclusions("b"), Exclude("b"), Stop("b")];
     let lost = [&[Lose("b", true)], B].concat();
     for omitted in [&excluded[..], &lost] {
-        check(LOST_TOPIC_FORMAT, &[omitted, A], &Stage::Open);
-        check(
-            LOST_TOPIC_FORMAT,
-            &[omitted, A, &[A_BACK]],
-            &Stage::Returned,
-        );
+        check(&[omitted, A], &Stage::Open);
+        check(&[omitted, A, &[A_BACK]], &Stage::Returned);
     }
 }
 
@@ -216,41 +209,35 @@ fn a_topic_is_omitted_only_if_an_exclusion_has_stopped_it_or_the_source_had_lost
         ),
     ];
     for (steps, expected) in cases {
-        let image = image_after(LOST_TOPIC_FORMAT, &[steps]);
+        let image = image_after(&[steps]);
         assert_eq!(omissions::of(&image, "b"), expected, "{steps:?}");
     }
-    let lost = [Lose("b", true), FailOver("b")];
-    let not_finalized = image_after(LOST_TOPIC_FORMAT - 1, &[&lost]);
-    assert_eq!(omissions::of(&not_finalized, "b"), None);
     let named = [Add("__x"), pattern, Exclude("__x")];
-    let image = image_after(STANDBY_FORMAT, &[&named]);
+    let image = image_after(&[&named]);
     assert_eq!(omissions::of(&image, "__x"), None);
 }
 
 #[test]
 fn a_second_failover_is_like_the_first() {
     let back = &[A_BACK, B_BACK, Advance, Add("a"), Add("b")];
-    check(
-        STANDBY_FORMAT,
-        &[A, B, back, A],
-        &Stage::Partial(vec!["b".into()]),
-    );
-    check(STANDBY_FORMAT, &[A, B, back, A, B], &Stage::Open);
+    check(&[A, B, back, A], &Stage::Partial(vec!["b".into()]));
+    check(&[A, B, back, A, B], &Stage::Open);
 }
 
 #[test]
 fn only_the_topics_of_the_latest_switchover_have_a_final_state() {
     let promote: &[Step] = &[Promote("b"), Stop("b"), Advance];
-    let switched =
-        |steps: &[&[Step]]| switched_topics(&check(STANDBY_FORMAT, steps, &Stage::Open), "m");
+    let switched = |steps: &[&[Step]]| switched_topics(&check(steps, &Stage::Open), "m");
     assert_eq!(switched(&[A, promote]), Some(["b".into()].into()));
     assert_eq!(switched(&[promote, A]), None);
 }
 
 #[test]
-fn nothing_is_stored_before_the_upgrade_is_finalized() {
-    check(4, &[A, B], &Stage::NotFinalized);
-    check(4, &[A, B, &[Format(STANDBY_FORMAT)]], &Stage::Due);
+fn a_failover_that_an_earlier_release_has_not_followed_is_due() {
+    check(
+        &[&[FailOver("a"), Stop("a"), FailOver("b"), Stop("b")]],
+        &Stage::Due,
+    );
 }
 
 #[test]
@@ -267,7 +254,7 @@ fn a_lost_topic_holds_up_no_failover_and_completes_none() {
         (&[A, lose, B], Stage::Open),
     ];
     for (steps, stage) in cases {
-        let image = check(LOST_TOPIC_FORMAT, steps, &stage);
+        let image = check(steps, &stage);
         assert_eq!(
             has_taken_over(&image, "m"),
             stage == Stage::Open,
@@ -293,8 +280,9 @@ fn a_standby_has_taken_over_from_its_last_failover_until_mirroring_resumes() {
         (&[A, B, &[Add("a")], A], true),
     ];
     for (steps, expected) in cases {
-        let image = image_after(STANDBY_FORMAT, steps);
+        let image = image_after(steps);
         assert_eq!(has_taken_over(&image, "m"), expected, "{steps:?}");
     }
-    assert!(has_taken_over(&image_after(4, &[A, B]), "m"));
+    let not_opened = [FailOver("a"), Stop("a"), FailOver("b"), Stop("b")];
+    assert!(has_taken_over(&image_after(&[&not_opened]), "m"));
 }
