@@ -48,8 +48,6 @@ pub enum ArchiveAction {
     Undone = 31,
     /// Between brokers: say where the logs of deleted topics ended.
     FindEnds = 32,
-    /// Return the offsets of topics in the restore points around a time.
-    Locate = 37,
     /// An undo of the topics is about to change its target.
     BeginUndo = 38,
     /// An undo of the topics is finished or abandoned.
@@ -85,7 +83,6 @@ impl ArchiveAction {
             TakePoint,
             Undone,
             FindEnds,
-            Locate,
             BeginUndo,
             EndUndo,
             ListAccepted,

@@ -19,7 +19,6 @@ mod grace;
 mod handover;
 mod limits;
 mod local;
-mod locate;
 mod plan;
 mod point_uploads;
 mod points;

@@ -14,7 +14,7 @@ const LEVEL_4_DATA: &str = concat!(
 );
 
 /// Gives `dir` the directory `data` of a node at format level 4.
-pub(crate) fn unpack_level_4_data(dir: &Path) {
+fn unpack_level_4_data(dir: &Path) {
     let unpacked = Command::new("tar")
         .args(["-xzf", LEVEL_4_DATA])
         .current_dir(dir)

@@ -53,14 +53,7 @@ fn check_rights(
     match action {
         ArchiveAction::Describe => need(rights, Describe, Resource::mirror(mirror)),
         ArchiveAction::ListAccepted => need(rights, Describe, Resource::mirror(mirror)),
-        Plan
-        | Build
-        | Create
-        | Discard
-        | ArchiveAction::Undone
-        | ArchiveAction::Locate
-        | BeginUndo
-        | EndUndo => {
+        Plan | Build | Create | Discard | ArchiveAction::Undone | BeginUndo | EndUndo => {
             need(rights, Alter, Resource::mirror(mirror))?;
             (topics.iter()).try_for_each(|it| drill::need_copy(rights, &request.prefix, it))
         }
@@ -107,7 +100,6 @@ impl Archive {
             ArchiveAction::ListAccepted => Ok(self.list_accepted(caller, &request.mirror_name)),
             ArchiveAction::Accept => self.accept(caller, &request).await,
             ArchiveAction::Plan => self.plan(&caller.rights, &request).await,
-            ArchiveAction::Locate => self.locate(&caller.rights, &request).await,
             ArchiveAction::Build => self.build(&point().await?, &request),
             ArchiveAction::Create => self.create(caller, point().await?, &request).await,
             ArchiveAction::Discard => {

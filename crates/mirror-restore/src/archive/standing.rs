@@ -9,7 +9,7 @@ use tarn_types::TopicIdPartition;
 use tarn_wire::Uuid;
 
 /// A smaller lag is not recorded: the topic counts as current.
-pub(super) const CURRENT_LAG_MS_MAX: i64 = 10_000;
+const CURRENT_LAG_MS_MAX: i64 = 10_000;
 
 fn keys(topic: &TopicImage) -> impl Iterator<Item = TopicIdPartition> {
     (0..topic.partition_count()).map(|index| TopicIdPartition::new(topic.id, index))

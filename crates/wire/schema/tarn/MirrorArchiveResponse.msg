@@ -110,20 +110,6 @@ fields
 # Of purge: what is not erased yet.
   Pending []string 0+
   Point bytes 0+
-# Of locate: each partition in the last point up to TimeMs, and in some later ones.
-  Bounds []PointBounds 0+ tag=15
-    TimeMs int64 0+
-    TopicName string 0+
-    TopicId uuid 0+
-    PartitionIndex int32 0+
-# The topic had failed over.
-    IsWritable bool 0+
-# The point has all that was written up to this time; -1 if its lag is unknown.
-    CompleteUntilMs int64 0+ default=-1
-# A restore aborts no record below this offset.
-    StableOffset int64 0+
-    EndOffset int64 0+
-    HighWatermark int64 0+
 # Of plan: the point that was chosen for SinceMs.
   SinceMs int64 0+ tag=10
 # Of plan: the topics that were mirrored at that time, and that its point lacks.
