@@ -127,12 +127,17 @@ fn all_invalid_values_of_a_broker_file_are_reported_at_once() {
 }
 
 #[test]
-fn the_error_for_a_utf_16_file_names_the_encoding() {
-    for text in ["\u{feff}node.id=x", "node.id=x"] {
+fn a_utf_16_file_is_read_only_if_it_has_a_byte_order_mark() {
+    let entries = "num.partitions=łódź\r\nsource.cluster.bootstrap.servers=łódź";
+    for (mark, expected) in [
+        ("\u{feff}", "value łódź"),
+        ("", "c:1: the text is not valid UTF-8"),
+    ] {
+        let text = [mark, entries].concat();
         for order in [u16::to_le_bytes, u16::to_be_bytes] {
             let file: Vec<u8> = text.encode_utf16().flat_map(order).collect();
             for command in ["server --config c", "mirror from-mm2 c"] {
-                assert_output(&run(command, &[("c", &file)], &[]), 1, &["c:1", "UTF-16"]);
+                assert_output(&run(command, &[("c", &file)], &[]), 1, &[expected]);
             }
         }
     }
