@@ -176,7 +176,10 @@ impl Point {
             false => codec::encode(KIND, self)?,
         };
         if bytes.len() as u64 > POINT_BYTES_MAX {
-            let text = format!("a restore point of {} bytes is too large", bytes.len());
+            let text = format!(
+                "a restore point may have at most {POINT_BYTES_MAX} bytes, but this one has {}",
+                bytes.len()
+            );
             return Err(ArchiveError::Request(text.into()));
         }
         Ok(bytes)

@@ -102,3 +102,21 @@ pub(crate) async fn within<T, E: Into<ApiError>>(
     let outcome = tokio::time::timeout(limit, work).await.map_err(late)?;
     outcome.map_err(Into::into)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn work_that_takes_too_long_is_unavailable_and_names_the_limit() {
+        let endless = std::future::pending::<Result<(), ApiError>>();
+        let error = within(std::time::Duration::ZERO, endless)
+            .await
+            .unwrap_err();
+        assert_eq!(error.message, "The cluster did not respond within 0 s");
+        assert_eq!(
+            error.into_response().status(),
+            StatusCode::SERVICE_UNAVAILABLE
+        );
+    }
+}

@@ -158,6 +158,19 @@ impl Table {
     }
 }
 
+/// Rejects a further job. `own` of the `running` jobs are those of its user.
+fn check_room(own: usize, running: usize) -> Result<(), ApiError> {
+    let limit = if own >= USER_RUNNING_MAX {
+        format!("A user may run at most {USER_RUNNING_MAX} jobs")
+    } else if running >= RUNNING_MAX {
+        format!("A node may run at most {RUNNING_MAX} jobs")
+    } else {
+        return Ok(());
+    };
+    let message = format!("{limit}. Wait for one to end, or cancel one");
+    Err(ApiError::new(Kind::TooMany, message))
+}
+
 pub(crate) struct Jobs {
     table: Arc<Mutex<Table>>,
     tasks: TaskTracker,
@@ -189,14 +202,8 @@ impl Jobs {
             return Ok(job.details());
         }
         let running = table.jobs.iter().filter(|it| it.ended_ms.is_none());
-        if running.clone().count() >= RUNNING_MAX
-            || running.filter(|it| it.user == client.user).count() >= USER_RUNNING_MAX
-        {
-            return Err(ApiError::new(
-                Kind::TooMany,
-                "Too many jobs are running. Cancel one",
-            ));
-        }
+        let own = running.clone().filter(|it| it.user == client.user);
+        check_room(own.count(), running.count())?;
         let plan = session.plans.take(id, confirmation)?;
         let ((log, events), cancellation) = (Log::new(), Cancellation::default());
         let job = Job {
@@ -264,4 +271,19 @@ async fn run(
     let mut report = Value::Null;
     let outcome = plan.run(&client, events, &cancellation, &mut report).await;
     table.lock().finish(&plan.id, report, outcome.err());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_job_names_the_limit_that_it_has_met() {
+        check_room(7, 63).unwrap();
+        for (own, running, limit) in [(8, 8, "at most 8 jobs"), (0, 64, "at most 64 jobs")] {
+            let error = check_room(own, running).unwrap_err();
+            assert_eq!(error.kind, Kind::TooMany);
+            assert!(format!("{error:?}").contains(limit), "{error:?}");
+        }
+    }
 }

@@ -95,6 +95,18 @@ impl Credentials {
     }
 }
 
+/// Adds a session to the `open` ones. At a limit, it replaces the oldest one.
+fn admit(open: &mut Vec<Arc<Session>>, session: Arc<Session>) {
+    let is_own = |it: &Arc<Session>| it.client.user == session.client.user;
+    if open.iter().filter(|it| is_own(it)).count() >= USER_SESSIONS_MAX {
+        open.extract_if(.., |it| is_own(it)).next();
+    }
+    if open.len() >= SESSIONS_MAX {
+        open.remove(0);
+    }
+    open.push(session);
+}
+
 impl Sessions {
     pub(crate) fn new(settings: ConsoleSettings) -> Sessions {
         let is_open = settings.mechanisms.is_empty();
@@ -145,15 +157,7 @@ impl Sessions {
                 .and_modify(|it| it.1 = it.1.saturating_sub(1));
         }
         let session = Session::new(outcome?);
-        let mut open = self.unexpired();
-        let is_own = |it: &Arc<Session>| it.client.user == session.client.user;
-        if open.iter().filter(|it| is_own(it)).count() >= USER_SESSIONS_MAX {
-            open.extract_if(.., |it| is_own(it)).next();
-        }
-        if open.len() >= SESSIONS_MAX {
-            open.remove(0);
-        }
-        open.push(session.clone());
+        admit(&mut self.unexpired(), session.clone());
         // The brokers see this node's address, so only this line has the user's.
         tracing::info!(target: "tarn_audit", user = credentials.user, %peer, "console login");
         Ok(session)
@@ -167,7 +171,7 @@ impl Sessions {
         if *count >= FAILURES_MAX {
             return Err(ApiError::new(
                 Kind::TooMany,
-                "Too many failed logins. Wait a minute",
+                format!("The login has failed {FAILURES_MAX} times within a minute. Wait a minute"),
             ));
         }
         *count += 1;
@@ -208,6 +212,26 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_login_at_a_limit_ends_the_oldest_session_of_the_user_or_of_all() {
+        let session_of = |user: usize| {
+            Session::new(Client {
+                user: Some(user.to_string()),
+                bootstrap: String::new(),
+                security: ClientSecurity::default(),
+            })
+        };
+        for (users, limit) in [(1, USER_SESSIONS_MAX), (usize::MAX, SESSIONS_MAX)] {
+            let sessions = Vec::from_iter((0..=limit).map(|login| session_of(login % users)));
+            let mut open = Vec::new();
+            for session in &sessions {
+                admit(&mut open, session.clone());
+            }
+            let newest = sessions[1..].iter().map(|it| it.token());
+            assert!(open.iter().map(|it| it.token()).eq(newest), "{limit}");
+        }
+    }
 
     #[tokio::test]
     async fn credentials_cannot_add_jaas_options() {

@@ -168,4 +168,15 @@ mod tests {
         assert!(sessions.update(&a, keys, empty()).is_err());
         assert_eq!((sessions.count(), sessions.partitions), (0, 0));
     }
+
+    #[test]
+    fn a_session_that_exceeds_the_partitions_of_the_broker_is_closed() {
+        let (mut sessions, a) = (Sessions::new(1), member("a"));
+        sessions.open(&a, 1).unwrap();
+        sessions.partitions = ALL_PARTITIONS_MAX - 1;
+        let mut add = |index| sessions.update(&a, [(Uuid::ZERO, index)].into_iter(), empty());
+        add(0).unwrap();
+        assert_eq!(add(1), Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
+        assert_eq!(sessions.count(), 0);
+    }
 }

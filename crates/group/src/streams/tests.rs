@@ -494,6 +494,51 @@ fn a_long_subtopology_id_is_rejected() {
     assert_eq!(join(65), Some(ErrorCode::STREAMS_INVALID_TOPOLOGY));
 }
 
+/// A topology whose subtopologies each read `topics` topics of their own.
+fn topology_of(subtopologies: usize, topics: usize, name_bytes: usize) -> SentTopology {
+    let subtopology = |index: usize| Subtopology {
+        subtopology_id: index.to_string().into(),
+        source_topics: (index * topics..(index + 1) * topics)
+            .map(|number| format!("{number:0name_bytes$}").into())
+            .collect(),
+        ..Default::default()
+    };
+    SentTopology {
+        subtopologies: (0..subtopologies).map(subtopology).collect(),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn a_topology_is_rejected_only_past_its_limits() {
+    let rejected = Some(ErrorCode::STREAMS_INVALID_TOPOLOGY);
+    for (subtopologies, topics, name_bytes, expected) in [
+        (1_000, 10, 5, None),
+        (1_001, 1, 5, rejected),
+        (1, 10_001, 5, rejected),
+        (1, 5_000, 200, None),
+        (1, 5_000, 210, rejected),
+    ] {
+        let request = StreamsGroupHeartbeatRequest {
+            topology: Some(topology_of(subtopologies, topics, name_bytes)),
+            ..Client::default().request()
+        };
+        let mut world = World::new();
+        world.config.group_bytes_max = usize::MAX;
+        let error = world.send(&request).err();
+        assert_eq!(error, expected, "{subtopologies} {topics} {name_bytes}");
+    }
+}
+
+#[test]
+fn a_group_with_too_many_tasks_is_not_ready_and_names_the_limit() {
+    let topology = Topology::from_request(&topology_of(1, 1, 1)).unwrap();
+    let layout = |partitions| Layout::new(&topology, [("0".into(), partitions)].into());
+    layout(50_000).unwrap();
+    let reason = layout(50_001).unwrap_err().to_string();
+    assert!(reason.ends_with("the limit is 50000"), "{reason}");
+}
+
 #[test]
 fn an_endpoint_lists_a_repeated_source_topic_once() {
     let mut world = World::new();

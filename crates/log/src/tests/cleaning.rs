@@ -491,3 +491,15 @@ fn a_log_of_few_keys_does_not_grow() {
     let view = all_bytes(&log);
     assert!(BatchView::first(&view).is_ok());
 }
+
+#[test]
+fn the_cleaner_does_not_open_a_batch_that_expands_past_its_limit() {
+    use crate::cleaner::{BATCH_BYTES_MAX, opened};
+    for (value_bytes, is_opened) in [(BATCH_BYTES_MAX - 100, true), (BATCH_BYTES_MAX, false)] {
+        let mut builder = BatchBuilder::new().compression(Compression::Zstd);
+        builder.add(0, Some(b"key"), Some(&vec![0; value_bytes]), &[]);
+        let batch = builder.build().unwrap();
+        let view = BatchView::first(&batch).unwrap();
+        assert_eq!(opened(Some(&view)).unwrap().is_some(), is_opened);
+    }
+}

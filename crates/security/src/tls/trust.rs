@@ -343,3 +343,24 @@ impl ClientCertVerifier for ClientVerifier {
         self.trust.algorithms.supported_schemes()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tls::suites::provider;
+
+    #[test]
+    fn a_chain_that_is_too_long_is_rejected_with_the_limit() {
+        let trust = Trust::of_system(Vec::new(), &provider());
+        let leaf = CertificateDer::from(vec![0]);
+        let is_too_long = |count| {
+            let chain = vec![leaf.clone(); count];
+            let checked = trust.check(&leaf, &chain, UnixTime::now(), |_| Ok(()));
+            checked
+                .unwrap_err()
+                .to_string()
+                .contains("more than 9 intermediate")
+        };
+        assert!(!is_too_long(9) && is_too_long(10));
+    }
+}

@@ -280,6 +280,17 @@ fn topics_stay_tied_until_the_source_has_shown_a_week_without_a_common_transacti
 }
 
 #[test]
+fn the_tracker_reports_that_it_remembers_too_much() {
+    let mut tracker = Tracker::default();
+    while tracker.names.len() < REMEMBERED_MAX {
+        tracker.log_id(&tracker.names.len().to_string(), 0);
+    }
+    assert!(tracker.tidy());
+    tracker.log_id("another", 0);
+    assert!(!tracker.tidy());
+}
+
+#[test]
 fn a_deleted_topic_does_not_hold_the_point() {
     let mut script = Script::new();
     script.append("debit", None);
