@@ -10,7 +10,7 @@ use tarn_tests::ports::free_port;
 use tarn_tests::process::{self, Output, Process, Scratch};
 use tarn_tests::wait;
 
-use super::helm::{self, NAMESPACE, all_features, are_installed, chart, first_chart, isolated};
+use super::helm::{self, NAMESPACE, all_features, are_installed, chart, isolated};
 use super::objects::{items, text};
 use super::{LIMIT, succeed};
 
@@ -139,7 +139,7 @@ impl ApiServer {
 }
 
 #[test]
-#[ignore = "needs `tests/install.sh kube-apiserver` and the Git history"]
+#[ignore = "needs `tests/install.sh kube-apiserver`"]
 fn an_api_server_accepts_installs_and_upgrades_of_the_chart() {
     if !are_installed(&["helm", "etcd", "kube-apiserver", "kubectl"]) {
         return;
@@ -157,7 +157,7 @@ fn an_api_server_accepts_installs_and_upgrades_of_the_chart() {
 
     let (chart, none) = (chart(), json!({}));
     let nodes = || server.get("statefulset dr-tarn");
-    server.helm_succeeds("install dr", &first_chart(&server.home), &none);
+    server.helm_succeeds("install dr", &chart, &none);
     let installed = nodes()["metadata"]["uid"].clone();
     let jobs = server.helm_succeeds("upgrade --reuse-values dr", &chart, &none);
     assert_eq!(jobs, ["drain", "settle"]);

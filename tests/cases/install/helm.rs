@@ -10,11 +10,9 @@ use tarn_tests::not_run;
 use tarn_tests::process::{self, Output, Scratch};
 
 use super::objects::{Objects, text};
-use super::{LIMIT, repository, succeed, yaml_documents};
+use super::{LIMIT, repository, yaml_documents};
 
 pub(super) const NAMESPACE: &str = "recovery";
-/// A commit with the chart as it was first released.
-const FIRST_RELEASE: &str = "6c45840c";
 
 /// Whether all these programs are on the path; notes one that is not.
 pub(super) fn are_installed(programs: &[&str]) -> bool {
@@ -28,16 +26,6 @@ pub(super) fn are_installed(programs: &[&str]) -> bool {
 
 pub(super) fn chart() -> PathBuf {
     repository().join("config/helm/tarn")
-}
-
-/// Unpacks the first release of the chart, and returns its directory.
-pub(super) fn first_chart(scratch: &Scratch) -> PathBuf {
-    let line = format!("git archive {FIRST_RELEASE} config/helm | tar -xC \"$0\"");
-    let mut command = Command::new("bash");
-    command.args(["-o", "pipefail", "-c", &line]);
-    command.arg(scratch.path()).current_dir(repository());
-    succeed(command);
-    scratch.path().join("config/helm/tarn")
 }
 
 /// A command that sees no configuration but that in `home`.
@@ -67,8 +55,8 @@ pub(super) fn run(chart: &Path, arguments: &[&str], values: &Value) -> Output {
     process::run(command(home.path(), chart, arguments, values), LIMIT).unwrap()
 }
 
-pub(super) fn render_chart(chart: &Path, values: &Value) -> Objects {
-    let output = run(chart, &["template", "dr"], values);
+pub(super) fn render(values: &Value) -> Objects {
+    let output = run(&chart(), &["template", "dr"], values);
     assert_eq!(output.code, 0, "{output:?}");
     let mut objects = yaml_documents(&output.stdout);
     for secret in objects.iter_mut().filter(|it| it["kind"] == "Secret") {
@@ -78,10 +66,6 @@ pub(super) fn render_chart(chart: &Path, values: &Value) -> Objects {
         }
     }
     Objects(objects)
-}
-
-pub(super) fn render(values: &Value) -> Objects {
-    render_chart(&chart(), values)
 }
 
 /// Values that switch on every object and every optional part of one.

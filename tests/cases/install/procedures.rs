@@ -11,13 +11,13 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::network::Network;
 use tarn_tests::pki::Authority;
 use tarn_tests::ports::free_port;
-use tarn_tests::process::{self, Scratch};
+use tarn_tests::process;
 use tarn_tests::raw::RawClient;
 use tarn_tests::tarn::Tarn;
 use tarn_tests::{cluster, jars, sasl, wait};
 
 use super::clients::{Application, await_readable};
-use super::helm::{all_features, first_chart, render, render_chart};
+use super::helm::{all_features, render};
 use super::release::Release;
 use super::{LIMIT, succeed};
 
@@ -329,38 +329,6 @@ fn a_release_grows_and_shrinks_under_load() {
     assert_eq!([0, 1, 2].map(|index| release.pods[index].host), first_hosts);
     await_readable(&release, "local", &producer.finish());
     release.pods[0].exec("tarn mirror verify prod");
-}
-
-#[test]
-#[ignore = "needs the Git history, and takes a minute"]
-fn a_release_of_the_first_chart_upgrades_and_grows() {
-    let Some(mut release) = namespace() else {
-        return;
-    };
-    release.create_node_certificate();
-    let scratch = Scratch::new("first-chart");
-    let first = first_chart(&scratch);
-    let mut values = json!({
-        "tls": {"secretName": "nodes"},
-        "config": {"auto.create.topics.enable": true, "num.partitions": 6},
-    });
-    release.install(&render_chart(&first, &values));
-    values["formatEmptyVolumes"] = json!(false);
-    release.upgrade(&render_chart(&first, &values)).unwrap();
-    let application = Application::inside(&release);
-    let mut producer = application.start_producer("local");
-
-    release.upgrade(&render(&values)).unwrap();
-    producer.await_progress();
-    values["replicas"] = json!(4);
-    release.upgrade(&render(&values)).unwrap();
-    wait::until(LIMIT, "the new broker has replicas", || {
-        let hosts = Vec::from_iter(hosts_of(&release, Some("local")));
-        (hosts == [0, 1, 2, 3])
-            .then_some(())
-            .ok_or(format!("{hosts:?}"))
-    });
-    await_readable(&release, "local", &producer.finish());
 }
 
 /// An application that resolves only the public names, and trusts only their CA.

@@ -1,7 +1,7 @@
 {{/*
 Names and facts that several templates use. A helper that tests something prints nothing for "no".
 
-`helm upgrade --reuse-values` ignores values.yaml, so a value that the first release of the chart
+`helm upgrade --reuse-values` ignores values.yaml, so a value that an earlier release of the chart
 lacked may be missing. Such values are read as (.Values.a).b, and repeat their default.
 */}}
 
