@@ -219,8 +219,7 @@ impl Admin {
             is_dry_run: true,
             ..request(mirror, ArchiveAction::Accept)
         };
-        let response = self.call_own(&request).await;
-        let response = response.map_err(|error| error.needed_by("tarn mirror accept"))?;
+        let response = self.call_own(&request).await?;
         let description = self.describe(Some(mirror)).await?;
         let accepted = self.acceptances(mirror).await?;
         let mut plan = AcceptPlan {

@@ -112,9 +112,6 @@ impl Admin {
     /// Compares the file with the cluster, and has the brokers validate what they can. Changes
     /// nothing.
     pub async fn plan_apply(&self, file: &MirrorsFile) -> Result<ApplyPlan> {
-        if !self.is_tarn() {
-            return Err(AdminError::Unsupported("apply"));
-        }
         let current = Current::new(self.list(None).await?, &self.describe(None).await?.rows);
         let mut mirrors = Vec::new();
         for (name, spec) in &file.mirrors {

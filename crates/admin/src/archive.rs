@@ -164,15 +164,11 @@ impl Admin {
         Ok(Archive::new(mirror, self.call_own(&request).await?))
     }
 
-    /// The deletions that were accepted as intended. A broker of an earlier release has none.
+    /// The deletions that were accepted as intended.
     pub async fn acceptances(&self, mirror: &str) -> Result<Acceptances, AdminError> {
         let request = request(mirror, ArchiveAction::ListAccepted);
-        match self.call_own(&request).await {
-            Ok(response) => Ok(Acceptances::from_wire(&response.acceptances)),
-            Err(AdminError::Unsupported(_)) => Ok(Acceptances::default()),
-            Err(error) if error.is_unknown_action() => Ok(Acceptances::default()),
-            Err(error) => Err(error),
-        }
+        let response = self.call_own(&request).await?;
+        Ok(Acceptances::from_wire(&response.acceptances))
     }
 
     /// Resolves the topics to purge. Changes nothing.
@@ -266,8 +262,7 @@ impl Admin {
         request.topics = topics.iter().map(Str::from).collect();
         let (began, progress) = (Instant::now(), self.events.progress("purged"));
         loop {
-            let response = self.call_own(&request).await;
-            let response = response.map_err(|error| error.needed_by("--before"))?;
+            let response = self.call_own(&request).await?;
             request.time_ms = response.point_times.first().copied().unwrap_or_default();
             let Some(first) = response.pending.first() else {
                 break;

@@ -1,12 +1,11 @@
 //! Sends one request to add, fail over, pause or resume topics.
 
-use tarn_wire::{ErrorCode, Str, messages as m};
+use tarn_wire::{Str, messages as m};
 
 use crate::action::{Action, TopicChange};
-use crate::client::{Admin, ConfigChange, Implementation};
+use crate::client::Admin;
 use crate::error::AdminError;
 use crate::patterns::comma_list;
-use crate::prototype;
 use crate::topic_results::{TopicResult, topic_results};
 use crate::topics::Topics;
 
@@ -19,10 +18,9 @@ impl Admin {
         &self,
         change: &TopicChange,
     ) -> Result<Vec<TopicResult>, AdminError> {
-        match self.implementation {
-            _ if change.action == Action::Recover => self.recover(change).await,
-            Implementation::Tarn => self.change_by_patterns(change).await,
-            Implementation::Prototype(_) => prototype::change_topics(self, change).await,
+        match change.action {
+            Action::Recover => self.recover(change).await,
+            _ => self.change_by_patterns(change).await,
         }
     }
 
@@ -74,7 +72,16 @@ impl Admin {
                 .map(|topic| TopicResult { topic, error: None })
                 .collect());
         }
-        prototype::change_named(self, Action::Resume, mirror, &topics).await
+        let named = |topic: String| m::resume_mirror_topics_request::MirrorTopic {
+            topic_name: topic.into(),
+            ..Default::default()
+        };
+        let request = m::ResumeMirrorTopicsRequest {
+            mirror_name: mirror.into(),
+            topics: topics.into_iter().map(named).collect(),
+            ..Default::default()
+        };
+        topic_results!(mirror, self.call(&request).await?)
     }
 
     /// The April 2026 requests with Tarn's tagged fields: the broker resolves the patterns.
@@ -92,7 +99,7 @@ impl Admin {
                     $($field: $value,)*
                     ..Default::default()
                 };
-                topic_results!(self.revision(), mirror, self.call(&request).await?)
+                topic_results!(mirror, self.call(&request).await?)
             }};
             ($request:ident) => {
                 send!($request {
@@ -155,27 +162,18 @@ impl Admin {
         removed
     }
 
-    /// A stop needs only the permissions that stored the pattern. An alter needs more, and is for
-    /// clusters that do not accept this July 2026 request.
+    /// Unlike an alter, this stop needs only the permissions that stored the pattern.
     async fn remove_from_include(
         &self,
         mirror: &str,
         patterns: &[String],
     ) -> Result<(), AdminError> {
-        if self.is_tarn() {
-            let stop = m::StopMirrorTopicsRequest {
-                mirror_name: mirror.into(),
-                patterns: patterns.iter().map(Str::from).collect(),
-                ..Default::default()
-            };
-            if let Ok(response) = self.call(&stop).await {
-                let code = ErrorCode(response.error_code);
-                if code == ErrorCode::NONE || code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
-                    return self.check(code.0, response.error_message.as_ref());
-                }
-            }
-        }
-        let subtract = ConfigChange::Subtract(INCLUDE_KEY.into(), patterns.join(","));
-        self.alter_config(mirror, vec![subtract], false).await
+        let stop = m::StopMirrorTopicsRequest {
+            mirror_name: mirror.into(),
+            patterns: patterns.iter().map(Str::from).collect(),
+            ..Default::default()
+        };
+        let response = self.call(&stop).await?;
+        self.check(response.error_code, response.error_message.as_ref())
     }
 }

@@ -48,7 +48,7 @@ pub struct CheckItem {
     pub summary: String,
     /// What to do about it.
     pub remedy: Option<String>,
-    /// The same as steps and commands, for the worst problem first. Older brokers send none.
+    /// The same as steps and commands, for the worst problem first.
     pub remedies: Vec<Advice>,
     /// The RPO, or the age of the consistent point or of the oldest verification.
     pub value_ms: Option<i64>,

@@ -1,9 +1,9 @@
-//! The client of a destination cluster. It detects which revision of the mirror protocol the
-//! cluster supports, and sends single requests in that revision.
+//! The client of a destination cluster, and its single requests about mirrors.
 
 mod contact;
 mod own_requests;
 mod parts;
+mod release;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,14 +18,15 @@ use tarn_client::{
 };
 use tarn_metadata::ResourceType;
 use tarn_mirror_model::config::MirrorConfig;
-use tarn_mirror_model::older_peers;
 use tarn_security::{ClientSecurity, IdleLimit};
 use tarn_types::NodeId;
+use tarn_wire::ProtocolRevision::{April2026, July2026};
 use tarn_wire::messages as m;
 use tarn_wire::{Message, ProtocolRevision, Request, Str, decode_exact, encode_body};
 
 pub(crate) use self::contact::contact_check;
 pub(crate) use self::own_requests::call_own_on;
+pub(crate) use self::release::check_release;
 use crate::describe::{
     ConfigRow, Description, MirrorMemory, MirrorRow, NoticeRow, PartitionRow, TarnFields,
     last_known_lag, parse_state,
@@ -43,22 +44,13 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(15);
 /// Limit of retries to print when the broker does not say; the tool of July 2026 prints the same.
 const RETRY_ATTEMPTS_MAX_DEFAULT: i64 = 10;
 
-/// Which software the brokers of the cluster run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Implementation {
-    /// Tarn: bodies of April 2026 with tagged fields of its own, and those of July 2026.
-    Tarn,
-    /// The prototype of one revision.
-    Prototype(ProtocolRevision),
-}
-
 /// A client of one destination cluster.
 pub struct Admin {
     pub(crate) events: Events,
     pub(crate) cluster: Cluster,
-    pub(crate) implementation: Implementation,
-    /// The revision of requests to a Tarn, which accepts both.
-    tarn_revision: ProtocolRevision,
+    /// The revision in which mirrors are created and deleted. It decides the names of their errors.
+    /// All other requests are those of April 2026, which have the tagged fields of Tarn.
+    revision: ProtocolRevision,
 }
 
 /// A change to one config of a mirror.
@@ -68,8 +60,6 @@ pub enum ConfigChange {
     Set(String, String),
     /// Resets a config to its default.
     Unset(String),
-    /// Removes comma-separated elements from a list.
-    Subtract(String, String),
 }
 
 /// A plain client of any Kafka cluster. An empty host in `bootstrap` means localhost.
@@ -135,7 +125,7 @@ pub(crate) fn cluster(addresses: Vec<HostPort>, security: &ClientSecurity) -> Cl
     })
 }
 
-/// Sends a request and gives the body of the response, which may be in either revision.
+/// Sends a request and gives the body of the response.
 async fn call_raw<R: Request>(handle: &Handle, request: &R) -> Result<Bytes, AdminError> {
     let version = R::VERSIONS.max;
     let unsendable = || AdminError::failed(format!("cannot encode {}", R::NAME));
@@ -159,9 +149,40 @@ fn decode<M: Message>(body: Bytes) -> Result<M, AdminError> {
     })
 }
 
-/// Sends a request and decodes the response, which must be in the same revision.
+/// Sends a request and decodes the response.
 async fn call_on<R: Request>(handle: &Handle, request: &R) -> Result<R::Response, AdminError> {
     decode(call_raw(handle, request).await?)
+}
+
+/// Sends the list request, whose bytes differ between the revisions. From then on the broker reads
+/// the requests of the connection in this revision, also those whose bytes do not differ.
+async fn prove(handle: &Handle, revision: ProtocolRevision) -> Result<(), AdminError> {
+    match revision {
+        April2026 => call_raw(handle, &m::ListMirrorsRequest::default()).await?,
+        July2026 => call_raw(handle, &m::ListClusterMirrorsRequest::default()).await?,
+    };
+    Ok(())
+}
+
+/// An error code other than 0 as an error.
+fn check(revision: ProtocolRevision, code: i16, text: Option<&Str>) -> Result<(), AdminError> {
+    match code {
+        0 => Ok(()),
+        _ => Err(error_codes::rejection(revision, code, text)),
+    }
+}
+
+/// As [`check`] for a request about one mirror, which may not exist.
+fn check_mirror(
+    revision: ProtocolRevision,
+    mirror: &str,
+    code: i16,
+    text: Option<&Str>,
+) -> Result<(), AdminError> {
+    if error_codes::is_unknown_mirror_code(revision, code) {
+        return Err(AdminError::UnknownMirror(mirror.into()));
+    }
+    check(revision, code, text)
 }
 
 impl Route for Admin {
@@ -173,13 +194,11 @@ impl Route for Admin {
 }
 
 impl Admin {
-    /// Connects and detects the implementation with the July 2026 list request, to which each one
-    /// responds in its own format. `tarn_revision` is the revision of requests to Tarn, which
-    /// accepts both.
+    /// Connects, and fails unless the brokers run a release of Tarn that the tools support.
     pub async fn connect(
         bootstrap: &str,
         security: &ClientSecurity,
-        tarn_revision: ProtocolRevision,
+        revision: ProtocolRevision,
         events: Events,
     ) -> Result<Self, AdminError> {
         let addresses = addresses(bootstrap)?;
@@ -196,93 +215,44 @@ impl Admin {
                  the destination, not the source"
             )));
         }
-        let body = call_raw(&probe, &m::ListClusterMirrorsRequest::default()).await?;
-        let implementation = match decode_exact::<m::ListClusterMirrorsResponse>(body.clone(), 0) {
-            Ok(response) if !response.product.is_empty() => Implementation::Tarn,
-            // An empty list has the same bytes in both revisions.
-            Ok(response) if response.mirrors.is_empty() => {
-                let find_coordinator = probe.versions().range(m::FindCoordinatorRequest::KEY);
-                Implementation::Prototype(revision_of(find_coordinator.map(|range| range.max)))
-            }
-            Ok(_) => Implementation::Prototype(ProtocolRevision::July2026),
-            Err(_) => match decode::<m::ListMirrorsResponse>(body)?.product.is_empty() {
-                true => Implementation::Prototype(ProtocolRevision::April2026),
-                false => Implementation::Tarn,
-            },
-        };
-        // The probe has proven July 2026 on its connection, so it is not used again.
+        check_release(&probe)?;
         Ok(Self {
             cluster: with_contact_check(&cluster(addresses, security), events.clone()),
             events,
-            implementation,
-            tarn_revision,
+            revision,
         })
     }
 
-    /// A client of a cluster that is known to be Tarn.
+    /// A client of a cluster that is known to pass [`check_release`].
     pub(crate) fn of_tarn(cluster: Cluster, events: Events) -> Admin {
         Admin {
             events,
             cluster,
-            implementation: Implementation::Tarn,
-            tarn_revision: ProtocolRevision::April2026,
+            revision: April2026,
         }
     }
 
-    /// Whether the brokers are Tarn, rather than the KIP-1279 prototype.
-    pub fn is_tarn(&self) -> bool {
-        self.implementation == Implementation::Tarn
-    }
-
-    /// The revision of error codes and bodies.
-    pub(crate) fn revision(&self) -> ProtocolRevision {
-        match self.implementation {
-            Implementation::Tarn => self.tarn_revision,
-            Implementation::Prototype(revision) => revision,
-        }
-    }
-
-    /// A connection to any broker, on which the revision is proven.
-    async fn any(&self) -> Result<Handle, AdminError> {
-        let handle = self.cluster.any().await?;
-        self.prove(&handle).await?;
-        Ok(handle)
-    }
-
-    /// Sends the list request, whose bytes differ between the revisions. From then on the broker
-    /// reads the requests of the connection in this revision, also those whose bytes do not differ.
-    async fn prove(&self, handle: &Handle) -> Result<(), AdminError> {
-        match self.revision() {
-            ProtocolRevision::April2026 => {
-                call_raw(handle, &m::ListMirrorsRequest::default()).await?
-            }
-            ProtocolRevision::July2026 => {
-                call_raw(handle, &m::ListClusterMirrorsRequest::default()).await?
-            }
-        };
-        Ok(())
-    }
-
-    /// An error code other than 0 as an error.
+    /// An error code of April 2026 other than 0 as an error.
     pub(crate) fn check(&self, code: i16, text: Option<&Str>) -> Result<(), AdminError> {
-        if code == 0 {
-            Ok(())
-        } else {
-            Err(error_codes::rejection(self.revision(), code, text))
-        }
-    }
-
-    /// As [`Admin::check`] for a request about one mirror, which may not exist.
-    fn check_mirror(&self, mirror: &str, code: i16, text: Option<&Str>) -> Result<(), AdminError> {
-        if error_codes::is_unknown_mirror_code(self.revision(), code) {
-            return Err(AdminError::UnknownMirror(mirror.into()));
-        }
-        self.check(code, text)
+        check(April2026, code, text)
     }
 
     /// Sends a request to any broker and decodes the response.
     pub(crate) async fn call<R: Request>(&self, request: &R) -> Result<R::Response, AdminError> {
-        self.cluster.call_through(|| self.any(), request).await
+        self.call_in(April2026, request).await
+    }
+
+    async fn call_in<R: Request>(
+        &self,
+        revision: ProtocolRevision,
+        request: &R,
+    ) -> Result<R::Response, AdminError> {
+        let proven = || async {
+            let handle = self.cluster.any().await?;
+            prove(&handle, revision).await?;
+            Ok::<_, AdminError>(handle)
+        };
+        self.cluster.call_through(proven, request).await
     }
 
     /// The brokers that are alive now.
@@ -335,7 +305,7 @@ impl Admin {
         Ok(rows)
     }
 
-    /// CreateMirror. Only a Tarn knows `allow_unreachable`.
+    /// CreateMirror.
     pub(crate) async fn create(
         &self,
         mirror: &str,
@@ -343,7 +313,7 @@ impl Admin {
         allow_unreachable: bool,
     ) -> Result<(), AdminError> {
         let request = m::CreateMirrorRequest {
-            allow_unreachable: allow_unreachable && self.is_tarn(),
+            allow_unreachable,
             ..create_request(mirror, config)
         };
         self.send_create(&request).await
@@ -353,8 +323,12 @@ impl Admin {
         &self,
         request: &m::CreateMirrorRequest,
     ) -> Result<(), AdminError> {
-        let response = self.call(request).await?;
-        self.check(response.error_code, response.error_message.as_ref())
+        let response = self.call_in(self.revision, request).await?;
+        check(
+            self.revision,
+            response.error_code,
+            response.error_message.as_ref(),
+        )
     }
 
     /// DeleteMirror.
@@ -366,17 +340,17 @@ impl Admin {
                     mirror_name: mirror.into(),
                     ..Default::default()
                 };
-                let response = self.call(&request).await?;
+                let response = self.call_in(self.revision, &request).await?;
                 (response.error_code, response.error_message)
             }};
         }
-        let (code, text) = match self.revision() {
-            ProtocolRevision::April2026 => outcome!(DeleteMirrorRequest),
-            ProtocolRevision::July2026 => {
+        let (code, text) = match self.revision {
+            April2026 => outcome!(DeleteMirrorRequest),
+            July2026 => {
                 outcome!(DeleteClusterMirrorRequest)
             }
         };
-        self.check_mirror(mirror, code, text.as_ref())
+        check_mirror(self.revision, mirror, code, text.as_ref())
     }
 
     /// Alters the configs of a mirror. With `dry_run`, the broker only validates the changes.
@@ -388,7 +362,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let set = changes.iter().filter_map(|change| match change {
             ConfigChange::Set(name, value) => Some((name.clone(), value.clone())),
-            ConfigChange::Unset(_) | ConfigChange::Subtract(..) => None,
+            ConfigChange::Unset(_) => None,
         });
         let warnings = self.check_values(mirror, &Vec::from_iter(set)).await?;
         for warning in warnings.into_iter().filter(|_| !dry_run) {
@@ -400,14 +374,11 @@ impl Admin {
                 ConfigOperation::Set.on(name.into(), Some(value.into()))
             }
             ConfigChange::Unset(name) => ConfigOperation::Delete.on(name.into(), None),
-            ConfigChange::Subtract(name, value) => {
-                ConfigOperation::Subtract.on(name.into(), Some(value.into()))
-            }
         });
         let changes = [(mirror.into(), configs.collect())];
         for (_, result) in alter_configs(self, ResourceType::MIRROR, &changes, dry_run).await? {
             if let Err(ResourceError::Rejected { code, message }) = &result {
-                self.check_mirror(mirror, code.0, message.as_ref())?;
+                check_mirror(April2026, mirror, code.0, message.as_ref())?;
             }
             self.accepted(result, mirror)?;
         }
@@ -479,7 +450,7 @@ impl Admin {
     fn accepted<T>(&self, result: ResourceResult<T>, name: &str) -> Result<T, AdminError> {
         result.map_err(|error| match error {
             ResourceError::Rejected { code, message } => {
-                error_codes::rejection(self.revision(), code.0, message.as_ref())
+                error_codes::rejection(April2026, code.0, message.as_ref())
             }
             ResourceError::Omitted => {
                 AdminError::Retriable(format!("The response has no result for '{name}'"))
@@ -507,26 +478,14 @@ impl Admin {
     /// The named mirror, which must exist, or all mirrors sorted by name.
     pub async fn list(&self, mirror: Option<&str>) -> Result<Vec<MirrorRow>, AdminError> {
         let handle = self.cluster.any().await?;
-        // The two responses have the same fields and two types.
-        macro_rules! rows {
-            ($request:ident) => {{
-                let response = call_on(&handle, &m::$request::default()).await?;
-                self.check(response.error_code, response.error_message.as_ref())?;
-                let rows = response.mirrors.into_iter().map(|listed| MirrorRow {
-                    mirror: listed.mirror_name.to_string(),
-                    topics: listed.topic_count,
-                    source_cluster_id: listed.source_cluster_id.to_string(),
-                    source_bootstrap: listed.source_bootstrap.to_string(),
-                });
-                rows.collect()
-            }};
-        }
-        let mut rows: Vec<MirrorRow> = match self.revision() {
-            ProtocolRevision::April2026 => rows!(ListMirrorsRequest),
-            ProtocolRevision::July2026 => {
-                rows!(ListClusterMirrorsRequest)
-            }
-        };
+        let response = call_on(&handle, &m::ListMirrorsRequest::default()).await?;
+        self.check(response.error_code, response.error_message.as_ref())?;
+        let mut rows = Vec::from_iter(response.mirrors.into_iter().map(|listed| MirrorRow {
+            mirror: listed.mirror_name.to_string(),
+            topics: listed.topic_count,
+            source_cluster_id: listed.source_cluster_id.to_string(),
+            source_bootstrap: listed.source_bootstrap.to_string(),
+        }));
         rows.sort_by(|a, b| a.mirror.cmp(&b.mirror));
         if let Some(mirror) = mirror {
             rows.retain(|row| row.mirror == mirror);
@@ -558,30 +517,18 @@ impl Admin {
                     continue;
                 }
             };
-            self.prove(&handle).await?;
+            prove(&handle, April2026).await?;
             let names: Vec<Str> = mirror.into_iter().map(Str::from).collect();
-            let described = match self.revision() {
-                ProtocolRevision::April2026 => {
-                    let request = m::DescribeMirrorsRequest {
-                        mirror_names: names,
-                        ..Default::default()
-                    };
-                    let response = call_on(&handle, &request).await?;
-                    for described in &response.mirrors {
-                        let name = described.mirror_name.to_string();
-                        memories.entry(name).or_default().add(described);
-                    }
-                    self.april_rows(response, mirror, &mut notices)?
-                }
-                ProtocolRevision::July2026 => {
-                    let request = m::DescribeClusterMirrorsRequest {
-                        mirror_names: names,
-                        ..Default::default()
-                    };
-                    self.july_rows(call_on(&handle, &request).await?, mirror)?
-                }
+            let request = m::DescribeMirrorsRequest {
+                mirror_names: names,
+                ..Default::default()
             };
-            merge(&mut rows, described);
+            let response = call_on(&handle, &request).await?;
+            for described in &response.mirrors {
+                let name = described.mirror_name.to_string();
+                memories.entry(name).or_default().add(described);
+            }
+            merge(&mut rows, self.rows(response, mirror, &mut notices)?);
         }
         // Each leader notices a deletion at its own time, and an undo must begin at the first.
         notices.sort_by_key(|row: &NoticeRow| {
@@ -606,9 +553,9 @@ impl Admin {
         Ok(description.with_lost_records().with_omissions())
     }
 
-    /// The rows in a response of April 2026, and its notices, which only a Tarn sends. `requested`
-    /// is the name in the request; an error about the mirror names it.
-    fn april_rows(
+    /// The rows in a response, and its notices. `requested` is the name in the request; an error
+    /// about the mirror names it.
+    fn rows(
         &self,
         response: m::DescribeMirrorsResponse,
         requested: Option<&str>,
@@ -617,14 +564,15 @@ impl Admin {
         self.check(response.error_code, response.error_message.as_ref())?;
         let mut rows = Vec::new();
         for mirror in response.mirrors {
-            self.check_mirror(
+            check_mirror(
+                April2026,
                 requested.unwrap_or(&mirror.mirror_name),
                 mirror.error_code,
                 None,
             )?;
             notices.extend(mirror.notices.iter().map(|n| NoticeRow {
                 mirror: mirror.mirror_name.to_string(),
-                notice: older_peers::notice(n),
+                notice: n.into(),
             }));
             for topic in mirror.topics {
                 rows.extend(topic.partitions.into_iter().map(|p| PartitionRow {
@@ -648,53 +596,6 @@ impl Admin {
             }
         }
         Ok(rows)
-    }
-
-    /// The rows in a response of July 2026, see [`Admin::april_rows`].
-    fn july_rows(
-        &self,
-        response: m::DescribeClusterMirrorsResponse,
-        requested: Option<&str>,
-    ) -> Result<Vec<PartitionRow>, AdminError> {
-        self.check(response.error_code, response.error_message.as_ref())?;
-        let mut rows = Vec::new();
-        for mirror in response.mirrors {
-            self.check_mirror(
-                requested.unwrap_or(&mirror.mirror_name),
-                mirror.error_code,
-                None,
-            )?;
-            for topic in mirror.topics {
-                rows.extend(topic.partitions.into_iter().map(|p| PartitionRow {
-                    source_offset: p.source_offset,
-                    destination_offset: p.destination_offset,
-                    lag: p.lag,
-                    state: parse_state(&p.state_value),
-                    retry_attempt: p.retry_attempt,
-                    tarn: TarnFields {
-                        source_fault: older_peers::fault_in_words(p.error_message.as_ref()),
-                        ..TarnFields::default()
-                    },
-                    error_message: p.error_message.map(|t| t.to_string()),
-                    ..PartitionRow::unknown(
-                        &mirror.mirror_name,
-                        &topic.topic_name,
-                        p.partition_index,
-                    )
-                }));
-            }
-        }
-        Ok(rows)
-    }
-}
-
-/// The revision of the prototype that announces this highest version of FindCoordinator: that of
-/// April 2026 has one version more, for its own coordinators.
-fn revision_of(find_coordinator_max: Option<i16>) -> ProtocolRevision {
-    const APRIL_2026_MAX: i16 = 7;
-    match find_coordinator_max {
-        Some(max) if max >= APRIL_2026_MAX => ProtocolRevision::April2026,
-        _ => ProtocolRevision::July2026,
     }
 }
 
@@ -748,14 +649,6 @@ mod tests {
             Vec::from_iter(rows.values().map(|it| it.partition)),
             [11, 9, 10]
         );
-    }
-
-    /// An empty list has the same bytes in both revisions.
-    #[test]
-    fn an_empty_list_is_told_apart_by_find_coordinator() {
-        assert_eq!(revision_of(Some(7)), ProtocolRevision::April2026);
-        assert_eq!(revision_of(Some(6)), ProtocolRevision::July2026);
-        assert_eq!(revision_of(None), ProtocolRevision::July2026);
     }
 
     #[test]

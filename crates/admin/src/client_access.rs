@@ -86,9 +86,6 @@ impl Admin {
         &self,
         mirror: &str,
     ) -> Result<DescribeClusterResponse, AdminError> {
-        if !self.is_tarn() {
-            return Ok(DescribeClusterResponse::default());
-        }
         let mut response = self.call(&DescribeClusterRequest::default()).await?;
         let listeners = &mut response.standby_listeners;
         let has_own = listeners

@@ -306,7 +306,10 @@ impl Admin {
         limit: Duration,
     ) -> Option<Consistency> {
         let (until, mut known) = (Instant::now() + limit, None);
-        while !topics.is_empty() && self.is_tarn() {
+        if topics.is_empty() {
+            return None;
+        }
+        loop {
             let response = self.ask_coordinator((mirror, topics), ConsistentAction::Preview, None);
             let Ok(Ok(response)) = timeout_at(until, response).await else {
                 break;
@@ -325,16 +328,13 @@ impl Admin {
     /// that fails, because the topics have moved.
     pub(crate) async fn adopt_final_commits(&self, mirror: &str, topics: &[String]) {
         let action = ConsistentAction::AdoptFinal;
-        match self
-            .consistent((mirror, topics), action, None, ADOPTION_WAIT)
-            .await
-        {
-            Err(error) if !error.is_unknown_action() => self.events.warn(format!(
+        let adoption = self.consistent((mirror, topics), action, None, ADOPTION_WAIT);
+        if let Err(error) = adoption.await {
+            self.events.warn(format!(
                 "Cannot adopt the last commits of the source: {error}. A producer that was cut off \
                  during a commit may write that transaction again. Run the command again before \
                  you move such producers."
-            )),
-            _ => {}
+            ));
         }
     }
 

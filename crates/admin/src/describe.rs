@@ -10,7 +10,6 @@ use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::limit::CopyLimit;
 use tarn_mirror_model::notice::{Attention, Cause, Notice};
-use tarn_mirror_model::older_peers;
 use tarn_mirror_model::rate::RecentCopy;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::count;
@@ -39,8 +38,6 @@ pub(crate) struct MirrorMemory {
     pub(crate) failing_items: Vec<String>,
     /// Where the source last responded, if it has not at the current address.
     pub(crate) former_bootstrap: Option<String>,
-    /// Whether the format level allows a salvage, and stores the next two fields.
-    pub(crate) records_steps: bool,
     pub(crate) salvaged: BTreeSet<String>,
     pub(crate) failbacks: BTreeMap<String, FailbackMarks>,
     pub(crate) progress: BTreeMap<String, FailbackProgress>,
@@ -62,7 +59,6 @@ impl MirrorMemory {
         if !mirror.former_bootstrap_servers.is_empty() {
             self.former_bootstrap = Some(mirror.former_bootstrap_servers.to_string());
         }
-        self.records_steps |= mirror.records_steps;
         for recovery in &mirror.recoveries {
             let topic = recovery.topic_name.to_string();
             if recovery.is_salvaged {
@@ -167,11 +163,11 @@ pub struct PartitionRow {
     pub lag_ms: i64,
     /// The leader on the destination.
     pub leader: NodeId,
-    /// The state that an operator last asked for. The prototype does not report it.
+    /// The state that an operator last asked for.
     pub desired_state: Option<MirrorState>,
     /// The time since the last successful fetch.
     pub last_fetch_age_ms: i64,
-    /// Fields that the prototype does not have.
+    /// Fields that KIP-1279 does not have.
     pub tarn: TarnFields,
 }
 
@@ -227,7 +223,7 @@ impl TarnFields {
             recent: RecentCopy::from_wire(p),
             limit: CopyLimit::from_name(&p.copy_limit),
             error_since_ms: known_time(p.error_since_ms),
-            source_fault: older_peers::source_fault(p),
+            source_fault: ConnectFault::from_wire(p.source_fault),
             skipped_offsets: p.skipped_offsets,
             truncated_offsets: p.truncated_offsets,
             log_start_offset: known(p.log_start_offset),

@@ -258,16 +258,8 @@ impl Drill<'_> {
                 response => Ok(response),
             }
         };
-        match retry_for(STEP_LIMIT, ask).await? {
-            Ok(response) => Ok((response.groups, response.warnings)),
-            Err(error) if error.is_unknown_action() => {
-                let read = || groups::visible(self.admin, topics);
-                let warning = "A broker runs an earlier release: drill topics get no ACLs, and \
-                               only groups that you may describe are copied";
-                Ok((retry_for(STEP_LIMIT, read).await?, vec![warning.into()]))
-            }
-            Err(error) => Err(error),
-        }
+        let response = retry_for(STEP_LIMIT, ask).await??;
+        Ok((response.groups, response.warnings))
     }
 
     async fn build(&self, topics: &BTreeSet<Str>, force: bool) -> Result<(), AdminError> {

@@ -29,12 +29,6 @@ pub enum AdminError {
     /// A request got no usable response.
     #[error("{0}")]
     Client(Box<ClientError>),
-    /// The cluster does not have this API.
-    #[error("This command needs a Tarn broker that supports {0}")]
-    Unsupported(&'static str),
-    /// A broker has the API, but not the action that this command or option needs.
-    #[error("A broker runs a release without {0}. Upgrade every broker first")]
-    UnknownAction(&'static str),
     /// A broker responded with an error code.
     #[error("{message}")]
     Rejected {
@@ -157,11 +151,7 @@ impl AdminError {
             }
             Rejected { code, .. } if code.is_retriable() => ErrorKind::Unavailable,
             Rejected { code, .. } if *code == UNKNOWN_MIRROR => ErrorKind::NotFound,
-            Rejected { .. }
-            | HiddenMirror(_)
-            | Precondition(_)
-            | Unsupported(_)
-            | UnknownAction(_) => ErrorKind::Rejected,
+            Rejected { .. } | HiddenMirror(_) | Precondition(_) => ErrorKind::Rejected,
             UnknownMirror(_) | UnknownTopics(_) | NotAtSource(_) | NoMatch(_) | NotFound(_) => {
                 ErrorKind::NotFound
             }
@@ -210,19 +200,6 @@ impl AdminError {
     /// An [`AdminError::Failed`] with the text of `cause`.
     pub fn failed(cause: impl std::fmt::Display) -> AdminError {
         AdminError::Failed(cause.to_string())
-    }
-
-    /// Whether a broker of an earlier release rejected an action that it does not know.
-    pub fn is_unknown_action(&self) -> bool {
-        matches!(self, AdminError::UnknownAction(_))
-    }
-
-    /// Names the command or option that needed the action, if the broker does not know it.
-    pub(crate) fn needed_by(self, option: &'static str) -> AdminError {
-        match self {
-            AdminError::UnknownAction(_) => AdminError::UnknownAction(option),
-            other => other,
-        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! Turns the error codes of a cluster into an [`AdminError`], with the exception names that Kafka's
 //! tools print and the meaning of codes that come without a message.
 
-use tarn_mirror_model::older_peers::{Meaning, Text, interpret};
 use tarn_wire::{ErrorCode, Outcome, ProtocolRevision, Str};
 
 use crate::error::AdminError;
@@ -12,12 +11,10 @@ const FIRST_MIRROR_CODE: i16 = 134;
 /// The error for a code and the message that the broker sent with it.
 pub(crate) fn rejection(revision: ProtocolRevision, code: i16, text: Option<&Str>) -> AdminError {
     let message = topic_text(revision, code, text);
-    let is_alone =
-        text.and_then(|text| interpret(Text::Error(text))) == Some(Meaning::WholeMessage);
     AdminError::Rejected {
         code: ErrorCode(code),
         message,
-        exception: (!is_alone).then(|| exception(revision, code)),
+        exception: Some(exception(revision, code)),
     }
 }
 
@@ -25,21 +22,12 @@ pub(crate) fn rejection(revision: ProtocolRevision, code: i16, text: Option<&Str
 pub(crate) fn accepted<T: Outcome>(response: T) -> Result<T, AdminError> {
     match response.error() {
         (0, _) => Ok(response),
-        (code, Some(text)) if is_unknown_action(ErrorCode(code), text) => Err(
-            AdminError::UnknownAction("this command or one of its options"),
-        ),
         (code, text) => Err(AdminError::Rejected {
             code: ErrorCode(code),
             message: topic_text(ProtocolRevision::April2026, code, text),
             exception: None,
         }),
     }
-}
-
-/// Released brokers have no error code for an action that they do not know.
-fn is_unknown_action(code: ErrorCode, text: &str) -> bool {
-    code == ErrorCode::INVALID_REQUEST
-        && interpret(Text::Error(text)) == Some(Meaning::UnknownAction)
 }
 
 /// The text of one topic's error: the broker's, or the meaning of the code.
@@ -197,31 +185,7 @@ fn exception(revision: ProtocolRevision, code: i16) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tarn_wire::messages::MirrorArchiveResponse;
-
     use super::*;
-    use crate::error::ErrorKind;
-
-    #[test]
-    fn an_unknown_action_names_what_the_release_lacks() {
-        let error = |text: &str| {
-            let response = MirrorArchiveResponse {
-                error_code: ErrorCode::INVALID_REQUEST.0,
-                error_message: Some(text.into()),
-                ..Default::default()
-            };
-            accepted(response).unwrap_err()
-        };
-        let unknown = error("unknown action 20");
-        assert!(unknown.is_unknown_action());
-        assert_eq!(unknown.kind(), ErrorKind::Rejected);
-        assert_eq!(
-            unknown.needed_by("--before").to_string(),
-            "A broker runs a release without --before. Upgrade every broker first"
-        );
-        let other = error("no such topic").needed_by("--before");
-        assert_eq!(other.to_string(), "no such topic");
-    }
 
     fn line(revision: ProtocolRevision, code: i16, text: Option<&Str>) -> String {
         match rejection(revision, code, text) {
@@ -256,20 +220,6 @@ mod tests {
         assert!(
             line(ProtocolRevision::April2026, 40, None)
                 .starts_with("org.apache.kafka.common.errors.InvalidConfigurationException: ")
-        );
-    }
-
-    #[test]
-    fn texts_of_tarn_are_printed_without_an_exception() {
-        let text = Str::from("Mirror 'x' not found");
-        assert_eq!(
-            line(ProtocolRevision::April2026, 136, Some(&text)),
-            "Mirror 'x' not found"
-        );
-        let text = Str::from("Cannot reach the source of mirror 'm': connection refused");
-        assert_eq!(
-            line(ProtocolRevision::April2026, 7, Some(&text)),
-            "Cannot reach the source of mirror 'm': connection refused"
         );
     }
 

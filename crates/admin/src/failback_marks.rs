@@ -108,7 +108,7 @@ impl FailbackMarks {
     }
 }
 
-/// How far the failback of a topic has got. Brokers of an earlier release report the default.
+/// How far the failback of a topic has got.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct FailbackProgress {
     pub(crate) phase: FailbackPhase,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_mirror_model::brief;
 use tarn_mirror_model::findings::{Finding, FindingKind};
-use tarn_mirror_model::older_peers::{Meaning, Text, interpret};
 
 use crate::topics::Topics;
 
@@ -22,12 +21,6 @@ pub(crate) fn selected(
         .topics;
     findings.retain(|it| it.topic.as_deref().is_none_or(|it| topics.contains(it)));
     findings
-}
-
-/// Whether groups wait for a topic to be copied. Its remedy is of no use after a failover, but
-/// brokers of an earlier release still report it then.
-pub(crate) fn is_about_held_offsets(finding: &Finding) -> bool {
-    interpret(Text::Finding(&finding.text)) == Some(Meaning::HeldGroups)
 }
 
 /// One line for each of the sorted `findings`, up to a limit for each kind.

@@ -109,14 +109,9 @@ impl Admin {
 }
 
 fn rejected(topic: &str, error: &AdminError) -> TopicFence {
-    let reason = if error.is_unknown_action() {
-        "a broker runs a release without --fence".to_owned()
-    } else {
-        error.to_string()
-    };
     TopicFence {
         topic: topic.to_owned(),
         state: FenceState::Impossible,
-        reason: Some(reason),
+        reason: Some(error.to_string()),
     }
 }

@@ -18,7 +18,6 @@ pub(crate) use self::brief::no_response;
 pub use self::report::{Loss, LossState, PartitionLoss};
 use crate::action::TopicChange;
 use crate::client::{Admin, call_own_on};
-use crate::error::AdminError;
 use crate::findings::{self, finding_lines};
 use crate::topics::Topics;
 
@@ -107,25 +106,8 @@ impl Admin {
     pub(crate) async fn findings_before_failover(&self, change: &TopicChange) -> BTreeSet<Finding> {
         let mirror = change.mirror.as_str();
         let mut loss = self.quick_findings(mirror, QUICK_GROUPS_WAIT_MS).await;
-        if self.is_tarn() {
-            loss.warn_if_groups_are_unknown(mirror);
-        }
+        loss.warn_if_groups_are_unknown(mirror);
         findings::selected(loss.findings, &change.topics)
-    }
-
-    /// Fails if a broker says that it cannot skip offsets. An earlier release would ignore the gap.
-    pub(crate) async fn check_offset_gap(&self, mirror: &str) -> Result<(), AdminError> {
-        let mut request = request(mirror, &[], 0);
-        request.findings_only = true;
-        let response = tokio::time::timeout(AFTER_WAITING_WAIT, self.call_own(&request)).await;
-        if !self.is_tarn() || matches!(response, Ok(Ok(it)) if it.default_offset_gap < 0) {
-            return Err(AdminError::Precondition(
-                "--offset-gap needs Tarn 0.3.0 or later and a finalized upgrade. Nothing was \
-                 changed. A failover without it is always possible."
-                    .into(),
-            ));
-        }
-        Ok(())
     }
 
     /// Warns of topics whose retention at the source is unknown. Call it after an add.
@@ -197,7 +179,7 @@ impl Admin {
         request.with_check = true;
         request.groups_wait_ms = SOURCE_WAIT_MS;
         let mut loss = self.gather_preview(change, &request).await;
-        if self.is_tarn() && !topics.is_empty() {
+        if !topics.is_empty() {
             loss.warn_if_groups_are_unknown(&change.mirror);
             loss.warn_if_check_is_unknown();
         }
@@ -265,12 +247,9 @@ impl Admin {
         loss.is_partial = !is_final;
         loss.notes.extend(problems);
         let found = loss.findings.into_iter().chain(known);
-        let found = found.filter(|it| !findings::is_about_held_offsets(it));
         let found = found.filter(|finding| !harms::is_about_other_topic(finding, topics));
         loss.findings = findings::selected(found, &change.topics);
-        if self.is_tarn() {
-            loss.warn_if_check_is_unknown();
-        }
+        loss.warn_if_check_is_unknown();
         loss
     }
 }

@@ -1,7 +1,6 @@
 //! Creates and deletes mirrors, and lists the fences that they have left.
 
 use serde::Serialize;
-use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_model::config::{self, start};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::promotion::manual_lift_command;
@@ -15,8 +14,6 @@ use crate::client::{Admin, create_request};
 use crate::describe::{Description, topics_to_unfence};
 use crate::effects::listed;
 use crate::error::AdminError;
-use crate::format_level::format_level;
-use crate::prototype;
 use crate::topics::Topics;
 use crate::units::{check_unit, without_unit, without_units};
 
@@ -59,8 +56,8 @@ impl Admin {
         for warning in self.check_values(mirror, &config).await? {
             self.events.warn(warning);
         }
-        let config = prototype::complete_config(self, mirror, without_units(&config)).await?;
-        self.create(mirror, &config, allow_unreachable).await
+        self.create(mirror, &without_units(&config), allow_unreachable)
+            .await
     }
 
     /// Rejects the mistakes in `configs` that a broker would accept or could not explain, and
@@ -100,18 +97,14 @@ impl Admin {
     }
 
     /// Has a broker reject what a create would. With `topics`, the broker also contacts the source
-    /// and looks for them. Checks nothing below the format level at which every broker knows this
-    /// request, because an older one would create the mirror. A denial is only a warning, because
-    /// a caller who may only describe mirrors can preview a create.
+    /// and looks for them. A denial is only a warning, because a caller who may only describe
+    /// mirrors can preview a create.
     pub async fn validate_create(
         &self,
         mirror: &str,
         config: &[(String, String)],
         topics: Option<&[String]>,
     ) -> Result<(), AdminError> {
-        if !self.is_tarn() || format_level(self).await? < WAY_BACK_FORMAT {
-            return Ok(());
-        }
         let request = CreateMirrorRequest {
             validate_only: true,
             allow_unreachable: topics.is_none(),

@@ -233,12 +233,9 @@ fn effect(action: Action, member: Option<Member>) -> Effect {
 impl Admin {
     /// Resolves and validates a change. An entry that matches no topic is an error.
     pub async fn plan(&self, change: TopicChange) -> Result<ChangePlan, AdminError> {
-        let (action, mirror) = (change.action, change.mirror.as_str());
+        let action = change.action;
         if !change.dry_run {
             self.require_controller().await?;
-        }
-        if change.offset_gap > Some(0) {
-            self.check_offset_gap(mirror).await?;
         }
         let (description, verdict) = self.describe_before(&change).await?;
         let rows = description.as_ref().map(|it| it.rows.as_slice());

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tarn_mirror_model::consistent::ConsistentAction;
-use tarn_wire::Str;
 use tarn_wire::messages::ConsistentMirrorFailoverRequest;
+use tarn_wire::{ErrorCode, Str};
 use tokio::time::timeout;
 
 use crate::action::PointChoice;
@@ -36,7 +36,10 @@ impl Admin {
         match self.call_own(&request).await {
             Ok(response) => Ok(response.needs_point),
             // A broker of 0.5.0 has the point, but does not answer this question.
-            Err(error) if error.is_unknown_action() => {
+            Err(AdminError::Rejected {
+                code: ErrorCode::INVALID_REQUEST,
+                ..
+            }) => {
                 let found = timeout(SEARCH_LIMIT, self.finds_sign(mirror)).await;
                 Ok(!matches!(found, Ok(Ok(false))))
             }

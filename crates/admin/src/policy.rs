@@ -38,16 +38,10 @@ pub struct FailoverOverrides {
 impl Admin {
     /// Reads the policy of a mirror. This needs only DESCRIBE or ALTER on it.
     pub async fn policy(&self, mirror: &str) -> Result<Policy, AdminError> {
-        if !self.is_tarn() {
-            return Ok(Policy::default());
-        }
         let config = match self.mirror_config_of(mirror, &policy::KEYS).await {
-            // Either the broker predates these configs, or it will reject the command too.
+            // The broker will reject the command too.
             Err(AdminError::Rejected {
-                code:
-                    ErrorCode::CLUSTER_AUTHORIZATION_FAILED
-                    | ErrorCode::RESOURCE_NOT_FOUND
-                    | ErrorCode::UNSUPPORTED_VERSION,
+                code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED | ErrorCode::RESOURCE_NOT_FOUND,
                 ..
             }) => {
                 return Ok(Policy {

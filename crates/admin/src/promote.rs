@@ -30,7 +30,7 @@ use tarn_mirror_model::findings::Finding;
 use tarn_mirror_model::promotion::PromoteAction;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::state::MirrorState;
-use tarn_wire::{Request, Str, Uuid, messages as m};
+use tarn_wire::{Str, Uuid, messages as m};
 
 use self::gate::Gate;
 use self::quiet::Ends;
@@ -173,11 +173,6 @@ struct Promotion<'a> {
 }
 
 impl Admin {
-    fn check_can_promote(&self) -> Result<(), AdminError> {
-        let unsupported = AdminError::Unsupported(m::PromoteMirrorTopicsRequest::KEY.name());
-        self.is_tarn().then_some(()).ok_or(unsupported)
-    }
-
     /// Resolves the topics of a promotion. Changes nothing.
     pub async fn plan_promote(
         &self,
@@ -185,7 +180,6 @@ impl Admin {
         topics: &Topics,
         options: PromoteOptions,
     ) -> Result<PromotePlan, AdminError> {
-        self.check_can_promote()?;
         if options.deadline <= options.quiet_period {
             return Err(AdminError::InvalidArgument(format!(
                 "The time limit ({:?}) must be longer than --quiet-period ({:?})",
@@ -263,7 +257,7 @@ impl Admin {
             return Ok(());
         }
         match Promotion::new(self, plan).validate(preview).await {
-            Err(error) if error.is_retriable() || error.is_unknown_action() => {
+            Err(error) if error.is_retriable() => {
                 self.events
                     .warn(format!("The promote was not fully checked: {error}"));
                 Ok(())
@@ -304,7 +298,6 @@ impl Admin {
     /// Lifts the fences that promotions have left on `topics` at the source. Returns the topics
     /// that keep their denial, because it may have another owner.
     pub async fn unfence(&self, mirror: &str, topics: &Topics) -> Result<Vec<String>, AdminError> {
-        self.check_can_promote()?;
         let names = match topics {
             Topics::All => BTreeSet::new(),
             Topics::Names(names) => names.iter().cloned().collect(),

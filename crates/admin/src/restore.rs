@@ -275,19 +275,8 @@ impl Admin {
         topics: &Topics,
         options: &RestoreOptions,
     ) -> Result<RestorePlan, AdminError> {
-        let plan = self.plan_logs(mirror, topics, options, LogEnd::ConsistentPoint);
-        let plan = plan.await;
-        // An earlier release ignores `since_ms`, and rejects the end time that comes with it. It
-        // also lacks this action, which changes nothing if it names no topic.
-        if options.since_ms.is_some() && matches!(plan, Err(AdminError::Rejected { .. })) {
-            let probe = request(mirror, ArchiveAction::Undone);
-            if let Err(error) = self.call_own(&probe).await
-                && error.is_unknown_action()
-            {
-                return Err(error.needed_by("--since"));
-            }
-        }
-        plan
+        self.plan_logs(mirror, topics, options, LogEnd::ConsistentPoint)
+            .await
     }
 
     /// As [`Admin::plan_restore`]. An undo needs the logs beyond the consistent point too.
@@ -322,9 +311,6 @@ impl Admin {
             ..request(mirror, ArchiveAction::Plan)
         };
         let response = self.call_own(&request).await?;
-        if options.since_ms.is_some() && response.since_ms == 0 {
-            return Err(AdminError::UnknownAction("--since"));
-        }
         RestorePlan::new(request, response, topics, options)?.checked()
     }
 

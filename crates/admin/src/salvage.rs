@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use serde::{Serialize, Serializer};
-use tarn_metadata::PARTIAL_FAILURE_FORMAT;
 use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::failback::FailbackAction;
 pub use tarn_mirror_model::salvage::ProblemKind;
@@ -22,7 +21,6 @@ use crate::client::Admin;
 use crate::error::AdminError;
 use crate::events::Progress;
 use crate::failback_state::{CopyStart, checkpoint_group, returned_offset};
-use crate::format_level::format_level;
 use crate::overlap::overlap;
 use crate::topics::Topics;
 use crate::truncated::{Truncation, Truncations};
@@ -240,12 +238,6 @@ impl Salvage<'_> {
             admin.events.warn(format!(
                 "A salvage would be rejected, because it needs ALTER on mirror {mirror}"
             ));
-        }
-        let is_too_old = |level| level < PARTIAL_FAILURE_FORMAT;
-        if self.request.dry_run && format_level(admin).await.is_ok_and(is_too_old) {
-            admin
-                .events
-                .warn("A salvage would be rejected, because it needs a finalized upgrade");
         }
         let mut phases = BTreeMap::new();
         for topic in failbacks.topics {

@@ -79,9 +79,6 @@ impl Admin {
         request: &SetupRequest,
         limit: Duration,
     ) -> Result<Inspection, AdminError> {
-        if !self.is_tarn() {
-            return Err(AdminError::Unsupported("setup"));
-        }
         validate(request).map_err(AdminError::InvalidArgument)?;
         Ok(Inspection(inspect::inspect(self, request, limit).await?))
     }

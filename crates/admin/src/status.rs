@@ -189,7 +189,7 @@ impl Admin {
     ) -> Result<Description, AdminError> {
         let mut description = self.describe(mirror).await?;
         if mirror.is_some() && description.rows.is_empty() {
-            // The prototype describes a mirror that does not exist as one without partitions.
+            // A response of April 2026 omits a mirror that does not exist, as it does an empty one.
             self.list(mirror).await?;
         }
         self.select_topics(&mut description, topics)?;
@@ -240,9 +240,6 @@ impl Admin {
 
     /// Marks the mirrors that have an archive, as far as their configs can be read at once.
     pub async fn find_archives(&self, status: &mut Status) {
-        if !self.is_tarn() {
-            return;
-        }
         let find = async {
             for mirror in &mut status.mirrors {
                 let found = self.has_archive(&mirror.mirror).await;

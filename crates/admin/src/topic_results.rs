@@ -3,7 +3,8 @@
 //!
 //! Not here: which topics a request names, and what is printed about the results.
 
-use tarn_wire::{ProtocolRevision, Str};
+use tarn_wire::ProtocolRevision::April2026;
+use tarn_wire::Str;
 
 use crate::error::AdminError;
 use crate::error_codes;
@@ -19,11 +20,10 @@ pub struct TopicResult {
 
 /// The results in a response. All these responses have the same fields and a type each.
 macro_rules! topic_results {
-    ($revision:expr, $mirror:expr, $response:expr) => {{
+    ( $mirror:expr, $response:expr) => {{
         let response = $response;
         let topics = response.topics.into_iter();
         $crate::topic_results::from_response(
-            $revision,
             $mirror,
             (response.error_code, response.error_message.as_ref()),
             topics.map(|t| (t.name.to_string(), t.error_code, t.error_message)),
@@ -35,7 +35,6 @@ pub(crate) use topic_results;
 /// Turns the fields of a response into results. The error of the whole request, `overall`, counts
 /// only when no topic has one: Tarn repeats the first topic's error there.
 pub(crate) fn from_response(
-    revision: ProtocolRevision,
     mirror: &str,
     overall: (i16, Option<&Str>),
     topics: impl Iterator<Item = (String, i16, Option<Str>)>,
@@ -43,16 +42,16 @@ pub(crate) fn from_response(
     let results: Vec<TopicResult> = topics
         .map(|(topic, code, text)| TopicResult {
             topic,
-            error: (code != 0).then(|| error_codes::topic_text(revision, code, text.as_ref())),
+            error: (code != 0).then(|| error_codes::topic_text(April2026, code, text.as_ref())),
         })
         .collect();
     let (code, text) = overall;
     if code == 0 || results.iter().any(|result| result.error.is_some()) {
         return Ok(results);
     }
-    Err(match error_codes::is_unknown_mirror_code(revision, code) {
+    Err(match error_codes::is_unknown_mirror_code(April2026, code) {
         true => AdminError::UnknownMirror(mirror.into()),
-        false => error_codes::rejection(revision, code, text),
+        false => error_codes::rejection(April2026, code, text),
     })
 }
 
@@ -66,14 +65,9 @@ mod tests {
     ) -> Result<Vec<(String, Option<String>)>, String> {
         let topics = topics.map(|(name, code)| (name.to_owned(), code, Some(Str::from("no"))));
         let overall = (overall, None);
-        from_response(
-            ProtocolRevision::April2026,
-            "m",
-            overall,
-            topics.into_iter(),
-        )
-        .map(|results| results.into_iter().map(|r| (r.topic, r.error)).collect())
-        .map_err(|error| error.to_string())
+        from_response("m", overall, topics.into_iter())
+            .map(|results| results.into_iter().map(|r| (r.topic, r.error)).collect())
+            .map_err(|error| error.to_string())
     }
 
     #[test]

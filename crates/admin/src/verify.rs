@@ -13,7 +13,7 @@ use tarn_types::{NodeId, now_ms};
 use tarn_wire::messages::verify_mirror_request::VerifyTopic;
 use tarn_wire::messages::verify_mirror_response::VerifiedPartition;
 use tarn_wire::messages::{VerifyMirrorRequest, VerifyMirrorResponse};
-use tarn_wire::{ErrorCode, Request, Str};
+use tarn_wire::{ErrorCode, Str};
 use tokio::task::JoinSet;
 
 use crate::client::{Admin, call_own_on};
@@ -213,10 +213,6 @@ async fn compare(
     mut rows: Vec<PartitionRow>,
 ) -> Result<VerifyReport, AdminError> {
     let (mirror, begun) = (scope.mirror_name.as_str(), Instant::now());
-    let any = admin.cluster.any().await?;
-    if any.versions().range(VerifyMirrorRequest::KEY).is_none() {
-        return Err(AdminError::Unsupported(VerifyMirrorRequest::KEY.name()));
-    }
     if rows.is_empty() {
         return Err(AdminError::Precondition(format!(
             "Mirror {mirror} has no topics to verify"

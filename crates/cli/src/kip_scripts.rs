@@ -49,6 +49,19 @@ pub(crate) fn main(style: ToolStyle, called_as: CalledAs, arguments: Vec<String>
     }
 }
 
+/// Whether the KIP's tools find this problem themselves, and so print it without the name of an
+/// exception. In Tarn the broker finds it, and the KIP's responses have no field that says so.
+fn is_whole_message(message: &str) -> bool {
+    const STARTS: [&str; 4] = [
+        "Cannot reach the source of mirror '",
+        "No topics matching pattern '",
+        "Invalid topic pattern '",
+        "No matching topics",
+    ];
+    STARTS.iter().any(|start| message.starts_with(start))
+        || (message.starts_with("Mirror '") && message.ends_with("' not found"))
+}
+
 /// Prints the error of a command and gives the exit code.
 pub(crate) fn finish(outcome: Result<(), CliError>) -> ExitCode {
     let Err(error) = outcome else {
@@ -60,7 +73,9 @@ pub(crate) fn finish(outcome: Result<(), CliError>) -> ExitCode {
             exception: Some(name),
             message,
             ..
-        } => eprintln!("org.apache.kafka.common.errors.{name}: {message}"),
+        } if !is_whole_message(message) => {
+            eprintln!("org.apache.kafka.common.errors.{name}: {message}")
+        }
         other => eprintln!("{other}"),
     }
     ExitCode::from(error.exit_code())
@@ -95,4 +110,21 @@ async fn run(style: ToolStyle, options: &Options) -> Result<(), CliError> {
                 limit.as_secs_f64()
             )))
         })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_tools_own_problems_are_printed_without_an_exception() {
+        for (message, is_whole) in [
+            ("Mirror 'x' not found", true),
+            (
+                "Cannot reach the source of mirror 'm': connection refused",
+                true,
+            ),
+            ("Mirror 'x' already exists", false),
+        ] {
+            assert_eq!(super::is_whole_message(message), is_whole, "{message}");
+        }
+    }
 }

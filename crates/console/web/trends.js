@@ -37,8 +37,8 @@ function useHistory({ mirror }) {
 export function trends(mirror) {
   const live = liveSeries(mirror.mirror);
   const { data, error } = useHistory(mirror);
-  const series = data?.recorded && !error ? data : live;
-  const problem = error?.message ?? (data?.recorded === false && 'The history begins when the upgrade is finalized.');
+  const series = data && !error ? data : live;
+  const problem = error?.message;
   const target = series.targetMs;
   const rate = live.samples.at(-1)?.recordsPerSecond ?? null;
   const rpo = [h('strong', {}, mirror.lagMs === null ? 'unknown' : duration(mirror.lagMs)), target ? h('span', {}, `target ${duration(target)}`) : null];

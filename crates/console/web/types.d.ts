@@ -29,7 +29,7 @@ interface Policy { consistent: boolean; fence: boolean }
 interface Remedy { cluster: string; text: string; command: string | null }
 
 interface Sample { timeMs: number; rpoMs: number | null; recordsPerSecond: number | null; status?: 'met' | 'missed' | 'unknown' | 'inactive' }
-interface Series { sinceMs: number; untilMs: number; samples: Sample[]; targetMs?: number | null; recorded?: boolean }
+interface Series { sinceMs: number; untilMs: number; samples: Sample[]; targetMs?: number | null; }
 
 interface ClusterStatus {
   problem: string | null;

@@ -16,7 +16,6 @@ pub mod failback;
 pub mod findings;
 pub mod limit;
 pub mod notice;
-pub mod older_peers;
 pub mod partition;
 pub mod promotion;
 pub mod rate;

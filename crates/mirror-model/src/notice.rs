@@ -155,6 +155,24 @@ impl Notice {
     }
 }
 
+impl From<&MirrorNotice> for Notice {
+    /// A notice of a later release keeps its words, although its cause is unknown.
+    fn from(wire: &MirrorNotice) -> Notice {
+        let subject = match (wire.topic.is_empty(), wire.index) {
+            (true, ..0) => Subject::Mirror(wire.item.detach()),
+            (true, id) => Subject::Broker(NodeId(id)),
+            (false, ..0) => Subject::Topic(wire.topic.detach()),
+            (false, partition) => Subject::Partition(wire.topic.detach(), partition),
+        };
+        let cause = Cause::named(&wire.cause).unwrap_or(Cause::Unknown);
+        Notice {
+            kind: wire.kind.detach(),
+            item: wire.item.detach(),
+            ..Notice::new(cause, subject, wire.text.as_str()).since(wire.since_ms)
+        }
+    }
+}
+
 impl From<Notice> for MirrorNotice {
     fn from(notice: Notice) -> MirrorNotice {
         let (topic, index) = match notice.subject {
@@ -185,4 +203,42 @@ pub fn lost_topic_remedy(mirror: &str, topic: &str) -> String {
         "Tarn has the only copy of its records. To see what an undo would return: {}",
         Command::mirror(Subcommand::Undo, mirror).on_topics([topic])
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_notice_is_the_same_after_the_wire() {
+        // The name of the topic looks like a partition.
+        for (cause, subject, item) in [
+            (Cause::AclSync, Subject::Mirror("ACLs".into()), "ACLs"),
+            (Cause::Unjoined, Subject::Topic("a-1".into()), "a-1"),
+            (
+                Cause::HeldGroups,
+                Subject::Topic("a-1".into()),
+                "waiting for a-1",
+            ),
+            (Cause::Repair, Subject::Partition("a-1".into(), 7), "a-1-7"),
+            (Cause::VerifyRound, Subject::Broker(NodeId(0)), "broker 0"),
+        ] {
+            let sent = Notice::new(cause, subject, "text").since(5);
+            let wire = MirrorNotice::from(sent.clone());
+            assert_eq!(wire.item, item);
+            assert_eq!(Notice::from(&wire), sent);
+        }
+    }
+
+    #[test]
+    fn a_notice_that_is_not_understood_keeps_its_words() {
+        let read = Notice::from(&MirrorNotice {
+            cause: "later".into(),
+            kind: "fence".into(),
+            item: "t".into(),
+            ..Default::default()
+        });
+        assert_eq!(read.cause, Cause::Unknown);
+        assert_eq!((&*read.kind, &*read.item), ("fence", "t"));
+    }
 }

@@ -135,13 +135,6 @@ impl ClusterAdmin {
             return Ok(true);
         }
         let response = broker.call(request).await?;
-        if response.error_code == ErrorCode::INVALID_REQUEST.0 {
-            self.events.warn(format!(
-                "if broker {id} has the only archive of a topic, it stays there, because the \
-                 upgrade is not finalized"
-            ));
-            return Ok(true);
-        }
         let what = format!("move the archive of broker {id}");
         check(response.error_code, &response.error_message, &what)?;
         Ok(response.pending.is_empty())

@@ -107,14 +107,18 @@ impl ClusterAdmin {
         self.brokers.cluster.view().cluster_id.map(String::from)
     }
 
-    /// `None` unless the cluster is Tarn and mirrors.
+    /// `None` unless the cluster is Tarn and mirrors. Fails if its release is not supported.
     pub(super) async fn mirror_client(&self) -> Result<Option<Admin>> {
         let cluster = &self.brokers.cluster;
         let broker = cluster.any().await?;
         let has_mirrors = broker
             .versions()
             .has_tarn_api(ApiKey::DESCRIBE_MIRROR_GROUPS);
-        Ok(has_mirrors.then(|| Admin::of_tarn(cluster.clone(), self.events.clone())))
+        if !has_mirrors {
+            return Ok(None);
+        }
+        crate::client::check_release(&broker)?;
+        Ok(Some(Admin::of_tarn(cluster.clone(), self.events.clone())))
     }
 
     /// The mirrors into this cluster. An error is part of the result, and stops no command.

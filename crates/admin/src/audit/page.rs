@@ -159,11 +159,6 @@ impl AuditReport {
     fn write_figures(&self, html: &mut Html) {
         let total = &self.summary;
         html.element("p class='conclusion'", &self.conclusion());
-        if !self.series.recorded {
-            let text = "The cluster records no RPO until its upgrade is finalized with tarn \
-                        features upgrade.";
-            html.element(CAVEAT, text);
-        }
         let of_miss = if total.missed_ms > 0 {
             "dd class='alarm'"
         } else {

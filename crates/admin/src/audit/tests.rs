@@ -57,7 +57,6 @@ fn sample(after_ms: i64) -> Option<Sample> {
 
 fn response(hours: std::ops::Range<i64>) -> ReadMirrorTimelineResponse {
     let mut response = ReadMirrorTimelineResponse {
-        is_recorded: true,
         now_ms: START_MS + hours.end * HOUR_MS,
         target_ms: 30_000,
         since_ms: START_MS + hours.start * HOUR_MS,

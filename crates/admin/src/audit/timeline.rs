@@ -76,8 +76,6 @@ pub struct Series {
     pub(super) step_ms: i64,
     /// The current target; `None` for a deleted mirror.
     pub(super) target_ms: Option<i64>,
-    /// False until the upgrade is finalized.
-    pub(super) recorded: bool,
     pub(super) samples: Vec<Summary>,
 }
 
@@ -109,7 +107,6 @@ pub(super) struct Timeline {
     pub(super) now_ms: i64,
     pub(super) created_ms: Option<i64>,
     target_ms: Option<i64>,
-    is_recorded: bool,
     /// Strictly ascending.
     periods: Vec<Period>,
 }
@@ -148,7 +145,6 @@ impl Timeline {
             now_ms: response.now_ms,
             created_ms: known(response.created_ms),
             target_ms: known(response.target_ms),
-            is_recorded: response.is_recorded,
             periods,
         })
     }
@@ -218,7 +214,6 @@ impl Timeline {
             until_ms: self.time.end,
             step_ms,
             target_ms: self.target_ms,
-            recorded: self.is_recorded,
             samples: self.steps(step_ms),
         }
     }

@@ -13,9 +13,6 @@ pub(crate) async fn call_own_on<R>(handle: &Handle, request: &R) -> Result<R::Re
 where
     R: Request<Response: Outcome>,
 {
-    if handle.versions().range(R::KEY).is_none() {
-        return Err(AdminError::Unsupported(R::KEY.name()));
-    }
     error_codes::accepted(call_on(handle, request).await?)
 }
 

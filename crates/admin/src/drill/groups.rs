@@ -77,36 +77,6 @@ async fn reading(
     Ok(found)
 }
 
-/// The offsets on `topics` of the groups that the caller may describe.
-pub(super) async fn visible(
-    admin: &Admin,
-    topics: &BTreeSet<Str>,
-) -> Result<Vec<DrillGroup>, AdminError> {
-    let mut groups = Vec::new();
-    for (_, group) in reading(admin, "", topics).await? {
-        let mut offsets = Vec::new();
-        for topic in group.topics.iter().filter(|it| topics.contains(&it.name)) {
-            for it in &topic.partitions {
-                check(&group.group_id, it.error_code)?;
-                offsets.push(DrillOffset {
-                    topic_name: topic.name.clone(),
-                    partition_index: it.partition_index,
-                    offset: it.committed_offset,
-                    leader_epoch: it.committed_leader_epoch,
-                    metadata: it.metadata.clone().unwrap_or_default(),
-                    ..Default::default()
-                });
-            }
-        }
-        groups.push(DrillGroup {
-            group_id: group.group_id,
-            offsets,
-            ..Default::default()
-        });
-    }
-    Ok(groups)
-}
-
 /// A drill group whose offsets the cluster rejects.
 pub(super) struct Rejected {
     group: Str,

@@ -77,7 +77,7 @@ mod tests {
                 has_groups_ahead,
                 ..Default::default()
             });
-            // The response of another broker, or of an earlier release.
+            // The response of another broker.
             loss.add(DescribeMirrorLossResponse::default());
             loss.warn_if_groups_are_unknown("m");
             loss.warn_if_check_is_unknown();

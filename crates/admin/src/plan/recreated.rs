@@ -43,9 +43,6 @@ fn error(change: &TopicChange, topics: &[String]) -> AdminError {
 impl Admin {
     /// Whether a failover needs a plan to leave topics out. `false` if that is unknown.
     pub async fn has_recreated_topics(&self, mirror: &str) -> bool {
-        if !self.is_tarn() {
-            return false;
-        }
         let described = tokio::time::timeout(FAILOVER_DESCRIBE_LIMIT, self.describe(Some(mirror)));
         matches!(described.await, Ok(Ok(it)) if it.rows.iter().any(PartitionRow::is_recreated))
     }

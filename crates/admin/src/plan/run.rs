@@ -103,7 +103,7 @@ impl Admin {
         // A broker rejects the topics of an add that it had no time to compare with the source.
         // So the rejected ones are sent again for as long as they become fewer.
         let mut sent = errors.len();
-        while change.action == Action::Add && self.is_tarn() {
+        while change.action == Action::Add {
             let rejected = errors.iter().filter(|(_, error)| error.is_some());
             let rejected = Vec::from_iter(rejected.map(|(topic, _)| topic.clone()));
             if !(1..sent).contains(&rejected.len()) {
@@ -132,7 +132,7 @@ impl Admin {
             failed: expected.failed.clone(),
             ..ChangeReport::default()
         };
-        let before = self.before_change(change, wait, self.is_tarn()).await;
+        let before = self.before_change(change, wait, true).await;
         for names in expected.topics.chunks(NAMES_PER_REQUEST) {
             report.error = self.change_exactly(change, names, &mut report).await.err();
             if report.error.is_some() {
@@ -176,9 +176,9 @@ impl Admin {
         let ChangePlan { change, absent, .. } = plan;
         let verdict = plan.expected.verdict.as_ref();
         before.may_reach_source = verdict.is_some_and(MirrorVerdict::may_reach_source);
-        // In Tarn, a topic that has failed over stays a member, so no pattern adds it again.
-        let removes_patterns = change.store_patterns || !self.is_tarn();
-        if change.action == Action::Failover && removes_patterns && !report.topics.is_empty() {
+        // A topic that has failed over stays a member, so no pattern adds it again.
+
+        if change.action == Action::Failover && change.store_patterns && !report.topics.is_empty() {
             let (mirror, topics) = (&change.mirror, &change.topics);
             self.remove_stored_patterns(mirror, topics, false).await;
         }
@@ -223,7 +223,7 @@ impl Admin {
             let waited = self.wait(change, &topics, limit, before.failures.as_ref());
             report.error = waited.await.err();
         }
-        if change.action == Action::Add && self.is_tarn() {
+        if change.action == Action::Add {
             self.warn_of_unknown_retention(mirror, &change.topics).await;
         }
         let Some(findings) = before.findings else {

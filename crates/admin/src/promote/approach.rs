@@ -155,8 +155,7 @@ impl Promotion<'_> {
         let mut aborted_ids = BTreeSet::new();
         for _ in 0..ABORT_ROUNDS_MAX {
             let abort = || self.send(&self.admin.cluster, PromoteAction::AbortTransactions);
-            let response = self.until(abort).await;
-            let response = response.map_err(|error| error.needed_by("--abort-transactions"))?;
+            let response = self.until(abort).await?;
             if response.aborted_ids.is_empty() && response.findings.is_empty() {
                 break;
             }

@@ -82,7 +82,7 @@ impl Gate {
         let mut gate = Gate::default();
         match checked {
             Ok(items) => items.iter().for_each(|it| gate.add_item(it, is_required)),
-            Err(error) => gate.add_error(error, is_required),
+            Err(error) => gate.add_error(error),
         }
         if force || !is_required {
             gate.reaction = Reaction::Proceed;
@@ -99,11 +99,9 @@ impl Gate {
         self.add_reason(reaction, line(item));
     }
 
-    fn add_error(&mut self, error: &AdminError, is_required: bool) {
+    fn add_error(&mut self, error: &AdminError) {
         let line = format!("The readiness check did not run: {error}");
-        if is_required || !matches!(error, AdminError::Unsupported(_)) {
-            self.warnings.push(line.clone());
-        }
+        self.warnings.push(line.clone());
         let reaction = match error.is_retriable() {
             true => Reaction::Wait,
             false => Reaction::Reject,
@@ -171,7 +169,6 @@ mod tests {
             (checked(Rpo, Unknown, Remedy::Wait), false, Proceed),
             (checked(Groups, Fail, Decide), true, Proceed),
             (checked(ConsistentPoint, Fail, Decide), true, Proceed),
-            (Err(AdminError::Unsupported("CheckMirror")), false, Reject),
             (Err(AdminError::Retriable("timed out".into())), true, Wait),
             (Err(AdminError::failed("no items")), true, Reject),
         ] {

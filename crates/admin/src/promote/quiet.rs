@@ -38,9 +38,9 @@ impl Ends {
     pub(super) fn unknown_log_end(&self) -> Option<Finding> {
         let ((topic, index), _) = self.0.iter().find(|(_, end)| end.log_end.is_none())?;
         let text = format!(
-            "Cannot read the source's log end of {topic}-{index}: the source rejects that, or a \
-             broker of the destination runs an earlier release. Records that the source has not \
-             replicated would be lost, so make sure that its replicas are in sync"
+            "Cannot read the source's log end of {topic}-{index}: the source rejects that. \
+             Records that the source has not replicated would be lost, so make sure that its \
+             replicas are in sync"
         );
         Some(Finding::blocker(FindingKind::Other, text))
     }

@@ -85,7 +85,7 @@ impl Promotion<'_> {
             return Err(AdminError::Retriable("the check needs the source".into()));
         }
         match self.validate_findings().await {
-            Err(error) if !error.is_retriable() && !error.is_unknown_action() => Err(error),
+            Err(error) if !error.is_retriable() => Err(error),
             outcome => self.check_unjoined(preview).and(outcome),
         }?;
         // A run waits for ends that are not available now.
@@ -260,14 +260,10 @@ impl Promotion<'_> {
         let response = self
             .admin
             .call_coordinator(&request, |response| response.coordinator_id);
-        match response.await {
-            Err(error) if error.is_unknown_action() => {
-                let text = "A broker runs an earlier release: ACLs and configs get no final sync, \
-                            and skipped groups do not stop the promote";
-                Ok([Finding::warning(FindingKind::Other, text)].into())
-            }
-            response => Ok(findings::selected(response?.findings, &self.plan.requested)),
-        }
+        Ok(findings::selected(
+            response.await?.findings,
+            &self.plan.requested,
+        ))
     }
 
     pub(super) async fn tail_findings(&self) -> Result<Findings, AdminError> {

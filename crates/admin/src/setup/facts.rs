@@ -122,7 +122,6 @@ impl Source {
 #[derive(Default)]
 pub(super) struct Destination {
     pub(super) brokers: usize,
-    pub(super) format_level: i16,
     pub(super) has_mirror: bool,
     /// Topics that the mirror must not select: local ones, and those of other mirrors.
     pub(super) taken_topics: BTreeSet<String>,

@@ -6,11 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use tarn_metadata::WAY_BACK_FORMAT;
 use tarn_mirror_model::accepted::ACCEPT_AFTER;
 use tarn_mirror_model::config::applications::OFFSET_GAP;
 use tarn_mirror_model::config::patterns::{Patterns, escaped, exactly};
-use tarn_mirror_model::config::policy::{self, POLICY_FORMAT};
+use tarn_mirror_model::config::policy;
 use tarn_mirror_model::config::{BOOTSTRAP_SERVERS, MirrorConfig, TOPICS_EXCLUDE, TOPICS_INCLUDE};
 use tarn_mirror_model::promotion::fence::SourceFences;
 use tarn_mirror_model::verify::BUDGET_PERCENT;
@@ -23,7 +22,6 @@ use super::permissions::FENCE;
 pub const USUAL_OFFSET_GAP: i32 = 1_000_000;
 /// More prefixes than this are not those of Flink jobs, and would make the file unreadable.
 const FLINK_JOBS_MAX: usize = 100;
-const NOT_FINALIZED: &str = "the destination's upgrade is not finalized";
 
 /// Whether to set a config, or why not.
 type Decision = Result<(), &'static str>;
@@ -70,13 +68,6 @@ pub(super) fn exclusions(topics: &BTreeSet<String>) -> String {
     list(["__.*".to_owned()].into_iter().chain(names))
 }
 
-fn finalized(facts: &Facts) -> Decision {
-    require(
-        facts.destination.format_level >= POLICY_FORMAT,
-        NOT_FINALIZED,
-    )
-}
-
 fn fence(facts: &Facts) -> Decision {
     let acls = match &facts.source.authorizer {
         Some(Authorizer::Enabled(acls)) => acls.clone(),
@@ -106,7 +97,7 @@ fn how_to_fail_over(facts: &Facts) -> Choice {
     choice(
         policy::FENCE,
         "true",
-        fence(facts).and(finalized(facts)),
+        fence(facts),
         "After a failover, deny writes at the source as soon as it responds.",
     )
 }
@@ -165,8 +156,7 @@ fn two_phase_ids(jobs: &BTreeSet<&str>, decision: Decision) -> Choice {
     )
 }
 
-fn load_on_the_source(facts: &Facts) -> [Choice; 3] {
-    let has_budget = facts.destination.format_level >= WAY_BACK_FORMAT;
+fn load_on_the_source() -> [Choice; 3] {
     [
         choice(
             "mirror.fetch.linger.ms",
@@ -185,7 +175,7 @@ fn load_on_the_source(facts: &Facts) -> [Choice; 3] {
         choice(
             BUDGET_PERCENT,
             "10",
-            require(has_budget, NOT_FINALIZED),
+            Ok(()),
             "Compare only samples, and the records around restarts and leader changes.\n\
              Cost: the source sends this many percent more than the mirror copies, and a\n\
              difference elsewhere can go unnoticed. Without it, each round reads every record.",
@@ -245,7 +235,7 @@ pub(super) fn yaml(request: &SetupRequest, facts: &Facts) -> String {
     let mut choices = what_to_copy(facts);
     choices.push(how_to_fail_over(facts));
     choices.extend(for_applications(request, facts));
-    choices.extend(load_on_the_source(facts));
+    choices.extend(load_on_the_source());
     choices.extend(safeguards(facts));
     for choice in choices {
         let line = format!("{}: {}", choice.key, choice.value);

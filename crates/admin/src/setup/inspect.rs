@@ -25,7 +25,6 @@ use crate::administration::ClusterAdmin;
 use crate::brokers::{Brokers, Result};
 use crate::client::Admin;
 use crate::error::AdminError;
-use crate::format_level::format_level;
 use crate::overlap::overlap;
 
 /// A name that only an ACL for all names covers. A broker hides what a user may not describe, so
@@ -72,7 +71,6 @@ pub(super) async fn inspect(
     let mut unknowns = Unknowns::default();
     let source = inspect_source(&source, &mut unknowns).await?;
     let mut destination = inspect_destination(&admin.administration(limit), &mut unknowns).await;
-    destination.format_level = format_level(admin).await?;
     let mirrors = admin.list(None).await?;
     destination.has_mirror = mirrors.iter().any(|row| row.mirror == request.mirror);
     destination.taken_topics = taken_topics(admin, &request.mirror, &source).await?;

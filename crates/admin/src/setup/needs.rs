@@ -6,7 +6,6 @@ use serde::Serialize;
 use tarn_mirror_model::config::applications::{OFFSET_GAP, has_connect_siblings};
 use tarn_mirror_model::config::exclusions::{MIN_ISR, is_excluded_by_default};
 use tarn_mirror_model::config::patterns::Patterns;
-use tarn_mirror_model::config::policy::POLICY_FORMAT;
 use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE};
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_security::acl::{self, AclResourceType};
@@ -244,10 +243,6 @@ pub(super) fn warnings(request: &SetupRequest, facts: &Facts) -> Vec<String> {
             lacks_authorizer,
             "Only the source restricts access. Set authorizer.class.name on every node of the \
              destination.",
-        ),
-        (
-            destination.format_level < POLICY_FORMAT,
-            "Some configs need a finalized upgrade. Run tarn features upgrade, and setup again.",
         ),
         (
             taken.any(|name| facts.source.topics.contains_key(name)),

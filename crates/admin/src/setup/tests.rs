@@ -28,7 +28,6 @@ fn secured() -> Facts {
     facts.source.granted = MIRROR_PERMISSIONS.into();
     facts.source.transactional_ids = Some(["shop".into()].into());
     facts.destination.authorizer = Some(Authorizer::Enabled(Vec::new()));
-    facts.destination.format_level = 5;
     facts.destination.brokers = 2;
     facts
 }
@@ -66,7 +65,7 @@ fn the_file_sets_only_what_describes_the_site() {
 
 #[test]
 fn the_fence_is_set_only_if_it_is_known_to_work() {
-    let changes: [Change; 5] = [
+    let changes: [Change; 4] = [
         |facts| facts.source.authorizer = None,
         |facts| facts.source.authorizer = Some(Authorizer::Disabled),
         |facts| facts.source.granted.clear(),
@@ -74,7 +73,6 @@ fn the_fence_is_set_only_if_it_is_known_to_work() {
             let topics = &mut facts.source.topics;
             topics.insert("no-acl".into(), SourceTopic::default());
         },
-        |facts| facts.destination.format_level = 4,
     ];
     for (index, change) in changes.into_iter().enumerate() {
         let mut facts = secured();
@@ -136,18 +134,15 @@ fn the_offset_gap_is_undecided_unless_the_operator_or_an_application_decides_it(
 }
 
 #[test]
-fn the_file_offers_a_linger_and_from_level_6_sets_a_budget_with_their_costs() {
-    for (format_level, budget_percent) in [(5, None), (6, Some(10))] {
-        let mut facts = secured();
-        facts.destination.format_level = format_level;
-        let configs = configs(&facts);
-        let schedule = configs.verify_schedule().unwrap();
-        assert_eq!(schedule.budget_percent, budget_percent);
-        assert_eq!(configs.get("mirror.fetch.linger.ms"), None);
-        let text = file::yaml(&SetupRequest::default(), &facts);
-        assert!(text.contains("# mirror.fetch.linger.ms: 250\n"), "{text}");
-        assert_eq!(text.matches("# Cost: ").count(), 2);
-    }
+fn the_file_offers_a_linger_and_sets_a_budget_with_their_costs() {
+    let facts = secured();
+    let configs = configs(&facts);
+    let schedule = configs.verify_schedule().unwrap();
+    assert_eq!(schedule.budget_percent, Some(10));
+    assert_eq!(configs.get("mirror.fetch.linger.ms"), None);
+    let text = file::yaml(&SetupRequest::default(), &facts);
+    assert!(text.contains("# mirror.fetch.linger.ms: 250\n"), "{text}");
+    assert_eq!(text.matches("# Cost: ").count(), 2);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::format::known;
 
 /// Partitions in one request; a broker takes no more.
 const ASKED_AT_ONCE: usize = 512;
-/// The same for an earlier release, and for partitions that a larger request has left no time for.
+/// The same for partitions that a larger request has left no time for.
 const RETRIED_AT_ONCE: usize = 64;
 
 /// What an add would truncate from one partition. `None` means unknown.

@@ -128,9 +128,7 @@ impl Diagnosis {
         let is_awaited = !facts.awaited_topics().is_empty();
         let have_all_returned =
             facts.topics_with_notice(Cause::FailbackVerified) == facts.failed_over_topics();
-        if facts.is_prototype {
-            Diagnosis::ReverseMirror
-        } else if !facts.topics_to_mirror_again().is_empty() {
+        if !facts.topics_to_mirror_again().is_empty() {
             Diagnosis::MirrorAgain
         } else if facts.has_open_split() && !is_awaited {
             Diagnosis::SplitBrain

@@ -91,8 +91,6 @@ pub(super) struct Facts<'a> {
     pub written_exclusions: Vec<String>,
     /// `None` if the offsets were not compared.
     pub groups_ahead: Option<GroupsAhead>,
-    /// The brokers are the KIP's prototype, which reports no loss and has no failback.
-    pub is_prototype: bool,
 }
 
 impl<'a> Facts<'a> {
@@ -116,7 +114,6 @@ impl<'a> Facts<'a> {
             local_ends: BTreeMap::new(),
             written_exclusions: Vec::new(),
             groups_ahead: None,
-            is_prototype: false,
         }
     }
 
@@ -268,7 +265,7 @@ impl<'a> Facts<'a> {
             .is_subset(&fenced)
     }
 
-    /// Whether the source has, or may have, lost records that no salvage has saved, and one can.
+    /// Whether the source has, or may have, lost records that no salvage has saved.
     pub(super) fn needs_salvage(&self) -> bool {
         let all = || self.recorded_loss.partitions();
         let gone = all().filter(|row| row.usage.source == SourceState::LacksTopic);
@@ -277,7 +274,7 @@ impl<'a> Facts<'a> {
         let mut unsalvaged = rows.filter(|row| !self.memory.salvaged.contains(&row.topic));
         // The source can still commit a transaction that the failover has aborted.
         let has_loss = unsalvaged.any(|row| row.lost != Some(0) || row.open_transactions > Some(0));
-        self.memory.records_steps && (has_loss || self.has_notice(Cause::SplitBrain))
+        has_loss || self.has_notice(Cause::SplitBrain)
     }
 
     /// Whether the source is known to have no record that the failover has lost.

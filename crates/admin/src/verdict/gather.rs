@@ -85,14 +85,10 @@ impl Admin {
         facts.memory = description.memory_of(mirror);
         facts.has_quorum = self.cluster.stale_broker().is_none();
         facts.clients.address = self.client_address();
-        facts.is_prototype = !self.is_tarn();
         facts
     }
 
     async fn complete(&self, mut facts: Facts<'_>) -> MirrorVerdict {
-        if !self.is_tarn() {
-            return MirrorVerdict::of(&facts);
-        }
         let mirror = facts.mirror;
         let failed_over = names(facts.failed_over_topics());
         if !failed_over.is_empty() {
@@ -269,7 +265,7 @@ impl Admin {
     /// Warns if a change of `bootstrap.servers` has cut the mirror off from its source.
     pub async fn warn_of_wrong_address(&self, mirror: &str) {
         let deadline = Instant::now() + ADDRESS_WAIT_MAX;
-        while self.is_tarn() {
+        loop {
             sleep(POLL).await;
             let Ok(Ok(description)) = timeout(FACT_WAIT_MAX, self.describe(Some(mirror))).await
             else {

@@ -248,7 +248,7 @@ fn a_fence_ends_the_split_brain() {
     let rows = [row("a", MirrorState::Stopped)];
     let verdict = verdict(&rows, &[Cause::SplitBrain, Cause::Fence]);
     assert!(verdict.state.ends_with("is now fenced."), "{verdict}");
-    assert_eq!(verdict.diagnosis, Diagnosis::Fenced);
+    assert_eq!(verdict.diagnosis, Diagnosis::Unsalvaged);
     assert!(verdict.next_steps[0].contains("It is fenced"));
 }
 
@@ -318,7 +318,6 @@ fn a_next_step_appears_only_where_it_applies() {
 fn a_source_that_has_responded_is_not_awaited() {
     let rows = [row("a", MirrorState::Stopped)];
     let mut facts = Facts::new("m", &rows, &[]);
-    facts.memory.records_steps = true;
     facts.recorded_loss = exact_loss("a", 3, 0);
     let advice = verdict_of(&facts).advice;
     assert!(advice.ends_with(". Save the lost records:"), "{advice}");
@@ -333,7 +332,6 @@ fn an_aborted_transaction_needs_a_salvage_although_no_offset_is_lost() {
             ..failed_over_partition(0, 0)
         };
         let mut facts = Facts::new("m", &rows, &[]);
-        facts.memory.records_steps = true;
         facts.recorded_loss = loss_of("a", partition);
         assert_eq!(facts.needs_salvage(), expected);
     }
@@ -354,6 +352,7 @@ fn the_advised_failback_only_appends_and_says_when_work_can_be_on_kafka_twice() 
         let mut facts = Facts::new("m", &rows, &[]);
         facts.is_consistent_by_default = Some(true);
         facts.recorded_loss = loss;
+        facts.memory.salvaged.insert("a".into());
         let verdict = verdict_of(&facts);
         let has_warning = verdict.advice.contains("on Kafka twice");
         assert_eq!(has_warning, warns, "{verdict}");
@@ -493,10 +492,16 @@ fn no_diagnosis_advises_a_command_that_deletes_or_replaces_data_on_kafka() {
         |facts| facts.has_quorum = false,
         |facts| facts.memory.former_bootstrap = Some("kafka:9092".into()),
         |facts| facts.memory.failing_items = vec!["acls".into()],
-        |facts| facts.memory.records_steps = true,
+        |facts| facts.memory.salvaged = ["a".into()].into(),
         |facts| facts.recorded_loss = Loss::default(),
         |facts| facts.recorded_loss = loss_of("a", used(3, [5, 0])),
-        |facts| facts.is_prototype = true,
+        |facts| {
+            let partition = MirrorLossPartition {
+                source_state: SourceState::Tarn as i8,
+                ..used(3, [0, 4])
+            };
+            facts.recorded_loss = loss_of("a", partition);
+        },
     ];
     let mut diagnoses = BTreeSet::new();
     for rows in &mirrors {

@@ -376,7 +376,7 @@ impl Facts<'_> {
         let gaps = rows.map(|row| i64::from(row.offset_gap));
         let markers = gaps.fold(0, i64::saturating_add);
         let is_too_late = self.has_begun_copy(&self.failed_over_topics());
-        if markers == 0 || !self.memory.records_steps || is_too_late {
+        if markers == 0 || is_too_late {
             return;
         }
         text.note(
@@ -437,9 +437,6 @@ impl Facts<'_> {
             failback.explain(&mut text, choice);
             text.add(failback.command().to_string());
             return text.say();
-        }
-        if !self.memory.records_steps {
-            text.note("The options of that run are not stored.");
         }
         failback.advise(text, "If its command is no longer running, run it again:")
     }

@@ -234,7 +234,9 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
     match command {
         Command::Create { acls, confirm } => {
             if !acls.resources.mirror.is_empty() && !admin.has_mirror_acls().await? {
-                return Err(AdminError::Unsupported("ACLs on mirrors").into());
+                return Err(
+                    AdminError::Precondition("ACLs on mirrors need a Tarn broker".into()).into(),
+                );
             }
             let mut asked = unasked(confirm.dry_run);
             if acls.for_mirror && admin.may_allow_everyone().await {

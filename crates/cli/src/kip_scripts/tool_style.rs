@@ -26,8 +26,8 @@ pub(crate) enum CalledAs {
 }
 
 impl ToolStyle {
-    /// The revision of the requests for a verb to a Tarn, which accepts both. It decides the names
-    /// of errors. Verbs about topics need the tagged fields of Tarn, which only April 2026 has.
+    /// The revision of the requests for a verb. It decides the names of errors.
+    /// Verbs about topics need the tagged fields of Tarn, which only April 2026 has.
     pub(crate) fn revision(self, verb: Verb) -> ProtocolRevision {
         match (self, verb) {
             (ToolStyle::ClusterMirrors, Verb::Create | Verb::Delete) => ProtocolRevision::July2026,

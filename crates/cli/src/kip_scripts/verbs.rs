@@ -177,9 +177,10 @@ async fn change_topics(
     if !is_failover && !store_patterns && options.topics.len() > 1 {
         admin.check_patterns(change).await?;
     }
-    let reports_loss = options.json || admin.is_tarn();
-    let reads_loss = reports_loss && !options.dry_run;
-    let before = admin.before_change(change, options.wait, reads_loss).await;
+
+    let before = admin
+        .before_change(change, options.wait, !options.dry_run)
+        .await;
     let results = admin.change_topics(change).await?;
     if results.is_empty() {
         return print_no_topics(options, change);
@@ -197,7 +198,7 @@ async fn change_topics(
     unmatched.iter().for_each(|error| eprintln!("{error}"));
     let (done, all_done) = print_errors(options, results);
     if options.dry_run {
-        preview(options, admin, change, &done, reports_loss).await?;
+        preview(options, admin, change, &done).await?;
     } else if !done.is_empty() {
         println!("{}", style.done(options.verb, mirror, &done));
         let mut report = ChangeReport::of_topics(done);
@@ -224,11 +225,10 @@ async fn preview(
     admin: &Admin,
     change: &TopicChange,
     topics: &[String],
-    reports_loss: bool,
 ) -> Result<(), CliError> {
     let names = Layout::Full.lines("", topics);
     match change.action {
-        Action::Failover if reports_loss => {
+        Action::Failover => {
             let preview = admin.preview_failover(change, topics).await;
             if options.json {
                 let mut report = json!(preview.loss);
@@ -244,7 +244,7 @@ async fn preview(
                 return Err(CliError::Partly);
             }
         }
-        Action::Add if reports_loss => {
+        Action::Add => {
             let preview = admin.preview_truncation(&change.mirror, topics).await?;
             if options.json {
                 println!("{:#}", json!({"topics": topics, "partitions": preview}));

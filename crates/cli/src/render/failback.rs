@@ -44,7 +44,7 @@ pub(crate) fn plan(
         "The copy cannot start until these groups have no members on Kafka",
         &report.active_on_kafka,
     );
-    text += &kafka_only(report, layout);
+    text += &kafka_only(report);
     let is_salvaged = verdict.is_some_and(|verdict| verdict.is_salvaged);
     if report.kafka_only_records() > 0 && !is_salvaged {
         text += "To save them, run tarn mirror salvage before mirroring resumes.\n";
@@ -105,7 +105,7 @@ pub(crate) fn result(report: &FailbackReport, mirror: &str, is_ok: bool, layout:
             1 => "Reconciled 1 key of a compacted topic.\n".into(),
             keys => format!("Reconciled {keys} keys of compacted topics.\n"),
         };
-        text += &kafka_only(report, layout);
+        text += &kafka_only(report);
         if report.kafka_only_records() > 0 {
             text += REPEATED_WORK;
         }
@@ -153,7 +153,7 @@ fn unchanged(report: &FailbackReport) -> String {
     list("Not failed over, so nothing to copy", &report.unchanged)
 }
 
-fn kafka_only(report: &FailbackReport, layout: Layout) -> String {
+fn kafka_only(report: &FailbackReport) -> String {
     match report.kafka_only_records() {
         0 => String::new(),
         records => {

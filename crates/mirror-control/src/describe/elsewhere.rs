@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tarn_metadata::{DesiredState, Image, Membership, TopicImage};
-use tarn_mirror_model::older_peers;
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::NodeId;
 use tarn_wire::messages::describe_mirrors_response::{DescribedMirror, DescribedMirrorPartition};
@@ -93,7 +92,7 @@ fn parts(answer: m::DescribeMirrorsResponse) -> BTreeMap<Str, Part> {
         });
         let part = Part {
             topics: topics.collect(),
-            notices: mirror.notices.iter().map(older_peers::notice).collect(),
+            notices: mirror.notices.iter().map(Into::into).collect(),
         };
         (mirror.mirror_name.detach(), part)
     };
@@ -121,7 +120,7 @@ fn partition(p: DescribedMirrorPartition) -> DescribedPartition {
         leader: NodeId(p.leader),
         desired: desired(&p.desired_state).unwrap_or(DesiredState::Mirroring),
         retry_attempt: p.retry_attempt,
-        source_fault: older_peers::source_fault(&p),
+        source_fault: tarn_client::ConnectFault::from_wire(p.source_fault),
         error: p.error_message.map(|text| text.to_string()),
         error_since_ms: p.error_since_ms,
         skipped_offsets: p.skipped_offsets,

@@ -14,7 +14,7 @@ use super::fixtures::{
     self, FIFTH, FOURTH, SEVENTH, SIXTH, THIRD, fill, keep_history, open, start_former,
 };
 use super::subcommands::{Tool, ask_for_plain_failovers};
-use super::{LATEST_FORMAT, format_level, former_program, succeeds};
+use super::{LATEST_FORMAT, format_level, former_program};
 use crate::fixture::{leave_open, open_transactional, three_transactions};
 use crate::quotas::{self, connect};
 use crate::security::acls::call_until;

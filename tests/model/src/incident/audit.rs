@@ -284,10 +284,7 @@ impl World<'_> {
             self.run(command)?;
         }
         let new = self.report_after(35)?;
-        new.require(
-            "recorded",
-            new.0["recorded"] == true && new.total("metMs") > 0,
-        )?;
+        new.require("recorded", new.total("metMs") > 0)?;
         new.require("the past is unknown", new.total("unknownMs") > 89 * DAY_MS)
     }
 }

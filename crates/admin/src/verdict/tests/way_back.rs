@@ -20,7 +20,6 @@ fn after_failover(
     let notices = Vec::from_iter(causes.iter().map(|(topic, cause)| notice_of(topic, *cause)));
     let mut facts = Facts::new("m", &rows, &notices);
     facts.clients.address = "dr:9092".into();
-    facts.memory.records_steps = true;
     facts.groups_ahead = Some(BTreeMap::new());
     for (topic, partition) in partitions {
         facts.recorded_loss.add(report_of(topic, partition.clone()));
