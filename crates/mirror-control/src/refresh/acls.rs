@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tarn_metadata::acl::{Acl, AclResourceType};
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_model::config::MirrorConfig;
-use tarn_mirror_model::config::acl_rules::{AclRules, joined_rules_warning};
+use tarn_mirror_model::config::acl_rules::{AclRules, foreign_syntax};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::promotion::fence::drop_fences;
 use tarn_mirror_model::task::blocking;
@@ -71,8 +71,8 @@ impl Refresher {
             return Ok(());
         }
         for rule in &rules {
-            if let Some(warning) = joined_rules_warning(rule) {
-                found.note(Cause::Acl, &format!("rule {rule}"), &warning);
+            if let Some(why) = foreign_syntax(rule) {
+                found.note(Cause::Acl, &format!("rule {rule}"), why);
             }
         }
         let mut acls = match source.acls().await {

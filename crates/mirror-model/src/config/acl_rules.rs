@@ -14,6 +14,8 @@ pub const ACL_SYNC: &str = "mirror.acl.sync.enable";
 
 /// Most rules of one mirror; each may have two expressions to compile.
 const RULES_MAX: usize = 64;
+/// The fields of a [`Rule`].
+const FIELDS: usize = 5;
 
 /// `resourceType;resourceName;operation;permissionType;principal`; `None` = any.
 #[derive(Debug)]
@@ -51,6 +53,17 @@ impl AclRules {
         written.map(rule).collect::<Result<_, _>>().map(AclRules)
     }
 
+    /// Checks a list that is about to be stored.
+    pub(super) fn check(list: &[String]) -> Result<(), String> {
+        match list
+            .iter()
+            .find_map(|rule| Some((rule, foreign_syntax(rule)?)))
+        {
+            Some((rule, why)) => Err(format!("rule '{rule}': {why}")),
+            None => AclRules::new(list).map(drop),
+        }
+    }
+
     /// Whether the rules include an ACL.
     pub fn select(&self, acl: &Acl) -> Selection {
         use AclResourceType::{Cluster, ClusterMirror};
@@ -63,20 +76,21 @@ impl AclRules {
     }
 }
 
-/// The warning for rules that are joined by `||`, as in the newest revision of KIP-1279. Releases
-/// have accepted some of them, as one rule with a regular expression.
-pub fn joined_rules_warning(rules: &str) -> Option<String> {
-    rules.contains("||").then(|| {
-        format!(
-            "'||' does not separate the rules of {ACL_INCLUDE}, so a rule after it copies no ACL. \
-             Separate the rules with commas"
-        )
-    })
+/// Why a rule in the syntax of Kafka's trunk does not select what its author means. Such a rule is
+/// rejected when it is written. [`AclRules::new`] still reads it, because releases have stored it.
+pub fn foreign_syntax(rule: &str) -> Option<&'static str> {
+    if rule.contains("||") {
+        Some("'||' does not separate rules. Separate them with commas")
+    } else if rule.split(';').count() > FIELDS {
+        Some("a rule has at most five fields, and cannot select a host")
+    } else {
+        None
+    }
 }
 
 impl Rule {
     fn new(text: &str) -> Result<Rule, String> {
-        let mut fields = text.splitn(5, ';').map(str::trim);
+        let mut fields = text.splitn(FIELDS, ';').map(str::trim);
         let mut next = || fields.next().filter(|field| !matches!(*field, "" | "*"));
         let expression = |field: Option<&str>| {
             let compiled = field.map(|field| {
@@ -122,17 +136,23 @@ fn one_of<T: Copy + Display>(values: &[T], field: Option<&str>) -> Result<Option
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{MirrorConfig, validate};
 
     #[test]
-    fn rules_that_are_joined_by_bars_are_accepted_with_a_warning() {
-        for (rule, is_joined) in [
-            ("TOPIC;a;*;*;User:app||GROUP;g", true),
-            ("TOPIC;a||GROUP", true),
-            ("TOPIC;a|b;*;*;User:app|User:other", false),
+    fn a_rule_of_kafkas_trunk_is_rejected_but_a_stored_one_is_read() {
+        for (rule, reason) in [
+            ("TOPIC;a;*;*;User:app||GROUP;g", "with commas"),
+            ("TOPIC;a||GROUP", "with commas"),
+            ("TOPIC;a;READ;ALLOW;User:app;.*", "cannot select a host"),
         ] {
+            let error = validate("acls.include", rule).unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+            let stored = MirrorConfig::new([(ACL_INCLUDE, rule)]);
+            assert_eq!(stored.acl_rules().unwrap(), [rule]);
             assert!(AclRules::new(&[rule.to_owned()]).is_ok(), "{rule}");
-            assert_eq!(joined_rules_warning(rule).is_some(), is_joined, "{rule}");
+            assert_eq!(stored.unusable(), [ACL_INCLUDE]);
         }
+        validate(ACL_INCLUDE, "TOPIC;a|b;*;*;User:app|User:other").unwrap();
     }
 
     #[test]
@@ -142,6 +162,7 @@ mod tests {
         assert!(refusal("*;*;read;maybe").contains("DENY, ALLOW"));
         assert!(refusal("topic;a(").contains("unclosed group"));
         assert!(AclRules::new(&vec!["*".to_owned(); RULES_MAX]).is_ok());
-        assert!(AclRules::new(&vec!["*".to_owned(); RULES_MAX + 1]).is_err());
+        let too_many = AclRules::new(&vec!["*".to_owned(); RULES_MAX + 1]);
+        assert_eq!(too_many.unwrap_err(), "must have at most 64 rules");
     }
 }

@@ -64,7 +64,7 @@ fn output_rules(value: &ConfigValue) -> Result<(), String> {
 
 fn acl_rules(value: &ConfigValue) -> Result<(), String> {
     match value {
-        ConfigValue::List(list) => AclRules::new(list).map(|_| ()),
+        ConfigValue::List(list) => AclRules::check(list),
         _ => Err("must be a list of rules".into()),
     }
 }
@@ -436,8 +436,8 @@ pub static KEYS: &[ConfigDef] = &[
     key("ssl.engine.factory.class", Class, None, Any, STOCK_CLASS),
 ];
 
-/// Other spellings: (alias, canonical). The July `acls` form, and the later revision's names
-/// without prefix.
+/// Other spellings: (alias, canonical). The July `acls` form, and the names without prefix that
+/// Kafka's trunk has.
 pub const ALIASES: &[(&str, &str)] = &[
     ("mirror.acls.include", "mirror.acl.include"),
     ("acls.include", "mirror.acl.include"),
