@@ -82,9 +82,8 @@ pub use partition_log::restore::RestoredLog;
 pub use partition_log::snapshot::{SnapshotInfo, SnapshotOptions};
 pub use partition_log::view::LogView;
 pub use partition_log::{
-    CheckedBatch, CleanOptions, CleanerPause, Damage, Generation, Marker, PRODUCED_BYTES_MAX,
-    PartitionLog, Replacement, ScannedTransaction, ScrubStep, SegmentCheckpoints, TransactionScan,
-    flush_all,
+    CheckedBatch, CleanOptions, CleanerPause, Damage, Generation, Marker, PartitionLog,
+    Replacement, ScannedTransaction, ScrubStep, SegmentCheckpoints, TransactionScan, flush_all,
 };
 pub use partition_metadata::Integrity;
 pub use remote::{RemoteLog, RemoteReader, TimestampBound};

@@ -50,7 +50,7 @@ pub(crate) use flush::TOGETHER_MIN;
 pub use flush::flush_all;
 pub(crate) use journaled::{checkpoint_journal, commit, discard_entries, discard_stale_entries};
 pub(crate) use maintain::remove_folder;
-pub use produce::{CheckedBatch, PRODUCED_BYTES_MAX};
+pub use produce::CheckedBatch;
 pub(crate) use start::store_log_starts;
 
 pub(crate) use append::{Fit, Incoming, Span};

@@ -18,12 +18,9 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use tarn_log::{
-    AppendInfo, AppendOrigin, LogError, PRODUCED_BYTES_MAX, PartitionLog, Responsiveness, Syncer,
-    Urgency,
-};
+use tarn_log::{AppendInfo, AppendOrigin, LogError, PartitionLog, Responsiveness, Syncer, Urgency};
 use tarn_metadata::{DesiredState, Membership};
-use tarn_records::{Unpaced, batches};
+use tarn_records::{DECOMPRESSED_BYTES_MAX_DEFAULT, Unpaced, batches};
 use tarn_types::{LeaderEpoch, NodeId, topics};
 use tarn_wire::{Str, Uuid};
 use tokio::sync::{Notify, oneshot};
@@ -621,7 +618,8 @@ impl Partition {
         match origin {
             AppendOrigin::Client => {
                 let pace = &mut Unpaced;
-                let checked = self.check_produced(batches, now_ms, PRODUCED_BYTES_MAX, pace)?;
+                let checked =
+                    self.check_produced(batches, now_ms, DECOMPRESSED_BYTES_MAX_DEFAULT, pace)?;
                 return self.append_produced(batches, &checked, now_ms);
             }
             AppendOrigin::MirrorStop if !only_markers(batches) => {

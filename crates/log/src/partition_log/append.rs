@@ -12,7 +12,6 @@ use tarn_records::{
 use tarn_types::{LeaderEpoch, TimeMs};
 
 use super::journaled::Mark;
-use super::produce::PRODUCED_BYTES_MAX;
 use super::{LogEnd, PartitionLog, Writer};
 use crate::config::{LogConfig, TimestampType};
 use crate::disk::stall;
@@ -68,7 +67,8 @@ impl PartitionLog {
             "copies keep their offsets"
         );
         if origin == AppendOrigin::Client {
-            let checked = self.check_produced(bytes, now_ms, PRODUCED_BYTES_MAX, &mut Unpaced)?;
+            let checked =
+                self.check_produced(bytes, now_ms, DECOMPRESSED_BYTES_MAX_DEFAULT, &mut Unpaced)?;
             return self.append_produced(bytes, &checked, leader_epoch, now_ms);
         }
         let config = self.config();

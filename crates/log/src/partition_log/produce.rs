@@ -3,8 +3,8 @@
 //! (`append`), and which request may write.
 
 use tarn_records::{
-    BatchHeader, BatchView, Compressor, RecompressLimits, RecordRules, RecordsError, StreamPace,
-    one_batch,
+    BatchHeader, BatchView, Compressor, DECOMPRESSED_BYTES_MAX_DEFAULT, RecompressLimits,
+    RecordRules, RecordsError, StreamPace, one_batch,
 };
 use tarn_types::{LeaderEpoch, TimeMs};
 
@@ -14,10 +14,6 @@ use crate::config::{LogConfig, TimestampType};
 use crate::error::{LogError, Rejection};
 use crate::producers::Check;
 use crate::types::AppendInfo;
-
-/// What may come out of one compressed batch while it is checked. Nothing of it is kept, so this
-/// bounds time, not memory.
-pub const PRODUCED_BYTES_MAX: usize = 1 << 30;
 
 /// A producer's batch that was checked: only sequences, epochs and transactions can still refuse
 /// it.
@@ -115,7 +111,7 @@ impl PartitionLog {
         let batch = one_batch(bytes).map_err(refusal)?;
         let limits = RecompressLimits {
             batch_bytes: max,
-            records_bytes: PRODUCED_BYTES_MAX,
+            records_bytes: DECOMPRESSED_BYTES_MAX_DEFAULT,
         };
         let recompressed = batch.recompressed(to, limits, pace);
         let bytes = recompressed.map_err(|error| match error {

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use tarn_records::{BatchView, NO_TIMESTAMP, StreamPace};
+use tarn_records::{BatchView, DECOMPRESSED_BYTES_MAX_DEFAULT, NO_TIMESTAMP, StreamPace};
 use tarn_types::LeaderEpoch;
 
 use super::PartitionLog;
-use super::produce::PRODUCED_BYTES_MAX;
 use crate::disk::file::FileHandle;
 use crate::error::LogError;
 use crate::scan::{Found, Scanner};
@@ -364,7 +363,7 @@ fn record_in(
     segment.log.read_at(&mut bytes, batch.position)?;
     let view = BatchView::first(&bytes)?;
     view.check_crc()?;
-    let found = view.find_record(PRODUCED_BYTES_MAX, pace, hit)?;
+    let found = view.find_record(DECOMPRESSED_BYTES_MAX_DEFAULT, pace, hit)?;
     Ok(found.map(|(timestamp, offset)| TimestampAndOffset {
         timestamp,
         offset,

@@ -10,10 +10,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tarn_records::{NO_TIMESTAMP, StreamPace, batches};
+use tarn_records::{DECOMPRESSED_BYTES_MAX_DEFAULT, NO_TIMESTAMP, StreamPace, batches};
 use tarn_types::{LeaderEpoch, TimeMs};
 
-use super::{Generation, PRODUCED_BYTES_MAX, PartitionLog};
+use super::{Generation, PartitionLog};
 use crate::epochs::EpochCache;
 use crate::error::LogError;
 use crate::remote::{RemoteLog, TimestampBound};
@@ -198,7 +198,8 @@ impl PartitionLog {
                     at = batch.header.next_offset();
                     let is_hit = |time: i64, offset: i64| time >= timestamp && offset >= start;
                     if batch.header.max_timestamp >= timestamp
-                        && let Some(found) = batch.find_record(PRODUCED_BYTES_MAX, pace, is_hit)?
+                        && let Some(found) =
+                            batch.find_record(DECOMPRESSED_BYTES_MAX_DEFAULT, pace, is_hit)?
                     {
                         return Ok(Some(TimestampAndOffset {
                             timestamp: found.0,

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use tarn_records::Unpaced;
+use tarn_records::{DECOMPRESSED_BYTES_MAX_DEFAULT, Unpaced};
 use tarn_types::TimeMs;
 
 use super::cleaning::Dice;
@@ -103,7 +103,7 @@ pub(super) fn append(log: &PartitionLog, value_bytes: usize) {
 }
 
 pub(super) fn append_awaited(log: &PartitionLog, mut bytes: Vec<u8>) {
-    let checked = log.check_produced(&bytes, NOW, PRODUCED_BYTES_MAX, &mut Unpaced);
+    let checked = log.check_produced(&bytes, NOW, DECOMPRESSED_BYTES_MAX_DEFAULT, &mut Unpaced);
     let checked = checked.unwrap().awaited();
     log.append_produced(&mut bytes, &checked, LeaderEpoch(1), NOW)
         .unwrap();

@@ -1,8 +1,7 @@
 //! What readers see in durability mode `disk`, and of a mirror with `mirror.visible.after`.
 
-use tarn_log::PRODUCED_BYTES_MAX;
 use tarn_metadata::{Record, ResourceType};
-use tarn_records::{Unpaced, batches};
+use tarn_records::{DECOMPRESSED_BYTES_MAX_DEFAULT, Unpaced, batches};
 use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, Partition, fetch};
 use tarn_types::LeaderEpoch;
 use tarn_wire::Str;
@@ -134,7 +133,8 @@ async fn a_consumer_near_the_log_end_gets_only_the_durable_part_of_a_write_buffe
     };
     for end in [2, 4, 6] {
         let mut bytes = batch(2);
-        let checked = partition.check_produced(&bytes, NOW, PRODUCED_BYTES_MAX, &mut Unpaced);
+        let checked =
+            partition.check_produced(&bytes, NOW, DECOMPRESSED_BYTES_MAX_DEFAULT, &mut Unpaced);
         let checked = checked.expect("is valid").awaited();
         let appended = partition.append_produced(&mut bytes, &checked, NOW);
         appended.expect("appends");

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tarn_log::{MirrorBounds, PRODUCED_BYTES_MAX};
-use tarn_records::Unpaced;
+use tarn_log::MirrorBounds;
+use tarn_records::{DECOMPRESSED_BYTES_MAX_DEFAULT, Unpaced};
 use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, ReplicaError};
 use tarn_types::{LeaderEpoch, TimeMs};
 
@@ -60,7 +60,8 @@ async fn a_mirror_waits_for_the_disk_only_while_local_producers_do() {
     };
     let produce_awaited = |count, after_ms| {
         for mut bytes in vec![batch(1); count] {
-            let checked = local.check_produced(&bytes, NOW, PRODUCED_BYTES_MAX, &mut Unpaced);
+            let checked =
+                local.check_produced(&bytes, NOW, DECOMPRESSED_BYTES_MAX_DEFAULT, &mut Unpaced);
             let checked = checked.expect("is valid").awaited();
             let appended = local.append_produced(&mut bytes, &checked, NOW + after_ms);
             appended.expect("appends");

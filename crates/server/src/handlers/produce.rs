@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use tarn_log::{AppendInfo, CheckedBatch, LogError, PRODUCED_BYTES_MAX, Urgency};
+use tarn_log::{AppendInfo, CheckedBatch, LogError, Urgency};
 use tarn_message_set::Format;
 use tarn_records::{
-    BatchHeader, Compression, Compressor, RECORD_ERRORS_MAX, RecordError, StreamPace, Unpaced,
+    BatchHeader, Compression, Compressor, DECOMPRESSED_BYTES_MAX_DEFAULT, RECORD_ERRORS_MAX,
+    RecordError, StreamPace, Unpaced,
 };
 use tarn_replica::{CommitWait, NotCommitted, Partition, ReplicaError, VerificationGuard};
 use tarn_security::acl::{Operation, Resource, Rights};
@@ -193,7 +194,8 @@ async fn check_records(
         }
     }
     let work = move |pace: &mut dyn StreamPace| {
-        let checked = partition.check_produced(&batch, now_ms(), PRODUCED_BYTES_MAX, pace)?;
+        let checked =
+            partition.check_produced(&batch, now_ms(), DECOMPRESSED_BYTES_MAX_DEFAULT, pace)?;
         let Some(to) = codecs.to else {
             return Ok(Prepared::as_sent(checked));
         };
@@ -510,7 +512,7 @@ fn append_batch(
         None => Prepared::as_sent(partition.check_produced(
             batch,
             now,
-            PRODUCED_BYTES_MAX,
+            DECOMPRESSED_BYTES_MAX_DEFAULT,
             &mut Unpaced,
         )?),
     };

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tarn_log::{CheckedBatch, LogError, PRODUCED_BYTES_MAX, TimestampType};
+use tarn_log::{CheckedBatch, LogError, TimestampType};
 use tarn_message_set::{ConversionError, UpConversion};
-use tarn_records::{RecordsError, StreamPace};
+use tarn_records::{DECOMPRESSED_BYTES_MAX_DEFAULT, RecordsError, StreamPace};
 use tarn_replica::{Partition, ReplicaError};
 use tarn_types::now_ms;
 
@@ -27,7 +27,8 @@ pub(super) async fn convert(
     };
     let work = move |pace: &mut dyn StreamPace| {
         let batch = conversion.convert(&set, pace).map_err(rejection)?;
-        let checked = partition.check_produced(&batch, now_ms(), PRODUCED_BYTES_MAX, pace)?;
+        let checked =
+            partition.check_produced(&batch, now_ms(), DECOMPRESSED_BYTES_MAX_DEFAULT, pace)?;
         Ok((batch, checked))
     };
     let done = node.decompression.run(work).await;
