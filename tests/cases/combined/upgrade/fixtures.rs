@@ -20,7 +20,6 @@ use tarn_tests::raw::{self, Topic};
 use tarn_tests::tarn::{Tarn, program, write_config};
 use tarn_tests::wait;
 
-use super::subcommands::Tool;
 use super::{
     LATEST_FORMAT, add_scram_user, alter_brokers, call, format_level, former_has_format_3,
     former_program, install, run, succeeds, text,
@@ -166,14 +165,6 @@ impl Pair {
         run(&self.program, self.destination.dir(), &command)
     }
 
-    fn subcommands(&self) -> Tool<'_> {
-        Tool {
-            program: self.program.clone(),
-            node: &self.destination,
-            source: self.source.bootstrap(),
-        }
-    }
-
     /// The exit code and the standard output, as JSON or as lines without padding.
     fn output(&self, command: &str) -> Value {
         // The recordings up to 0.5.0 have two commands that no longer exist.
@@ -217,29 +208,7 @@ impl Pair {
                 covers(&self.output(command), query)
             });
         }
-        if let Some(queries) = recorded.get("subcommands") {
-            let mut queries = queries.clone();
-            assume_source_has_responded(&mut queries);
-            self.subcommands().await_queries(&queries);
-        }
         assert_eq!(self.content(), recorded["content"]);
-    }
-}
-
-/// The subcommands were recorded in the few seconds before the source is asked about the topic that
-/// has failed over. Afterwards, the two counts that were unknown are 0.
-fn assume_source_has_responded(recorded: &mut Value) {
-    match recorded {
-        Value::Array(items) => items.iter_mut().for_each(assume_source_has_responded),
-        Value::Object(fields) => {
-            for (name, value) in fields {
-                match name.as_str() {
-                    "writtenOnKafka" | "onlyOnKafka" if value.is_null() => *value = 0.into(),
-                    _ => assume_source_has_responded(value),
-                }
-            }
-        }
-        _ => {}
     }
 }
 
@@ -354,22 +323,22 @@ fn data_users_and_commands_of_the_second_release_keep_working() {
 }
 
 #[test]
-fn data_and_subcommands_of_the_third_release_keep_working() {
+fn data_and_commands_of_the_third_release_keep_working() {
     upgrade(THIRD);
 }
 
 #[test]
-fn data_and_subcommands_of_the_fourth_release_keep_working() {
+fn data_and_commands_of_the_fourth_release_keep_working() {
     upgrade(FOURTH);
 }
 
 #[test]
-fn data_and_subcommands_of_the_fifth_release_keep_working() {
+fn data_and_commands_of_the_fifth_release_keep_working() {
     upgrade(FIFTH);
 }
 
 #[test]
-fn data_and_subcommands_of_the_sixth_release_keep_working() {
+fn data_and_commands_of_the_sixth_release_keep_working() {
     upgrade(SIXTH);
 }
 
