@@ -62,7 +62,7 @@ pub(crate) use quotas::plan_quotas;
 pub use reassignment::plan_reassignment;
 pub use reports::plan_reports;
 pub(crate) use scram::{ScramChanges, plan_scram_user};
-pub use topics::{NewTopic, plan_deletion, plan_topic};
+pub use topics::{NewTopic, check_partition_limit, plan_deletion, plan_topic};
 
 /// One change of one configuration key.
 #[derive(Clone, Debug, PartialEq, Eq)]

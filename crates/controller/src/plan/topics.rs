@@ -157,7 +157,8 @@ fn placement(
     place(image, partitions as usize, factor, start)
 }
 
-pub(super) fn check_partition_limit(partitions: i32) -> Result<(), ApiError> {
+/// Rejects a topic with more partitions than the cluster allows.
+pub fn check_partition_limit(partitions: i32) -> Result<(), ApiError> {
     if partitions > TOPIC_PARTITIONS_MAX {
         let message = format!(
             "cannot create a topic with {partitions} partitions: the maximum is \

@@ -50,7 +50,8 @@ pub trait Planner {
 pub struct DryPlanner;
 
 impl Planner for DryPlanner {
-    fn create_topic(&mut self, _: &Image, _: NewTopic<'_>) -> Result<Vec<Record>, MirrorError> {
+    fn create_topic(&mut self, _: &Image, topic: NewTopic<'_>) -> Result<Vec<Record>, MirrorError> {
+        plan::check_partition_limit(topic.partitions).map_err(refused)?;
         Ok(Vec::new())
     }
 
