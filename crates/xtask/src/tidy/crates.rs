@@ -6,6 +6,7 @@ use super::{Repository, Violations};
 
 /// Crates by layer: a crate uses only crates of earlier layers.
 const LAYERS: &[&[&str]] = &[
+    // The broker.
     &["gssapi", "os"],
     &["records", "transport", "wire"],
     &["message-set", "types"],
@@ -13,20 +14,29 @@ const LAYERS: &[&[&str]] = &[
     &["metadata"],
     &["raft"],
     &["security"],
-    &["archive", "client"],
+    &["client"],
     &["controller"],
     &["fetch"],
     &["replica"],
     &["coordinator"],
     &["share-state"],
-    &["group", "mirror-model"],
-    &["transaction", "share", "mirror-source", "tiering"],
+    &["group"],
+    &["transaction", "share"],
+    // Mirroring.
+    &["mirror-model"],
+    &["mirror-source"],
     &["mirror-control"],
+    // Recovery.
+    &["archive"],
+    &["tiering"],
     &["mirror-consistency"],
     &["mirror-restore"],
     &["mirror-recovery"],
+    // The node.
     &["mirror"],
-    &["admin", "server"],
+    &["server"],
+    // The tools.
+    &["admin"],
     &["copy-back"],
     &["console"],
     &["cli"],
