@@ -50,7 +50,7 @@ pub use reader::{
     THROTTLE_MS_MAX,
 };
 pub use tarn_security::ClientSecurity;
-pub use versions::{FeatureLevels, Versions};
+pub use versions::Versions;
 
 /// What calls of this crate give.
 pub type Result<T> = std::result::Result<T, ClientError>;

@@ -7,20 +7,11 @@ use tarn_wire::{ApiKey, Request, VersionRange};
 
 use crate::{ClientError, Peer, Result};
 
-/// The levels of a feature. Both are 0 for a feature that a broker has not announced.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FeatureLevels {
-    /// The highest level that the broker supports.
-    pub supported: i16,
-    /// The level of the cluster.
-    pub finalized: i16,
-}
-
 /// What a broker announced in ApiVersions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
     ranges: BTreeMap<i16, (i16, i16)>,
-    features: BTreeMap<String, FeatureLevels>,
+    finalized: BTreeMap<String, i16>,
     /// Whether it is a Tarn broker that reports its contact with the controller.
     pub(crate) reports_contact: bool,
 }
@@ -34,22 +25,11 @@ impl Versions {
             .filter(|k| k.min_version >= 0 && k.max_version >= k.min_version)
             .map(|k| (k.api_key, (k.min_version, k.max_version)))
             .collect();
-        let mut features = BTreeMap::<String, FeatureLevels>::new();
-        for feature in &response.supported_features {
-            features
-                .entry(feature.name.to_string())
-                .or_default()
-                .supported = feature.max_version;
-        }
-        for feature in &response.finalized_features {
-            features
-                .entry(feature.name.to_string())
-                .or_default()
-                .finalized = feature.max_version_level;
-        }
+        let finalized = response.finalized_features.iter();
+        let finalized = finalized.map(|it| (it.name.to_string(), it.max_version_level));
         Versions {
             ranges,
-            features,
+            finalized: finalized.collect(),
             reports_contact: response.controller_contact != 0,
         }
     }
@@ -61,9 +41,9 @@ impl Versions {
             .map(|&(min, max)| VersionRange { min, max })
     }
 
-    /// The levels of a feature when the connection was opened.
-    pub fn feature(&self, name: &str) -> FeatureLevels {
-        self.features.get(name).copied().unwrap_or_default()
+    /// The finalized level of a feature when the connection was opened; 0 if it had none.
+    pub fn finalized_level(&self, feature: &str) -> i16 {
+        self.finalized.get(feature).copied().unwrap_or(0)
     }
 
     /// Whether the keys from 94 on are the mirror APIs as Tarn and the KIP-1279 prototype number

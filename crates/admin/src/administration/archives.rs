@@ -7,8 +7,8 @@ use tarn_mirror_model::archive::ArchiveAction;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 use tarn_types::NodeId;
+use tarn_wire::VersionRange;
 use tarn_wire::messages::MirrorArchiveRequest;
-use tarn_wire::{ErrorCode, VersionRange};
 
 use super::connection::{ClusterAdmin, check};
 use crate::archive::request;

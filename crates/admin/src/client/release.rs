@@ -3,7 +3,7 @@
 //! The handshake of any one broker has the finalized format level. It needs no permission and no
 //! quorum, and no broker of an earlier release can be part of a cluster at that level.
 
-use tarn_client::{FeatureLevels, Handle};
+use tarn_client::Handle;
 use tarn_metadata::FORMAT_VERSION;
 
 use crate::error::AdminError;
@@ -14,29 +14,18 @@ const FORMAT_LEVEL_MIN: i16 = 7;
 
 /// Fails if the cluster of a broker that has mirror APIs is too old for the tools.
 pub(crate) fn check_release(broker: &Handle) -> Result<(), AdminError> {
-    check_format(broker.versions().feature(FORMAT_VERSION))
+    check_format(broker.versions().finalized_level(FORMAT_VERSION))
 }
 
-fn check_format(levels: FeatureLevels) -> Result<(), AdminError> {
-    if levels.finalized >= FORMAT_LEVEL_MIN {
+fn check_format(level: i16) -> Result<(), AdminError> {
+    if level >= FORMAT_LEVEL_MIN {
         return Ok(());
     }
-    Err(AdminError::Precondition(
-        if levels.supported >= FORMAT_LEVEL_MIN {
-            format!(
-                "The cluster has format level {}, and this tool needs level {FORMAT_LEVEL_MIN}. When \
-             every node runs Tarn {RELEASE_MIN} or later, run tarn features upgrade. Until then, \
-             use the tool of the brokers' release",
-                levels.finalized
-            )
-        } else {
-            format!(
-                "This tool needs brokers of Tarn {RELEASE_MIN} or later, but the cluster runs an \
-             earlier release or the KIP-1279 prototype. Upgrade the brokers first, or use the \
-             tool that came with them"
-            )
-        },
-    ))
+    Err(AdminError::Precondition(format!(
+        "This tool needs Tarn {RELEASE_MIN} or later with format level {FORMAT_LEVEL_MIN}, but the \
+         cluster has level {level}. When every node runs {RELEASE_MIN} or later, run tarn features \
+         upgrade. Until then, use the tool that came with the brokers"
+    )))
 }
 
 #[cfg(test)]
@@ -44,24 +33,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_older_cluster_is_rejected_with_its_remedy() {
-        for (supported, finalized, remedy) in [
-            (7, 7, None),
-            (8, 8, None),
-            (7, 6, Some("run tarn features upgrade")),
-            (7, 0, Some("run tarn features upgrade")),
-            (6, 6, Some("Upgrade the brokers first")),
-            (0, 0, Some("Upgrade the brokers first")),
-        ] {
-            let levels = FeatureLevels {
-                supported,
-                finalized,
-            };
-            match (check_format(levels), remedy) {
-                (Ok(()), None) => {}
-                (Err(error), Some(remedy)) if error.to_string().contains(remedy) => {}
-                (outcome, _) => panic!("{levels:?}: {outcome:?}"),
-            }
+    fn an_older_cluster_is_rejected_with_its_level_and_the_remedy() {
+        for level in [0, 6] {
+            let error = check_format(level).unwrap_err().to_string();
+            assert!(error.contains(&format!("has level {level}.")), "{error}");
+            assert!(error.contains("run tarn features upgrade"), "{error}");
         }
+        assert!(check_format(7).is_ok() && check_format(8).is_ok());
     }
 }

@@ -10,7 +10,7 @@ use tarn_types::NodeId;
 use tarn_wire::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use tarn_wire::messages::drill_mirror_topics_response::{DrillGroup, DrillOffset};
+use tarn_wire::messages::drill_mirror_topics_response::DrillGroup;
 use tarn_wire::messages::list_groups_response::ListedGroup;
 use tarn_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use tarn_wire::{ErrorCode, Str, messages as m};
