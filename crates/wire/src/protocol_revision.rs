@@ -33,11 +33,6 @@ impl ProtocolRevision {
             _ => None,
         }
     }
-
-    /// Whether this is July 2026.
-    pub const fn is_july_or_later(self) -> bool {
-        !matches!(self, ProtocolRevision::April2026)
-    }
 }
 
 impl fmt::Display for ProtocolRevision {

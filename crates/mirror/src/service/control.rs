@@ -105,7 +105,7 @@ impl MirrorService {
                     configs,
                     found_cluster_id: None,
                     own_cluster_id: self.broker.settings.cluster_id.clone(),
-                    creator: revision.is_july_or_later().then_some(revision),
+                    creator: (revision == ProtocolRevision::July2026).then_some(revision),
                     may_sync_acls: self.broker.settings.has_authorizer
                         && rights.may(Operation::Alter, Resource::CLUSTER),
                 };
@@ -138,7 +138,7 @@ impl MirrorService {
             }
             MirrorRequest::Change(mut request) => {
                 let name = request.mirror.clone();
-                request.resume_always = revision.is_july_or_later();
+                request.resume_always = revision == ProtocolRevision::July2026;
                 let verb = (!request.validate_only).then_some(request.change.verb());
                 let command = command.doing(request.change.act());
                 let result = self.change(rights, request).await;
