@@ -41,7 +41,7 @@ use self::point::Wait;
 use self::ties::LastCommits;
 
 /// The most topic names, ties and kept offsets, together.
-const REMEMBERED_MAX: usize = 100_000;
+pub(super) const REMEMBERED_MAX: usize = 100_000;
 /// How long markers may remain ambiguous while the source responds.
 const AMBIGUOUS_MS_MAX: i64 = 60_000;
 /// Two contradictions within this time delay the next point by as much.

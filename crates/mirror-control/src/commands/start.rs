@@ -160,6 +160,19 @@ mod tests {
     }
 
     #[test]
+    fn a_partition_or_a_topic_past_the_limits_is_copied_from_its_beginning() {
+        let offsets = vec![i64::MAX; PARTITIONS_MAX + 1];
+        let topics = (0..150).flat_map(|number| ends(&format!("t{number}"), &offsets));
+        let image = with_latest(&Image::default(), "1");
+        let records = store(&image, "m", Some(1), &Vec::from_iter(topics));
+        assert!(records.iter().all(|record| record.encode().is_ok()));
+        let image = apply(&image, &records);
+        for (topic, partition, end) in [("t0", 1_499, i64::MAX), ("t0", 1_500, 0), ("t149", 0, 0)] {
+            assert_eq!(limit_of(&image, topic, partition), StartLimit::Offset(end));
+        }
+    }
+
+    #[test]
     fn the_ends_of_a_deleted_topic_do_not_apply_to_its_successor() {
         let id = Uuid([1; 16]);
         let value = format!("{id} 5");

@@ -106,7 +106,9 @@ impl Archive {
         if !all.contains_key(&request.restore_id) {
             let is_busy = |it: &&Restore| it.logs.values().any(|it| !it.lock().is_built);
             if all.values().filter(is_busy).count() >= RESTORES_MAX {
-                return Err(unavailable("too many restores are in progress"));
+                return Err(unavailable(format!(
+                    "the broker is already running {RESTORES_MAX} restores"
+                )));
             }
             let (own, id) = (self.clone(), request.restore_id);
             self.broker

@@ -17,8 +17,8 @@ use super::report::HELD_MIN;
 use super::stages::{self, Facts, Next, Obstacle, Offsets, Stage, Store};
 use crate::consistent::checkpoint::{self, CHECKPOINT_BYTES_MAX};
 use crate::consistent::follower::Internal;
-use crate::consistent::tracker::Tracker;
 use crate::consistent::tracker::point::Hold;
+use crate::consistent::tracker::{REMEMBERED_MAX, Tracker};
 use crate::offsets::bounds::{self, Bounds, Extras};
 use crate::offsets::coordinators::GroupsHere;
 use crate::offsets::plan;
@@ -349,8 +349,10 @@ impl Cycle<'_> {
 
     fn give_up_for_size(&mut self) {
         let why = "the source has too many transactional offsets";
-        self.round
-            .record(format!("transaction tracking stops for an hour: {why}"));
+        self.round.record(format!(
+            "transaction tracking stops for an hour: {why} for the limit of {REMEMBERED_MAX} \
+             entries or {CHECKPOINT_BYTES_MAX} bytes"
+        ));
         let topic = if self.tracker().is_some() {
             Internal::State
         } else {
