@@ -284,7 +284,7 @@ impl Admin {
         mirror: &str,
         topics: &Topics,
     ) -> Result<Vec<PartitionRow>, AdminError> {
-        let rows = self.describe(Some(mirror)).await?.rows;
+        let rows = self.describe_existing(mirror).await?.rows;
         self.select_partitions(mirror, rows, topics)
     }
 
@@ -378,6 +378,12 @@ impl Admin {
         let changes = [(mirror.into(), configs.collect())];
         for (_, result) in alter_configs(self, ResourceType::MIRROR, &changes, dry_run).await? {
             if let Err(ResourceError::Rejected { code, message }) = &result {
+                // This API of Kafka has no error code for a missing mirror.
+                if *code == tarn_wire::ErrorCode::INVALID_REQUEST
+                    && let Err(error @ AdminError::UnknownMirror(_)) = self.find(Some(mirror)).await
+                {
+                    return Err(error);
+                }
                 check_mirror(April2026, mirror, code.0, message.as_ref())?;
             }
             self.accepted(result, mirror)?;

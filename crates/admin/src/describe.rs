@@ -11,6 +11,7 @@ use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::limit::CopyLimit;
 use tarn_mirror_model::notice::{Attention, Cause, Notice};
 use tarn_mirror_model::rate::RecentCopy;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::count;
 use tarn_types::NodeId;
@@ -98,9 +99,9 @@ impl Description {
             if let Some(offsets) = sizes.sum::<Option<i64>>() {
                 notice.text = format!(
                     "the source has lost it, and Tarn has the only copy of up to {}. To see what \
-                     an undo would return: tarn mirror undo {mirror} {} --dry-run",
+                     an undo would return: {}",
                     count(offsets, "record"),
-                    notice.item
+                    Command::mirror(Subcommand::Undo, mirror).on_topics([notice.item.as_str()])
                 );
             }
         }

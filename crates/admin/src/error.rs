@@ -32,7 +32,7 @@ pub enum AdminError {
     /// A broker responded with an error code.
     #[error("{message}")]
     Rejected {
-        /// From 134 on, its meaning depends on the protocol revision.
+        /// An unknown mirror and a denial have their numbers of April 2026 in every revision.
         code: ErrorCode,
         /// The broker's message, or the meaning of the code.
         message: String,

@@ -12,9 +12,19 @@ const FIRST_MIRROR_CODE: i16 = 134;
 pub(crate) fn rejection(revision: ProtocolRevision, code: i16, text: Option<&Str>) -> AdminError {
     let message = topic_text(revision, code, text);
     AdminError::Rejected {
-        code: ErrorCode(code),
+        code: in_april(revision, code),
         message,
         exception: Some(exception(revision, code)),
+    }
+}
+
+/// [`AdminError::kind`] and [`AdminError::is_denial`] read the numbers of April. July has moved
+/// those of an unknown mirror and of a denial, and has given their numbers to other errors.
+fn in_april(revision: ProtocolRevision, code: i16) -> ErrorCode {
+    match (revision == ProtocolRevision::April2026, code) {
+        (false, 137 | 144) => ErrorCode(code - 1),
+        (false, 136 | 143) => ErrorCode::INVALID_REQUEST,
+        _ => ErrorCode(code),
     }
 }
 
@@ -186,6 +196,7 @@ fn exception(revision: ProtocolRevision, code: i16) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::ErrorKind;
 
     fn line(revision: ProtocolRevision, code: i16, text: Option<&Str>) -> String {
         match rejection(revision, code, text) {
@@ -221,6 +232,26 @@ mod tests {
             line(ProtocolRevision::April2026, 40, None)
                 .starts_with("org.apache.kafka.common.errors.InvalidConfigurationException: ")
         );
+    }
+
+    #[test]
+    fn a_cause_has_the_same_kind_in_each_revision() {
+        use ProtocolRevision::{April2026, July2026};
+        for (revision, code, kind, is_denial) in [
+            (April2026, 136, ErrorKind::NotFound, false),
+            (July2026, 137, ErrorKind::NotFound, false),
+            (July2026, 136, ErrorKind::Rejected, false),
+            (April2026, 143, ErrorKind::Rejected, true),
+            (July2026, 144, ErrorKind::Rejected, true),
+            (July2026, 143, ErrorKind::Rejected, false),
+        ] {
+            let error = rejection(revision, code, None);
+            assert_eq!(
+                (error.kind(), error.is_denial()),
+                (kind, is_denial),
+                "{code}"
+            );
+        }
     }
 
     #[test]

@@ -189,7 +189,7 @@ impl Admin {
     /// The selected topics that have failed over, or were created after a failover and are not
     /// released. [`Admin::release_failback`] can release them.
     pub async fn releasable_topics(&self, mirror: &str, topics: &Topics) -> Result<Vec<String>> {
-        let description = self.describe(Some(mirror)).await?;
+        let description = self.describe_existing(mirror).await?;
         let mut releasable = returnable_topics(&description);
         let members = description.rows.iter().map(|row| row.topic.as_str());
         let chosen = topics.choose(members.chain(releasable.clone()), &self.events)?;

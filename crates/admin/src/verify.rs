@@ -127,7 +127,7 @@ impl Admin {
         options: &VerifyOptions,
     ) -> Result<VerifyReport, AdminError> {
         let scope = options.request(mirror);
-        let mut rows = self.describe(Some(mirror)).await?.rows;
+        let mut rows = self.describe_existing(mirror).await?.rows;
         let chosen = topics.choose(rows.iter().map(|row| row.topic.as_str()), &self.events)?;
         rows.retain(|row| chosen.contains(&row.topic));
         let failed = rows.iter().filter(|it| it.state == MirrorState::Failed);

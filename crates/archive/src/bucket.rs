@@ -88,10 +88,10 @@ fn describe(error: &object_store::Error) -> String {
             shown.extend([" ", if is_short { word } else { "[hidden]" }]);
         }
     }
-    let printable = shown
+    tarn_types::one_line(&shown)
         .chars()
-        .map(|it| if it.is_control() { ' ' } else { it });
-    printable.take(ERROR_CHARS_MAX).collect()
+        .take(ERROR_CHARS_MAX)
+        .collect()
 }
 
 impl Bucket {

@@ -13,6 +13,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use tarn_mirror_model::remedy::{Command, Subcommand};
+
 use self::convert::Mirror;
 use crate::CliError;
 
@@ -63,10 +65,10 @@ pub(crate) fn run(arguments: &FromMm2Arguments) -> Result<(), CliError> {
 }
 
 fn create_command(mirror: &str, file: &Path) -> String {
-    format!(
-        "tarn mirror create {mirror} --config-file {}",
-        file.display()
-    )
+    let create = Command::mirror(Subcommand::Create, mirror);
+    create
+        .option("--config-file", &file.to_string_lossy())
+        .full_line()
 }
 
 /// The file may hold passwords, and one that exists may have been edited.
@@ -78,4 +80,18 @@ fn write(path: &Path, mirror: &Mirror) -> std::io::Result<()> {
         .mode(0o600)
         .open(path);
     file?.write_all(mirror.text(true).as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_printed_command_quotes_its_path() {
+        let line = create_command("m", Path::new("DR plans/m.properties"));
+        assert_eq!(
+            line,
+            "tarn mirror create m --config-file 'DR plans/m.properties'"
+        );
+    }
 }

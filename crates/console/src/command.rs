@@ -1,6 +1,6 @@
 //! The `tarn mirror` command that is equivalent to an action.
 
-use tarn_mirror_model::remedy::quoted;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 
 use crate::action::FailbackOption::{
     AcceptRemoval, CopyAcls, CopyConfigs, CopyNewTopics, ReconcileTables, ResumeMirroring,
@@ -8,27 +8,27 @@ use crate::action::FailbackOption::{
 use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
 
-fn subcommand(verb: Verb) -> &'static str {
+fn subcommand(verb: Verb) -> Subcommand {
     match verb {
-        Verb::Create => "create",
-        Verb::Configure => "config",
-        Verb::Add => "add",
-        Verb::Pause => "pause",
-        Verb::Resume => "resume",
-        Verb::Verify => "verify",
-        Verb::Drill => "drill create",
-        Verb::DeleteDrill => "drill delete",
-        Verb::Restore => "restore",
-        Verb::Undo => "undo",
-        Verb::Promote => "promote",
-        Verb::Failover => "failover",
-        Verb::Salvage => "salvage",
-        Verb::Unfence => "unfence",
-        Verb::Failback => "failback",
+        Verb::Create => Subcommand::Create,
+        Verb::Configure => Subcommand::Configure,
+        Verb::Add => Subcommand::Add,
+        Verb::Pause => Subcommand::Pause,
+        Verb::Resume => Subcommand::Resume,
+        Verb::Verify => Subcommand::Verify,
+        Verb::Drill => Subcommand::CreateDrill,
+        Verb::DeleteDrill => Subcommand::DeleteDrill,
+        Verb::Restore => Subcommand::Restore,
+        Verb::Undo => Subcommand::Undo,
+        Verb::Promote => Subcommand::Promote,
+        Verb::Failover => Subcommand::Failover,
+        Verb::Salvage => Subcommand::Salvage,
+        Verb::Unfence => Subcommand::Unfence,
+        Verb::Failback => Subcommand::Failback,
     }
 }
 
-fn flags(it: &ActionRequest) -> impl Iterator<Item = String> + use<> {
+fn flags(it: &ActionRequest) -> impl Iterator<Item = &'static str> + use<> {
     let is_promote = it.action == Verb::Promote;
     let flags = [
         // These two apply to all topics by default.
@@ -56,15 +56,11 @@ fn flags(it: &ActionRequest) -> impl Iterator<Item = String> + use<> {
         ("--copy-acls", it.has(CopyAcls)),
         ("--accept-removal", it.has(AcceptRemoval)),
     ];
-    flags
-        .into_iter()
-        .filter(|it| it.1)
-        .map(|it| it.0.to_owned())
+    flags.into_iter().filter(|it| it.1).map(|it| it.0)
 }
 
 /// Configs other than those of topics are left to a file, because they may be secrets.
 pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
-    let verb = subcommand(it.action);
     let is_secured = client.security.login.is_some() || client.security.tls.is_some();
     let new_source = (it.source.as_ref()).map(|source| format!("bootstrap.servers={source}"));
     let source = match it.action {
@@ -103,27 +99,14 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
     let configs = topic_configs
         .iter()
         .map(|it| ("--config", Some(it.as_str())));
-    let values = unset
-        .chain(configs)
-        .chain(values)
-        .filter_map(|(name, value)| {
-            let separator = if value?.starts_with('-') { '=' } else { ' ' };
-            Some(format!("{name}{separator}{}", quoted(value?)))
-        });
-    let options = Vec::from_iter(flags(it).chain(values)).join(" ");
-    let names = Vec::from_iter(
-        [&it.mirror]
-            .into_iter()
-            .chain(&it.topics)
-            .map(|it| quoted(it)),
-    );
-    match names
-        .iter()
-        .any(|it| it.trim_start_matches('\'').starts_with('-'))
-    {
-        true => format!("tarn mirror {verb} {options} -- {}", names.join(" ")),
-        false => format!("tarn mirror {verb} {} {options}", names.join(" ")),
+    let command = Command::chosen(subcommand(it.action)).operand(&it.mirror);
+    let mut command = flags(it).fold(command.on_topics(&it.topics), Command::with);
+    for (name, value) in unset.chain(configs).chain(values) {
+        if let Some(value) = value {
+            command = command.option(name, value);
+        }
     }
+    command.full_line()
 }
 
 #[cfg(test)]

@@ -120,8 +120,7 @@ impl Event {
             topic: topic.into(),
             partitions: Vec::new(),
             kind,
-            // It may quote another cluster.
-            text: text_cut(&text.into()).replace(char::is_control, " "),
+            text: text_cut(&text.into()).to_owned(),
             table: Bytes::new(),
             verified: VerifiedCounts::default(),
             effect: None,

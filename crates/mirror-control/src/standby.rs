@@ -5,6 +5,7 @@ use std::fmt;
 use tarn_metadata::{ConfigResource, Image, ResourceType};
 use tarn_mirror_model::config::BrokerSettings;
 use tarn_mirror_model::notice::{Cause, Notice, Subject};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 pub use tarn_mirror_model::standby::{StandbyListener, StandbyMode, StandbyPhase};
 use tarn_mirror_model::words::subject;
 use tarn_types::NodeId;
@@ -84,9 +85,11 @@ impl fmt::Display for ListenerState<'_> {
         if self.mode != StandbyMode::Auto {
             return write!(
                 f,
-                "{}, because its mode is set. To follow mirror {mirror}: tarn cluster listener \
-                 {name} auto",
-                self.mode.name()
+                "{}, because its mode is set. To follow mirror {mirror}: {}",
+                self.mode.name(),
+                Command::new(Subcommand::SetListener)
+                    .operand(name)
+                    .operand("auto")
             );
         }
         let reason = match &self.stage {
@@ -110,7 +113,10 @@ impl fmt::Display for ListenerState<'_> {
         };
         write!(
             f,
-            "closed, because {reason}. To open it anyway: tarn cluster listener {name} open"
+            "closed, because {reason}. To open it anyway: {}",
+            Command::new(Subcommand::SetListener)
+                .operand(name)
+                .operand("open")
         )
     }
 }

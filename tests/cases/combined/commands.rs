@@ -2,6 +2,7 @@
 
 mod brokers;
 mod drills;
+mod error_kinds;
 mod options;
 mod permissions;
 mod promote;

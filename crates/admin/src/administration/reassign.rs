@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 use tarn_types::NodeId;
 use tarn_wire::messages::alter_partition_reassignments_request::{
@@ -171,8 +172,10 @@ impl ClusterAdmin {
                 .and_then(|config| config.value.as_ref()?.parse::<usize>().ok());
             if let Some(minimum) = value.filter(|minimum| *minimum > count) {
                 return Err(AdminError::Precondition(format!(
-                    "{topic} has {KEY}={minimum}. Lower it first: tarn topic config {topic} --set \
-                     {KEY}={count}"
+                    "{topic} has {KEY}={minimum}. Lower it first: {}",
+                    Command::new(Subcommand::ConfigureTopic)
+                        .operand(&topic)
+                        .set(KEY, &count.to_string())
                 )));
             }
         }
@@ -420,7 +423,8 @@ impl ClusterAdmin {
         // A survey waits until a broker that has just stopped is fenced.
         let (layout, _) = self.survey().await?;
         let problem = if layout.hosted_by(id).next().is_some() {
-            format!("Broker {id} still has replicas. Run tarn cluster drain {id} first")
+            let drain = Command::new(Subcommand::Drain).operand(&id.to_string());
+            format!("Broker {id} still has replicas. Run {drain} first")
         } else if self.brokers.cluster.broker(NodeId(id)).await.is_ok() {
             format!("Broker {id} is running, and would register again. Stop it first")
         } else {

@@ -60,7 +60,7 @@ fn read_text(path: &Path) -> std::result::Result<String, String> {
 }
 
 fn located(path: &Path, error: &SyntaxError) -> String {
-    let message = error.message.replace(char::is_control, " ");
+    let message = tarn_types::one_line(&error.message);
     format!("{}:{}: {message}", path.display(), error.line)
 }
 

@@ -7,6 +7,7 @@ use tarn_admin::{
     MirrorState, TopicChange, TopicResult, Topics,
 };
 use tarn_mirror_model::config::{TOPICS_EXCLUDE, TOPICS_INCLUDE};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_types::now_ms;
 
 use super::options::{Options, Verb};
@@ -214,7 +215,8 @@ async fn change_topics(
 fn print_cost(mirror: &str, report: &ChangeReport) {
     eprint!("{}", render::failover::cost(report, false, Layout::Full));
     if report.loss.as_ref().is_some_and(|loss| loss.is_partial) {
-        eprintln!("For the final report: tarn mirror history {mirror} --kind failover");
+        let history = Command::mirror(Subcommand::History, mirror).with("--kind failover");
+        eprintln!("For the final report: {history}");
     }
     eprint!("{}", render::failover::next_steps(report));
 }

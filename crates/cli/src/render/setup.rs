@@ -2,7 +2,7 @@
 
 use indicatif::DecimalBytes;
 use tarn_admin::setup::Setup;
-use tarn_mirror_model::remedy::quoted;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
 use super::table::Layout;
@@ -60,16 +60,17 @@ pub(crate) fn setup(setup: &Setup, mirror: &str, file: &str, layout: Layout) -> 
         size(disk.free_bytes),
     );
     text += &Layout::Full.lines("Warning: ", &setup.warnings);
-    for unknown in &setup.unknown {
-        let reason = unknown.reason.replace(char::is_control, " ");
-        text += &format!("Not inspected: {}: {reason}\n", unknown.subject);
-    }
+    let unknown = setup
+        .unknown
+        .iter()
+        .map(|it| format!("{}: {}", it.subject, it.reason));
+    text += &Layout::Full.lines("Not inspected: ", unknown);
     text += &permissions(setup);
     text += &users(setup, layout);
     text += &format!(
-        "\nReview the file, and start mirroring:\n  tarn mirror apply {}\n  tarn mirror check \
-         {mirror} --strict --wait 1h\n",
-        quoted(file)
+        "\nReview the file, and start mirroring:\n  {}\n  {}\n",
+        Command::new(Subcommand::Apply).operand(file).full_line(),
+        Command::mirror(Subcommand::Check, mirror).with("--strict --wait 1h")
     );
     text
 }

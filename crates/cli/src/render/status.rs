@@ -5,6 +5,7 @@ use tarn_admin::{
     Diagnosis, GroupOffset, GroupOffsets, Lag, MirrorGroups, MirrorState, MirrorStatus,
     StateCounts, Throughput, TopicStatus, span,
 };
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
 use super::table::{Layout, number, or_dash, table};
@@ -81,8 +82,8 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
     let is_outage = verdict.diagnosis.advises_failover() || verdict.situation.is_after_failover();
     if mirror.has_archive && !is_outage {
         text += &format!(
-            "Archive:    to list the restore points: tarn mirror restore {} --list\n",
-            mirror.mirror
+            "Archive:    to list the restore points: {}\n",
+            Command::mirror(Subcommand::Restore, &mirror.mirror).with("--list")
         );
     }
     let notices = mirror

@@ -50,7 +50,7 @@ pub async fn plan<'a>(
     topics: &Topics,
     options: FailbackOptions,
 ) -> Result<Failback<'a>> {
-    let row = admin.list(Some(mirror)).await?.remove(0);
+    let row = admin.find(Some(mirror)).await?.remove(0);
     let tarn = Brokers::new(
         "Tarn",
         admin.cluster().with_leader_view(),

@@ -15,6 +15,7 @@ use tarn_controller::plan::plan_deletion;
 use tarn_metadata::failback::FailbackState;
 use tarn_metadata::{DesiredState, Image, Membership, Record};
 use tarn_mirror_model::accepted::{Acceptance, Acceptances, AcceptedKind};
+use tarn_mirror_model::remedy::Command;
 use tarn_types::TimeMs;
 use tarn_wire::{Str, Uuid};
 
@@ -67,8 +68,8 @@ pub fn check_no_undo(image: &Image, mirror: &str, topic: &str) -> Result<(), Mir
         return Ok(());
     }
     Err(MirrorError::InvalidRequest(format!(
-        "An undo of {topic} is unfinished. Finish it, or give it up with tarn mirror undo {mirror} \
-         {topic} --abandon"
+        "An undo of {topic} is unfinished. Finish it, or give it up with {}",
+        Command::abandon_undo(mirror, [topic])
     )))
 }
 

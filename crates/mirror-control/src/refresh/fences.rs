@@ -14,6 +14,7 @@ use tarn_metadata::Image;
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
 use tarn_mirror_model::notice::{Cause, Notice};
 use tarn_mirror_model::promotion::fence::{Denial, SourceFences};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::task::join_all;
 use tarn_mirror_model::words::count;
 use tarn_mirror_source::seam::{ReverseMirror, Source, SourceError, SourceTopic, TopicAnswer};
@@ -294,7 +295,8 @@ fn notice(
     let is_failing_back = FailbackState::of(image, mirror, topic).phase != FailbackPhase::NotBegun;
     let (cause, text) = match (state, denial) {
         (Fence::Kept, Some(Denial::Own)) => {
-            let text = format!("{FENCED}; to lift the fence: tarn mirror unfence {mirror} {topic}");
+            let unfence = Command::mirror(Subcommand::Unfence, mirror).on_topics([topic.as_str()]);
+            let text = format!("{FENCED}; to lift the fence: {unfence}");
             (Cause::Fence, text)
         }
         (Fence::Kept, Some(Denial::Foreign)) => {

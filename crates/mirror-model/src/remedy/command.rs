@@ -135,17 +135,21 @@ impl Command {
 
     /// A subcommand without arguments.
     pub fn new(subcommand: Subcommand) -> Command {
-        let command = Command {
+        match subcommand {
+            Subcommand::Undo => Command::chosen(subcommand).with("--dry-run"),
+            _ => Command::chosen(subcommand),
+        }
+    }
+
+    /// As [`Command::new`] for what the operator has chosen to do, so an undo is no dry run.
+    pub fn chosen(subcommand: Subcommand) -> Command {
+        Command {
             subcommand,
             operands: Vec::new(),
             options: Vec::new(),
             topics: None,
             is_for_all_topics: false,
             topic_option: None,
-        };
-        match subcommand {
-            Subcommand::Undo => command.with("--dry-run"),
-            _ => command,
         }
     }
 
@@ -189,7 +193,8 @@ impl Command {
         Command::new(Subcommand::CreateAcl).acl(acl)?.line()
     }
 
-    fn operand(mut self, value: &str) -> Command {
+    /// Adds an argument that is neither an option nor a topic.
+    pub fn operand(mut self, value: &str) -> Command {
         self.operands.push(value.into());
         self
     }

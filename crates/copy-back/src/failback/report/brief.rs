@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use tarn_admin::cluster_plan::amount;
 use tarn_mirror_model::brief::names;
 use tarn_mirror_model::words::{count, subject};
+use tarn_types::one_line;
 
 use crate::failback::report::rows::{FailbackReport, GroupOutcome, PartitionFailback, StateKind};
 
@@ -111,7 +112,7 @@ impl FailbackReport {
         let left_behind = self.brief_left_behind().into_iter();
         lines.extend(left_behind.filter(|line| !announced.contains(line)));
         for line in &mut lines {
-            *line = line.replace(char::is_control, " ");
+            *line = one_line(line);
         }
         lines.extend(self.table_choice());
         // After an error, the only next step is the one that the error names.

@@ -10,6 +10,7 @@ use tarn_admin::brokers::{Brokers, Group, Result};
 use tarn_admin::overlap::overlap;
 use tarn_client::text_cut;
 use tarn_mirror_model::brief::names;
+use tarn_types::one_line;
 use tarn_wire::Str;
 
 use crate::failback::context::Failback;
@@ -32,7 +33,7 @@ impl fmt::Display for MemberOnKafka {
         // Kafka reports an address as `/10.0.0.7`.
         let host = text_cut(self.member.host.trim_start_matches('/'));
         let text = format!("{id} of group {} on host {host}", self.group);
-        f.write_str(&text.replace(char::is_control, " "))
+        f.write_str(&one_line(&text))
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result, Retry, label};
 use tarn_client::Bound;
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
 use crate::undo::context::{Context, Step, TopicUndo};
@@ -32,12 +33,14 @@ pub(crate) async fn check_partitions(context: &Context<'_>, topics: &[TopicUndo]
             return Err(AdminError::Precondition(format!(
                 "Topic {name} is a table that had {}, and was recreated with {}, so its keys \
                  would be in other partitions than their newer values. If the mirror has an \
-                 archive, tarn mirror restore {} {name} --to TIME puts the earlier table into a \
-                 new topic. --force returns each key to its old partition, even if another \
-                 partition has a newer value or a tombstone for it",
+                 archive, {} puts the earlier table into a new topic. --force returns each key to \
+                 its old partition, even if another partition has a newer value or a tombstone \
+                 for it",
                 count(original as i64, "partition"),
                 logs.len(),
-                context.mirror
+                Command::mirror(Subcommand::Restore, &context.mirror)
+                    .operand(name)
+                    .with("--to TIME")
             )));
         }
     }

@@ -162,8 +162,7 @@ fn offer(mut context: Context, principal: Principal) -> Result<KerberosOutcome, 
 /// The cause may also be the listener's keytab or replay cache.
 fn rejected(reason: impl ToString) -> Rejection {
     let reason = reason.to_string();
-    let shown = reason.chars().filter(|it| !it.is_control());
-    let shown = String::from_iter(shown.take(LOGGED_CHARS_MAX));
+    let shown = String::from_iter(reason.chars().take(LOGGED_CHARS_MAX));
     Rejection {
         logged: format!("cannot verify the Kerberos ticket: {shown}"),
         ..Rejection::new("the broker cannot verify the Kerberos ticket; its log has the cause")

@@ -163,9 +163,9 @@ fn description(body: &[u8], secrets: &[Secret]) -> String {
     let is_safe = |text: &&str| !secrets.iter().any(|secret| text.contains(secret.expose()));
     let text = body["error_description"].as_str().filter(is_safe);
     let parts = code.into_iter().chain(text);
-    parts
-        .flat_map(|part| ": ".chars().chain(part.chars()))
-        .map(|c| if c.is_control() { ' ' } else { c })
+    let text = String::from_iter(parts.flat_map(|part| [": ", part]));
+    tarn_types::one_line(&text)
+        .chars()
         .take(DESCRIPTION_CHARS_MAX)
         .collect()
 }

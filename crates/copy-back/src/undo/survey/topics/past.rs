@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use tarn_admin::brokers::Result;
 use tarn_admin::{ArchivedTopic, RestorePlan, Topics, some_of, utc, utc_ms};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::undo::{Keeping, Selected};
 use tarn_wire::Str;
 
@@ -237,9 +238,10 @@ impl Survey<'_> {
             if let Some(time_ms) = left_ms {
                 found.warnings.push(format!(
                     "{replaced}. Records that were deleted from the former topic before that are \
-                     left, and no undo can return them now. To get them on Tarn: tarn mirror \
-                     restore {mirror} {name} --to {}",
-                    utc_ms(time_ms)
+                     left, and no undo can return them now. To get them on Tarn: {}",
+                    Command::mirror(Subcommand::Restore, mirror)
+                        .operand(name)
+                        .option("--to", &utc_ms(time_ms))
                 ));
             } else if let Some(doubt) = doubt {
                 found.warnings.push(format!(
