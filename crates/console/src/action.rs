@@ -162,10 +162,11 @@ impl ActionRequest {
     /// The entries of `config`. A key that occurs twice has its last value.
     pub(crate) fn properties(&self) -> Result<Vec<(String, String)>, ApiError> {
         let text = self.config.as_deref().unwrap_or_default();
-        let entries = properties_file::parse(text.as_bytes()).map_err(|error| {
-            let (line, message) = (error.line, error.message);
-            ApiError::usage(format!("Line {line} of the configs: {message}"))
-        })?;
+        let entries = properties_file::parse(&tarn_security::input::decode(text.as_bytes()))
+            .map_err(|error| {
+                let (line, message) = (error.line, error.message);
+                ApiError::usage(format!("Line {line} of the configs: {message}"))
+            })?;
         let mut seen = HashSet::new();
         let mut properties = Vec::new();
         for entry in entries.into_iter().rev() {

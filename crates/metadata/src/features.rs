@@ -29,12 +29,6 @@ pub const GROUP_VERSION: &str = "group.version";
 pub const STREAMS_VERSION: &str = "streams.version";
 /// Name of the feature that enables share groups (KIP-932) at level 1.
 pub const SHARE_VERSION: &str = "share.version";
-/// The format that the archive and tiered storage need.
-pub const ARCHIVE_FORMAT: i16 = 4;
-/// The format that deferred offset gaps and the protections against partial failures need.
-pub const PARTIAL_FAILURE_FORMAT: i16 = 5;
-/// The format that stores more about a failback, its salvage and the resumption of mirroring.
-pub const WAY_BACK_FORMAT: i16 = 6;
 /// The feature levels of a new cluster, in the order in which they are set.
 pub const NEW_CLUSTER_FEATURES: [(&str, i16); 5] = [
     (FORMAT_VERSION, FORMAT_LATEST),

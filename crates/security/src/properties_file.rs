@@ -45,10 +45,8 @@ pub(crate) fn latin_1(text: &str) -> String {
 }
 
 /// Parses a whole file.
-pub fn parse(text: &(impl AsRef<[u8]> + ?Sized)) -> Result<Vec<Entry>, SyntaxError> {
-    let text = input::decode(text.as_ref())
-        .replace("\r\n", "\n")
-        .replace('\r', "\n");
+pub fn parse(text: &str) -> Result<Vec<Entry>, SyntaxError> {
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut entries = Vec::new();
     let mut lines = text.split('\n').enumerate();
     while let Some((index, natural)) = lines.next() {

@@ -9,6 +9,3 @@ pub const REQUIRE_CHECK: &str = "mirror.promote.require.check";
 
 /// All of them. Whoever may preview a failover may read them.
 pub const KEYS: [&str; 3] = [CONSISTENT, FENCE, REQUIRE_CHECK];
-
-/// The format that they need. A broker of an earlier release would hide them from the tools.
-pub const POLICY_FORMAT: i16 = 5;

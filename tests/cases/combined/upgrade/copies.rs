@@ -24,7 +24,7 @@ use super::failback::{
 };
 use super::fixtures::{self, FIFTH, SEVENTH, SIXTH, fill, keep_history, open, start_former};
 use super::subcommands::Tool;
-use super::{format_level, former_program, run, succeeds};
+use super::{former_program, run, succeeds};
 use crate::archive::undo::{await_config, numbered, set, table, values, write};
 use crate::archive::{delete_records, time_text};
 use crate::fixture::{leave_open, three_transactions};
@@ -101,11 +101,10 @@ fn reject_replacing(tool: &Tool<'_>, kafka: &Kafka) {
     let salvage = tool.json(&format!("salvage {topic} --all"));
     assert_eq!(salvage["records"], LOST_OFFSETS.len(), "{salvage}");
 
-    // At format level 5, no export could end a notice about the salvaged records.
     let status = tool.json(&format!("status {topic}"));
     let mut notices = status["mirrors"][0]["notices"].as_array().unwrap().iter();
     let has_notice = notices.any(|it| it["cause"] == "salvaged");
-    assert_eq!(has_notice, format_level(tool.node) >= 6, "{status}");
+    assert!(has_notice, "{status}");
     let address = tool.node.bootstrap();
     let export = format!("mirror truncated export {topic} --salvaged -b {address}");
     let saved = succeeds(run(&tool.program, tool.node.dir(), &export));
