@@ -198,10 +198,15 @@ fn options_of(style: ToolStyle) -> impl Iterator<Item = (&'static str, Kind)> {
     SHARED.iter().chain(own).copied()
 }
 
-/// The option of this tool that an argument names, if any.
-fn option(style: ToolStyle, argument: &str) -> Option<(&'static str, Kind)> {
+/// Each tool also accepts the names of the other one.
+fn accepted() -> impl Iterator<Item = (&'static str, Kind)> {
+    options_of(ToolStyle::Mirrors).chain(OF_CLUSTER_MIRRORS.iter().copied())
+}
+
+/// The option that an argument names, if any.
+fn option(argument: &str) -> Option<(&'static str, Kind)> {
     let name = argument.strip_prefix("--")?.split('=').next()?;
-    options_of(style).find(|option| option.0 == name)
+    accepted().find(|option| option.0 == name)
 }
 
 /// This tool's option for a verb.
@@ -231,10 +236,10 @@ impl Given {
             let word = word.trim_start_matches('-');
             let unknown = || CliError::Failed(format!("{word} is not a recognized option"));
             let invalid = |what| CliError::Failed(format!("Option {word} {what}"));
-            let (name, kind) = option(style, argument).ok_or_else(unknown)?;
+            let (name, kind) = option(argument).ok_or_else(unknown)?;
             // After an empty shell variable, the next option must not become the value. But the
             // names of topics and mirrors can begin with `--` too.
-            let mut value = || inline.or_else(|| rest.next_if(|it| option(style, it).is_none()));
+            let mut value = || inline.or_else(|| rest.next_if(|it| option(it).is_none()));
             let value = match kind {
                 Kind::Verb(_) | Kind::Flag if inline.is_some() => return Err(unknown()),
                 Kind::Verb(_) | Kind::Flag => "",
@@ -281,7 +286,7 @@ impl Given {
     }
 
     fn verb(&self) -> Result<Verb, CliError> {
-        let given = options_of(self.style).filter(|option| self.has(option.0));
+        let given = accepted().filter(|option| self.has(option.0));
         let verbs = given.filter(|option| matches!(option.1, Kind::Verb(_)));
         match Vec::from_iter(verbs)[..] {
             [(_, Kind::Verb(verb))] => Ok(verb),
@@ -495,7 +500,8 @@ pub(crate) fn for_completion(command: clap::Command, style: ToolStyle) -> clap::
 /// Each option of the tool with its row of the usage.
 fn usage_rows(style: ToolStyle) -> impl Iterator<Item = ((&'static str, Kind), &'static str)> {
     let rows = include_str!("options/usage.txt").lines();
-    rows.filter_map(move |row| Some((option(style, row.split(' ').next()?)?, row)))
+    let rows = rows.filter_map(|row| Some((option(row.split(' ').next()?)?, row)));
+    rows.filter(move |(option, _)| options_of(style).any(|own| own == *option))
 }
 
 /// The table of options that the tool prints as its usage.

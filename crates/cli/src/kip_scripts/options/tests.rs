@@ -144,15 +144,20 @@ fn topic_options_accumulate_and_only_topics_splits_at_commas() {
 }
 
 #[test]
-fn each_tool_rejects_the_names_of_the_other() {
-    for (style, others) in [
-        (ToolStyle::Mirrors, OF_CLUSTER_MIRRORS),
-        (ToolStyle::ClusterMirrors, OF_MIRRORS),
+fn each_tool_accepts_the_names_of_the_other() {
+    for change in [
+        "--add --topic t --replication-factor 2",
+        "--remove --topic t",
+        "--start --topics a,b --exclude b",
+        "--stop --topics a,b",
     ] {
-        for (name, _) in others {
-            let error = text_of(style, &format!("--{name}"));
-            assert_eq!(error, format!("{name} is not a recognized option"));
-        }
+        let line = format!("--bootstrap-server :1 --mirror m {change}");
+        let parsed = parse_line(ToolStyle::Mirrors, &line).unwrap();
+        assert!(matches!(parsed, Parsed::Run(_)), "{change}");
+        assert_eq!(
+            parse_line(ToolStyle::ClusterMirrors, &line).unwrap(),
+            parsed
+        );
     }
 }
 
