@@ -123,7 +123,7 @@ struct Size {
 }
 
 impl Size {
-    fn add(&mut self, text: &str, depth: usize, line: usize) -> Result<()> {
+    fn add(&mut self, depth: usize, text: &str, line: usize) -> Result<()> {
         self.nodes += 1;
         self.bytes += text.len();
         let limit = if depth > DEPTH_MAX {
@@ -139,23 +139,23 @@ impl Size {
         Err(error(line, message))
     }
 
-    fn add_copy(&mut self, value: &Value, depth: usize, line: usize) -> Result<()> {
+    fn add_copy(&mut self, depth: usize, value: &Value, line: usize) -> Result<()> {
         match value {
-            Value::Text(text) => return self.add(text, depth, line),
+            Value::Text(text) => return self.add(depth, text, line),
             Value::Null => {}
             Value::List(items) => {
                 for item in items {
-                    self.add_copy(&item.value, depth + 1, line)?;
+                    self.add_copy(depth + 1, &item.value, line)?;
                 }
             }
             Value::Map(entries) => {
                 for (key, node) in entries {
-                    self.add(key, depth + 1, line)?;
-                    self.add_copy(&node.value, depth + 1, line)?;
+                    self.add(depth + 1, key, line)?;
+                    self.add_copy(depth + 1, &node.value, line)?;
                 }
             }
         }
-        self.add("", depth, line)
+        self.add(depth, "", line)
     }
 }
 
@@ -211,14 +211,14 @@ impl<'a> Reader<'a> {
         if let Some(id) = event.alias_id() {
             let value = self.anchors.get(&id);
             let value = value.ok_or_else(|| error(line, "an alias is inside its own anchor"))?;
-            self.size.add_copy(value, depth, line)?;
+            self.size.add_copy(depth, value, line)?;
             let value = value.clone();
             return Ok(Node { line, value });
         }
         let (text, style) = event.scalar().unzip();
         let text = text.unwrap_or_default();
         input::check(text).map_err(|it| error(line, it))?;
-        self.size.add(text, depth, line)?;
+        self.size.add(depth, text, line)?;
         let is_plain = matches!(style, Some(ScalarStyle::Plain { .. })) && !has_tag;
         let value = match event {
             Event::SequenceStart { .. } => Value::List(self.items(depth + 1)?),
@@ -227,7 +227,7 @@ impl<'a> Reader<'a> {
             _ => Value::Text(text.to_owned()),
         };
         if let Some(id) = anchor {
-            self.size.add_copy(&value, depth, line)?;
+            self.size.add_copy(depth, &value, line)?;
             self.anchors.insert(id, value.clone());
         }
         Ok(Node { line, value })

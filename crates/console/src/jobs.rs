@@ -158,11 +158,18 @@ impl Table {
     }
 }
 
-/// Rejects a further job. `own` of the `running` jobs are those of its user.
-fn check_room(own: usize, running: usize) -> Result<(), ApiError> {
-    let limit = if own >= USER_RUNNING_MAX {
+/// The number of running jobs.
+#[derive(Clone, Copy)]
+struct Running {
+    of_user: usize,
+    of_node: usize,
+}
+
+/// Rejects a further job of the user.
+fn check_room(running: Running) -> Result<(), ApiError> {
+    let limit = if running.of_user >= USER_RUNNING_MAX {
         format!("A user may run at most {USER_RUNNING_MAX} jobs")
-    } else if running >= RUNNING_MAX {
+    } else if running.of_node >= RUNNING_MAX {
         format!("A node may run at most {RUNNING_MAX} jobs")
     } else {
         return Ok(());
@@ -203,7 +210,10 @@ impl Jobs {
         }
         let running = table.jobs.iter().filter(|it| it.ended_ms.is_none());
         let own = running.clone().filter(|it| it.user == client.user);
-        check_room(own.count(), running.count())?;
+        check_room(Running {
+            of_user: own.count(),
+            of_node: running.count(),
+        })?;
         let plan = session.plans.take(id, confirmation)?;
         let ((log, events), cancellation) = (Log::new(), Cancellation::default());
         let job = Job {
@@ -279,9 +289,10 @@ mod tests {
 
     #[test]
     fn a_rejected_job_names_the_limit_that_it_has_met() {
-        check_room(7, 63).unwrap();
+        let check = |of_user, of_node| check_room(Running { of_user, of_node });
+        check(7, 63).unwrap();
         for (own, running, limit) in [(8, 8, "at most 8 jobs"), (0, 64, "at most 64 jobs")] {
-            let error = check_room(own, running).unwrap_err();
+            let error = check(own, running).unwrap_err();
             assert_eq!(error.kind, Kind::TooMany);
             assert!(format!("{error:?}").contains(limit), "{error:?}");
         }

@@ -182,15 +182,7 @@ impl Facts<'_> {
             Diagnosis::Healthy if self.has_notice(Cause::LateRecords) => self.export_late(),
             Diagnosis::Healthy if self.has_notice(Cause::Salvaged) => self.export_salvaged(),
             Diagnosis::Healthy => Advice::say("No action is needed."),
-            Diagnosis::Fenced
-            | Diagnosis::FailedOver
-            | Diagnosis::FailingBack
-            | Diagnosis::TablesDiffer
-            | Diagnosis::FailedBack
-                if !self.topics_with_replacement().is_empty() =>
-            {
-                self.explain_replacement()
-            }
+            _ if self.awaits_replacement(diagnosis) => self.explain_replacement(),
             Diagnosis::NewTopics => self.copy_new_topics(),
             Diagnosis::AwaitingSource => self.await_source(),
             Diagnosis::MirrorAgain => self.mirror_again(),
@@ -207,6 +199,15 @@ impl Facts<'_> {
             Diagnosis::Rebuilt => self.mirror_anew(),
             Diagnosis::FailedBack => self.resume_mirroring(),
         }
+    }
+
+    /// Whether the usual advice is a failback that an unfinished replacement would reject.
+    fn awaits_replacement(&self, diagnosis: Diagnosis) -> bool {
+        use Diagnosis::{FailedBack, FailedOver, FailingBack, Fenced, TablesDiffer};
+        matches!(
+            diagnosis,
+            Fenced | FailedOver | FailingBack | TablesDiffer | FailedBack
+        ) && !self.topics_with_replacement().is_empty()
     }
 
     /// A retry cannot help a topic whose records are in an old format.

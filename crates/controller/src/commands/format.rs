@@ -37,8 +37,8 @@ impl Controller {
     }
 
     /// Raises the format level to the oldest one at which this node's broker runs, and returns once
-    /// the local image has it. A voter that does not respond is no obstacle, unless it is the active
-    /// controller: it halts when it reads the level.
+    /// the local image has it. A voter that does not respond is no obstacle, unless it is the
+    /// active controller. If it has an earlier release, it halts when it reads the level.
     ///
     /// # Errors
     /// While an earlier release runs, or when the decision cannot be committed.

@@ -68,7 +68,7 @@ mod tests {
     const RUNNING: bool = false;
     const FENCED: bool = true;
 
-    /// The brokers have the ids from 1. Each has the newest level of its release, or none for 0.1.0.
+    /// The ids begin at 1. Each broker has the newest level of its release, or none for 0.1.0.
     fn cluster(level: i16, brokers: &[(Option<i16>, bool)]) -> Image {
         let mut records = feature_records(FORMAT_VERSION, level);
         for (broker_id, &(newest, fenced)) in (1..).zip(brokers) {

@@ -239,8 +239,8 @@ impl Image {
             || window.is_some_and(|window| !window.is_default())
     }
 
-    /// Call it before the mirror of a topic becomes `next`. A log of an earlier format must give the
-    /// image that its release has stored in a snapshot, so the level counts here.
+    /// Call it before the mirror of a topic becomes `next`. A log of an earlier format must give
+    /// the image that its release has stored in a snapshot, so the level counts here.
     pub(super) fn leave_mirror(&mut self, topic: &str, next: Option<&Str>, delta: &mut Delta) {
         if let Some(member) = self.membership(topic)
             && Some(&member.mirror) != next

@@ -139,7 +139,7 @@ impl Assembly {
             .run_until_cancelled_owned(follow);
         self.serving.connections.spawn(follow);
         let is_alone = self.controller.is_only_voter();
-        // Without its heartbeats, a running broker of an earlier release would pass for a stopped one.
+        // If nobody took its heartbeats, a broker of an earlier release would seem to be stopped.
         let is_needed =
             !is_alone || older_broker(&self.controller.image(), self.config.node_id).is_some();
         let (node, served) = if self.config.is_broker && is_needed {

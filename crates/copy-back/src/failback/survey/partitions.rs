@@ -1,5 +1,7 @@
 //! Finds out where the copy of each partition starts, and how far earlier runs have got. Changes
 //! nothing.
+//!
+//! Guards M-42.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI64;
