@@ -112,7 +112,12 @@ fn a_running_broker_of_an_older_release_delays_the_start_and_cannot_register_aft
         let line = described.lines().find(|line| line.contains(&name));
         assert!(line.unwrap().ends_with(" 0"), "{described}");
     }
+    succeeds(features(&node, "upgrade --dry-run"));
     succeeds(features(&node, "upgrade"));
+    super::fails(
+        &features(&node, "upgrade --feature tarn.format.version=6"),
+        "cannot have level 6",
+    );
     for (newest, error_code) in [(0, 35), (LATEST_FORMAT - 1, 35), (LATEST_FORMAT, 0)] {
         let response = register(&node, &[old, (FORMAT, 0, newest)]);
         assert_eq!(response.error_code, error_code, "{newest}");
