@@ -21,6 +21,8 @@ pub(crate) struct Reader<'a> {
     brokers: &'a Brokers,
     key: &'a Key,
     unread: Range<i64>,
+    /// The offsets of the range that are not deleted, as far as the fetches have shown.
+    present: Range<i64>,
     deleted: Deleted,
 }
 
@@ -34,6 +36,7 @@ impl<'a> Reader<'a> {
         Reader {
             brokers,
             key,
+            present: unread.clone(),
             unread,
             deleted,
         }
@@ -67,9 +70,12 @@ impl<'a> Reader<'a> {
                 self.brokers.name
             );
             match fetched.deleted_to {
-                Some(log_start) if self.deleted == Deleted::Skip => self.unread.start = log_start,
+                Some(log_start) if self.deleted == Deleted::Skip => {
+                    // The batch at the log start can still have records below it.
+                    self.present.start = log_start;
+                    self.unread.start = log_start;
+                }
                 Some(_) => return Err(AdminError::Failed(format!("{place} has been deleted"))),
-
                 None => {
                     let text = format!("{place} is not readable. Let open transactions end");
                     retry.after(AdminError::Retriable(text)).await?;
@@ -81,9 +87,8 @@ impl<'a> Reader<'a> {
 
     /// Passes each committed record of the range to `visit`, with its producer ID.
     pub(crate) async fn for_each(mut self, mut visit: impl FnMut(i64, &Record)) -> Result<()> {
-        let offsets = self.unread.clone();
         while let Some(batches) = self.next().await? {
-            visit_records(self.key, &batches, &offsets, &mut visit)?;
+            visit_records(self.key, &batches, &self.present, &mut visit)?;
         }
         Ok(())
     }

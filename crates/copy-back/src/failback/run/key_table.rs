@@ -29,6 +29,18 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
+    /// The batch at a log start can still have records below it, which no consumer gets.
+    fn without_deleted(&self, entry: Entry) -> Entry {
+        let present = |latest: Latest, log_start| match latest.offset < log_start {
+            true => Latest::default(),
+            false => latest,
+        };
+        Entry {
+            tarn: present(entry.tarn, self.tarn_log_start),
+            kafka: present(entry.kafka, self.kafka_log_start),
+        }
+    }
+
     fn differs(&self, Entry { tarn, kafka }: Entry) -> bool {
         // A key that retention has removed from one log was not deleted by an application.
         let has_expired_on_tarn =
@@ -80,6 +92,7 @@ impl KeyTable {
     pub(crate) fn end_pass(&mut self, extent: &Extent) -> Differences {
         let mut differences = Differences::default();
         for entry in self.0.end_pass() {
+            let entry = extent.without_deleted(entry);
             if !extent.differs(entry) {
                 continue;
             }
@@ -155,6 +168,17 @@ mod tests {
         };
         let found = compare("old=1 a=1 b=1", "- - b=1", &extent, KEYS_MAX);
         assert_eq!(found, (vec![1], vec![]));
+    }
+
+    #[test]
+    fn a_deleted_record_in_the_batch_at_the_log_start_is_not_written_to_kafka() {
+        let extent = Extent {
+            common_end: 2,
+            tarn_log_start: 1,
+            ..WHOLE
+        };
+        let found = compare("a=deleted b=1", "a=old b=1", &extent, KEYS_MAX);
+        assert_eq!(found, (vec![], vec![]));
     }
 
     #[test]
