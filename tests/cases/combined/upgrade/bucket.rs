@@ -138,8 +138,16 @@ fn use_standby(release: &str) {
     assert_eq!(content(&cluster, ""), recorded["content"]);
     tool(&node, &recorded).check_changes(&recorded["changes"]);
     assert_eq!(content(&cluster, "restore."), recorded["atPoint"]);
-    // The fourth release would not write a deferred gap after a rollback.
-    assert_eq!(cluster.end_offset("tiered", 0), recorded["tieredEnd"]);
+    // The fourth release wrote the gap at the failover. It now waits for the first record.
+    let deferred = if release == FOURTH {
+        GAP_END - GAP_START
+    } else {
+        0
+    };
+    assert_eq!(
+        cluster.end_offset("tiered", 0) + deferred,
+        recorded["tieredEnd"]
+    );
     cluster.produce_many("gap-expired", 1, 1, 8, json!({}));
     assert_continues(&cluster, "gap-expired", GAP_START, GAP_END);
 

@@ -103,7 +103,7 @@ fn a_running_broker_of_an_older_release_delays_the_start_and_cannot_register_aft
     assert_eq!((response.error_code, response.is_fenced), (0, false));
     assert_eq!(stored_level(&node), 0);
 
-    call_controller(&node, 0, &heartbeat.with_want_shut_down(true));
+    call_controller(&node, 0, &heartbeat.with_want_fence(true));
     node.await_ready();
     assert_eq!(format_level(&node), LATEST_FORMAT);
     let described = succeeds(features(&node, "describe"));
