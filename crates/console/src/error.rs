@@ -65,7 +65,8 @@ impl ApiError {
 
 impl From<AdminError> for ApiError {
     fn from(error: AdminError) -> ApiError {
-        let kind = match error.is_denial() {
+        let is_hidden = matches!(error, AdminError::HiddenMirror(_));
+        let kind = match is_hidden || error.is_denial() {
             true => Kind::Forbidden,
             false => error.kind().into(),
         };
