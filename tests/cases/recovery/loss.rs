@@ -106,7 +106,9 @@ fn fail_over(source: &Kafka, tarn: &Tarn, topic: &str) -> Vec<(Value, i64)> {
         "{removed:?}"
     );
     let is_whole = |events: &Value| kept_rows(events).len() >= PARTITIONS as usize;
-    let kept = await_events(&tarn.bootstrap(), "--kind failover", is_whole);
+    let line = format!("history {topic} --json --kind failover");
+    let read = || tarn_tests::tarn::run_mirror(&tarn.bootstrap(), &line);
+    let kept = await_json(read, |history| is_whole(&history["events"]))["events"].take();
     for row in kept_rows(&kept) {
         let before = &preview["partitions"][figure(row, "partition") as usize];
         for name in ["sourceEnd", "localEnd", "lost"] {

@@ -58,6 +58,7 @@ fn the_file_sets_only_what_describes_the_site() {
     let expected = [
         policy::FENCE,
         "mirror.topics.include",
+        "mirror.verify.budget.percent",
         "mirror.verify.continuous",
     ];
     assert_eq!(keys, expected);

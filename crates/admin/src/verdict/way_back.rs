@@ -294,11 +294,11 @@ impl Facts<'_> {
     /// It has no action, because the plan of a failback rejects these topics.
     pub(super) fn explain_replacement(&self) -> Advice {
         let mut text = Text::default();
-        text.add(format!(
-            "An earlier failback has begun to replace the logs of {} on Kafka. \
-             {REPLACEMENT_CHOICES}.",
+        text.note(format!(
+            "An earlier failback has begun to replace the logs of {} on Kafka.",
             names(&self.topics_with_replacement())
         ));
+        text.add(format!("{REPLACEMENT_CHOICES}."));
         text.say()
     }
 

@@ -81,6 +81,23 @@ fn top(answer: &Body) -> (i16, String) {
 }
 
 /// A list of mirror `m`; `None` = not written.
+/// What a command can change. The metadata offset also grows with the background tasks' records.
+fn commanded(world: &World) -> String {
+    let image = world.image();
+    let topics = image
+        .topics()
+        .iter()
+        .filter(|topic| !topic.name.starts_with("__"));
+    format!(
+        "{:?}",
+        (
+            Vec::from_iter(topics),
+            image.memberships(),
+            image.mirror(MIRROR)
+        )
+    )
+}
+
 fn list(world: &World, key: &str) -> Option<String> {
     let image = world.image();
     image.mirror(MIRROR)?.get(key).map(|v| v.to_string())

@@ -127,16 +127,17 @@ fn a_rejected_connection_is_not_charged_and_addresses_do_not_share_a_default() {
 }
 
 #[test]
-fn copies_are_enforced_only_on_request_and_after_finalizing() {
+fn copies_are_enforced_only_on_request() {
     let rows = [
         (USER, None, QuotaType::Produce, 1.0),
         (USER, None, QuotaType::Fetch, 0.0),
         (IP, Some("localhost"), QuotaType::Connection, 1.0),
     ];
-    let quotas = quotas(&[]);
+    let (quotas, image) = (quotas(&[]), image(QuotaOrigin::Copied, &rows));
+    quotas.follow(&image, true, false);
     assert!(!quotas.limit_requests());
     for (enforces, enforced) in [(false, 0), (true, 1), (false, 0)] {
-        quotas.follow(&image(QuotaOrigin::Copied, &rows), false, enforces);
+        quotas.follow(&image, false, enforces);
         let status = quotas.status();
         assert_eq!((status.enforced, status.inactive), (enforced, 3 - enforced));
         assert_eq!(quotas.limit_requests(), enforced > 0);

@@ -285,6 +285,9 @@ impl World<'_> {
         }
         let new = self.report_after(35)?;
         new.require("recorded", new.total("metMs") > 0)?;
-        new.require("the past is unknown", new.total("unknownMs") > 89 * DAY_MS)
+        // The earlier release has created this mirror, and has recorded nothing about it.
+        let old = Report(self.available(B, "report", |_| self.query("report dr"))?);
+        old.require("no creation time", old.0["createdMs"].is_null())?;
+        old.require("the past is unknown", old.total("unknownMs") > 89 * DAY_MS)
     }
 }

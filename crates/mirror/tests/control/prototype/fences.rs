@@ -6,7 +6,7 @@ use tarn_wire::messages as m;
 use tarn_wire::messages::write_mirror_states_request::WriteMirrorPartition;
 use tarn_wire::{ApiKey, Str, Uuid};
 
-use super::{A, body, command, hex, list, with_topic};
+use super::{A, body, command, commanded, hex, list, with_topic};
 use crate::scripted::Scripted;
 use crate::world::{MIRROR, World, source_batch};
 
@@ -17,7 +17,7 @@ async fn states_and_epochs_are_for_brokers_only() {
     let world = with_topic(dir.path(), "foo").await;
     world.mirror("foo", 0, &source_batch(0, 6, 50));
     let id = world.image().topic("foo").unwrap().id;
-    let offset = world.image().offset();
+    let before = commanded(&world);
     let requests = [
         (
             ApiKey::READ_MIRROR_STATES,
@@ -47,7 +47,7 @@ async fn states_and_epochs_are_for_brokers_only() {
             assert_eq!((code, july), (31, proof == "0000"), "{}", key.name());
         }
     }
-    assert_eq!(world.image().offset(), offset);
+    assert_eq!(commanded(&world), before);
     assert_eq!(world.state("foo").await, "MIRRORING");
     world.stop().await;
 }

@@ -5,7 +5,8 @@ use tarn_wire::messages as m;
 use tarn_wire::{ApiKey, Str, Uuid};
 
 use super::{
-    A, EXCLUDE, INCLUDE, body, command, hex, list, ordinary, start, stop, top, with_topic,
+    A, EXCLUDE, INCLUDE, body, command, commanded, hex, list, ordinary, start, stop, top,
+    with_topic,
 };
 use crate::scripted::Scripted;
 use crate::world::{MIRROR, World};
@@ -48,7 +49,7 @@ async fn a_refused_start_changes_nothing() {
     let world = with_topic(dir.path(), "foo").await;
     world.plane.topic("wrong", 1);
     world.plane.topic("fine", 1);
-    let offset = world.image().offset();
+    let before = commanded(&world);
     let wrong = ("wrong", Uuid([9; 16]));
     for request in [
         start(&[wrong], &["wrong"], &[]),
@@ -59,7 +60,7 @@ async fn a_refused_start_changes_nothing() {
         assert_eq!(top(&answer).0, 103, "{answer:?}");
         assert_eq!((list(&world, INCLUDE), list(&world, EXCLUDE)), (None, None));
     }
-    assert_eq!(world.image().offset(), offset, "no record was written");
+    assert_eq!(commanded(&world), before);
     // One topic joins, the other one is refused: only the name of the first is stored.
     let request = start(&[wrong, ("fine", Uuid::ZERO)], &["wrong", "fine"], &[]);
     let answer = command(&world, A, ApiKey::ADD_TOPICS_TO_MIRROR, request).await;
