@@ -120,7 +120,8 @@ impl Event {
             topic: topic.into(),
             partitions: Vec::new(),
             kind,
-            text: text_cut(&text.into()).to_owned(),
+            // It may quote another cluster, and every reader of the history gets it as stored.
+            text: tarn_types::one_line(text_cut(&text.into())),
             table: Bytes::new(),
             verified: VerifiedCounts::default(),
             effect: None,
