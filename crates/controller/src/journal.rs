@@ -496,7 +496,7 @@ mod tests {
             let mut tar = std::process::Command::new("tar");
             tar.arg("-xzf").arg(format!("{releases}/{name}.tar.gz"));
             assert!(tar.current_dir(root.path()).status().unwrap().success());
-            let settings = Settings::single(1, "cluster", &root.path().join("data"));
+            let settings = Settings::single(1, "cluster", root.path().join("data"));
             let journal = Journal::open(&settings, 1).unwrap();
             let snapshot = crate::snapshot::load_newest(journal.dir())
                 .unwrap()

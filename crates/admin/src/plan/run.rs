@@ -102,8 +102,11 @@ impl Admin {
         let mut errors = BTreeMap::from_iter(results.into_iter().map(|it| (it.topic, it.error)));
         // A broker rejects the topics of an add that it had no time to compare with the source.
         // So the rejected ones are sent again for as long as they become fewer.
-        let mut sent = errors.len();
-        while change.action == Action::Add {
+        let mut sent = match change.action {
+            Action::Add => errors.len(),
+            _ => 0,
+        };
+        loop {
             let rejected = errors.iter().filter(|(_, error)| error.is_some());
             let rejected = Vec::from_iter(rejected.map(|(topic, _)| topic.clone()));
             if !(1..sent).contains(&rejected.len()) {
@@ -177,7 +180,6 @@ impl Admin {
         let verdict = plan.expected.verdict.as_ref();
         before.may_reach_source = verdict.is_some_and(MirrorVerdict::may_reach_source);
         // A topic that has failed over stays a member, so no pattern adds it again.
-
         if change.action == Action::Failover && change.store_patterns && !report.topics.is_empty() {
             let (mirror, topics) = (&change.mirror, &change.topics);
             self.remove_stored_patterns(mirror, topics, false).await;

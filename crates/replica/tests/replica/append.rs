@@ -85,7 +85,7 @@ async fn disk_durability_waits_for_the_disk_and_page_cache_does_not() {
         .await
         .expect("acks=1 does not wait");
     partition.wait_committed(3, -1).await.expect("syncs");
-    assert!(partition.log().recovery_point() >= 3);
+    assert!(partition.log().durable_end() >= 3);
 
     let mut world = World::with(Durability::PageCache).await;
     let partition = world.topic("t").await;
@@ -94,7 +94,7 @@ async fn disk_durability_waits_for_the_disk_and_page_cache_does_not() {
         .wait_committed(3, -1)
         .await
         .expect("does not wait");
-    assert_eq!(partition.log().recovery_point(), 0);
+    assert_eq!(partition.log().durable_end(), 0);
     let internal = world.topic("__consumer_offsets").await;
     let mut records = batch(2);
     internal
@@ -102,7 +102,7 @@ async fn disk_durability_waits_for_the_disk_and_page_cache_does_not() {
         .expect("appends");
     internal.wait_committed(2, -1).await.expect("syncs");
     assert_eq!(
-        internal.log().recovery_point(),
+        internal.log().durable_end(),
         2,
         "internal topics always wait"
     );

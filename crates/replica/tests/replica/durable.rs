@@ -12,8 +12,8 @@ use crate::world::{
 };
 
 fn visible_is_durable(partition: &Partition) -> bool {
-    // The watermark first: the recovery point only rises.
-    partition.high_watermark() <= partition.log().recovery_point()
+    // The watermark first: the durable end only rises.
+    partition.high_watermark() <= partition.log().durable_end()
 }
 
 /// In `disk` mode nothing is visible before it is on disk; the acknowledgement and the visibility
@@ -24,7 +24,7 @@ async fn nothing_is_visible_before_it_is_durable() {
     let partition = world.topic("t").await;
     produce(&partition, batch(3));
     assert_eq!(
-        (partition.high_watermark(), partition.log().recovery_point()),
+        (partition.high_watermark(), partition.log().durable_end()),
         (0, 0)
     );
     let data = fetch_now(&partition, 0).await;

@@ -9,7 +9,7 @@ use tarn_replica::{Durability, Isolation, LATEST_TIMESTAMP, Partition};
 use tarn_types::LeaderEpoch;
 use tarn_wire::ErrorCode;
 
-use crate::world::{NOW, World, batch, fetch_now, produce};
+use crate::world::{NOW, World, batch, fetch_now, produce, sized};
 
 const RECORDS: usize = 13;
 const END: i64 = RECORDS as i64;
@@ -25,8 +25,11 @@ async fn hold_syncs(world: &mut World) -> mpsc::Sender<()> {
         let _ = report_entry.send(());
         let _ = released.lock().expect("not poisoned").recv();
     });
-    produce(&other, batch(1));
-    drop(other.begin_wait(1, -1));
+    // The journal would take less than this, and has a thread of its own.
+    for _ in 0..3 {
+        produce(&other, sized(1, 900_000));
+    }
+    drop(other.begin_wait(3, -1));
     entered.recv_timeout(WAIT_MAX).expect("the log is synced");
     hold
 }
