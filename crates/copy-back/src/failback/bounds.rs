@@ -100,8 +100,10 @@ impl Log<'_> {
         if self.progress == Progress::Finished && !may_move {
             return Outlook::default();
         }
-        let mut outlook = Outlook::default();
-        outlook.repeats = self.twins(reader) + self.copied_again(reader);
+        let mut outlook = Outlook {
+            repeats: self.twins(reader) + self.copied_again(reader),
+            ..Outlook::default()
+        };
         if may_advance || is_pending {
             outlook.repeats += self.placed_too_low(reader);
         }
