@@ -10,8 +10,8 @@ use crate::RecordsError;
 use crate::compressor::Compressor;
 use crate::decoder::{Decoder, StreamPace, Unpaced};
 
-/// The most that a producer's batch may expand to. Whoever must read every batch of a log uses the
-/// same cap. Only a caller that can do without the records of a large batch passes a lower one.
+/// The most that a batch of a producer may expand to. Code that must read every batch of a log uses
+/// this cap. Only a caller that can do without the records of a large batch passes a lower one.
 pub const DECOMPRESSED_BYTES_MAX_DEFAULT: usize = 1 << 30;
 
 pub(crate) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
