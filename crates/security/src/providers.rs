@@ -6,6 +6,7 @@
 //! lists of its own, and never reaches what the broker's own file names (CVE-2024-31141).
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs::{self, File};
 use std::path::{Component, Path, PathBuf};
 use std::sync::LazyLock;
@@ -13,7 +14,7 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 use tarn_metadata::config::split_list;
 
-use crate::{InvalidKey, Properties, Secret, input, properties_file};
+use crate::{InvalidKey, Properties, input, properties_file};
 
 /// Directories that references in the broker's own file may name.
 const OWN_PATHS: &str = "config.providers.allowed.paths";
@@ -26,6 +27,8 @@ pub(crate) const NOT_FOR_CONSOLE: &str = "the console cannot use the credentials
     accepts only inline values for them. Enter the value itself, or use the command line";
 /// Most references in one value.
 const REFERENCES_MAX: usize = 64;
+/// Most text that all references of one set of configs stand for.
+const REPLACED_BYTES_MAX: usize = 16 << 20;
 
 /// Provider, path if there is one, and key.
 static REFERENCE: LazyLock<Option<Regex>> =
@@ -64,6 +67,14 @@ enum Reference<'a> {
     /// A key of a properties file, or a whole file.
     File(PathBuf, Option<&'a str>),
     Variable(&'a str),
+}
+
+/// What the references of one set of configs have read so far.
+#[derive(Default)]
+struct Reads {
+    /// The entries of each properties file, by its real path.
+    files: BTreeMap<PathBuf, BTreeMap<String, String>>,
+    replaced_bytes: usize,
 }
 
 /// What the references of one origin may name. The default is that of requests to a broker that
@@ -192,8 +203,8 @@ impl Providers {
         })
     }
 
-    /// The value of `key` with each reference replaced, once. Reads files, so it may block.
-    pub fn resolve(&self, key: &str, value: &str) -> Result<Secret, InvalidKey> {
+    /// The value of `key` with each reference replaced, once.
+    fn resolve(&self, key: &str, value: &str, reads: &mut Reads) -> Result<String, InvalidKey> {
         let references = candidates(value)
             .filter_map(|found| Some((found.get(0)?.range(), self.reference(&found)?, found)));
         let (mut resolved, mut copied) = (String::new(), 0);
@@ -203,19 +214,27 @@ impl Providers {
                 return Err(InvalidKey::new(key, reason));
             }
             let text = match reference {
-                Reference::File(path, key) => self.read(&found[1], &path, key),
+                Reference::File(path, key) => self.read(&found[1], &path, key, reads),
                 Reference::Variable(name) => self.variable(&found[1], name),
             };
+            let text = text.map_err(|reason| InvalidKey::new(key, reason))?;
+            reads.replaced_bytes += text.len();
+            if reads.replaced_bytes > REPLACED_BYTES_MAX {
+                let limit = REPLACED_BYTES_MAX >> 20;
+                let reason = format!("all references together may stand for at most {limit} MiB");
+                return Err(InvalidKey::new(key, reason));
+            }
             resolved.push_str(&value[copied..range.start]);
-            resolved.push_str(&text.map_err(|reason| InvalidKey::new(key, reason))?);
+            resolved.push_str(&text);
             copied = range.end;
         }
-        Ok(Secret::new(resolved + &value[copied..]))
+        Ok(resolved + &value[copied..])
     }
 
-    /// [`Providers::resolve`] for every key.
+    /// The configs with each reference replaced, once. Reads files, so it may block.
     pub fn resolve_all(&self, written: &Properties) -> Result<Properties, InvalidKey> {
-        let one = |(key, value)| Ok((key, self.resolve(key, value)?.expose().to_owned()));
+        let mut reads = Reads::default();
+        let one = |(key, value)| Ok((key, self.resolve(key, value, &mut reads)?));
         written.iter().map(one).collect()
     }
 
@@ -240,7 +259,13 @@ impl Providers {
         std::env::var(name).map_err(|_| format!("the variable {name} is not set"))
     }
 
-    fn read(&self, provider: &str, path: &Path, key: Option<&str>) -> Result<String, String> {
+    fn read(
+        &self,
+        provider: &str,
+        path: &Path,
+        key: Option<&str>,
+        reads: &mut Reads,
+    ) -> Result<String, String> {
         let (shown, real) = (path.display(), self.allowed_for(provider, path)?);
         let unreadable = |error| format!("cannot read {shown}: {error}");
         let Some(key) = key else {
@@ -248,10 +273,16 @@ impl Providers {
                 .and_then(input::read_value)
                 .map_err(unreadable);
         };
-        let entries = properties_file::parse(&input::read_text(&real).map_err(unreadable)?)
-            .map_err(|error| format!("{shown}:{}: {}", error.line, error.message))?;
-        let entry = entries.into_iter().rfind(|entry| entry.key == key);
-        let value = entry.map(|entry| entry.value);
+        let entries = match reads.files.entry(real) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let text = input::read_text(new.key()).map_err(unreadable)?;
+                let entries = properties_file::parse(&text)
+                    .map_err(|error| format!("{shown}:{}: {}", error.line, error.message))?;
+                new.insert(entries.into_iter().map(|it| (it.key, it.value)).collect())
+            }
+        };
+        let value = entries.get(key).cloned();
         value.ok_or_else(|| format!("{shown} has no key {key}"))
     }
 

@@ -48,11 +48,12 @@ impl Folder {
         ];
         let file = file.iter().map(|(k, v)| (*k, self.text(v))).collect();
         let providers = Providers::of_requests(&file, vec![self.text("@/open/data").into()]);
-        match providers.unwrap().resolve("key", &self.text(value)) {
-            Ok(resolved) => Ok(resolved.expose().to_owned()),
-            Err(error) => Err(error.to_string()),
-        }
+        resolve(&providers.unwrap(), &self.text(value)).map_err(|error| error.to_string())
     }
+}
+
+fn resolve(providers: &Providers, value: &str) -> Result<String, InvalidKey> {
+    providers.resolve("key", value, &mut Reads::default())
 }
 
 #[test]
@@ -97,11 +98,7 @@ fn a_request_reads_nothing_but_what_is_allowed() {
         assert!(error.contains(reason) && !error.contains("hunt"), "{error}");
     }
     for value in ["${file:@/open/a:k}", "${env:PATH}"] {
-        assert!(
-            Providers::default()
-                .resolve("key", &folder.text(value))
-                .is_err()
-        );
+        assert!(resolve(&Providers::default(), &folder.text(value)).is_err());
     }
 }
 
@@ -137,7 +134,7 @@ fn parameters_restrict_a_provider_and_grant_requests_nothing() {
         ("${env:HOME}", false),
     ] {
         let value = folder.text(value);
-        assert_eq!(own.resolve("key", &value).is_ok(), is_allowed, "{value}");
-        assert!(remote.resolve("key", &value).is_err(), "{value}");
+        assert_eq!(resolve(&own, &value).is_ok(), is_allowed, "{value}");
+        assert!(resolve(&remote, &value).is_err(), "{value}");
     }
 }
