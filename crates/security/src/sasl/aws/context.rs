@@ -2,6 +2,7 @@
 //! blocks, although the traits are async.
 
 use std::io::ErrorKind;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use ring::{digest, hmac};
 use crate::sasl::http::{HttpClient, proxy_for};
 use crate::{Properties, input};
 
-pub(super) fn context() -> Context {
+pub(super) fn context(files: Arc<Files>) -> Context {
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let environment = StaticEnv {
@@ -22,25 +23,42 @@ pub(super) fn context() -> Context {
     };
     Context::new()
         .with_env(environment)
-        .with_file_read(Host)
+        .with_file_read(files)
         .with_http_send(Host)
         .with_crypto(Host)
 }
 
-#[derive(Debug)]
-struct Host;
+/// The files of one lookup. reqsign treats a profile file that it cannot read as absent, and drops
+/// the cause for a token file, so the error of an oversized file is kept here.
+#[derive(Debug, Default)]
+pub(super) struct Files {
+    oversized: OnceLock<String>,
+}
 
-impl FileRead for Host {
+impl Files {
+    /// Fails if a file was too large.
+    pub(super) fn check_sizes(&self) -> Result<()> {
+        match self.oversized.get() {
+            Some(text) => Err(Error::config_invalid(text.clone())),
+            None => Ok(()),
+        }
+    }
+}
+
+impl FileRead for Files {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>> {
         input::read_regular(path).map_err(|error| {
-            // reqsign treats a profile file that it cannot read as absent.
             if error.kind() == ErrorKind::FileTooLarge {
-                tracing::warn!("cannot read {path}: {error}");
+                self.oversized
+                    .get_or_init(|| format!("cannot read {path}: {error}"));
             }
             Error::unexpected(format!("cannot read {path}")).with_source(error)
         })
     }
 }
+
+#[derive(Debug)]
+struct Host;
 
 impl HttpSend for Host {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {

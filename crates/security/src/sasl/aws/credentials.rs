@@ -12,7 +12,7 @@ use reqsign_aws_v4::{
 use reqsign_core::{Context, Error, ProvideCredential, ProvideCredentialDyn, Signer};
 use tarn_types::now_ms;
 
-use super::context::context;
+use super::context::{Files, context};
 use crate::sasl::cache::Cache;
 use crate::sasl::rules::AWS_ENVIRONMENT;
 use crate::sasl::{LoginRules, jaas};
@@ -217,10 +217,25 @@ fn chain(options: &Properties, sts_region: &str) -> Vec<Provider> {
     Vec::from_iter(sources.iter().map(|it| provider(*it, options, sts_region)))
 }
 
+/// The credentials of one provider, if it has any. `files` are those of the `context`.
+async fn ask(
+    provider: Provider,
+    context: &Context,
+    files: &Files,
+) -> Result<Option<Credential>, Error> {
+    let found = provider.provide_credential_dyn(context).await;
+    files.check_sizes()?;
+    found
+}
+
 /// A provider that is configured and fails ends the search: the next one is another identity.
-async fn first_of(providers: Vec<Provider>, context: &Context) -> Result<Credential, Error> {
+async fn first_of(
+    providers: Vec<Provider>,
+    context: &Context,
+    files: &Files,
+) -> Result<Credential, Error> {
     for provider in providers {
-        if let Some(credential) = provider.provide_credential_dyn(context).await? {
+        if let Some(credential) = ask(provider, context, files).await? {
             return Ok(credential);
         }
     }
@@ -236,17 +251,18 @@ async fn fetch(
     options: &Properties,
     cluster_region: &str,
 ) -> Result<Fetched, Error> {
-    let context = context();
+    let files = Arc::new(Files::default());
+    let context = context(files.clone());
     let own_region = context.env_var("AWS_REGION");
     let region = options
         .get(STS_REGION)
         .or(own_region.as_deref())
         .unwrap_or(cluster_region);
     let mut credential = match source {
-        None => first_of(chain(options, region), &context).await?,
+        None => first_of(chain(options, region), &context, &files).await?,
         Some(source) => {
             let provider = provider(source, options, region);
-            let found = provider.provide_credential_dyn(&context).await?;
+            let found = ask(provider, &context, &files).await?;
             found.ok_or_else(|| Error::config_invalid("the configured provider has none"))?
         }
     };
