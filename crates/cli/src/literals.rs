@@ -92,8 +92,8 @@ fn has_foreign_syntax(password: &str) -> bool {
 pub(crate) fn warn_of_password(origin: &str, password: &str) {
     if has_foreign_syntax(password) {
         eprintln!(
-            "Warning: {origin}: the password is taken literally, including what looks like a \
-             comment, quotes, an escape, a variable or a separator"
+            "Warning: {origin}: the password is taken literally, including white space around it \
+             and what looks like a comment, quotes, an escape, a variable or a separator"
         );
     }
 }

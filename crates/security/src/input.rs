@@ -30,9 +30,11 @@ pub(crate) fn read_regular(path: &str) -> io::Result<Vec<u8>> {
     read_bytes(File::open(path)?)
 }
 
-/// The text of a file that may have comments. The caller must [`check`] each key and value.
+/// The text of a file that may have comments, with LF for each CRLF and CR. The caller must
+/// [`check`] each key and value.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    Ok(decode(&read_bytes(File::open(path)?)?))
+    let text = decode(&read_bytes(File::open(path)?)?);
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// The text of an input that is one value, such as a password.

@@ -135,7 +135,11 @@ pub(super) async fn run(command: &Command, session: &Session<'_>) -> Result<(), 
             name,
             password,
             mechanism,
-        } => login(session, name, &password.read(&["Password"])?, *mechanism).await,
+        } => {
+            let password = password.read(&["Password"])?;
+            warn_of_password(&format!("user {name:?}"), password.expose());
+            login(session, name, &password, *mechanism).await
+        }
     }
 }
 

@@ -142,3 +142,23 @@ fn a_utf_16_file_is_read_only_if_it_has_a_byte_order_mark() {
         }
     }
 }
+
+#[test]
+fn a_file_of_users_may_have_any_line_ends_and_white_space_in_a_password_is_named() {
+    let (tarn, settings) = with_users("user_alice=secret");
+    let import = |text: &str| {
+        let arguments = format!("user import f --dry-run -b {}", tarn.bootstrap());
+        run(&arguments, &[("f", text.as_bytes())], &[])
+    };
+    for end in ["\n", "\r\n", "\r"] {
+        let users = "# Users\nbob=first\n\ncarol=second\n".replace('\n', end);
+        assert_output(&import(&users), 0, &["bob", "carol"]);
+        let padded = import(&users.replace("second", "second "));
+        assert_output(&padded, 1, &["f:4:", "white space"]);
+    }
+    let users = settings.bootstrap("USERS");
+    let login = format!("user login alice --password-file f --mechanism SCRAM-SHA-256 -b {users}");
+    let output = run(&login, &[("f", b"hunter2 \n")], &[]);
+    assert_output(&output, 1, &["taken literally, including white space"]);
+    assert!(!output.stderr.contains("hunter2"), "{output:?}");
+}
