@@ -31,9 +31,14 @@ pub(super) fn read(path: &Path) -> Result<Vec<Keys>, CliError> {
             input::check(line).map_err(|error| failed(format!("line {number}: {error}")))?;
         }
         let values = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
-        values
-            .collect::<Result<_, _>>()
-            .map_err(|error| failed(format!("invalid JSON: {error}")))?
+        values.collect::<Result<_, _>>().map_err(|error| {
+            // serde_json neither names its limit nor has a code for it.
+            let text = format!("invalid JSON: {error}");
+            failed(text.replace(
+                "recursion limit exceeded",
+                "more than 127 levels of nesting",
+            ))
+        })?
     } else if yaml::is_resource(&text) {
         yaml::parse(&text).map_err(|error| properties::located(path, &error))?
     } else {
@@ -128,16 +133,16 @@ fn strimzi(spec: &Value, mirror: &Value) -> Option<Keys> {
             named_if_set(&tls["trustedCertificates"]),
         ),
     ];
-    let patterns = STRIMZI_PATTERNS.map(|(field, key)| (key, text(&mirror[field])));
-    let set = fields.into_iter().chain(patterns);
-    let mut keys: Keys = set
-        .filter_map(|(key, value)| Some((key.to_owned(), value?)))
-        .collect();
+    let if_set = |(key, value): (&str, Option<String>)| Some((key.to_owned(), value?));
+    let mut keys: Keys = fields.into_iter().filter_map(if_set).collect();
     let of_source = entries(&source["config"]).chain(entries(&authentication["config"]));
     keys.extend(of_source.map(|(key, value)| (format!("source.cluster.{key}"), value)));
     let of_checkpoints = entries(&mirror["checkpointConnector"]["config"]);
     keys.extend(of_checkpoints.filter(|(key, _)| !key.starts_with("topics")));
     keys.extend(entries(&connector["config"]));
+    // As in Strimzi, a pattern replaces the connector's own config.
+    let patterns = STRIMZI_PATTERNS.map(|(field, key)| (key, text(&mirror[field])));
+    keys.extend(patterns.into_iter().filter_map(if_set));
     Some(keys)
 }
 

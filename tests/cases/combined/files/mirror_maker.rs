@@ -178,3 +178,36 @@ fn a_strimzi_resource_converts_and_its_secrets_are_named_as_missing() {
     );
     assert_output(&convert(&STRIMZI.replace("{}", "{")), 1, &["invalid YAML"]);
 }
+
+/// Strimzi sets `topics` last, and only if the pattern is not null. MirrorMaker 2 then copies all
+/// topics by default, and none for an empty list.
+#[test]
+fn a_strimzi_resource_selects_the_topics_that_strimzi_selects() {
+    for (pattern, connector, expected) in [
+        ("", "{}", ".*"),
+        ("topicsPattern:", "{}", ".*"),
+        ("topicsPattern: ''", "{}", ""),
+        ("", "{config: {topics: own}}", "own"),
+        ("topicsPattern: orders", "{config: {topics: own}}", "orders"),
+    ] {
+        let resource = STRIMZI.replace("topicsPattern: orders", pattern);
+        let connector = format!("sourceConnector: {connector}");
+        let output = convert(&resource.replace("sourceConnector: {}", &connector));
+        assert_output(
+            &output,
+            0,
+            &[&format!("\nmirror.topics.include={expected}\n")],
+        );
+    }
+}
+
+#[test]
+fn json_may_have_127_levels() {
+    let source = connector("Source", "topics", "orders");
+    let nested = |levels: usize| {
+        let (open, close) = ("[".repeat(levels - 1), "]".repeat(levels - 1));
+        convert(&format!("{open}{source}{close}"))
+    };
+    assert_output(&nested(127), 0, &CONVERTED);
+    assert_output(&nested(128), 1, &["more than 127 levels of nesting"]);
+}
