@@ -205,8 +205,8 @@ impl View {
         let topics = active.values().filter_map(|id| image.topic_by_id(id));
         Ok(View {
             selection: round.selection().await?,
-            boundary: Boundary::new(round, &image, &config).await,
-            applications: Selected::new(&image, round.mirror, &config).await,
+            boundary: Boundary::new(round, &image, &config).await?,
+            applications: Selected::new(&image, round.mirror, &config).await?,
             mirroring: round.topics(&image, |it| it.desired == DesiredState::Mirroring),
             partitions: topics.map(|it| it.partitions.len()).sum(),
             compacted: OnceLock::new(),

@@ -1,6 +1,7 @@
 //! Serves ConsistentMirrorFailover: checks permissions, and hands the work to the mirror's loop.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tarn_metadata::{DesiredState, Image};
@@ -67,16 +68,22 @@ fn hide(response: &mut Response, action: ConsistentAction, rights: &Rights) {
 }
 
 /// The topics of the mirror that the names or patterns of a request select.
-async fn matching_members(image: &Image, request: &Request) -> BTreeSet<Str> {
+async fn matching_members(image: &Image, request: &Request) -> Result<BTreeSet<Str>, MirrorError> {
     if request.topics.is_empty() {
-        return BTreeSet::new();
+        return Ok(BTreeSet::new());
     }
     let names = BTreeSet::from_iter(&request.topics);
     let patterns = Vec::from_iter(request.topics.iter().map(Str::to_string));
-    let patterns = Patterns::prepared(patterns).await.unwrap_or_default();
+    let are_names = Patterns::are_plain(&patterns);
+    let patterns = match Patterns::prepared(patterns).await {
+        Ok(patterns) => patterns,
+        // A request may have more names than a list of patterns may.
+        Err(_) if are_names => Arc::default(),
+        Err(error) => return Err(MirrorError::InvalidRequest(error.to_string())),
+    };
     let members = image.members_of(&request.mirror_name).map(|it| it.0);
     let selected = members.filter(|it| names.contains(it) || patterns.matches(it));
-    selected.cloned().collect()
+    Ok(selected.cloned().collect())
 }
 
 impl ConsistentPoints {
@@ -103,7 +110,7 @@ impl ConsistentPoints {
             return Err(MirrorError::UnknownMirror(mirror.to_string()));
         }
         if action == ConsistentAction::Assess {
-            let topics = matching_members(&image, &request).await;
+            let topics = matching_members(&image, &request).await?;
             return Ok(Response {
                 needs_point: self.needs_point(mirror, &topics, request.is_unasked).await,
                 ..Default::default()

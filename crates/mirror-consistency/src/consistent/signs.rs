@@ -44,8 +44,10 @@ pub(super) async fn find(sync: &GroupSync, mirror: &Str, is_unasked: bool) -> Si
         return Sign::Irrelevant;
     }
     let topics = bounds::copied_topics(&image, mirror);
-    let connect = Patterns::prepared(config.connect_offsets_topics()).await;
-    let connect = connect.unwrap_or_default();
+    // With an invalid list, any topic may have the offsets of Kafka Connect.
+    let Ok(connect) = Patterns::prepared(config.connect_offsets_topics()).await else {
+        return Sign::Found;
+    };
     if (topics.iter()).any(|topic| is_connect_offsets(&image, &config, &connect, &topic.name))
         || bounds::has_local_transactions(&sync.broker, mirror)
     {

@@ -36,16 +36,20 @@ pub(super) struct Selected {
 }
 
 impl Selected {
-    pub(super) async fn new(image: &Image, mirror: &str, config: &MirrorConfig) -> Selected {
+    pub(super) async fn new(
+        image: &Image,
+        mirror: &str,
+        config: &MirrorConfig,
+    ) -> Result<Selected, String> {
         let patterns = config.two_phase_ids();
-        let names = compiled(config.connect_offsets_topics()).await;
+        let names = compiled(config.connect_offsets_topics()).await?;
         let topics = image.members_of(mirror).map(|(name, _)| name);
         let topics = topics.filter(|it| is_connect_offsets(image, config, &names, it));
-        Selected {
+        Ok(Selected {
             offsets_topics: topics.cloned().collect(),
-            two_phase: compiled(patterns.clone()).await,
+            two_phase: compiled(patterns.clone()).await?,
             patterns,
-        }
+        })
     }
 }
 

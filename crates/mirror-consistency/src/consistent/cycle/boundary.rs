@@ -44,24 +44,33 @@ enum Place<'a> {
     NotMirrored,
 }
 
-/// A list that cannot be compiled selects nothing, as in the metadata refresh.
-pub(super) async fn compiled(list: Vec<String>) -> Arc<Patterns> {
-    Patterns::prepared(list).await.unwrap_or_default()
+/// Fails only for a list that another release has stored.
+pub(super) async fn compiled(list: Vec<String>) -> Result<Arc<Patterns>, String> {
+    Patterns::prepared(list).await.map_err(|e| e.to_string())
 }
 
 impl Selector {
     async fn new(mirror: &Str, config: &MirrorConfig) -> Selector {
         let (include, exclude) = config.topic_lists();
+        let (include, exclude) = match (compiled(include).await, compiled(exclude).await) {
+            (Ok(include), Ok(exclude)) => (include, exclude),
+            // The metadata refresh discovers no topic while either list is invalid.
+            _ => Default::default(),
+        };
         Selector {
             mirror: mirror.clone(),
-            include: compiled(include).await,
-            exclude: compiled(exclude).await,
+            include,
+            exclude,
         }
     }
 }
 
 impl Boundary {
-    pub(super) async fn new(round: &Round<'_>, image: &Image, own: &MirrorConfig) -> Boundary {
+    pub(super) async fn new(
+        round: &Round<'_>,
+        image: &Image,
+        own: &MirrorConfig,
+    ) -> Result<Boundary, String> {
         let mut others = Vec::new();
         let names = image.mirrors().map(|(name, _)| name);
         for name in Vec::from_iter(names.filter(|name| *name != round.mirror)) {
@@ -70,11 +79,11 @@ impl Boundary {
                 others.push(Selector::new(name, &config).await);
             }
         }
-        Boundary {
+        Ok(Boundary {
             own: Selector::new(round.mirror, own).await,
             others,
-            ignored: compiled(own.check_settings().ignored_names).await,
-        }
+            ignored: compiled(own.check_settings().ignored_names).await?,
+        })
     }
 
     /// Whether this cluster has no other mirror of the source.
