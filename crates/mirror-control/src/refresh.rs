@@ -130,6 +130,8 @@ pub struct Refresher {
     history: History,
     life: Arc<LifeCycle>,
     mirrors: Mutex<BTreeMap<Str, Running>>,
+    /// The image that was last applied. The topics that were deleted up to it have been excluded.
+    applied: Mutex<Image>,
 }
 
 impl Refresher {
@@ -144,6 +146,7 @@ impl Refresher {
             history: life.history.clone(),
             life: life.clone(),
             mirrors: Mutex::default(),
+            applied: Mutex::default(),
         });
         let weak = Arc::downgrade(&refresher);
         life.set_refresh_hook(Arc::new(move |mirror: &Str, topic: &Str| {
@@ -158,6 +161,7 @@ impl Refresher {
 
     /// Brings the tasks in line with the mirrors of the image. Contacts nobody.
     pub fn apply(self: &Arc<Self>, image: &Image) {
+        *self.applied.lock() = image.clone();
         let mut gone = Vec::new();
         let mut mirrors = self.mirrors.lock();
         mirrors.retain(|name, running| {

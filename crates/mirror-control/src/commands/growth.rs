@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tarn_metadata::config::split_list;
 use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::config::patterns::exactly;
-use tarn_mirror_model::config::{TOPICS_EXCLUDE, definition};
+use tarn_mirror_model::config::{TOPICS_EXCLUDE, check_length, definition};
 use tarn_wire::messages::ConfigRecord;
 use tarn_wire::{Str, Uuid};
 
@@ -170,12 +170,15 @@ fn owned((key, value): (&Str, &Str)) -> (Str, Str) {
 
 /// A mirror topic was deleted here by an operator: pattern discovery must not bring it back.
 /// Nothing when it was made anew since.
-pub fn exclude_topic(image: &Image, mirror: &str, topic: &str) -> Vec<Record> {
+pub fn exclude_topic(image: &Image, mirror: &str, topic: &str) -> Result<Vec<Record>, MirrorError> {
     if image.topic(topic).is_some() || image.membership(topic).is_some() {
-        return Vec::new();
+        return Ok(Vec::new());
     }
-    let after = with_exclusions(image, mirror, [topic]);
-    Vec::from_iter(after.map(|after| config_record(mirror, TOPICS_EXCLUDE, Some(&after))))
+    let Some(list) = with_exclusions(image, mirror, [topic]) else {
+        return Ok(Vec::new());
+    };
+    check_length(TOPICS_EXCLUDE, &list)?;
+    Ok(vec![config_record(mirror, TOPICS_EXCLUDE, Some(&list))])
 }
 
 /// The mirror's exclude list with these topics, if that changes it.

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use tarn_metadata::{DesiredState, Image};
-use tarn_mirror_model::config::patterns::Patterns;
+use tarn_mirror_model::config::patterns::{Patterns, exactly};
 use tarn_mirror_model::config::{MirrorConfig, TOPICS_EXCLUDE};
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_source::seam::{Source, SourceError, SourceTopic};
-use tarn_wire::{Str, Uuid};
+use tarn_wire::{STRING_BYTES_MAX, Str, Uuid};
 
 use super::problems::Found;
 use super::{Refresher, ask};
@@ -19,6 +19,19 @@ use crate::commands::{AddTopic, AddTopics, Decision, Planner, TopicAtSource, add
 use crate::durable;
 use crate::error::MirrorError;
 use crate::replicas::may_have_data;
+
+/// Why a topic must not join by pattern while the exclude list has no room for its name.
+/// Concurrent deletions each find room for themselves, so the list can lack a deleted topic.
+fn lack_of_room(config: &MirrorConfig, topic: &str) -> Option<MirrorError> {
+    let bytes = config.get(TOPICS_EXCLUDE)?.len() + ",".len() + exactly(topic).len();
+    (bytes > STRING_BYTES_MAX).then(|| {
+        MirrorError::InvalidConfig(format!(
+            "Topic '{topic}' may have been deleted here on purpose, but {TOPICS_EXCLUDE} cannot \
+             grow beyond {STRING_BYTES_MAX} bytes to record that. Replace names in that list with \
+             patterns, and add the topic to it unless you want it copied"
+        ))
+    })
+}
 
 impl Refresher {
     /// Patterns: source topics that match join, members that a written exclusion matches are failed
@@ -29,6 +42,7 @@ impl Refresher {
         source: &Arc<dyn Source>,
         config: &MirrorConfig,
         image: &Image,
+        applied: &Image,
         found: &mut Found,
     ) -> Result<(), SourceError> {
         let (include, exclude) = config
@@ -43,6 +57,12 @@ impl Refresher {
         let all = source.all_topics().await?;
         let mut fresh = ask::select(all, &include, &exclude).await;
         fresh.retain(|t| image.membership(&t.name).is_none());
+        // A topic that has just been deleted here may be about to be excluded.
+        let is_just_deleted = |topic: &SourceTopic| applied.membership(&topic.name).is_some();
+        if fresh.iter().any(is_just_deleted) {
+            fresh.retain(|topic| !is_just_deleted(topic));
+            self.refresh_soon(mirror);
+        }
         if fresh.is_empty() {
             return Ok(());
         }
@@ -81,13 +101,14 @@ impl Refresher {
         let (at_source, loops) = ask::joining(&self.broker, source, config, fresh).await?;
         let topic = |(name, at_source): (Str, TopicAtSource)| {
             let looped = loops.get(&name).cloned().map(MirrorError::Loop);
+            let refused = looped.or_else(|| lack_of_room(config, &name));
             let has_local_data = may_have_data(&self.broker, image, &name);
             AddTopic {
                 name,
                 source: Some(at_source),
                 fresh_id: Uuid::random(),
                 has_local_data,
-                refused: looped,
+                refused,
                 ..Default::default()
             }
         };

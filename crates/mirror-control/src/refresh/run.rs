@@ -193,6 +193,8 @@ impl Refresher {
             return Ok(());
         }
         let cluster = ask::within(STEP_MS_MAX, source.cluster()).await?;
+        // In this order, so that the image has the exclusions of all that was applied.
+        let applied = self.applied.lock().clone();
         let image = self.broker.image();
         let config = MirrorConfig::of(&image, mirror, &self.broker.settings);
         let _compiled = config.prepare_patterns().await;
@@ -221,7 +223,7 @@ impl Refresher {
             }
         }
         if is_coordinator {
-            let discovered = self.discover(mirror, source, &config, &image, &mut found);
+            let discovered = self.discover(mirror, source, &config, &image, &applied, &mut found);
             let discovered = ask::within(STEP_MS_MAX, discovered).await;
             if step(&mut found, "discovery", discovered) {
                 found.complete(Cause::Unjoined);

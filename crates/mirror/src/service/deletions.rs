@@ -59,11 +59,7 @@ impl MirrorService {
         for (mirror, members) in deleted {
             for member in self.refresher.without_lost(mirror, members).await {
                 let decide = move |image: &Image| {
-                    Ok(commands::exclude_topic(
-                        image,
-                        &member.mirror,
-                        &member.topic,
-                    ))
+                    commands::exclude_topic(image, &member.mirror, &member.topic)
                 };
                 let decided = self.broker.decide_records(durable::EXCLUDE_DELETED, decide);
                 if let Err(error) = decided.await {
