@@ -18,7 +18,10 @@ pub(crate) fn encode(kind: [u8; 4], value: &impl Serialize) -> Result<Bytes, Arc
     let failed = |reason: String| ArchiveError::Request(format!("cannot encode: {reason}").into());
     let plain = postcard::to_vec(value).map_err(|e| failed(e.to_string()))?;
     if plain.len() as u64 > DECODED_BYTES_MAX {
-        return Err(failed(format!("{} bytes are too many", plain.len())));
+        return Err(failed(format!(
+            "it has {} bytes before compression, but may have at most {DECODED_BYTES_MAX}",
+            plain.len()
+        )));
     }
     let body = zstd::bulk::compress(&plain, ZSTD_LEVEL).map_err(|e| failed(e.to_string()))?;
     let parts = [&kind[..], &[VERSION], &crc32c(&body).to_be_bytes(), &body];

@@ -222,6 +222,8 @@ impl Point {
 
 #[cfg(test)]
 mod tests {
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
     use super::*;
 
     #[test]
@@ -253,5 +255,19 @@ mod tests {
             assert_eq!(Point::decode("p", &bytes).unwrap(), *point);
             assert_eq!(codec::decode::<Point>(KIND, "p", &bytes).unwrap(), plain);
         }
+    }
+
+    #[test]
+    fn a_point_beyond_the_limit_is_rejected_with_the_limit() {
+        // The text is noise, and repeats only at a distance that zstd does not look back.
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let noise = (0..1_u32 << 18).flat_map(|it| hasher.hash_one(it).to_le_bytes());
+        let text = String::from_iter(noise.map(|byte| char::from(byte & 0x7f)));
+        let point = Point {
+            omitted_topics: vec![text; 20],
+            ..Point::default()
+        };
+        let error = point.encode().map(drop).unwrap_err().to_string();
+        assert!(error.contains("at most 33554432 bytes"), "{error}");
     }
 }

@@ -3,6 +3,7 @@
 mod brokers;
 mod drills;
 mod error_kinds;
+mod limits;
 mod options;
 mod permissions;
 mod promote;

@@ -370,6 +370,20 @@ async fn a_snapshot_that_cannot_be_written_costs_nothing_but_itself() {
 }
 
 #[tokio::test]
+async fn a_decision_with_too_many_records_is_rejected_with_the_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let controller = bare(dir.path()).await;
+    let decided = controller.submit("huge", |_, _| {
+        let records = vec![Record::from(ConfigRecord::default()); 1_000_001];
+        Ok::<_, ControllerError>((records, ()))
+    });
+    let error = decided.await.unwrap_err();
+    assert_eq!(error.code(), ErrorCode::POLICY_VIOLATION);
+    assert!(error.to_string().contains("at most 1000000"), "{error}");
+    assert!(set(&controller, "a", "1").await.is_ok());
+}
+
+#[tokio::test]
 async fn a_panicking_decision_halts_instead_of_hanging_everyone() {
     let dir = tempfile::tempdir().unwrap();
     let controller = bare(dir.path()).await;

@@ -34,6 +34,18 @@ pub(super) fn encode(cluster_id: &str, follower: &Follower) -> Bytes {
     encode_record(&(cluster_id, follower, applications, &applications.ids.owners))
 }
 
+/// As [`encode`], but the tracker forgets the transactional ids if the checkpoint is too large.
+/// `None` if that is not enough.
+pub(super) fn encode_within_limit(cluster_id: &str, follower: &mut Follower) -> Option<Bytes> {
+    let mut encoded = encode(cluster_id, follower);
+    if encoded.len() > CHECKPOINT_BYTES_MAX {
+        // The point matters more than the commits that can be repeated.
+        follower.tracker.forget_ids();
+        encoded = encode(cluster_id, follower);
+    }
+    (encoded.len() <= CHECKPOINT_BYTES_MAX).then_some(encoded)
+}
+
 /// `None` if it is empty, of another source or of an unknown version. Earlier releases wrote only
 /// the first part, or the first two.
 pub(super) fn decode(cluster_id: &str, checkpoint: &[u8]) -> Option<Follower> {

@@ -63,6 +63,17 @@ impl Default for Restores {
     }
 }
 
+/// Fails, with an error that the tool retries, if no further restore may begin.
+fn check_room<'a>(restores: impl Iterator<Item = &'a Restore>) -> Result<(), MirrorError> {
+    let is_busy = |it: &&Restore| it.logs.values().any(|it| !it.lock().is_built);
+    if restores.filter(is_busy).count() >= RESTORES_MAX {
+        return Err(unavailable(format!(
+            "the broker is already running {RESTORES_MAX} restores"
+        )));
+    }
+    Ok(())
+}
+
 /// One log to build.
 #[derive(Clone)]
 struct Job {
@@ -104,12 +115,7 @@ impl Archive {
     ) -> Result<Response, MirrorError> {
         let (image, mut all) = (self.broker.image(), self.restores.all.lock());
         if !all.contains_key(&request.restore_id) {
-            let is_busy = |it: &&Restore| it.logs.values().any(|it| !it.lock().is_built);
-            if all.values().filter(is_busy).count() >= RESTORES_MAX {
-                return Err(unavailable(format!(
-                    "the broker is already running {RESTORES_MAX} restores"
-                )));
-            }
+            check_room(all.values())?;
             let (own, id) = (self.clone(), request.restore_id);
             self.broker
                 .tasks
@@ -345,5 +351,27 @@ impl Archive {
             }
             _ => Ok(end_offset),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_beyond_the_limit_may_begin_when_another_has_built_its_logs() {
+        let restore = |log: &Progress| Restore {
+            asked: Instant::now(),
+            topic_ids: BTreeSet::new(),
+            tiered: BTreeSet::new(),
+            logs: BTreeMap::from([((Str::from("t"), 0), log.clone())]),
+            cancel: CancellationToken::new(),
+        };
+        let logs = Vec::from_iter((0..RESTORES_MAX).map(|_| Progress::default()));
+        let restores = Vec::from_iter(logs.iter().map(restore));
+        let error = check_room(restores.iter()).unwrap_err().to_string();
+        assert!(error.contains("already running 8 restores"), "{error}");
+        logs[0].lock().is_built = true;
+        assert_eq!(check_room(restores.iter()), Ok(()));
     }
 }

@@ -38,13 +38,8 @@ pub(super) async fn all(
 ) -> Result<SourceGroupConfigs, SourceError> {
     let cluster = client.confirmed_cluster()?;
     let mut found = SourceGroupConfigs::default();
-    let mut ids = query.expected;
     let listed = client.note_answer(list(cluster, &mut found).await)?;
-    ids.extend(listed.into_iter().filter(|id| (query.selects)(id)));
-    if ids.len() > GROUPS_MAX {
-        let text = format!("more than {GROUPS_MAX} groups match; narrow mirror.groups.include");
-        return Err(SourceError::Other(text));
-    }
+    let ids = select(query, listed)?;
     let all_configs = ConfigQuery::all(ResourceType::GROUP);
     for ids in Vec::from_iter(ids).chunks(GROUPS_PER_REQUEST_MAX) {
         let results = describe_configs(&Repeating(cluster), &all_configs, ids).await;
@@ -53,6 +48,17 @@ pub(super) async fn all(
         }
     }
     Ok(found)
+}
+
+/// The groups whose configs are read.
+fn select(query: GroupConfigQuery, listed: BTreeSet<Str>) -> Result<BTreeSet<Str>, SourceError> {
+    let mut ids = query.expected;
+    ids.extend(listed.into_iter().filter(|id| (query.selects)(id)));
+    if ids.len() > GROUPS_MAX {
+        let text = format!("more than {GROUPS_MAX} groups match; narrow mirror.groups.include");
+        return Err(SourceError::Other(text));
+    }
+    Ok(ids)
 }
 
 /// The groups that may have configs. Without ListConfigResources, or without DESCRIBE_CONFIGS on
@@ -117,4 +123,24 @@ fn configs_of(result: ResourceResult<Vec<DescribedConfig>>) -> Result<Configs, S
         configs.insert(entry.name.detach(), value.detach());
     }
     Ok(configs)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn only_the_selected_groups_count_towards_the_limit() {
+        let listed = BTreeSet::from_iter((0..=GROUPS_MAX).map(|it| Str::from(it.to_string())));
+        let all_but = |excluded: &'static str| GroupConfigQuery {
+            selects: Arc::new(move |id: &str| id != excluded),
+            expected: BTreeSet::new(),
+        };
+        let selected = select(all_but("0"), listed.clone()).unwrap();
+        assert_eq!(selected.len(), GROUPS_MAX);
+        let error = select(all_but(""), listed).unwrap_err().to_string();
+        assert!(error.contains("more than 20000 groups"), "{error}");
+    }
 }

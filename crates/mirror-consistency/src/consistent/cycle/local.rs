@@ -311,19 +311,7 @@ impl Cycle<'_> {
         if self.stored.is_current() && !is_due {
             return Ok(());
         }
-        let mut encoded = self.encode_checkpoint();
-        self.pace.encoded_bytes = encoded.len();
-        if encoded.len() > CHECKPOINT_BYTES_MAX
-            && let Some(tracker) = self.tracker_mut()
-        {
-            // The point matters more than the commits that can be repeated.
-            tracker.forget_ids();
-            encoded = self.encode_checkpoint();
-        }
-        if encoded.len() > CHECKPOINT_BYTES_MAX {
-            self.give_up_for_size();
-            encoded.clear();
-        }
+        let encoded = self.encode_checkpoint();
         if encoded != *self.stored.bytes() {
             let key = (self.round.mirror, self.term_offset);
             let stored = self.checkpoints.exchange(key, Some(encoded.clone()));
@@ -336,11 +324,18 @@ impl Cycle<'_> {
         Ok(())
     }
 
-    fn encode_checkpoint(&self) -> Bytes {
+    /// Empty if there is nothing to store, or if tracking has stopped because there is too much.
+    fn encode_checkpoint(&mut self) -> Bytes {
         let source = self.source_cluster_id();
-        let follower = self.follower.as_ref().filter(|it| it.tracker.is_started());
-        let encoded = follower.map(|it| checkpoint::encode(&source, it));
-        encoded.unwrap_or_default()
+        let encoded = match self.follower.as_mut().filter(|it| it.tracker.is_started()) {
+            Some(follower) => checkpoint::encode_within_limit(&source, follower),
+            None => Some(Bytes::new()),
+        };
+        self.pace.encoded_bytes = encoded.as_ref().map_or(CHECKPOINT_BYTES_MAX, Bytes::len);
+        encoded.unwrap_or_else(|| {
+            self.give_up_for_size();
+            Bytes::new()
+        })
     }
 
     fn wait_max(&self) -> Duration {

@@ -3,6 +3,8 @@
 use tarn_wire::messages::read_mirror_bounds_response::OldestOpenTransaction;
 
 use super::*;
+use crate::consistent::checkpoint::{self, CHECKPOINT_BYTES_MAX};
+use crate::consistent::follower::Follower;
 use crate::consistent::tracker::ids::{IdRecord, Status};
 
 const PRODUCER: Producer = Producer { id: 7, epoch: 0 };
@@ -288,6 +290,22 @@ fn the_tracker_reports_that_it_remembers_too_much() {
     assert!(tracker.tidy());
     tracker.log_id("another", 0);
     assert!(!tracker.tidy());
+}
+
+#[test]
+fn a_checkpoint_beyond_the_limit_loses_the_ids_first() {
+    let mut follower = Follower::new(true);
+    follower.tracker.applications.ids.writing.insert(7, 0);
+    // The cluster id is the padding. Its length takes three more bytes than an empty one's.
+    let room = CHECKPOINT_BYTES_MAX - checkpoint::encode("", &follower).len() - 3;
+    let mut encode = |padding: usize| {
+        let encoded = checkpoint::encode_within_limit(&"a".repeat(padding), &mut follower);
+        let has_ids = !follower.tracker.applications.ids.writing.is_empty();
+        (encoded.is_some(), has_ids)
+    };
+    assert_eq!(encode(room), (true, true));
+    assert_eq!(encode(room + 1), (true, false));
+    assert_eq!(encode(CHECKPOINT_BYTES_MAX), (false, false));
 }
 
 #[test]
