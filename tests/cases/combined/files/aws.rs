@@ -3,7 +3,7 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::thread;
+use std::{fs, thread};
 
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{
@@ -12,9 +12,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Encodable;
 use serde_json::{Value, json};
 use tarn_tests::link::{framed, read_frame};
-use tarn_tests::process::Output;
+use tarn_tests::process::{Output, Scratch};
 
-use super::{assert_output, run};
+use super::{assert_output, create_huge, numbered, run};
 
 const ROLE: &str = "arn:aws:iam::123456789012:role/mirror";
 const SECRET: &str = "secret-key-4c1e";
@@ -171,4 +171,32 @@ fn each_source_of_credentials_signs_and_a_failing_one_is_not_replaced_by_another
         assert_output(&output, 1, &[expected]);
         assert!(!output.stderr.contains(SECRET), "{output:?}");
     }
+}
+
+#[test]
+fn a_huge_file_is_an_error_and_many_profiles_take_little_time() {
+    let scratch = Scratch::new("aws");
+    let file = scratch.path().join("f");
+    // The container has credentials, but they are those of another identity.
+    let authenticate_with = |variable: &str| {
+        let container = "AWS_CONTAINER_CREDENTIALS_FULL_URI=MOCK/container";
+        authenticate("", &format!("{container} {variable}={}", file.display()))
+    };
+    create_huge(&file);
+    for variable in [
+        "AWS_SHARED_CREDENTIALS_FILE",
+        "AWS_CONFIG_FILE",
+        &format!("AWS_ROLE_ARN={ROLE} AWS_WEB_IDENTITY_TOKEN_FILE"),
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+    ] {
+        let expected = format!(
+            "no AWS credentials: cannot read {}: it is larger than 4 MiB",
+            file.display()
+        );
+        assert_output(&authenticate_with(variable), 1, &[&expected]);
+    }
+    let last = format!("[default]\naws_access_key_id=LAST\naws_secret_access_key={SECRET}");
+    fs::write(&file, numbered("[p#]\nk=v\n", 100_000) + &last).unwrap();
+    let output = authenticate_with("AWS_SHARED_CREDENTIALS_FILE");
+    assert_output(&output, 1, &["none LAST/"]);
 }

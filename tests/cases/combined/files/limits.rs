@@ -1,18 +1,18 @@
 //! Oversized and pathological files of each format, under a cap on memory and CPU time.
 
-use std::fs::{self, File};
+use std::fs;
 use std::process::Command;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use tarn_tests::oauth::IdentityProvider;
+use tarn_tests::ports::{free_port, placements};
 use tarn_tests::process::{self, Scratch};
-use tarn_tests::tarn::program;
+use tarn_tests::tarn::{run_under, write_config};
+use tarn_tests::wait;
 
 use super::tokens::trusting;
+use super::{CAPS, capped, create_huge, numbered};
 use crate::fixture::SOON;
-
-/// 1 GiB of memory and 20 s of CPU. Quadratic time would take minutes for these files.
-const CAPS: &str = "ulimit -d 1048576 && ulimit -t 20";
 
 // Each command reads the file `f`.
 const SERVER: &str = "server --config f";
@@ -44,11 +44,6 @@ const NAMING: [(&str, &str); 4] = [
     ),
     ("mirrors", "mirrors: {m: {config-file: f}}"),
 ];
-
-/// `line` for each number below `count`, which replaces `#`.
-fn numbered(line: &str, count: usize) -> String {
-    String::from_iter((0..count).map(|n| line.replace('#', &n.to_string())))
-}
 
 /// Commands with a file below the size limit, and a part of the error.
 fn pathological_lines() -> Vec<(&'static str, String, &'static str)> {
@@ -125,8 +120,66 @@ fn pathological_trees() -> Vec<(&'static str, String, &'static str)> {
         (CONVERT, aliases("x"), "500000 keys and values"),
         (CONVERT, aliases(&"x".repeat(1 << 20)), "16 MiB of text"),
         (CONVERT, strimzi, "larger than 8 MiB"),
-        (CONVERT, "[".repeat(1 << 20), "recursion limit"),
+        (CONVERT, "[".repeat(1 << 20), "127 levels of nesting"),
     ]
+}
+
+/// Files below the size limit that references name, and a part of the error.
+fn pathological_references() -> [(String, &'static str); 2] {
+    [
+        (numbered("key.#=v\n", 200_000) + "k=x", "security.protocol"),
+        (format!("k={}", "v".repeat(1 << 20)), "at most 16 MiB"),
+    ]
+}
+
+/// An element in DER, whose length has as few bytes as possible.
+fn der(tag: u8, content: &[u8]) -> Vec<u8> {
+    let length = (content.len() as u32).to_be_bytes();
+    let length = match content.len() {
+        ..0x80 => vec![length[3]],
+        _ => {
+            let digits = &length[(content.len() as u32).leading_zeros() as usize / 8..];
+            [&[0x80 + digits.len() as u8], digits].concat()
+        }
+    };
+    [&[tag], &length[..], content].concat()
+}
+
+/// Stores whose counts, lengths and iterations are as large as their fields allow.
+fn pathological_stores() -> Vec<(Vec<u8>, &'static str)> {
+    let jks = |entries: &[u8]| {
+        let head = b"\xfe\xed\xfe\xed\0\0\0\x02\xff\xff\xff\xff";
+        [&head[..], entries, &[0; 20]].concat()
+    };
+    // The kind, an empty alias, the time and an empty type of certificate.
+    let entry = [&[0, 0, 0, 2][..], &[0; 12]].concat();
+    let empty_certificate = [&entry[..], &[0; 4]].concat();
+    let sequence = |parts: &[Vec<u8>]| der(0x30, &parts.concat());
+    let data = der(6, b"\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01");
+    let sha_256 = der(6, b"\x60\x86\x48\x01\x65\x03\x04\x02\x01");
+    let digest = sequence(&[sequence(&[sha_256, der(5, &[])]), der(4, &[0; 32])]);
+    let iterations = der(2, &i32::MAX.to_be_bytes());
+    let slow_pkcs12 = sequence(&[
+        der(2, &[3]),
+        sequence(&[data, der(0xa0, &der(4, &sequence(&[])))]),
+        sequence(&[digest, der(4, &[0; 64]), iterations]),
+    ]);
+    vec![
+        (jks(&empty_certificate.repeat(200_000)), "corrupt JKS"),
+        (jks(&[&entry[..], &[0xff; 4]].concat()), "corrupt JKS"),
+        (b"\x30\x80".repeat(1 << 20), "as PKCS12"),
+        (b"\x30\x84\x7f\xff\xff\xff".to_vec(), "as PKCS12"),
+        (slow_pkcs12, "as PKCS12"),
+    ]
+}
+
+#[track_caller]
+fn assert_fails(command: Command, expected: &str) {
+    let line = format!("{command:?}");
+    let output = process::run(command, 10 * SOON).unwrap();
+    let is_rejected = matches!(output.code, 1 | 2) && output.stderr.contains(expected);
+    let (code, stderr) = (output.code, output.stderr);
+    assert!(is_rejected, "{line}, {expected}: {code}, {stderr:.1000}");
 }
 
 #[test]
@@ -135,25 +188,18 @@ fn every_format_rejects_a_huge_or_pathological_file_with_little_memory_and_time(
     let (_tarn, settings) = trusting(&provider.jwks_url(), "");
     let scratch = Scratch::new("limits");
     let (dir, file) = (scratch.path(), scratch.path().join("f"));
-    for (name, text) in NAMING {
+    let write = |name: &str, text: &str| {
         fs::write(dir.join(name), text.replace("DIR", dir.to_str().unwrap())).unwrap();
+    };
+    for (name, text) in NAMING {
+        write(name, text);
     }
     let assert_rejected = |arguments: &str, expected: &str| {
-        let mut command = Command::new("/bin/sh");
-        command.args(["-c", &format!("{CAPS} && exec \"$0\" {arguments}")]);
-        command.arg(program().canonicalize().unwrap());
-        command.current_dir(dir).env_clear();
+        let mut command = capped(dir, arguments);
         command.env("TARN_BOOTSTRAP_SERVER", settings.bootstrap("USERS"));
-        let output = process::run(command, 10 * SOON).unwrap();
-        let is_rejected = matches!(output.code, 1 | 2) && output.stderr.contains(expected);
-        let (code, stderr) = (output.code, output.stderr);
-        assert!(
-            is_rejected,
-            "{arguments}, {expected}: {code}, {stderr:.1000}"
-        );
+        assert_fails(command, expected);
     };
-    // The file is sparse.
-    File::create(&file).unwrap().set_len(2 << 30).unwrap();
+    create_huge(&file);
     for arguments in [
         SERVER, CLIENT, STORE, REFERENCE, TOKEN, APPLY, INCLUDED, CONVERT, USERS, PASSWORD, STDIN,
     ] {
@@ -163,4 +209,67 @@ fn every_format_rejects_a_huge_or_pathological_file_with_little_memory_and_time(
         fs::write(&file, text).unwrap();
         assert_rejected(arguments, expected);
     }
+    for (bytes, expected) in pathological_stores() {
+        fs::write(&file, bytes).unwrap();
+        assert_rejected(STORE, expected);
+    }
+    let references = numbered("key.#=${file:DIR/f:k}\n", 10_000);
+    write(
+        "reference",
+        &(references + "security.protocol=${file:DIR/f:k}"),
+    );
+    for (text, expected) in pathological_references() {
+        fs::write(&file, text).unwrap();
+        assert_rejected(REFERENCE, expected);
+    }
+}
+
+#[test]
+fn a_broker_rejects_a_huge_or_pathological_ca_file_or_secret() {
+    let scratch = Scratch::new("limits");
+    let (dir, file) = (scratch.path(), scratch.path().join("f"));
+    let endpoint = format!("https://127.0.0.1:{}", free_port());
+    let archive = [
+        ("archive.url", "s3://bucket"),
+        ("archive.s3.endpoint", &endpoint),
+        ("archive.s3.access.key.id", "id"),
+        ("archive.s3.secret.access.key", "key"),
+        ("archive.s3.ca.file", file.to_str().unwrap()),
+    ];
+    write_config(dir, &placements(1)[0], &archive);
+    let server = || capped(dir, "server --from-env --config server.properties");
+    let with_secret = || {
+        let mut command = server();
+        command.env("KAFKA_SSL_KEY_CREDENTIALS", &file);
+        command
+    };
+    create_huge(&file);
+    assert_fails(server(), "archive.s3.ca.file: it is larger than 4 MiB");
+    assert_fails(with_secret(), "secrets: it is larger than 4 MiB");
+    fs::write(&file, "-----BEGIN CERTIFICATE-----\n".repeat(100_000)).unwrap();
+    assert_fails(server(), "has no certificate");
+    fs::write(&file, "a\0".repeat(1 << 20)).unwrap();
+    assert_fails(with_secret(), "save the file as UTF-8");
+}
+
+#[test]
+fn a_broker_reports_a_huge_or_pathological_key_set_and_keeps_running() {
+    let scratch = Scratch::new("limits");
+    let file = scratch.path().join("f");
+    let (mut tarn, _) = trusting(&format!("file://{}", file.display()), "");
+    let script = format!("{CAPS} && exec \"$0\" \"$@\"");
+    run_under(tarn.dir(), &["/bin/sh".into(), "-c".into(), script]);
+    let mut assert_reported = |write: &dyn Fn(), expected: &str| {
+        tarn.kill();
+        write();
+        tarn.restart();
+        wait::until(SOON, expected, || {
+            let log = tarn.process().output();
+            log.contains(expected).then_some(()).ok_or(log)
+        });
+        tarn.check_healthy();
+    };
+    assert_reported(&|| create_huge(&file), "larger than 4 MiB");
+    let nest = || fs::write(&file, "[".repeat(1 << 20)).unwrap();
+    assert_reported(&nest, "did not return a JSON Web Key Set");
 }
