@@ -94,3 +94,36 @@ fn the_kind_of_an_error_follows_from_its_cause() {
     }
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
+
+#[test]
+fn a_wrong_password_for_the_source_is_a_rejection() {
+    let (source, tarn) = (Secured::start(&[]), Secured::start(&[]).tarn);
+    let address = format!("127.0.0.1:{}", source.users_port);
+    let wrong = with_settings(String::new(), &credentials("bob").pairs());
+    fs::write(
+        tarn.dir().join("wrong"),
+        wrong.replace(PASSWORD, "mistyped"),
+    )
+    .unwrap();
+    let yaml = format!("mirrors:\n  new:\n    source: {address}\n    config-file: wrong\n");
+    fs::write(tarn.dir().join("mirrors.yaml"), yaml).unwrap();
+    let login = format!("--source {address} --config-file wrong");
+    let created = shell(
+        &tarn,
+        &format!("$TARN mirror create m {login} --allow-unreachable"),
+    );
+    assert_eq!(created.code, 0, "{created:?}");
+    for (line, kind) in [
+        (format!("create new {login}"), "rejected"),
+        (format!("setup new {login}"), "rejected"),
+        ("apply mirrors.yaml".to_owned(), "rejected"),
+        ("add m t".to_owned(), "rejected"),
+        // The check itself has worked, and reports the login as one of its items.
+        ("check m".to_owned(), "notReady"),
+    ] {
+        let output = shell(&tarn, &format!("$TARN mirror {line} --json"));
+        let report: Value = serde_json::from_str(&output.stdout).expect(&output.stderr);
+        assert_eq!(report["error"]["kind"], kind, "{line}: {report}");
+        assert!(output.stdout.contains("authentication"), "{line}: {report}");
+    }
+}
