@@ -130,7 +130,8 @@ pub struct Refresher {
     history: History,
     life: Arc<LifeCycle>,
     mirrors: Mutex<BTreeMap<Str, Running>>,
-    /// The image that was last applied. The topics that were deleted up to it have been excluded.
+    /// The image that was last applied. Read it before the current image, which then has the
+    /// exclusions of all topics that were deleted up to this one.
     applied: Mutex<Image>,
 }
 

@@ -193,7 +193,6 @@ impl Refresher {
             return Ok(());
         }
         let cluster = ask::within(STEP_MS_MAX, source.cluster()).await?;
-        // In this order, so that the image has the exclusions of all that was applied.
         let applied = self.applied.lock().clone();
         let image = self.broker.image();
         let config = MirrorConfig::of(&image, mirror, &self.broker.settings);
