@@ -193,8 +193,7 @@ impl Refresher {
             return Ok(());
         }
         let cluster = ask::within(STEP_MS_MAX, source.cluster()).await?;
-        let applied = self.applied.lock().clone();
-        let image = self.broker.image();
+        let (applied, image) = (self.applied.lock().clone(), self.broker.image());
         let config = MirrorConfig::of(&image, mirror, &self.broker.settings);
         let _compiled = config.prepare_patterns().await;
         self.check_cluster(mirror, (&image, &config), cluster.cluster_id.as_deref())
