@@ -244,13 +244,15 @@ fn topics_are_literal_names_and_only_the_confirmed_ones_fail_over() {
     assert_eq!(states(tarn), json!([stopped, mirroring, stopped]));
     fails(tarn, &format!("resume m {dot}"), (1, "rejected"));
 
-    // Only a script gets the failback of topics that nobody has used.
-    await_status(tarn, "tarn mirror failback m");
-    wait::until(SOON, "the advice for a terminal", || {
-        let screen = shell(tarn, "script -qec \"tarn mirror status m\" /dev/null").stdout;
-        let is_brief = screen.contains("Mirror the topics again: tarn mirror add m");
-        is_brief.then_some(()).ok_or(screen)
-    });
+    // A terminal and a pipe get the same advice.
+    let piped = await_status(tarn, "Mirror the topics again: tarn mirror add m");
+    let screen = shell(tarn, "script -qec \"tarn mirror status m\" /dev/null").stdout;
+    let (verdict, _) = piped.split_once("\n\n").unwrap();
+    for line in verdict.lines().skip_while(|it| !it.starts_with("Neither")) {
+        assert_has(&screen, line);
+    }
+    assert_has(verdict, "Neither cluster has accepted a record");
+    assert_has(verdict, "tarn mirror failback m");
 }
 
 #[test]
@@ -328,7 +330,7 @@ fn a_mirror_is_verified_drilled_and_promoted() {
     let promote = "promote m --all --quiet-period 500ms";
     assert_has(
         &text(tarn, &format!("{promote} --dry-run")),
-        "the lag (now 0 offsets)",
+        "the lag (now 0 records)",
     );
     fails(tarn, promote, (1, "notConfirmed"));
     let declined = on_terminal(tarn, promote, "echo n");
@@ -375,7 +377,7 @@ fn a_failover_needs_no_source_and_the_failback_saves_what_it_truncates() {
     old.kill();
     assert_has(
         &text(new, "failover m t --dry-run"),
-        "loses at least 3 offsets",
+        "loses at least 3 records",
     );
     let first = json(new, "failover m t --yes");
     assert_eq!(

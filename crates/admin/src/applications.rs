@@ -9,8 +9,6 @@ use crate::consistent::{ApplicationEffects, Consistency, some_of};
 use crate::format::utc_ms;
 use crate::loss::Loss;
 
-pub(crate) const GAP_POSITION: &str = "after LOCAL-END";
-
 /// Whether a report precedes its failover, so that the options can still be changed.
 #[derive(Clone, Copy)]
 pub(crate) enum Stage {
@@ -144,7 +142,8 @@ pub(crate) fn explain(
     }
     if gap > 0 {
         let skipped = count(gap, "offset");
-        let note = format!("Each partition skips {skipped} {GAP_POSITION}. They are not lost.");
+        let note =
+            format!("Each partition skips {skipped} after the end of the copy. They are not lost.");
         loss.notes.insert(note);
     }
     let finding = |text| Finding::warning(FindingKind::Application, text);

@@ -3,15 +3,13 @@
 //! Each such command fills this one type, so all front ends and the JSON state the same effects.
 //! Every number of records or keys is an upper bound.
 
-mod brief;
 mod fence;
+mod rows;
 mod text;
-
-use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-pub use self::brief::{ShortForm, amount, grouped};
+pub use self::text::{amount, grouped};
 
 /// What a command will do to a cluster.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -52,10 +50,7 @@ pub struct ClusterPlan {
     pub command: Option<String>,
     /// Whether the text is a single line, because it accompanies a larger report.
     #[serde(skip)]
-    pub is_brief: bool,
-    /// What [`ClusterPlan::brief_text`] has instead of a sentence.
-    #[serde(skip)]
-    pub short_forms: BTreeMap<String, ShortForm>,
+    pub is_one_line: bool,
 }
 
 /// What is appended to a topic.

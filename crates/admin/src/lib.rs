@@ -37,6 +37,7 @@ mod health;
 mod history;
 mod lag;
 mod late_fence;
+pub mod layout;
 mod loss;
 mod mirrors;
 mod omissions;
@@ -78,7 +79,7 @@ pub use describe::{
 pub use drill::{DEFAULT_DRILL_PREFIX, Drill, DrillTopic};
 pub use error::{AdminError, ErrorKind};
 pub use events::{Cancellation, Event, Events, Progress, ProgressUpdate};
-pub use findings::{brief_finding_lines, finding_lines};
+pub use findings::finding_lines;
 pub use format::{point_time, span, utc, utc_ms};
 pub use groups::{GroupOffset, GroupOffsets, MirrorGroups};
 pub use health::Health;

@@ -1,6 +1,6 @@
 //! What a failover would lose, or has lost. Every broker is asked for the partitions that it leads.
 
-mod brief;
+mod by_topic;
 mod harms;
 mod report;
 mod unfinished;
@@ -14,11 +14,11 @@ use tarn_wire::messages::DescribeMirrorLossRequest;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-pub(crate) use self::brief::no_response;
+pub(crate) use self::by_topic::no_response;
 pub use self::report::{Loss, LossState, PartitionLoss};
 use crate::action::TopicChange;
 use crate::client::{Admin, call_own_on};
-use crate::findings::{self, finding_lines};
+use crate::findings::{self, separate_lines};
 use crate::topics::Topics;
 
 /// How long a preview lets the brokers wait for the source.
@@ -114,7 +114,7 @@ impl Admin {
     pub(crate) async fn warn_of_unknown_retention(&self, mirror: &str, topics: &Topics) {
         let found = self.quick_findings(mirror, 0).await.findings;
         let found = findings::selected(found, topics);
-        for line in finding_lines(found.iter().filter(|it| it.kind == FindingKind::Retention)) {
+        for line in separate_lines(found.iter().filter(|it| it.kind == FindingKind::Retention)) {
             self.events.warn(line);
         }
     }

@@ -24,7 +24,7 @@ use crate::topics::Topics;
 use crate::truncated::TruncationPreview;
 use crate::verdict::MirrorVerdict;
 
-mod brief;
+mod failover_text;
 mod point;
 mod preview;
 mod recreated;

@@ -45,6 +45,7 @@ use crate::error_codes::accepted;
 use crate::events::{Cancellation, Event, Progress};
 use crate::format::span;
 use crate::lag::Lag;
+use crate::layout::Layout;
 use crate::loss::Loss;
 use crate::phases::{LateRange, Phase, still_fenced};
 use crate::retry::retry_for;
@@ -108,8 +109,10 @@ pub struct PromotePlan {
     pub lag: Option<i64>,
     /// The items of the readiness check that speak against the promotion.
     pub failing: Vec<CheckItem>,
-    /// `Some` makes the warnings brief. It has those that a preview has shown, which the run omits.
-    pub brief_warnings: Option<Vec<String>>,
+    /// Whether similar warnings share a line.
+    pub layout: Layout,
+    /// The warnings that a preview has shown, which the run omits.
+    pub shown_warnings: Vec<String>,
     gate: Gate,
     /// A topic that is paused, for which the brokers will reject the promotion.
     paused: Option<String>,
@@ -152,7 +155,7 @@ impl PromotePlan {
 fn without_source(verdict: Option<&MirrorVerdict>) -> Option<String> {
     let verdict = verdict.filter(|verdict| verdict.situation.lacks_source())?;
     let state = &verdict.state;
-    let advice = verdict.advice_line();
+    let advice = verdict.advice_lines().join(" ");
     Some(format!("A promote needs the source. {state} {advice}"))
 }
 
@@ -209,7 +212,8 @@ impl Admin {
                 .filter(|_| !verdict.situation.lacks_source()),
             verdict: Some(verdict),
             failing: gate.failing.clone(),
-            brief_warnings: None,
+            layout: Layout::Full,
+            shown_warnings: Vec::new(),
             gate,
             paused: paused.map(|row| row.topic.clone()),
             topics: rows.into_iter().map(|row| row.topic).collect(),
@@ -316,7 +320,8 @@ impl Admin {
             verdict: None,
             lag: None,
             failing: Vec::new(),
-            brief_warnings: None,
+            layout: Layout::Full,
+            shown_warnings: Vec::new(),
             gate: Gate::default(),
             paused: None,
             mirror: mirror.into(),
@@ -586,39 +591,13 @@ impl<'a> Promotion<'a> {
         }
         let is_equal = late.is_empty();
         self.report(Phase::Verify { tails, late });
-        let is_brief = self.plan.brief_warnings.is_some();
-        let error = || AdminError::Differs(late_records_text(&self.plan.mirror, is_brief));
-        is_equal.then_some(()).ok_or_else(error)
-    }
-}
-
-/// What to do about records that only the source has. Scripts get the released text.
-fn late_records_text(mirror: &str, is_brief: bool) -> String {
-    let remedy = match is_brief {
-        true => format!(
-            "then save the records: {}",
-            Command::mirror(Subcommand::Salvage, mirror).on_all_topics()
-        ),
-        false => "produce the records to the destination again.".to_owned(),
-    };
-    format!("These offsets are only at the source. Stop their producers, and {remedy}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_person_is_advised_to_salvage_late_records() {
-        for (is_brief, ending) in [
-            (
-                true,
-                "and then save the records: tarn mirror salvage m --all",
-            ),
-            (false, "and produce the records to the destination again."),
-        ] {
-            let text = late_records_text("m", is_brief);
-            assert!(text.ends_with(ending), "{text}");
+        if is_equal {
+            return Ok(());
         }
+        let salvage = Command::mirror(Subcommand::Salvage, &self.plan.mirror).on_all_topics();
+        Err(AdminError::Differs(format!(
+            "These offsets are only at the source. Stop their producers, and then save the \
+             records: {salvage}"
+        )))
     }
 }

@@ -21,6 +21,7 @@ use crate::client::Admin;
 use crate::error::AdminError;
 use crate::events::Progress;
 use crate::failback_state::{CopyStart, checkpoint_group, returned_offset};
+use crate::layout::Layout;
 use crate::overlap::overlap;
 use crate::topics::Topics;
 use crate::truncated::{Truncation, Truncations};
@@ -99,13 +100,12 @@ pub struct SalvageReport {
 
 impl SalvageReport {
     /// Fails unless the result is complete. A loss is final only if nothing else remains to do.
-    pub fn outcome(&self) -> Result<()> {
-        let lines = self.problems.iter().map(|problem| problem.text.as_str());
-        self.outcome_with(&Vec::from_iter(lines).join("\n"))
-    }
-
-    /// As [`SalvageReport::outcome`], with one line for each kind of problem.
-    pub fn brief_outcome(&self) -> Result<()> {
+    /// A summary has one line for each kind of problem.
+    pub fn outcome(&self, layout: Layout) -> Result<()> {
+        if layout == Layout::Full {
+            let lines = self.problems.iter().map(|problem| problem.text.as_str());
+            return self.outcome_with(&Vec::from_iter(lines).join("\n"));
+        }
         let mut lines = Vec::new();
         let mut rest = Vec::from_iter(&self.problems);
         while let Some(first) = rest.first().copied() {
@@ -465,14 +465,17 @@ mod tests {
             text: text.into(),
         };
         let mut report = SalvageReport::default();
-        assert!(report.brief_outcome().is_ok());
+        assert!(report.outcome(Layout::Summary).is_ok());
         let waiting = (0..119).map(|_| problem(ProblemKind::Retriable, "a-0: no leader"));
         report.problems.extend(waiting);
         report
             .problems
             .push(problem(ProblemKind::Removed, "b-0: removed"));
-        let error = report.brief_outcome().unwrap_err();
-        assert_eq!(error.kind(), report.outcome().unwrap_err().kind());
+        let error = report.outcome(Layout::Summary).unwrap_err();
+        assert_eq!(
+            error.kind(),
+            report.outcome(Layout::Full).unwrap_err().kind()
+        );
         let text = error.to_string();
         let lines = Vec::from_iter(text.lines().skip(1));
         let first = "a-0: no leader (--full shows 118 more of this kind)";

@@ -1,7 +1,6 @@
 //! The health of mirrors: states and lag by mirror, topic and partition, and what needs attention.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use serde::Serialize;
 use tarn_mirror_model::notice::Cause;
@@ -21,9 +20,6 @@ use crate::problems::lost_offsets;
 use crate::throughput::Throughput;
 use crate::topics::Topics;
 use crate::verdict::MirrorVerdict;
-
-/// How long a status waits for what only a hint needs.
-const HINT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The status of one mirror or of all.
 #[derive(Debug, Serialize)]
@@ -64,9 +60,6 @@ pub struct MirrorStatus {
     pub notices: Vec<NoticeRow>,
     /// Sorted by name.
     pub topics: Vec<TopicStatus>,
-    /// Whether [`Admin::find_archives`] has found that it takes restore points.
-    #[serde(skip)]
-    pub has_archive: bool,
 }
 
 /// The status of a topic.
@@ -175,7 +168,6 @@ impl MirrorStatus {
             remedies: diagnosis.remedies,
             notices,
             topics: topics.collect(),
-            has_archive: false,
         }
     }
 }
@@ -236,17 +228,6 @@ impl Admin {
             mirrors: mirrors.collect(),
             unreachable_brokers: description.unreachable_brokers,
         })
-    }
-
-    /// Marks the mirrors that have an archive, as far as their configs can be read at once.
-    pub async fn find_archives(&self, status: &mut Status) {
-        let find = async {
-            for mirror in &mut status.mirrors {
-                let found = self.has_archive(&mirror.mirror).await;
-                mirror.has_archive = found.unwrap_or(false);
-            }
-        };
-        let _ = tokio::time::timeout(HINT_WAIT_MAX, find).await;
     }
 
     /// As [`Admin::list`], but it tells a missing mirror from one that the caller may not describe.

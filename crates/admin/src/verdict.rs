@@ -9,7 +9,6 @@ mod deletions;
 mod diagnosis;
 mod facts;
 mod gather;
-mod released;
 mod report;
 mod sentences;
 mod situation;
@@ -24,7 +23,7 @@ pub use self::diagnosis::Diagnosis;
 pub(crate) use self::facts::{FailingItem, FailoverCost};
 pub use self::report::MirrorVerdict;
 pub use self::situation::Situation;
-pub(crate) use self::steps::{FAILBACK_STEP, NextSteps, REWIND_STEP, fence_step};
+pub(crate) use self::steps::{NextSteps, REWIND_STEP, fence_step};
 pub use self::usage::{TopicUsage, UsedSide};
 
 #[cfg(test)]

@@ -66,10 +66,7 @@ pub(crate) fn is_confirmed(question: &str) -> Result<bool, CliError> {
 pub(crate) struct Console {
     pub(crate) json: bool,
     pub(crate) layout: Layout,
-    /// Whether a person reads the output and has not asked for `--full`. The commands of a disaster
-    /// then aim at 25 lines, with the lists of [`tarn_mirror_model::brief`]. A script gets the
-    /// released text.
-    pub(crate) is_brief: bool,
+
     document: Arc<Mutex<Map<String, Value>>>,
     /// Those that are not reported yet.
     effects: Arc<Mutex<BTreeSet<Effect>>>,
@@ -82,7 +79,7 @@ impl Console {
         Console {
             json,
             layout,
-            is_brief: false,
+
             document: Arc::default(),
             effects: Arc::default(),
             arguments: Vec::new(),
@@ -94,11 +91,7 @@ impl Console {
             true => Layout::Full,
             false => Layout::Summary,
         };
-        let is_terminal = io::stdout().is_terminal() && io::stderr().is_terminal();
-        Console {
-            is_brief: is_terminal && !common.full && !common.json,
-            ..Console::new(common.json, layout)
-        }
+        Console::new(common.json, layout)
     }
 
     pub(crate) fn with_arguments(mut self, arguments: Vec<String>) -> Console {
@@ -127,7 +120,7 @@ impl Console {
             return String::new();
         };
         self.record(json!({"plan": plan}));
-        self.layout.plan(&plan)
+        plan.text(self.layout.rows_max())
     }
 
     /// Adds the `fields` of an object to the JSON output.
@@ -254,14 +247,7 @@ impl Console {
     pub(crate) fn events(&self) -> Events {
         let console = self.clone();
         terminal::events(move |phase| {
-            if console.is_brief && render::failback::is_in_brief_result(&phase.figures) {
-                return;
-            }
-            if console.is_brief {
-                eprint!("{}", render::brief_phase(&phase));
-            } else {
-                eprint!("{}\n{}", render::phase(&phase), render::late_ranges(&phase));
-            }
+            eprint!("{}", render::phase(&phase, console.layout));
             let mut document = console.document.lock();
             if let Value::Array(phases) = document.entry("phases").or_insert(json!([])) {
                 phases.push(json!(phase));

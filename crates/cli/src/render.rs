@@ -3,7 +3,6 @@
 
 pub(crate) mod apply;
 pub(crate) mod check;
-mod consistency;
 pub(crate) mod failback;
 pub(crate) mod failover;
 mod history;
@@ -11,13 +10,9 @@ mod recovery;
 pub(crate) mod restore;
 pub(crate) mod setup;
 mod status;
-mod table;
 pub(crate) mod undo;
 
 pub(crate) use history::{history, history_notes};
-pub(crate) use recovery::{
-    brief_phase, drills, late_ranges, phase, truncation_preview, truncations, verify,
-    verify_summary,
-};
+pub(crate) use recovery::{drills, phase, truncation_preview, truncations, verify, verify_summary};
 pub(crate) use status::{group_notes, groups, status};
-pub(crate) use table::{Layout, number, or_dash, table};
+pub(crate) use tarn_admin::layout::{Layout, number, or_dash, table};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tarn_admin::{AdminError, Cancellation, Events, Topics};
 use tarn_copy_back::failback::{
-    self, FailbackOptions, FailbackReport, PartitionFailback, RESTART_CLIENTS, StateItem, StateKind,
+    self, FailbackOptions, FailbackReport, PartitionFailback, StateItem, StateKind,
 };
 use tarn_mirror_model::config::tools::ignored_by_tools;
 use tarn_security::{Credentials, Properties, RemoteRules};
@@ -165,8 +165,7 @@ impl FailbackPlan {
         let mut steps = Vec::new();
         if outcome.is_ok() && result.verified {
             steps.extend(result.table_choice());
-            steps.push(result.stored_offsets());
-            steps.push(RESTART_CLIENTS.to_owned());
+            steps.extend(result.steps_before_start());
             steps.extend(result.skip_remedy());
             steps.push(match result.resumed {
                 true => "Start the applications on Kafka.".to_owned(),

@@ -53,7 +53,7 @@ pub(crate) fn plan_lines(mut plan: ClusterPlan) -> Vec<String> {
         let more = plan.notes.split_off(PLAN_NOTES_MAX).len();
         plan.notes.push(format!("... and {more} more"));
     }
-    match plan.is_brief {
+    match plan.is_one_line {
         true => vec![plan.text(PLAN_ROWS_MAX).trim_end().to_owned()],
         false => plan.lines(PLAN_ROWS_MAX),
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tarn_admin::layout::Layout;
 use tarn_admin::salvage::{SalvageOptions, SalvageReport};
 use tarn_admin::{Admin, AdminError, Topics};
 use tarn_mirror_model::remedy::Command;
@@ -56,5 +57,5 @@ pub(crate) async fn run(
             Command::export_salvaged(mirror)
         )]);
     }
-    salvaged.outcome()
+    salvaged.outcome(Layout::Full)
 }

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use tarn_admin::cluster_plan::ResourceKind;
+use tarn_admin::layout::Layout;
 use tarn_admin::{AdminError, Cancellation, Events, Topics};
 use tarn_copy_back::undo::{self, UndoOptions, UndoReport, UndoScope};
 
@@ -30,7 +31,7 @@ fn names(report: &UndoReport) -> Vec<String> {
 }
 
 fn summary(report: &UndoReport) -> Value {
-    let mut warnings = report.warnings.clone();
+    let mut warnings = report.warnings.lines(Layout::Summary);
     if !report.verified && !report.topics.is_empty() {
         let mut plan = report.plan.clone();
         // The steps of each topic that is undone have these changes.

@@ -63,7 +63,6 @@ use self::context::{Context, Leftover, Transfer};
 pub use self::options::FailbackOptions;
 use self::phase::Activity;
 pub use self::plan::plan;
-pub use self::report::advice::RESTART_CLIENTS;
 pub use self::report::resumption::Resumption;
 pub use self::report::rows::{
     FailbackReport, GroupOutcome, GroupTranslation, LimitsPlan, PaddingPlan, PartitionFailback,

@@ -69,6 +69,7 @@ pub use self::context::{UndoOptions, UndoScope};
 use self::obstacle::Obstacle;
 use self::report::definition;
 pub use self::report::rows::{GroupEffect, UndoReport, UndonePartition, UndoneTopic};
+pub use self::report::warnings::Warnings;
 pub use self::run::abandon::{AbandonReport, AbandonedTopic, Abandonment, plan_abandonment};
 use self::run::compaction::Consent;
 use self::run::groups::{Readers, Review};
@@ -149,7 +150,7 @@ pub async fn plan<'a>(
     let reported = marks::reported(&description);
     let mut readers = Readers::new(Groups::new(&config, names.clone())?);
     survey.add_readers(&mut found, &mut readers).await?;
-    report.warnings = [found.warnings, description.unreachable_brokers].concat();
+    report.warnings.single = [found.warnings, description.unreachable_brokers].concat();
     report.unchanged.extend(names.iter().map(Str::to_string));
     let undo = Undo {
         context,
@@ -177,7 +178,7 @@ impl Undo<'_> {
         let rules = target::rules(context, &self.topics).await?;
         let mut lacking = target::compare(context, &self.config, &self.topics).await?;
         validate_creation(&context.target, &lacking).await?;
-        self.report.warnings.extend(weaker_topics(&lacking));
+        self.report.warnings.single.extend(weaker_topics(&lacking));
         self.creations = Creations::of(&lacking);
         self.loads = Box::pin(self.sizes(false).measure(&lacking, false)).await?;
         let (topics, loads) = (&self.topics, &self.loads);
@@ -186,7 +187,7 @@ impl Undo<'_> {
         let effects = reconfiguration::withhold(context, topics, loads, &mut lacking, &none);
         self.effects = Box::pin(effects).await?;
         self.effects.announce(&mut report.plan);
-        self.effects.warn(&mut report.warnings);
+        self.effects.warn(&mut report.warnings.single);
         let outlooks = Box::pin(retention::check(context, topics, &lacking, loads)).await?;
         self.displaced = retention::displaced(&outlooks);
         let current = target::read_configs(context).await?;
@@ -200,13 +201,8 @@ impl Undo<'_> {
                 .get(&topic.name)
                 .or(lacking.get(&topic.name).map(|new| &new.rules));
             if rules.is_some_and(|rules| !rules.keeps_timestamps) {
-                let warning = format!(
-                    "{} has message.timestamp.type=LogAppendTime, so the records get new \
-                     timestamps",
-                    topic.name
-                );
                 let lead = "Because of LogAppendTime, the records get new timestamps in";
-                report.warn_about(&topic.name, lead, warning);
+                report.warnings.push_about(lead, &topic.name);
             }
         }
         definition::announce(report, context, &self.topics, &lacking);
@@ -413,7 +409,7 @@ impl Undo<'_> {
         marks::end(context, ended).await?;
         self.report.verified = true;
         self.effects
-            .advise(&context.target, &mut self.report.warnings);
+            .advise(&context.target, &mut self.report.warnings.single);
         for broker in context.tarn.cluster.view().brokers.into_keys() {
             for request in &*announcements {
                 // Without it, the broker reports the deletion until the command is repeated.

@@ -4,7 +4,6 @@
 
 pub mod accepted;
 pub mod archive;
-pub mod brief;
 pub mod check;
 pub mod compaction_pause;
 pub mod config;
@@ -15,6 +14,7 @@ pub mod effect;
 pub mod failback;
 pub mod findings;
 pub mod limit;
+pub mod lists;
 pub mod notice;
 pub mod partition;
 pub mod promotion;

@@ -209,10 +209,8 @@ impl Site {
         assert_eq!(errors.count(), 1, "{check:?}");
         let preview = self.run("promote m --all --dry-run");
         assert_eq!(preview.code, 0, "{preview:?}");
-        assert!(
-            preview.stdout.contains("the lag (now unknown)"),
-            "{preview:?}"
-        );
+        let needs_source = "A promote needs the source, and changes nothing without it.";
+        assert!(preview.stdout.contains(needs_source), "{preview:?}");
         let unchecked = "The promote was not fully checked";
         assert!(preview.stderr.contains(unchecked), "{preview:?}");
         let request = json!({"action": "promote", "mirror": "m", "all": true});
@@ -281,13 +279,21 @@ impl Site {
             }
         };
         let mut verdicts = Vec::new();
+        for line in ["status m", "check m"] {
+            verdicts.push((line, first(self.run(line).stdout)));
+        }
+        // The text of a preview states the loss and the advice in its own lines.
         for line in [
-            "status m",
-            "check m",
             "failover m --all --dry-run",
             "promote m --all --dry-run --force",
         ] {
-            verdicts.push((line, first(self.run(line).stdout)));
+            let json = self.run(&format!("{line} --json")).stdout;
+            let report: Value = serde_json::from_str(&json).map_err(|e| format!("{e}: {json}"))?;
+            let verdict = worded(&report["verdict"]);
+            let text = self.run(line).stdout;
+            let state = text.lines().next().unwrap_or_default();
+            let (_, rest) = verdict.split_once('\n').unwrap();
+            verdicts.push((line, format!("{state}\n{rest}")));
         }
         let overview = self.console.call("GET", "mirrors", "")?;
         verdicts.push(("the console", worded(&overview["mirrors"][0]["verdict"])));
@@ -332,7 +338,7 @@ fn every_front_end_leads_with_the_same_verdict_and_its_commands_lead_there_and_b
             }
         });
         assert!(verdict.starts_with(step.state), "{verdict}");
-        assert_eq!(verdict.lines().count(), 3, "{verdict}");
+        assert!(verdict.lines().count() >= 3, "{verdict}");
         // A verdict that cannot read a fact in time advises a more cautious command.
         wait::until(SETTLE_LIMIT, step.situation, || {
             let command = site.next_command();

@@ -26,7 +26,7 @@ fn the_standby_is_incomplete_until_it_has_copied_again_what_it_truncated() {
         output.unwrap().stdout
     };
     let resumed = text(&tarn, &failback_line("--all --resume-mirroring"));
-    assert!(resumed.contains("The standby is incomplete"), "{resumed}");
+    assert!(resumed.contains("shows when they are back"), "{resumed}");
     assert!(is_incomplete(&tarn));
     let checked = text(&tarn, "check m");
     assert!(checked.contains("have yet to copy again"), "{checked}");

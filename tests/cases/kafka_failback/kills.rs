@@ -85,7 +85,7 @@ fn survive(kafka: &mut Kafka, tarn: &mut Tarn, gap: i64, kills: &[(Victim, Phase
     (0..PARTITIONS).for_each(|it| commit(&dr, &topic, (&topic, it), offset(it)));
 
     let keep = if gap > 0 { "--keep-offsets" } else { "" };
-    let arguments = format!("{topic} {keep} --resume-mirroring --quiet-period 300ms");
+    let arguments = format!("{topic} {keep} --resume-mirroring --quiet-period 300ms --full");
     for (victim, phase) in kills {
         let mut running = start_failback(tarn, &arguments);
         await_phase(*phase, &mut running, kafka, &topic);

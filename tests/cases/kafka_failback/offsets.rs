@@ -248,7 +248,7 @@ fn offsets_that_cannot_be_equal_are_named_and_the_choice_can_be_withdrawn() {
 
     three_transactions(&dr, &topic, &topic);
     for arguments in ["--all --keep-offsets=false", "--all"] {
-        assert!(text(&tarn, arguments).contains("Kafka's offsets differ from Tarn's"));
+        assert!(text(&tarn, arguments).contains("First delete the Kafka Streams state"));
     }
     for _ in 0..2 {
         rejected(&tarn, "--all --keep-offsets", 1, "cannot be kept");

@@ -184,15 +184,14 @@ fn skipped_records_are_announced_before_the_copy_and_a_rebuilt_topic_has_none() 
     }
     let copy = command(&tarn.bootstrap(), &failback_line("--all"));
     let output = process::run(copy, SOON * 6).unwrap();
-    let (before, _) = output.stderr.split_once("records copied").unwrap();
-    for text in [before, &output.stdout] {
-        assert!(
-            text.contains("If an application needs the lost records"),
-            "{output:?}"
-        );
+    for (text, words) in [
+        (&output.stderr, "lack lost input that was not replayed"),
+        (&output.stderr, "on Kafka twice"),
+        (&output.stdout, "To process the skipped records"),
+    ] {
+        assert!(text.contains(words), "{output:?}");
         assert!(!text.contains("delete the topics"), "{output:?}");
     }
-    assert!(output.stdout.contains("on Kafka twice"), "{output:?}");
 
     delete_with_offsets(&target, &topic);
     assert_eq!(failback(&tarn, "--all")["skippingGroups"], json!([]));

@@ -76,7 +76,7 @@ fn changes_return_with_consent(kafka: &Kafka) {
     assert_eq!(target.end_offset(&topic, 0), 10);
 
     let consent = "--all --copy-new-topics --copy-configs --copy-acls";
-    let preview = failback_line(&format!("{consent} --dry-run"));
+    let preview = failback_line(&format!("{consent} --full --dry-run"));
     let plan = run_mirror(&tarn.bootstrap(), &preview).stdout;
     for line in [
         format!("Append to {new}: up to "),

@@ -317,13 +317,13 @@ fn the_loss_is_known_after_restarts_and_a_leader_change_and_exact_when_the_sourc
     let preview = run(&cluster, "--remove --consistent=false --topic t --dry-run");
     assert_eq!(preview.stdout, "t\n");
     assert!(
-        preview.stderr.contains("now loses at least 764 offsets"),
+        preview.stderr.contains("now loses at least 764 records"),
         "{preview:?}"
     );
     // The table waits only briefly; a remove can be repeated.
     wait::until(SETTLE_LIMIT, "the table follows the failover", || {
         let said = run(&cluster, "--remove --consistent=false --topic t --wait").stderr;
-        said.contains("The failover lost at least 764 offsets")
+        said.contains("The failover lost at least 764 records")
             .then_some(())
             .ok_or(said)
     });

@@ -8,7 +8,7 @@ const DENIAL: &str = "deny WRITE to all users";
 impl ClusterPlan {
     fn for_source() -> ClusterPlan {
         ClusterPlan {
-            is_brief: true,
+            is_one_line: true,
             ..ClusterPlan::new("the source")
         }
     }

@@ -1,345 +1,226 @@
-//! The text of a plan. Pure.
+//! The plan of a failback or an undo. A summary has one line for each kind of effect, however many
+//! topics and groups there are. Pure.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
+use tarn_mirror_model::lists::{LISTED_MAX, by_topic, names};
 use tarn_mirror_model::words::count;
 use tarn_types::one_line;
 
-use super::{Append, ClusterPlan, GroupBounds, ResourceKind, Space, TopicRecords};
+use super::{ClusterPlan, GroupBounds, ResourceKind, TopicRecords};
 use crate::format::span;
+use crate::layout::Layout;
 
-const RECONFIGURED: [(ResourceKind, &str); 3] = [
-    (ResourceKind::Topic, "topic"),
-    (ResourceKind::Acl, "the ACLs of"),
-    (ResourceKind::Group, "group"),
-];
-
-/// Collects the lines of a plan.
-struct Lines {
-    lines: Vec<String>,
-    rows_max: usize,
+/// Such as `3 records in a`, or `5 records (3 in a, 2 in b)`. `None` if the sum is zero.
+pub fn amount<'a>(rows: impl IntoIterator<Item = (&'a str, i64)>, noun: &str) -> Option<String> {
+    let rows = Vec::from_iter(rows.into_iter().filter(|(_, number)| *number > 0));
+    let first = rows.first()?.0;
+    let total = rows.iter().map(|row| row.1).fold(0, i64::saturating_add);
+    let total = count(total, noun);
+    Some(match rows.iter().all(|row| row.0 == first) {
+        true => format!("{total} in {first}"),
+        false => format!("{total} ({})", by_topic(rows)),
+    })
 }
 
-impl Lines {
-    /// Names come from other clusters, so control characters become spaces.
-    fn push(&mut self, line: &str) {
-        self.lines.push(one_line(line));
-    }
-
-    /// Adds a sentence for each of the first rows, and counts the others.
-    fn section<T>(&mut self, rows: impl IntoIterator<Item = T>, sentence: impl Fn(T) -> String) {
-        let mut rows = rows.into_iter();
-        for row in rows.by_ref().take(self.rows_max) {
-            self.push(&format!("{}.", sentence(row)));
-        }
-        let more = rows.count();
-        if more > 0 {
-            self.push(&format!("... and {more} more"));
+/// The names that have each text, in the order in which the texts first appear.
+pub fn grouped<'a>(
+    rows: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Vec<(&'a str, Vec<&'a str>)> {
+    let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
+    for (text, name) in rows {
+        match groups.iter_mut().find(|group| group.0 == text) {
+            Some(group) => group.1.push(name),
+            None => groups.push((text, vec![name])),
         }
     }
+    groups
 }
 
-fn largest_first<T, K: Ord>(rows: &[T], size: impl Fn(&T) -> K) -> Vec<&T> {
-    let mut sorted = Vec::from_iter(rows);
-    sorted.sort_by_key(|row| Reverse(size(row)));
-    sorted
+fn records_of(rows: &[TopicRecords]) -> Option<String> {
+    let rows = rows.iter().map(|row| (row.topic.as_str(), row.records));
+    amount(rows, "record")
 }
 
-impl Append {
-    fn sentence(&self) -> String {
-        let records = count(self.records, "record");
-        let markers = count(self.markers, "marker");
-        let amount = match (self.records, self.markers) {
-            (_, 0) => records,
-            (0, _) => markers,
-            _ => format!("{records} and {markers}"),
-        };
-        let size = match self.bytes {
-            Some(bytes) => format!(" (at most {})", count(bytes, "byte")),
-            None => String::new(),
-        };
-        format!("Append to {}: up to {amount}{size}", self.topic)
+/// The largest removals with their causes, and the sum of the others. A row has the topic, its
+/// number and its cause.
+fn removals(verb: &str, noun: &str, mut rows: Vec<(&str, i64, &str)>) -> Vec<String> {
+    rows.sort_by_key(|row| Reverse(row.1));
+    let others = rows.split_off(rows.len().min(LISTED_MAX));
+    let mut lines = Vec::new();
+    for (topic, _, detail) in rows {
+        lines.push(format!("{verb} in {topic}: {detail}."));
     }
-}
-
-impl GroupBounds {
-    /// The bounds of a group that neither repeats nor skips a record.
-    pub fn unaffected(group: &str, topic: &str) -> GroupBounds {
-        GroupBounds {
-            group: group.to_owned(),
-            topic: topic.to_owned(),
-            repeats: 0,
-            skips: Some(0),
-            skips_if_started: 0,
-        }
+    if !others.is_empty() {
+        let sum = others.iter().map(|row| row.1).fold(0, i64::saturating_add);
+        let topics = names(others.iter().map(|row| row.0));
+        lines.push(format!("{verb} in {topics}: up to {}.", count(sum, noun)));
     }
-
-    /// The records that the group can skip without starting on Tarn, as far as they have a bound.
-    pub fn skips_as_it_is(&self) -> i64 {
-        self.skips.map_or(0, |skips| skips - self.skips_if_started)
-    }
-
-    fn sentence(&self) -> String {
-        let mut effects = Vec::new();
-        if self.repeats > 0 {
-            effects.push(format!("repeat up to {}", count(self.repeats, "record")));
-        }
-        let skip = |skips| format!("skip up to {}", count(skips, "record"));
-        match self.skips {
-            None => effects.push("skip an unknown number of records".to_owned()),
-            Some(0) => {}
-            Some(skips) if self.skips_as_it_is() > 0 => effects.push(skip(skips)),
-            Some(skips) => effects.push(skip(skips) + " if it starts to read on Tarn"),
-        }
-        let effects = effects.join(", and ");
-        format!("Group {} in {}: can {effects}", self.group, self.topic)
-    }
-}
-
-impl Space {
-    fn sentence(self) -> String {
-        format!(
-            "Space: about {} with all replicas. The disk with the least room is on broker {}, \
-             needs {} and has {} free",
-            count(self.bytes, "byte"),
-            self.broker,
-            count(self.needed_bytes, "byte"),
-            count(self.usable_bytes, "byte")
-        )
-    }
+    lines
 }
 
 impl ClusterPlan {
-    /// The heading and the indented [`ClusterPlan::lines`], or a single line for a brief plan.
-    pub fn text(&self, rows_max: usize) -> String {
-        let separator = if self.is_brief { " " } else { "\n  " };
-        let target = one_line(&self.target);
-        let lines = self.lines(rows_max).join(separator);
-        format!("Plan for {target}:{separator}{lines}\n")
-    }
-
-    /// Each kind of change has at most `rows_max` lines, beginning with the largest.
-    pub fn lines(&self, rows_max: usize) -> Vec<String> {
-        let mut lines = Lines {
-            lines: Vec::new(),
-            rows_max,
-        };
-        self.add_changes(&mut lines);
-        self.add_effects_on_readers(&mut lines);
-        lines.section(self.space, Space::sentence);
-        lines.section(&self.time, |time| {
-            let duration = span(time.seconds.saturating_mul(1_000));
-            format!("Time: about {duration}, {}", time.basis)
-        });
-        lines.section(&self.unchecked, |what| format!("Not checked: {what}"));
-        for note in &self.notes {
-            lines.push(note);
+    /// The heading, the effects, and the `further` lines of the command.
+    pub fn text_with(&self, further: Vec<String>, layout: Layout) -> String {
+        let mut lines = vec![format!("Plan for {}:", self.target)];
+        if layout == Layout::Full {
+            lines.extend(self.rows(usize::MAX));
+        } else {
+            lines.extend(self.record_totals());
+            lines.extend(self.reconfiguration_totals());
+            lines.extend(self.reader_totals());
         }
-        lines.section(&self.give_up, |how| format!("To give up: {how}"));
-        if let Some(command) = &self.command {
-            lines.push(&format!("To start: {command}"));
-        }
-        lines.lines
-    }
-
-    fn add_changes(&self, lines: &mut Lines) {
-        let appends = largest_first(&self.appends, |row| row.records);
-        lines.section(appends, Append::sentence);
-        let replaces = largest_first(&self.replaces, |row| row.keys);
-        lines.section(replaces, |row| {
-            format!("Replace in {}: {}", row.topic, row.detail)
-        });
-        let deletes = largest_first(&self.deletes, |row| row.records);
-        lines.section(deletes, |row| {
-            format!("Delete in {}: {}", row.topic, row.detail)
-        });
-        lines.section(&self.deleted_acls, |acl| format!("Delete ACL: {acl}"));
-        let removals = self.replaces.len() + self.deletes.len() + self.deleted_acls.len();
-        if removals == 0 && !self.is_brief {
-            let target = &self.target;
-            lines.push(&format!("Nothing is deleted or replaced on {target}."));
-        }
-        for (kind, words) in RECONFIGURED {
-            let rows = self.reconfigures.iter().filter(|row| row.kind == kind);
-            lines.section(rows, |row| {
-                format!("Reconfigure {words} {}: {}", row.name, row.detail)
+        lines.extend(further);
+        lines.extend(self.remarks(usize::MAX));
+        if layout == Layout::Summary {
+            let time = self.time.as_ref().map_or(String::new(), |time| {
+                format!("Time: about {}. ", span(time.seconds.saturating_mul(1_000)))
             });
+            lines.push(format!("{time}--full shows the whole plan."));
         }
-        if let Some(amounts) = by_topic(&self.truncates, lines.rows_max) {
-            lines.push(&format!("Then truncate on Tarn: {amounts}."));
-        }
+        lines.extend(self.start());
+        // Names come from other clusters.
+        let printable = lines.iter().map(|line| one_line(line));
+        Vec::from_iter(printable).join("\n  ") + "\n"
     }
 
-    fn add_effects_on_readers(&self, lines: &mut Lines) {
-        if let Some(amounts) = by_topic(&self.twice, lines.rows_max) {
-            lines.push(&format!(
-                "Work that the applications have repeated on Tarn is then on Kafka twice: \
-                 {amounts}."
+    fn record_totals(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let appends = || self.appends.iter();
+        let records = appends().map(|row| (row.topic.as_str(), row.records));
+        let markers = appends().map(|row| (row.topic.as_str(), row.markers));
+        let appended = [amount(records, "record"), amount(markers, "marker")];
+        for what in appended.into_iter().flatten() {
+            lines.push(format!("Append up to {what}."));
+        }
+        let replaces = self.replaces.iter();
+        let replaces = replaces.map(|row| (row.topic.as_str(), row.keys, row.detail.as_str()));
+        lines.extend(removals("Replace", "key", replaces.collect()));
+        let deletes = self.deletes.iter();
+        let deletes = deletes.map(|row| (row.topic.as_str(), row.records, row.detail.as_str()));
+        lines.extend(removals("Delete", "record", deletes.collect()));
+        if !self.deleted_acls.is_empty() {
+            let acls = count(self.deleted_acls.len(), "ACL");
+            lines.push(format!("Delete {acls}: {}.", names(&self.deleted_acls)));
+        }
+        if self.replaces.len() + self.deletes.len() + self.deleted_acls.len() == 0 {
+            let target = &self.target;
+            lines.push(format!("Nothing is deleted or replaced on {target}."));
+        }
+        lines
+    }
+
+    fn reconfiguration_totals(&self) -> Vec<String> {
+        let of_kind = |kind: ResourceKind| {
+            let rows = self.reconfigures.iter().filter(move |row| row.kind == kind);
+            rows.map(|row| (row.detail.as_str(), row.name.as_str()))
+        };
+        let mut lines = Vec::new();
+        let mut changes = grouped(of_kind(ResourceKind::Topic));
+        let others = changes.split_off(changes.len().min(LISTED_MAX));
+        for (detail, topics) in changes {
+            lines.push(format!("Reconfigure {}: {detail}.", names(topics)));
+        }
+        let topics = BTreeSet::from_iter(others.into_iter().flat_map(|change| change.1));
+        if !topics.is_empty() {
+            lines.push(format!("Make further changes to {}.", names(topics)));
+        }
+        for (kind, words) in [
+            (ResourceKind::Acl, "Change the ACLs of"),
+            (ResourceKind::Group, "Commit offsets for these groups:"),
+        ] {
+            let subjects = BTreeSet::from_iter(of_kind(kind).map(|row| row.1));
+            if !subjects.is_empty() {
+                lines.push(format!("{words} {}.", names(subjects)));
+            }
+        }
+        if let Some(records) = records_of(&self.truncates) {
+            lines.push(format!("Then truncate on Tarn up to {records}."));
+        }
+        lines
+    }
+
+    fn reader_totals(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if let Some(records) = records_of(&self.twice) {
+            lines.push(format!(
+                "Work repeated on Tarn is then on Kafka twice: up to {records}."
             ));
         }
-        let harm = |row: &GroupBounds| (row.skips.is_none(), row.skips_as_it_is(), row.repeats);
-        let groups = largest_first(&self.groups, harm);
-        lines.section(groups, GroupBounds::sentence);
-        let stale_keys = largest_first(&self.stale_keys, |row| row.keys);
-        lines.section(stale_keys, |row| {
-            format!(
-                "Stale keys in {}: an older record follows a newer one for up to {}",
-                row.topic,
-                count(row.keys, "key")
-            )
-        });
+        if let Some(effect) = self.group_effect("skip", GroupBounds::skips_as_it_is) {
+            lines.push(format!("{effect}."));
+        }
+        if let Some(effect) = self.group_effect("skip", |row| row.skips_if_started) {
+            lines.push(format!("{effect} if started on Tarn."));
+        }
+        if let Some(effect) = self.group_effect("repeat", |row| row.repeats) {
+            lines.push(format!("{effect}."));
+        }
+        let stale_keys = self.stale_keys.iter();
+        if let Some(keys) = amount(stale_keys.map(|row| (row.topic.as_str(), row.keys)), "key") {
+            lines.push(format!(
+                "An older record follows a newer one for up to {keys}."
+            ));
+        }
+        lines
     }
-}
 
-/// Such as `up to 3 records of a, 1 record of b and 7 more topics`. `None` without rows.
-fn by_topic(rows: &[TopicRecords], rows_max: usize) -> Option<String> {
-    let mut amounts = Vec::new();
-    let sorted = largest_first(rows, |row| row.records);
-    for row in sorted.into_iter().take(rows_max) {
-        amounts.push(format!("{} of {}", count(row.records, "record"), row.topic));
+    /// Such as `Groups a, b can skip up to 3 records in t`. The number is the sum of the groups.
+    fn group_effect(&self, verb: &str, figure: fn(&GroupBounds) -> i64) -> Option<String> {
+        let rows = Vec::from_iter(self.groups.iter().filter(|row| figure(row) > 0));
+        let by_topic = rows.iter().map(|row| (row.topic.as_str(), figure(row)));
+        let records = amount(by_topic, "record")?;
+        let groups = BTreeSet::from_iter(rows.iter().map(|row| row.group.as_str()));
+        let noun = if groups.len() == 1 { "Group" } else { "Groups" };
+        Some(format!(
+            "{noun} {} can {verb} up to {records}",
+            names(groups)
+        ))
     }
-    let more = match rows.len() - amounts.len() {
-        0 => String::new(),
-        topics => format!(" and {}", count(topics, "more topic")),
-    };
-    (!rows.is_empty()).then(|| format!("up to {}{more}", amounts.join(", ")))
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use serde_json::json;
-
-    use super::super::{StaleKeys, TimeEstimate};
+mod tests {
+    use super::super::rows::tests::whole_plan;
     use super::*;
 
-    fn records(topic: &str, records: i64) -> TopicRecords {
-        TopicRecords {
-            topic: topic.into(),
-            records,
-        }
-    }
-
-    fn group(name: &str, [repeats, skips, skips_if_started]: [i64; 3]) -> GroupBounds {
-        GroupBounds {
-            group: name.into(),
-            topic: "orders".into(),
-            repeats,
-            skips: Some(skips),
-            skips_if_started,
-        }
-    }
-
-    pub(crate) fn whole_plan() -> ClusterPlan {
-        let mut plan = ClusterPlan {
-            appends: vec![Append {
-                topic: "orders".into(),
-                records: 7,
-                markers: 1,
-                bytes: Some(900),
-            }],
-            deleted_acls: vec!["an old one".into()],
-            truncates: vec![records("orders", 8)],
-            twice: vec![records("audit", 1), records("orders", 3)],
-            groups: vec![group("idle", [3, 3, 3]), group("a\nb", [0, 1, 0])],
-            stale_keys: vec![StaleKeys {
-                topic: "orders".into(),
-                keys: 2,
-            }],
-            space: Some(Space {
-                bytes: 2_700,
-                broker: 2,
-                needed_bytes: 900,
-                usable_bytes: 5_000,
-            }),
-            time: Some(TimeEstimate {
-                seconds: 61,
-                basis: "at some rate".into(),
-            }),
-            unchecked: vec!["a quota".into()],
-            notes: vec!["A note\nof two lines.".into()],
-            give_up: Some("stop it".into()),
-            command: Some("tarn mirror failback m --all".into()),
-            ..ClusterPlan::new("kafka:9092")
-        };
-        plan.replace("prices", 1, "1 key".into());
-        plan.replace("prices", 2, "2 keys".into());
-        plan.delete("clicks", 5, "5 records".into());
-        plan.reconfigure(ResourceKind::Group, "billing", "move it".into());
-        plan.reconfigure(ResourceKind::Topic, "orders", "create it".into());
-        plan
-    }
-
     #[test]
-    fn a_plan_has_a_line_for_each_effect_and_ends_with_its_command() {
+    fn a_summary_states_every_kind_of_effect() {
         let expected = [
-            "Append to orders: up to 7 records and 1 marker (at most 900 bytes).",
+            "Plan for kafka:9092:",
+            "Append up to 7 records in orders.",
+            "Append up to 1 marker in orders.",
             "Replace in prices: 1 key; 2 keys.",
             "Delete in clicks: 5 records.",
-            "Delete ACL: an old one.",
-            "Reconfigure topic orders: create it.",
-            "Reconfigure group billing: move it.",
-            "Then truncate on Tarn: up to 8 records of orders.",
-            "Work that the applications have repeated on Tarn is then on Kafka twice: up to 3 \
-             records of orders, 1 record of audit.",
-            "Group a b in orders: can skip up to 1 record.",
-            "Group idle in orders: can repeat up to 3 records, and skip up to 3 records if it \
-             starts to read on Tarn.",
-            "Stale keys in orders: an older record follows a newer one for up to 2 keys.",
-            "Space: about 2700 bytes with all replicas. The disk with the least room is on broker \
-             2, needs 900 bytes and has 5000 bytes free.",
-            "Time: about 1m01s, at some rate.",
+            "Delete 1 ACL: an old one.",
+            "Reconfigure orders: create it.",
+            "Commit offsets for these groups: billing.",
+            "Then truncate on Tarn up to 8 records in orders.",
+            "Work repeated on Tarn is then on Kafka twice: up to 4 records (3 in orders, 1 in \
+             audit).",
+            "Group a b can skip up to 1 record in orders.",
+            "Group idle can skip up to 3 records in orders if started on Tarn.",
+            "Group idle can repeat up to 3 records in orders.",
+            "An older record follows a newer one for up to 2 keys in orders.",
             "Not checked: a quota.",
             "A note of two lines.",
-            "To give up: stop it.",
+            "Time: about 1m01s. --full shows the whole plan.",
             "To start: tarn mirror failback m --all",
         ];
-        assert_eq!(whole_plan().lines(10), expected);
+        let text = whole_plan().text_with(Vec::new(), Layout::Summary);
+        assert_eq!(Vec::from_iter(text.lines().map(str::trim)), expected);
     }
 
     #[test]
-    fn the_json_has_one_row_for_each_topic() {
-        let plan = json!(whole_plan());
-        let replaced = json!([{"topic": "prices", "keys": 3, "detail": "1 key; 2 keys"}]);
-        assert_eq!(plan["replaces"], replaced);
-        assert_eq!(plan["deletes"][0]["records"], 5);
-        assert_eq!(plan["groups"][0]["skipsIfStarted"], 3);
-        assert_eq!(plan["staleKeys"], json!([{"topic": "orders", "keys": 2}]));
-        assert_eq!(json!(ClusterPlan::default()).get("command"), None);
-    }
-
-    #[test]
-    fn a_plan_without_removals_says_so_and_a_summary_keeps_the_largest_rows() {
+    fn a_summary_sums_the_deletions_that_it_does_not_explain() {
         let mut plan = ClusterPlan::new("k");
-        let empty = "Plan for k:\n  Nothing is deleted or replaced on k.\n";
-        assert_eq!(plan.text(1), empty);
-        for number in 1..=500 {
-            plan.twice.push(records(&format!("t{number}"), number));
-            plan.groups.push(group("g", [number, 0, 0]));
+        for number in 1..=120 {
+            plan.delete(&format!("t{number}"), number, "a cause".into());
         }
-        let lines = plan.lines(1);
-        assert!(lines[1].ends_with("up to 500 records of t500 and 499 more topics."));
-        let groups = [
-            "Group g in orders: can repeat up to 500 records.",
-            "... and 499 more",
-        ];
-        assert_eq!(lines[2..], groups);
-        assert_eq!(plan.lines(usize::MAX).len(), 502);
-    }
-
-    #[test]
-    fn the_plan_of_a_fence_is_one_line() {
-        let topics = ["a".to_owned(), "b".to_owned()];
-        for (plan, words) in [
-            (ClusterPlan::late_fence(&topics), "ACLs of a, b: deny WRITE"),
-            (ClusterPlan::promote(&topics, true), "ACLs of a, b: deny"),
-            (ClusterPlan::promote(&[], true), "transactions are aborted"),
-            (ClusterPlan::unfence(&topics), "Delete ACL: the fence"),
-        ] {
-            let text = plan.unwrap().text(10);
-            assert!(text.starts_with("Plan for the source: "), "{text}");
-            assert!(text.lines().count() == 1 && text.contains(words), "{text}");
-        }
-        assert!(ClusterPlan::promote(&[], false).is_none());
-        assert!(ClusterPlan::unfence(&[]).is_none());
+        let lines = plan.record_totals();
+        assert_eq!(lines[0], "Delete in t120: a cause.");
+        let others = "Delete in t116, t115, t114, t113 and 112 more: up to 6786 records.";
+        assert_eq!(lines[LISTED_MAX..], [others]);
     }
 }

@@ -5,7 +5,7 @@ use tarn_mirror_model::findings::{Finding, FindingKind};
 use tarn_mirror_model::remedy::{Command, Subcommand};
 
 use super::report::Loss;
-use crate::findings::finding_lines;
+use crate::findings::separate_lines;
 
 const NO_CHECK: &str = "No result of a readiness check that reached the source is available. This \
                         report can omit problems with groups, users, ACLs and related topics";
@@ -42,7 +42,7 @@ impl Loss {
             .findings
             .iter()
             .partition(|finding| matches!(finding.kind, FindingKind::Offsets | FindingKind::Check));
-        (finding_lines(harms), finding_lines(others))
+        (separate_lines(harms), separate_lines(others))
     }
 
     /// Where consumers continue after the failover of a report.

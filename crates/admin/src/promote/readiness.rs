@@ -11,7 +11,7 @@ use super::gate::Gate;
 use super::quiet::Ends;
 use super::{CHECK_LIMIT, Promotion, without_source};
 use crate::error::AdminError;
-use crate::findings::{self, brief_finding_lines, finding_lines};
+use crate::findings::{self, finding_lines};
 use crate::loss::Loss;
 use crate::retry::retry_for;
 use crate::verify;
@@ -58,10 +58,7 @@ fn depends_on_refresh(findings: &Findings, force: bool) -> bool {
 
 impl Promotion<'_> {
     fn lines<'f>(&self, found: impl IntoIterator<Item = &'f Finding>) -> Vec<String> {
-        match self.plan.brief_warnings {
-            Some(_) => brief_finding_lines(found),
-            None => finding_lines(found),
-        }
+        finding_lines(found, self.plan.layout)
     }
 
     fn rejection(&self, blockers: Vec<&Finding>) -> AdminError {
@@ -240,8 +237,7 @@ impl Promotion<'_> {
     }
 
     pub(super) fn warn_unless_shown(&self, line: String) {
-        let shown = self.plan.brief_warnings.as_deref().unwrap_or_default();
-        if !shown.contains(&line) {
+        if !self.plan.shown_warnings.contains(&line) {
             self.admin.events.warn(line);
         }
     }

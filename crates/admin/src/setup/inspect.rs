@@ -7,10 +7,10 @@ use tarn_client::operations::{ConfigQuery, ResourceError, describe_configs, desc
 use tarn_client::{ClientError, MetadataTopics};
 use tarn_metadata::ResourceType;
 use tarn_metadata::config::split_list;
-use tarn_mirror_model::brief;
 use tarn_mirror_model::config::applications::{SPARK_GROUPS, flink_job};
 use tarn_mirror_model::config::exclusions::MIN_ISR;
 use tarn_mirror_model::config::message_format::{MESSAGE_FORMAT, is_old_format};
+use tarn_mirror_model::lists;
 use tarn_mirror_model::notice::Cause;
 use tarn_security::acl::Operation;
 use tarn_security::{REMOTE_PATHS, REMOTE_VARIABLES};
@@ -356,7 +356,7 @@ fn whole_sizes(
     let tiered = &notable.ok_or_else(unread)?.may_be_tiered;
     sizes.retain(|topic, _| !tiered.contains(topic));
     if !tiered.is_empty() {
-        let names = brief::names(tiered.iter().map(Str::as_str));
+        let names = lists::names(tiered.iter().map(Str::as_str));
         let reason = format!(
             "the source reports only the segments on its disks, and these topics are or may be \
              tiered: {names}"

@@ -9,6 +9,7 @@ use serde::Serialize;
 use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::remedy::{Command, Subcommand};
+use tarn_types::one_line;
 
 use super::diagnosis::Diagnosis;
 use super::facts::{Facts, TopicSet};
@@ -43,12 +44,11 @@ impl From<Command> for AdvisedAction {
     }
 }
 
-/// The text ends with a colon if there is an action.
+/// The text has a line for each fact or risk, and then the next step. It ends with a colon if there
+/// is an action.
 pub(super) struct Advice {
     pub text: String,
     pub action: Option<AdvisedAction>,
-    /// The lines for a terminal. The last one is the next step, with its command.
-    pub brief: Vec<String>,
 }
 
 impl Advice {
@@ -63,10 +63,9 @@ impl Advice {
     }
 }
 
-/// An advice that is put together sentence by sentence. A script gets all of them in one line.
+/// An advice that is put together sentence by sentence.
 #[derive(Default)]
 pub(super) struct Text {
-    all: Vec<String>,
     notes: Vec<String>,
     step: Vec<String>,
 }
@@ -74,35 +73,25 @@ pub(super) struct Text {
 impl Text {
     /// Adds to the next step, which should stay within 40 words.
     pub(super) fn add(&mut self, sentence: impl Into<String>) {
-        let sentence = sentence.into();
-        self.reword(sentence.clone(), sentence);
+        self.step.push(sentence.into());
     }
 
-    /// As [`Text::add`], with fewer words for a terminal.
-    pub(super) fn reword(&mut self, released: impl Into<String>, brief: impl Into<String>) {
-        self.all.push(released.into());
-        self.step.push(brief.into());
-    }
-
-    /// Adds a fact, a risk or an alternative. A terminal shows it on a line above the step.
+    /// Adds a fact, a risk or an alternative. It has a line above the step.
     pub(super) fn note(&mut self, sentence: impl Into<String>) {
         self.note_each([sentence.into()]);
     }
 
     pub(super) fn note_each(&mut self, sentences: impl IntoIterator<Item = String>) {
-        for sentence in sentences {
-            self.all.push(sentence.clone());
-            self.notes.push(sentence);
-        }
+        self.notes.extend(sentences);
     }
 
     pub(super) fn finish(mut self, action: Option<AdvisedAction>) -> Advice {
-        let step = advice_line(&self.step.join(" "), action.as_ref());
-        self.notes.push(step);
+        self.notes.push(self.step.join(" "));
+        // The names of groups are text of other users.
+        let lines = Vec::from_iter(self.notes.iter().map(|line| one_line(line)));
         Advice {
-            text: self.all.join(" "),
+            text: lines.join("\n"),
             action,
-            brief: self.notes,
         }
     }
 
@@ -125,7 +114,7 @@ impl Text {
     }
 }
 
-/// The advice and its command in one line.
+/// The advice, followed by its command.
 pub(super) fn advice_line(text: &str, action: Option<&AdvisedAction>) -> String {
     match action {
         Some(action) => format!("{text} {}", action.command),
@@ -189,8 +178,8 @@ impl Facts<'_> {
             Diagnosis::ReverseMirror => self.mirror_in_reverse(),
             Diagnosis::SplitBrain => self.end_split(),
             Diagnosis::Unsalvaged => self.save_lost_records(),
-            Diagnosis::Fenced => self.unless_unused(self.lift_fence()),
-            Diagnosis::FailedOver => self.unless_unused(self.fail_back()),
+            Diagnosis::Fenced => self.lift_fence(),
+            Diagnosis::FailedOver => self.fail_back(),
             Diagnosis::FailingBack if self.has_notice(Cause::FailbackUnfinished) => {
                 self.repeat_failback()
             }

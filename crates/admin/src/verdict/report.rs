@@ -8,7 +8,6 @@ use super::advice::{AdvisedAction, advice_line};
 use super::deletions::{ReportedDeletion, UndoOffer, write_answers};
 use super::diagnosis::Diagnosis;
 use super::facts::Facts;
-use super::released;
 use super::situation::Situation;
 use super::usage::TopicUsage;
 use crate::describe::{NoticeRow, PartitionRow};
@@ -29,16 +28,13 @@ pub struct MirrorVerdict {
     pub lost_offsets: Option<i64>,
     /// The items of the readiness check that fail.
     pub failing_items: Vec<String>,
-    /// What to do. It ends with a colon if there is an action.
+    /// What to do: a line for each fact or risk, and then the next step. It ends with a colon if
+    /// there is an action.
     pub advice: String,
-    /// The advice for a terminal: a line for each fact or risk, and then the next step.
-    #[serde(skip)]
-    pub brief_advice: Vec<String>,
+
     /// The next command.
     pub action: Option<AdvisedAction>,
-    /// The command of the `situation` alone, for released scripts. Nothing shows it.
-    #[serde(rename = "command")]
-    pub(super) released_command: Option<String>,
+
     /// What could be undone. Its preview is the next command, unless an undo is unfinished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undo: Option<UndoOffer>,
@@ -63,7 +59,7 @@ impl fmt::Display for MirrorVerdict {
         if let Some(loss) = &self.loss {
             writeln!(f, "{loss}")?;
         }
-        writeln!(f, "{}", self.advice_line())?;
+        writeln!(f, "{}", advice_line(&self.advice, self.action.as_ref()))?;
         write_answers(f, &self.deletions)
     }
 }
@@ -94,9 +90,9 @@ impl MirrorVerdict {
             loss,
             failing_items: facts.failing_ids(),
             advice: advice.text,
-            brief_advice: advice.brief,
+
             action: advice.action,
-            released_command: released::command(facts, situation),
+
             undo: facts.undo(),
             deletions: match diagnosis {
                 Diagnosis::Deletion => facts.deletions(),
@@ -108,15 +104,10 @@ impl MirrorVerdict {
         }
     }
 
-    /// Gives the text of the verdict the advice for a terminal, which includes its command.
-    pub fn shorten(&mut self) {
-        self.advice = self.brief_advice.join("\n");
-        self.action = None;
-    }
-
-    /// The advice with its command.
-    pub fn advice_line(&self) -> String {
-        advice_line(&self.advice, self.action.as_ref())
+    /// The lines of the advice. The last one ends with its command.
+    pub fn advice_lines(&self) -> Vec<String> {
+        let text = advice_line(&self.advice, self.action.as_ref());
+        Vec::from_iter(text.lines().map(String::from))
     }
 
     /// Whether a broker of the source may still respond to this cluster.

@@ -12,8 +12,9 @@ use crate::loss::{Loss, PartitionLoss};
 
 const CHANGELOG_SUFFIX: &str = "-changelog";
 
-pub(crate) const REWIND_STEP: &str = "rewind them to the end of the copy";
-pub(crate) const FAILBACK_STEP: &str = "For each step of the failback to Kafka";
+pub(crate) const REWIND_STEP: &str = "\
+If an application stores offsets outside Kafka, rewind only those above the end of the copy to \
+that end. Otherwise it skips new records.";
 
 /// The facts about a failover whose failback has not begun.
 pub(crate) struct NextSteps<'a> {
@@ -71,9 +72,7 @@ impl NextSteps<'_> {
             ));
         }
         if self.any(may_reuse_offsets) {
-            steps.push(format!(
-                "If an application stores offsets outside Kafka, {REWIND_STEP}{condition}."
-            ));
+            steps.push(REWIND_STEP.to_owned());
         }
         steps.push(self.clients.standby.clone().unwrap_or_else(|| {
             format!(
@@ -89,7 +88,7 @@ impl NextSteps<'_> {
             ));
         }
         let status = Command::mirror(Subcommand::Status, self.mirror);
-        steps.push(format!("Keep the mirror. {FAILBACK_STEP}: {status}"));
+        steps.push(format!("Keep the mirror. To return to Kafka: {status}"));
         steps
     }
 }
@@ -112,7 +111,7 @@ impl Facts<'_> {
             let state = if is_unfinished { "begun" } else { "finished" };
             return vec![
                 format!("A failback to Kafka has {state}. A failover does not undo it."),
-                advice_line(&advice.text, advice.action.as_ref()),
+                advice_line(&advice.text.replace('\n', " "), advice.action.as_ref()),
             ];
         }
         let mut set = self.topics_with_notice(Cause::Fence);

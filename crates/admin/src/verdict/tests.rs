@@ -66,7 +66,7 @@ fn notice_of(topic: &str, cause: Cause) -> NoticeRow {
 #[track_caller]
 fn verdict_of(facts: &Facts<'_>) -> MirrorVerdict {
     let verdict = MirrorVerdict::of(facts);
-    let step = verdict.brief_advice.last().unwrap();
+    let step = verdict.advice_lines().pop().unwrap();
     assert!(step.split_whitespace().count() <= 40, "{step}");
     verdict
 }
@@ -83,7 +83,7 @@ fn verdict(rows: &[PartitionRow], causes: &[Cause]) -> MirrorVerdict {
 }
 
 #[test]
-fn each_situation_keeps_its_released_command_and_only_a_disaster_has_no_safer_step() {
+fn only_a_disaster_has_no_safer_step_than_a_failover() {
     use ConnectFault::{Credentials, NoResponse};
     use MirrorState::{Failed, Mirroring, Stopped};
     use Situation::*;
@@ -92,40 +92,38 @@ fn each_situation_keeps_its_released_command_and_only_a_disaster_has_no_safer_st
     let rejected = || faulty(ConnectFault::Rejected);
     #[rustfmt::skip]
     let cases = [
-        (vec![], None, Empty, Some("add"), false),
-        (vec![ok(), behind(100)], Some(Cause::Fence), Healthy, Some("promote"), true),
-        (vec![ok(), stopped("b")], None, Healthy, Some("failback"), true),
-        (vec![ok()], Some(Cause::Unjoined), NeedsAttention, None, true),
-        (vec![ok(), behind(9_000)], None, Lagging, Some("promote"), true),
-        (vec![paused(), behind(0)], None, Paused, Some("resume"), true),
-        (vec![ok(), row("b", Failed)], None, Stalled, Some("resume"), true),
-        (vec![faulty(NoResponse), rejected()], None, Rejected, Some("config"), true),
-        (vec![faulty(Credentials)], None, CredentialsUnusable, Some("config"), true),
-        (vec![ok(), faulty(NoResponse)], None, PartlyUnreachable, None, true),
-        (vec![paused(), faulty(NoResponse)], None, SourceDown, Some("failover"), false),
-        (vec![stopped("a")], Some(Cause::Tombstones), FailedOver, Some("failback"), false),
-        (vec![stopped("a")], Some(Cause::SplitBrain), SplitBrain, None, false),
-        (vec![stopped("a")], Some(Cause::FailbackUnfinished), FailingBack, Some("failback"), false),
-        (vec![stopped("a")], Some(Cause::FailbackVerified), FailedBack, Some("failback"), false),
-        (vec![stopped("a"), stopped("b")], Some(Cause::FailbackVerified), FailedBack,
-            Some("failback"), false),
-        (vec![faulty(Credentials), faulty(NoResponse)], None, SourceDown, Some("failover"), false),
-        (vec![ok(), silent()], None, Stalled, None, true),
-        (vec![ok(), silent()], Some(Cause::SourceUnavailable), Stalled, Some("failover"), true),
-        (vec![ok()], Some(Cause::SourceUnavailable), Healthy, Some("promote"), true),
-        (vec![ok()], Some(Cause::SourceUnreplicated), NeedsAttention, None, true),
-        (vec![behind(100), behind(-1)], None, Lagging, Some("promote"), true),
-        (vec![ok()], Some(Cause::Deletion), NeedsAttention, Some("undo"), true),
-        (vec![row("a", Failed)], Some(Cause::LostTopic), Stalled, Some("undo"), true),
-        (vec![stopped("a")], Some(Cause::Deletion), FailedOver, Some("undo"), false),
-        (vec![paused(), faulty(NoResponse)], Some(Cause::Deletion), SourceDown, Some("failover"),
-            false),
+        (vec![], None, Empty, false),
+        (vec![ok(), behind(100)], Some(Cause::Fence), Healthy, true),
+        (vec![ok(), stopped("b")], None, Healthy, true),
+        (vec![ok()], Some(Cause::Unjoined), NeedsAttention, true),
+        (vec![ok(), behind(9_000)], None, Lagging, true),
+        (vec![paused(), behind(0)], None, Paused, true),
+        (vec![ok(), row("b", Failed)], None, Stalled, true),
+        (vec![faulty(NoResponse), rejected()], None, Rejected, true),
+        (vec![faulty(Credentials)], None, CredentialsUnusable, true),
+        (vec![ok(), faulty(NoResponse)], None, PartlyUnreachable, true),
+        (vec![paused(), faulty(NoResponse)], None, SourceDown, false),
+        (vec![stopped("a")], Some(Cause::Tombstones), FailedOver, false),
+        (vec![stopped("a")], Some(Cause::SplitBrain), SplitBrain, false),
+        (vec![stopped("a")], Some(Cause::FailbackUnfinished), FailingBack, false),
+        (vec![stopped("a")], Some(Cause::FailbackVerified), FailedBack, false),
+        (vec![stopped("a"), stopped("b")], Some(Cause::FailbackVerified), FailedBack, false),
+        (vec![faulty(Credentials), faulty(NoResponse)], None, SourceDown, false),
+        (vec![ok(), silent()], None, Stalled, true),
+        (vec![ok(), silent()], Some(Cause::SourceUnavailable), Stalled, true),
+        (vec![ok()], Some(Cause::SourceUnavailable), Healthy, true),
+        (vec![ok()], Some(Cause::SourceUnreplicated), NeedsAttention, true),
+        (vec![behind(100), behind(-1)], None, Lagging, true),
+        (vec![ok()], Some(Cause::Deletion), NeedsAttention, true),
+        (vec![row("a", Failed)], Some(Cause::LostTopic), Stalled, true),
+        (vec![stopped("a")], Some(Cause::Deletion), FailedOver, false),
+        (vec![paused(), faulty(NoResponse)], Some(Cause::Deletion), SourceDown, false),
     ];
-    for (rows, cause, situation, verb, warns) in cases {
+    for (rows, cause, situation, warns) in cases {
         let verdict = verdict(&rows, cause.as_slice());
-        let command = verdict.released_command.as_deref();
+
         assert_eq!(verdict.situation, situation, "{verdict}");
-        assert_eq!(command.and_then(|text| text.split(' ').nth(2)), verb);
+
         assert_eq!(
             verdict.advice.ends_with(':'),
             verdict.action.is_some(),
@@ -358,7 +356,6 @@ fn the_advised_failback_only_appends_and_says_when_work_can_be_on_kafka_twice() 
         assert_eq!(has_warning, warns, "{verdict}");
         let command = verdict.action.unwrap().command;
         assert_eq!(command, "tarn mirror failback m --all");
-        assert_eq!(verdict.released_command, Some(command));
     }
 }
 
@@ -461,9 +458,8 @@ fn diagnoses_with_any_marks(mut facts: Facts<'_>) -> BTreeSet<usize> {
             let stored = marks(options, differences);
             facts.memory.failbacks.insert("a".into(), stored);
             let verdict = verdict_of(&facts);
-            let advised = verdict.action.map(|action| action.command);
-            for command in advised.iter().chain(&verdict.released_command) {
-                assert_keeps_kafkas_data(command);
+            if let Some(action) = &verdict.action {
+                assert_keeps_kafkas_data(&action.command);
             }
             diagnoses.insert(verdict.diagnosis as usize);
         }
@@ -576,5 +572,4 @@ fn each_deletion_has_two_answers_that_name_no_other_topic() {
          If it was intended, accept it: tarn mirror accept m erased\n"
     );
     assert!(verdict.to_string().ends_with(&answers), "{verdict}");
-    assert_eq!(verdict.released_command.as_deref(), Some(undo));
 }

@@ -28,6 +28,12 @@ const LASTING_OPTIONS: [StoredOption; 2] =
 /// The most topics in a command that has to name each. The next verdict covers the others.
 const LISTED_TOPICS_MAX: usize = 100;
 
+const STAY: &str = "If they stay on the source, they can keep running. Mirror the topics again:";
+const STAY_FENCED: &str =
+    "If they stay on the source, lift the fence there, and then add the topics again:";
+const RETURN_PROGRESS: &str =
+    "If groups have read them on Tarn, only a failback returns that progress";
+
 fn names(topics: &TopicSet<'_>) -> String {
     some_of(&Vec::from_iter(topics.iter().map(ToString::to_string)))
 }
@@ -52,10 +58,7 @@ impl Failback {
         text.note_each(self.doubts.iter().cloned());
         match self.doubts.is_empty() {
             true => text.add(purpose),
-            false => text.reword(
-                "To see the plan, which ends with the command that starts the failback:",
-                "To see the plan of the failback:",
-            ),
+            false => text.add("To see the plan of the failback:"),
         }
     }
 
@@ -77,47 +80,31 @@ impl Facts<'_> {
                 false => " of the failed-over topics",
             };
             let address = &self.clients.address;
-            let point = format!("Point the applications{whose} at {address}");
-            text.reword(
-                format!("{point}, unless they are to stay on the source."),
-                format!("{point}, if they are to move."),
-            );
+            text.add(format!(
+                "Point the applications{whose} at {address}, if they are to move."
+            ));
         }
         text.note_each(both_sides(&usage));
         text
     }
 
-    /// The same where a failback is next, although the failover may have been a false alarm.
-    fn sides_before_failback(&self) -> Text {
-        let mut text = self.sides();
-        let usage = self.usage();
-        if usage.iter().all(|topic| topic.side == UsedSide::Neither) {
-            text.note(
-                "Nothing has been written on either cluster since the failover. If the \
-                 applications stay, lift any fence and add the topics again, without a failback.",
-            );
-        }
-        text
-    }
-
-    /// While neither cluster has been used, a terminal shows no failback, which would copy nothing.
-    pub(super) fn unless_unused(&self, mut advice: Advice) -> Advice {
+    /// While neither cluster has been used, the failover may have been a false alarm. The topics
+    /// can then be mirrored again without a failback.
+    fn false_alarm(&self) -> Option<Text> {
         let is_unused = self.usage().iter().all(|it| it.side == UsedSide::Neither)
             && !self.has_notice(Cause::NewTopic);
         let is_source_intact = self.topics_missing_at_source().is_empty()
             && self.omitted_topics(Omission::Lost).is_empty();
-        if is_unused && is_source_intact {
-            let topics = self.failed_over_topics();
-            let mut text = Text::default();
-            text.note(format!(
-                "Neither cluster has accepted a record of {} since the failover. If groups have \
-                 read them on Tarn, only a failback returns that progress; --full shows how.",
-                names(&topics)
-            ));
-            self.offer_move(&mut text);
-            advice.brief = self.stay_on_source(text, &topics).brief;
+        if !is_unused || !is_source_intact {
+            return None;
         }
-        advice
+        let mut text = Text::default();
+        text.note(format!(
+            "Neither cluster has accepted a record of {} since the failover. {}",
+            names(&self.failed_over_topics()),
+            self.offer_move()
+        ));
+        Some(text)
     }
 
     pub(super) fn await_source(&self) -> Advice {
@@ -131,14 +118,11 @@ impl Facts<'_> {
             true => String::new(),
             false => format!(" of {}", names(&awaited)),
         };
-        let check = "check the mirror's address and credentials.";
+
         text.add(format!(
             "Wait until the source responds and the final loss{scope} is known."
         ));
-        text.reword(
-            format!("If the source has been up for a minute, {check}"),
-            format!("If it is up, {check}"),
-        );
+        text.add("If it is up, check the mirror's address and credentials.");
         text.say()
     }
 
@@ -154,7 +138,7 @@ impl Facts<'_> {
              {offsets} that Tarn lacks.",
             names(&topics)
         ));
-        self.offer_move(&mut text);
+        text.add(self.offer_move());
         if self.groups_ahead.is_none() {
             text.note(
                 "The offsets of the groups could not be compared. A group that has read these \
@@ -164,27 +148,23 @@ impl Facts<'_> {
         self.stay_on_source(text, &topics)
     }
 
-    fn offer_move(&self, text: &mut Text) {
-        text.add(format!(
-            "If their applications are to move to Tarn, point them at {}.",
-            self.clients.address
-        ));
+    fn offer_move(&self) -> String {
+        let address = &self.clients.address;
+        format!("If their applications are to move to Tarn, point them at {address}.")
     }
 
     fn stay_on_source(&self, text: Text, topics: &TopicSet<'_>) -> Advice {
         let fenced = topics & &self.fenced_topics();
         if !fenced.is_empty() {
-            return text.run(
-                "If they stay on the source, lift the fence there, and then add the topics again:",
-                self.on_topics(Subcommand::Unfence, &fenced),
-            );
+            return text.run(STAY_FENCED, self.on_topics(Subcommand::Unfence, &fenced));
         }
-        // With --all, an add selects every topic of the source.
+        text.run_in_full(STAY, self.add_again(topics))
+    }
+
+    /// With `--all`, an add would select every topic of the source.
+    fn add_again(&self, topics: &TopicSet<'_>) -> Command {
         let listed = topics.iter().copied().take(LISTED_TOPICS_MAX);
-        text.run_in_full(
-            "If they stay on the source, they can keep running. Mirror the topics again:",
-            self.on_mirror(Subcommand::Add).on_topics(listed),
-        )
+        self.on_mirror(Subcommand::Add).on_topics(listed)
     }
 
     /// The commands run on the source, so they are no action of this cluster.
@@ -268,15 +248,16 @@ impl Facts<'_> {
 
     pub(super) fn lift_fence(&self) -> Advice {
         let fenced = self.fenced_topics();
-        let mut text = self.sides_before_failback();
-        let stop = format!(
-            "To return to Kafka, first stop the old producers of {} there",
+        let unfence = self.on_topics(Subcommand::Unfence, &fenced);
+        if let Some(mut text) = self.false_alarm() {
+            text.note(format!("{RETURN_PROGRESS}."));
+            return text.run(STAY_FENCED, unfence);
+        }
+        let mut text = self.sides();
+        text.add(format!(
+            "To return to Kafka, first stop the old producers of {} there.",
             names(&fenced)
-        );
-        text.reword(
-            format!("{stop}, because only the fence keeps them from writing."),
-            format!("{stop}."),
-        );
+        ));
         let growing = self.topics_where(|row| row.usage.source_growth > Some(0));
         if !growing.is_empty() {
             let topics = names(&growing);
@@ -284,11 +265,7 @@ impl Facts<'_> {
                 "Producers have written to {topics} there since the failover."
             ));
         }
-        let command = self.first_failback(&mut Text::default()).command();
-        let lift =
-            format!("Lift the fence only when you are about to run {command}. To lift the fence:");
-        text.reword(lift, "Lift the fence only just before the failback:");
-        text.finish(Some(self.on_topics(Subcommand::Unfence, &fenced).into()))
+        text.run("Lift the fence only just before the failback:", unfence)
     }
 
     /// It has no action, because the plan of a failback rejects these topics.
@@ -303,7 +280,13 @@ impl Facts<'_> {
     }
 
     pub(super) fn fail_back(&self) -> Advice {
-        let mut text = self.sides_before_failback();
+        if let Some(mut text) = self.false_alarm() {
+            let add = self.add_again(&self.failed_over_topics());
+            text.note(format!("{STAY} {}", add.full_line()));
+            let failback = self.first_failback(&mut text);
+            return failback.advise(text, &format!("{RETURN_PROGRESS}:"));
+        }
+        let mut text = self.sides();
         if !self.has_lost_nothing() {
             text.note(
                 "A failback leaves any lost records on Kafka, so work that the applications have \
@@ -455,11 +438,9 @@ impl Facts<'_> {
         let mut text = Text::default();
         if is_caught_up {
             text.note("The copy has caught up.");
-            text.reword(
-                "Stop the applications on Tarn, so that the copy can end, but first make sure that \
-                 its command is still running.",
-                "Make sure that its command is still running, and then stop the applications on \
-                 Tarn.",
+            text.add(
+                "Stop the applications on Tarn, but first make sure that its command is still \
+                 running.",
             );
         } else if has_begun_only {
             text.add("Keep the applications running.");

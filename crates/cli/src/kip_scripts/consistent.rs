@@ -73,7 +73,7 @@ async fn run(
     }
     // Scripts read the lines of standard output.
     if let Some(at_source) = plan.source_plan() {
-        eprint!("{}", Layout::Full.plan(&at_source));
+        eprint!("{}", at_source.text(usize::MAX));
     }
     let retry = options.timeout.unwrap_or(RETRY_LIMIT);
     if options.dry_run {
@@ -92,8 +92,7 @@ async fn run(
             println!("{report:#}");
         } else if previewed.is_ok() {
             print!("{}", Layout::Full.lines("", topics));
-            let cost = render::failover::cost(expected, is_consistent, Layout::Full);
-            eprint!("{}{cost}", render::failover::lead(expected));
+            eprint!("{}", render::failover::preview(&plan, Layout::Full));
         }
         return Ok(previewed.and(plan.check_complete())?);
     }
@@ -109,7 +108,6 @@ async fn run(
     } else if !report.topics.is_empty() {
         println!("{}", style.done(options.verb, mirror, &report.topics));
     }
-    let cost = render::failover::cost(&report, is_consistent, Layout::Full);
-    eprint!("{cost}{}", render::failover::next_steps(&report));
+    eprint!("{}", render::failover::result(&plan, &report, Layout::Full));
     Ok(report.outcome(Action::Failover)?)
 }

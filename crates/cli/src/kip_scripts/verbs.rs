@@ -3,11 +3,10 @@
 
 use serde_json::json;
 use tarn_admin::{
-    Action, Admin, AdminError, ChangeReport, ConfigChange, Description, FailoverOverrides,
-    MirrorState, TopicChange, TopicResult, Topics,
+    Action, Admin, AdminError, ChangePlan, ChangeReport, ConfigChange, Description,
+    FailoverOverrides, MirrorState, TopicChange, TopicResult, Topics,
 };
 use tarn_mirror_model::config::{TOPICS_EXCLUDE, TOPICS_INCLUDE};
-use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_types::now_ms;
 
 use super::options::{Options, Verb};
@@ -204,7 +203,7 @@ async fn change_topics(
         println!("{}", style.done(options.verb, mirror, &done));
         let mut report = ChangeReport::of_topics(done);
         admin.settle(change, before, &mut report).await;
-        print_cost(mirror, &report);
+        print_cost(change, &report);
         report.outcome(action)?;
     }
     let is_complete = all_done && (store_patterns || unmatched.is_none());
@@ -212,13 +211,11 @@ async fn change_topics(
 }
 
 /// It goes to standard error, because scripts read the lines of standard output.
-fn print_cost(mirror: &str, report: &ChangeReport) {
-    eprint!("{}", render::failover::cost(report, false, Layout::Full));
-    if report.loss.as_ref().is_some_and(|loss| loss.is_partial) {
-        let history = Command::mirror(Subcommand::History, mirror).with("--kind failover");
-        eprintln!("For the final report: {history}");
+fn print_cost(change: &TopicChange, report: &ChangeReport) {
+    if change.action == Action::Failover {
+        let plan = ChangePlan::of_request(change.clone(), ChangeReport::default());
+        eprint!("{}", render::failover::result(&plan, report, Layout::Full));
     }
-    eprint!("{}", render::failover::next_steps(report));
 }
 
 /// `--dry-run` for the topics that it matched.
@@ -232,6 +229,8 @@ async fn preview(
     match change.action {
         Action::Failover => {
             let preview = admin.preview_failover(change, topics).await;
+            let plan = ChangePlan::of_request(change.clone(), preview);
+            let preview = &plan.expected;
             if options.json {
                 let mut report = json!(preview.loss);
                 report["consistency"] = json!(preview.consistency);
@@ -239,10 +238,9 @@ async fn preview(
                 println!("{report:#}");
             } else {
                 print!("{names}");
-                let cost = render::failover::cost(&preview, false, Layout::Full);
-                eprint!("{}{cost}", render::failover::lead(&preview));
+                eprint!("{}", render::failover::preview(&plan, Layout::Full));
             }
-            if preview.loss.is_some_and(|loss| loss.is_partial) {
+            if preview.loss.as_ref().is_some_and(|loss| loss.is_partial) {
                 return Err(CliError::Partly);
             }
         }

@@ -4,10 +4,8 @@ use serde_json::json;
 use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_admin::{
     Action, AdminError, ChangePlan, ChangeReport, ErrorKind, FailoverOverrides, Limits, Loss,
-    PromoteOptions, PromotePlan, Situation, TopicChange, brief_finding_lines, finding_lines,
+    PromoteOptions, PromotePlan, Situation, TopicChange, finding_lines,
 };
-use tarn_mirror_model::brief;
-use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
 use super::arguments::{Add, Failover, Promote, Reversible, Target, Unfence};
@@ -91,17 +89,10 @@ impl Session<'_> {
 
     fn result_text(&self, plan: &ChangePlan, report: &ChangeReport) -> String {
         let change = &plan.change;
-        if self.console.is_brief && change.action == Action::Failover {
-            return Layout::Full.lines("", plan.brief_result(report));
+        match change.action {
+            Action::Failover => render::failover::result(plan, report, self.console.layout),
+            action => self.summary(plan, words(action)[1], &report.topics),
         }
-        let mut text = self.summary(plan, words(change.action)[1], &report.topics);
-        text += &render::failover::cost(report, change.consistent, self.console.layout);
-        if report.loss.as_ref().is_some_and(|loss| loss.is_partial) {
-            let mirror = &change.mirror;
-            let history = Command::mirror(Subcommand::History, mirror).with("--kind failover");
-            text += &format!("For the final report: {history}\n");
-        }
-        text + &render::failover::next_steps(report)
     }
 
     pub(super) async fn pause_or_resume(
@@ -154,7 +145,8 @@ impl Session<'_> {
         }
         let at_source = self.console.record_plan(plan.source_plan());
         if it.confirm.dry_run || !cost.is_empty() {
-            let lead = render::failover::lead(&plan.expected);
+            let lead = render::failover::verdict(plan.expected.verdict.as_ref())
+                + &Layout::Full.lines("Warning: ", &plan.expected.warnings);
             let text = lead + &self.plan_text(&plan) + &cost + &at_source;
             if !self.console.approve(&it.confirm, &plan.expected, &text)? {
                 return Ok(());
@@ -205,14 +197,7 @@ impl Session<'_> {
             eprint!("{}", render::failover::verdict(expected.verdict.as_ref()));
         }
         previewed?;
-        let text = if self.console.is_brief {
-            Layout::Full.lines("", plan.brief_preview())
-        } else {
-            render::failover::lead(expected)
-                + &self.plan_text(&plan)
-                + &render::failover::cost(expected, is_consistent, self.console.layout)
-                + &at_source
-        };
+        let text = render::failover::preview(&plan, self.console.layout);
         if self.console.approve(&it.confirm, expected, &text)? {
             plan.approve();
             return self.run(&plan, it.no_wait).await;
@@ -232,7 +217,7 @@ impl Session<'_> {
     pub(super) async fn promote(&self, it: &Promote) -> Result<(), CliError> {
         let (console, default) = (self.console, PromoteOptions::default());
         let (mirror, topics) = (&it.target.mirror, it.target.topics()?);
-        let place = format!("of mirror {mirror}");
+
         self.begin_change(mirror, it.confirm.dry_run);
         let options = PromoteOptions {
             deadline: self.timeout.unwrap_or(default.deadline),
@@ -246,7 +231,7 @@ impl Session<'_> {
         let mut plan = self
             .step(self.admin.plan_promote(mirror, &topics, options))
             .await?;
-        plan.brief_warnings = console.is_brief.then(Vec::new);
+        plan.layout = console.layout;
         console.record(json!({"failingItems": plan.failing}));
         plan.check()?;
         if plan.is_committed && it.confirm.dry_run {
@@ -259,13 +244,7 @@ impl Session<'_> {
         let at_source = console.record_plan(plan.source_plan());
         if it.confirm.dry_run || !(it.confirm.yes || plan.is_committed) {
             let loss = self.admin.preview_promote(&plan).await;
-            let preview = if console.is_brief {
-                brief_promote(it, &mut plan, &loss)
-            } else {
-                render::failover::verdict(plan.verdict.as_ref())
-                    + &console.topics("Promote", &place, &plan.topics)
-                    + &self.promote_cost(it, &plan, &loss)
-            };
+            let preview = promote_preview(it, &mut plan, &loss);
             let fields = json!({"topics": plan.topics, "loss": loss, "verdict": plan.verdict});
             if !console.approve(&it.confirm, fields, &(preview + &at_source))? {
                 return Ok(self.admin.validate_promote(&plan, &loss).await?);
@@ -278,35 +257,12 @@ impl Session<'_> {
         self.admin
             .promote(&plan, &Interrupts::listen()?.cancellation)
             .await?;
-        let promoted = if console.is_brief {
-            let topics = count(plan.topics.len(), "topic");
-            format!(
-                "Promoted {topics} {place}: {}\n",
-                brief::names(&plan.topics)
-            )
-        } else {
-            console.topics("Promoted", &place, &plan.topics)
-        };
+        let topics = count(plan.topics.len(), "topic");
+        let names = console.layout.names(&plan.topics);
+        let promoted = format!("Promoted {topics} of mirror {mirror}: {names}\n");
         let step = self.admin.client_access(mirror, true).await.after_promote();
         console.report(json!({"nextSteps": [step]}), &format!("{promoted}{step}\n"));
         Ok(())
-    }
-
-    fn promote_cost(&self, it: &Promote, plan: &PromotePlan, loss: &Loss) -> String {
-        let lag = plan
-            .lag
-            .map_or("unknown".into(), |lag| count(lag, "offset"));
-        let producers = producers_sentence(it);
-        let warnings = plan
-            .warnings()
-            .into_iter()
-            .chain(loss.notes.iter().cloned())
-            .chain(finding_lines(&loss.findings));
-        let warnings = self.console.layout.lines("Warning: ", warnings);
-        format!(
-            "{producers}.\nGroups, ACLs and configs are checked when the promote starts.\n\
-             The topics fail over when the lag (now {lag}) is 0.\n{warnings}"
-        )
     }
 
     pub(super) async fn unfence(&self, it: &Unfence) -> Result<(), CliError> {
@@ -347,22 +303,22 @@ fn producers_sentence(it: &Promote) -> &'static str {
     }
 }
 
-/// The brief preview of a promote. The plan remembers its warnings, so that the run omits them.
-fn brief_promote(it: &Promote, plan: &mut PromotePlan, loss: &Loss) -> String {
+/// The preview of a promote. The plan remembers its warnings, so that the run omits them.
+fn promote_preview(it: &Promote, plan: &mut PromotePlan, loss: &Loss) -> String {
     let mut lines = Vec::new();
     let mut lacks_source = false;
     if let Some(verdict) = &plan.verdict {
         lacks_source = verdict.situation.lacks_source();
         lines.push(verdict.state.clone());
         if verdict.situation != Situation::Healthy {
-            lines.extend(verdict.brief_advice.iter().cloned());
+            lines.extend(verdict.advice_lines());
         }
     }
     lines.push(format!(
         "Promote {} of mirror {}: {}",
         count(plan.topics.len(), "topic"),
         it.target.mirror,
-        brief::names(&plan.topics)
+        plan.layout.names(&plan.topics)
     ));
     if lacks_source {
         lines.push("A promote needs the source, and changes nothing without it.".into());
@@ -377,9 +333,9 @@ fn brief_promote(it: &Promote, plan: &mut PromotePlan, loss: &Loss) -> String {
     }
     let mut warnings = plan.warnings();
     warnings.extend(loss.notes.iter().cloned());
-    warnings.extend(brief_finding_lines(&loss.findings));
+    warnings.extend(finding_lines(&loss.findings, plan.layout));
     let text = Layout::Full.lines("", lines) + &Layout::Full.lines("Warning: ", &warnings);
-    plan.brief_warnings = Some(warnings);
+    plan.shown_warnings = warnings;
     text
 }
 

@@ -75,10 +75,7 @@ impl Session<'_> {
     }
 
     pub(super) async fn check(&self, it: &Check) -> Result<(), CliError> {
-        let mut report = self.last_check(it).await?;
-        if let Some(verdict) = report.verdict.as_mut().filter(|_| self.console.is_brief) {
-            verdict.shorten();
-        }
+        let report = self.last_check(it).await?;
         let text = render::check::check(&report, self.console.layout, it.strict);
         self.console.report(&report, &text);
         let objection = report.objection(it.strict);

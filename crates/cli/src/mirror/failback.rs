@@ -159,33 +159,29 @@ impl Session<'_> {
         }
         let verdict = self.step(self.admin.verdict(mirror)).await.ok();
         self.console.record(json!({"verdict": verdict}));
-        let is_brief = self.console.is_brief && !plan.topics.is_empty();
-        let text = if is_brief {
-            let is_salvaged = verdict.as_ref().is_some_and(|verdict| verdict.is_salvaged);
-            other_cluster(it, &plan) + plan.brief_plan(it.resume_mirroring, is_salvaged).as_str()
-        } else {
-            render::failover::verdict(verdict.as_ref())
-                + &render::failback::plan(&plan, verdict.as_ref(), it.resume_mirroring, layout)
+        let is_salvaged = verdict.as_ref().is_some_and(|verdict| verdict.is_salvaged);
+        let lead = match plan.topics.is_empty() {
+            true => render::failover::verdict(verdict.as_ref()),
+            false => other_cluster(it, &plan),
         };
+        let text = lead
+            + &plan.plan_text(it.resume_mirroring, is_salvaged, layout)
+            + &render::failback::tables(&plan, false, layout);
         let asks = it.confirm.dry_run || !plan.topics.is_empty();
         if asks && !self.console.approve(&it.confirm, &plan, &text)? {
             return Ok(());
         }
         if !it.confirm.yes {
             self.offer_to_remove_members(&failback).await;
-        } else if is_brief {
-            eprint!("{text}");
         } else if !plan.topics.is_empty() {
-            eprint!("{}", layout.plan(&plan.plan));
+            eprint!("{text}");
         }
         let outcome = failback
             .run(&Interrupts::listen_with_hangup()?.cancellation)
             .await;
         let report = failback.report().await;
-        let text = match is_brief {
-            true => report.brief_result(&plan, outcome.is_ok()),
-            false => render::failback::result(&report, mirror, outcome.is_ok(), layout),
-        };
+        let text = report.result_text(&plan, outcome.is_ok(), layout)
+            + &render::failback::tables(&report, outcome.is_ok(), layout);
         self.console.report(&report, &text);
         Ok(outcome?)
     }

@@ -190,14 +190,7 @@ impl Session<'_> {
             let text = render::groups(&mirrors, *layout) + &notes;
             return Ok((json!({"mirrors": mirrors}), text, Ok(())));
         }
-        let mut status = self.step(self.admin.status(mirror, topics)).await?;
-        if self.console.is_brief {
-            for mirror in &mut status.mirrors {
-                mirror.verdict.shorten();
-            }
-        } else if !self.console.json {
-            self.admin.find_archives(&mut status).await;
-        }
+        let status = self.step(self.admin.status(mirror, topics)).await?;
         let texts = Vec::from_iter(status.mirrors.iter().map(|it| render::status(it, *layout)));
         let text = if texts.is_empty() {
             "No mirrors found\n".into()

@@ -1,7 +1,7 @@
 //! `tarn mirror salvage`.
 
 use tarn_admin::salvage::{PartitionSalvage, SalvageOptions, SalvageReport};
-use tarn_mirror_model::brief;
+use tarn_mirror_model::lists;
 use tarn_mirror_model::remedy::Command;
 use tarn_mirror_model::words::count;
 
@@ -9,7 +9,7 @@ use super::arguments::Target;
 use super::session::Session;
 use crate::console::Console;
 use crate::error::CliError;
-use crate::render::number;
+use crate::render::{Layout, number};
 
 /// Save the records that a failover has lost, once the source is back.
 ///
@@ -54,10 +54,7 @@ impl Session<'_> {
             }
             self.console.report(&report, &text);
         }
-        if self.console.is_brief {
-            return Ok(report.brief_outcome()?);
-        }
-        Ok(report.outcome()?)
+        Ok(report.outcome(self.console.layout)?)
     }
 }
 
@@ -81,10 +78,11 @@ fn summary(report: &SalvageReport, is_dry_run: bool, console: &Console) -> Strin
             count(report.resent_records, "record")
         );
     }
-    if console.is_brief {
-        let rows = report.partitions.iter();
-        let topics = brief::by_topic(rows.map(|row| (row.topic.as_str(), row.records)));
-        return format!("{text}Lost records: {topics}. --full shows their offsets.\n");
+    let rows = report.partitions.iter();
+    let topics = lists::by_topic(rows.map(|row| (row.topic.as_str(), row.records)));
+    text += &format!("Lost records: {topics}.");
+    if console.layout == Layout::Summary {
+        return text + " --full shows their offsets.\n";
     }
     let heads = ["TOPIC", "PARTITION", "FROM", "TO", "RECORDS", "RESENT"];
     let rows = report.partitions.iter().filter(|row| row.records > 0);
@@ -99,5 +97,5 @@ fn summary(report: &SalvageReport, is_dry_run: bool, console: &Console) -> Strin
         ]
     };
     let table = console.layout.table(heads, rows, |row| row.records, cells);
-    format!("{text}\n{table}\n")
+    format!("{text}\n\n{table}\n")
 }

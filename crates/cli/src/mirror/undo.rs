@@ -63,7 +63,7 @@ impl Session<'_> {
             Box::pin(undos.check_rights()).await?;
             plan.plan.command = console.command_without_dry_run();
         }
-        let text = render::undo::abandonment(&plan, console.layout, console.is_brief);
+        let text = render::undo::abandonment(&plan, console.layout);
         let asks = confirm.dry_run || !plan.topics.is_empty();
         if asks && !console.ask("Give up the undo?", confirm, &plan, &text)? {
             return Ok(());
@@ -75,10 +75,7 @@ impl Session<'_> {
             .run(&Interrupts::listen_with_hangup()?.cancellation)
             .await?;
         let report = undos.report();
-        console.report(
-            &report,
-            &render::undo::abandoned(&report, console.layout, console.is_brief),
-        );
+        console.report(&report, &render::undo::abandoned(&report, console.layout));
         Ok(())
     }
 
@@ -118,42 +115,36 @@ impl Session<'_> {
         if arguments.confirm.dry_run {
             plan.plan.command = console.command_without_dry_run();
         }
+        let layout = console.layout;
+        let warnings = plan.warnings.lines(layout);
         self.warn_of_undo(&plan, &[]);
-        let is_brief = console.is_brief && !plan.topics.is_empty();
-        let text = match is_brief {
-            true => plan.brief_plan(),
-            false => render::undo::plan(&plan, console.layout, console.is_brief),
-        };
+        let text = plan.plan_text(layout) + &render::undo::tables(&plan, layout);
         let asks = arguments.confirm.dry_run || !plan.topics.is_empty();
         if asks && !console.ask("Append these records?", &arguments.confirm, &plan, &text)? {
             return Ok(());
         }
         let has_changes = !plan.topics.is_empty() || !plan.plan.reconfigures.is_empty();
-        if is_brief && arguments.confirm.yes {
+        if has_changes && (arguments.confirm.yes || !asks) {
             eprint!("{text}");
-        } else if has_changes && (arguments.confirm.yes || !asks) {
-            eprint!("{}", console.layout.plan(&plan.plan));
         }
         let outcome = undo
             .run(&Interrupts::listen_with_hangup()?.cancellation)
             .await;
         let report = undo.report();
-        self.warn_of_undo(&report, &plan.warnings);
-        let text = match is_brief {
-            true => report.brief_result(&plan),
-            false => render::undo::result(&report, console.layout, console.is_brief),
-        };
+        self.warn_of_undo(&report, &warnings);
+        let mut text = report.result_text(&plan, layout);
+        if report.verified {
+            text += &render::undo::tables(&report, layout);
+        }
         console.report(&report, &text);
         Ok(outcome?)
     }
 
     /// Prints the warnings that are not among those that are `known`.
     fn warn_of_undo(&self, report: &UndoReport, known: &[String]) {
-        let mut warnings = report.warnings.clone();
+        let mut warnings = report.warnings.lines(self.console.layout);
         warnings.retain(|warning| !known.contains(warning));
-        if self.console.is_brief {
-            warnings = report.plan.abridged(&warnings);
-        }
+
         for warning in &warnings {
             self.admin.events().warn(warning);
         }

@@ -2,7 +2,7 @@
 
 use tarn_admin::apply::{ApplyPlan, ConfigDiff, Edit, MirrorDiff, SkipReason, Skipped};
 
-use super::table::Layout;
+use tarn_admin::layout::Layout;
 
 /// Every change is shown, also in a summary.
 pub(crate) fn diff(plan: &ApplyPlan, layout: Layout) -> String {

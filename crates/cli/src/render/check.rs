@@ -25,7 +25,7 @@ pub(crate) fn check(report: &CheckReport, layout: Layout, strict: bool) -> Strin
     let is_explained = (report.situation())
         .is_some_and(|situation| situation.lacks_source() || situation.is_after_failover());
     match layout {
-        Layout::Summary if is_explained => lead + &brief(report),
+        Layout::Summary if is_explained => lead + &problems(report),
         Layout::Full if is_explained => lead + &items(report.items.iter(), layout),
         _ => {
             let (mirror, items) = (&report.mirror, items(report.items.iter(), layout));
@@ -46,7 +46,7 @@ fn readiness(report: &CheckReport, strict: bool) -> &'static str {
 }
 
 /// Leaves out what passes, the RPO, and the details of the items that repeat the source's error.
-fn brief(report: &CheckReport) -> String {
+fn problems(report: &CheckReport) -> String {
     let shown = report.items.iter().filter(|item| {
         matches!(item.status, CheckStatus::Fail | CheckStatus::Warn) && item.id != Item::Rpo.id()
     });

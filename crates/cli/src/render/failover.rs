@@ -1,71 +1,87 @@
-//! The preview and the result of a failover.
+//! The preview and the result of a failover. `--full` adds their tables.
 
 use std::collections::BTreeMap;
 
-use tarn_admin::{ChangeReport, MirrorVerdict, TopicFence};
-use tarn_mirror_model::promotion::FenceState;
-use tarn_mirror_model::words::count;
+use tarn_admin::layout::{Layout, or_dash, table};
+use tarn_admin::{
+    ChangePlan, ChangeReport, MirrorVerdict, TornTransaction, TruncatedPartition, utc,
+};
 
-use super::consistency::{consistent_point, torn_transactions};
-use super::recovery::loss;
-use super::table::Layout;
+use super::recovery::loss_table;
 
 /// The verdict as the first paragraph of a report.
 pub(crate) fn verdict(verdict: Option<&MirrorVerdict>) -> String {
     verdict.map_or(String::new(), |verdict| format!("{verdict}\n"))
 }
 
-/// The verdict and the warnings, with which a preview begins. The warning of a fence is first.
-pub(crate) fn lead(report: &ChangeReport) -> String {
-    let verdict = verdict(report.verdict.as_ref());
-    let warnings = Layout::Full.lines("Warning: ", &report.warnings);
-    match report.adds_fence {
-        true => warnings + &verdict,
-        false => verdict + &warnings,
-    }
+pub(crate) fn preview(plan: &ChangePlan, layout: Layout) -> String {
+    Layout::Full.lines("", plan.preview_lines(layout)) + &tables(plan, &plan.expected, layout)
 }
 
-/// What the failover does to transactions and what it loses.
-pub(crate) fn cost(report: &ChangeReport, is_consistent: bool, layout: Layout) -> String {
-    let transactions = match report.consistency.as_ref() {
-        Some(_) if is_consistent && report.topics.is_empty() => String::new(),
-        Some(point) if is_consistent => consistent_point(point, layout),
-        torn => torn_transactions(torn, layout),
-    };
-    let lost = report.loss.as_ref().map(|lost| loss(lost, layout));
-    transactions + &lost.unwrap_or_default() + &fences(&report.fences)
+pub(crate) fn result(plan: &ChangePlan, report: &ChangeReport, layout: Layout) -> String {
+    Layout::Full.lines("", plan.result_lines(report, layout)) + &tables(plan, report, layout)
 }
 
-/// One line for the fences with the same state and reason.
-fn fences(fences: &[TopicFence]) -> String {
-    let mut groups = BTreeMap::<_, Vec<&str>>::new();
-    for fence in fences {
-        let key = (fence.state, fence.reason.as_deref().unwrap_or_default());
-        groups.entry(key).or_default().push(&fence.topic);
-    }
-    let lines = groups.into_iter().map(|((state, reason), names)| {
-        let topics = match names[..] {
-            [name] => format!("topic {name}"),
-            _ => count(names.len(), "topic"),
-        };
-        match state {
-            FenceState::Pending => format!(
-                "pending for {topics}. The cluster sets it when the source responds, if its ACLs \
-                 allow that; see tarn mirror status."
-            ),
-            FenceState::Set => format!("set for {topics}. tarn mirror unfence lifts it."),
-            FenceState::Impossible => format!("impossible for {topics}: {reason}"),
-        }
-    });
-    Layout::Full.lines("Fence: ", lines)
-}
-
-/// What remains to be done, if anything.
-pub(crate) fn next_steps(report: &ChangeReport) -> String {
-    if report.next_steps.is_empty() {
+fn tables(plan: &ChangePlan, report: &ChangeReport, layout: Layout) -> String {
+    if layout == Layout::Summary {
         return String::new();
     }
-    let steps = (1..).zip(&report.next_steps);
-    let steps = steps.map(|(number, step)| format!("  {number}. {step}\n"));
-    format!("\nNext steps:\n{}", String::from_iter(steps))
+    let transactions = match &report.consistency {
+        Some(_) if plan.change.consistent && report.topics.is_empty() => None,
+        Some(point) if plan.change.consistent => truncations(&point.partitions),
+        Some(point) => torn_transactions(&point.torn),
+        None => None,
+    };
+    let loss = report.loss.as_ref().map(|loss| loss_table(loss, layout));
+    let tables = transactions.into_iter().chain(loss);
+    String::from_iter(tables.map(|table| format!("\n{table}")))
+}
+
+fn truncations(partitions: &[TruncatedPartition]) -> Option<String> {
+    let heads = [
+        "TOPIC",
+        "PARTITION",
+        "TRUNCATE-TO",
+        "COPIED-TO",
+        "FIRST-LOST-COMMIT",
+    ];
+    let rows = partitions.iter().map(|it| {
+        let time = (it.time_ms >= 0).then(|| utc(it.time_ms));
+        [
+            it.topic.clone(),
+            it.partition.to_string(),
+            it.offset.to_string(),
+            it.end_offset.to_string(),
+            or_dash(&time.unwrap_or_default()).to_owned(),
+        ]
+    });
+    (!partitions.is_empty()).then(|| table(heads, rows))
+}
+
+/// One row for the transactions of a producer that are torn in the same way.
+fn torn_transactions(torn: &[TornTransaction]) -> Option<String> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for it in torn {
+        let id = it.transactional_id.as_deref().unwrap_or("(hidden)");
+        let key = (id, it.producer_id, &it.committed_in, &it.missing_in);
+        *counts.entry(key).or_default() += 1;
+    }
+    let heads = [
+        "TRANSACTIONAL-ID",
+        "PRODUCER",
+        "TORN",
+        "COMMITTED-IN",
+        "MISSING-IN",
+    ];
+    let rows = counts.into_iter();
+    let rows = rows.map(|((id, producer, committed, missing), count)| {
+        [
+            id.to_owned(),
+            producer.to_string(),
+            count.to_string(),
+            committed.join(","),
+            missing.join(","),
+        ]
+    });
+    (!torn.is_empty()).then(|| table(heads, rows))
 }

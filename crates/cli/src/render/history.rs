@@ -3,7 +3,7 @@
 use tarn_admin::{History, HistoryEvent};
 
 use super::recovery::loss;
-use super::table::{Layout, or_dash, table};
+use tarn_admin::layout::{Layout, or_dash, table};
 
 /// Maximum number of partition ranges in a line; the JSON has all.
 const RANGES_MAX: usize = 4;

@@ -1,15 +1,16 @@
 //! The reports of failover, promote, verify, drills and truncated records as text.
 
 use tarn_admin::{
-    DrillTopic, Loss, PartitionLoss, Phase, PhaseReport, PlannedTruncation, Truncation,
+    DrillTopic, LateRange, Loss, PartitionLoss, Phase, PhaseReport, PlannedTruncation, Truncation,
     TruncationPreview, Verdict, VerifyReport, span, utc,
 };
-use tarn_mirror_model::brief;
+use tarn_mirror_model::lists;
 use tarn_wire::messages::verify_mirror_response::VerifiedPartition;
 
-use super::table::{Layout, number, table};
+use tarn_admin::layout::{Layout, number, table};
 
-pub(crate) fn loss(loss: &Loss, layout: Layout) -> String {
+/// The row of each partition. It is empty without partitions.
+pub(crate) fn loss_table(loss: &Loss, layout: Layout) -> String {
     let heads = [
         "TOPIC",
         "PARTITION",
@@ -23,10 +24,15 @@ pub(crate) fn loss(loss: &Loss, layout: Layout) -> String {
         "GROUPS-AHEAD",
     ];
     let urgency = |it: &&PartitionLoss| (it.lost.is_none(), it.lost, it.open_transactions);
-    let rows = match loss.partitions().next() {
+    match loss.partitions().next() {
         None => String::new(),
         Some(_) => layout.table(heads, loss.partitions(), urgency, |it| loss_cells(it)),
-    };
+    }
+}
+
+/// A report of the history.
+pub(crate) fn loss(loss: &Loss, layout: Layout) -> String {
+    let rows = loss_table(loss, layout);
     let totals = layout.lines("", loss.summary()) + &layout.lines("", &loss.notes);
     // A summary keeps every harm, because a repeated failover cannot report all of them again.
     let (harms, others) = loss.warning_lines();
@@ -58,48 +64,43 @@ fn loss_cells(it: &PartitionLoss) -> [String; 10] {
     ]
 }
 
-/// One line, without its line break.
-pub(crate) fn phase(report: &PhaseReport) -> String {
+/// The lines of a phase. A summary omits those of a promote before its fence, and those whose
+/// figures are in the result of a failback.
+pub(crate) fn phase(report: &PhaseReport, layout: Layout) -> String {
     let name = format!("{}:", report.phase);
-
-    format!("{name:<9} {} ({})", report.text, span(report.elapsed_ms))
-}
-
-/// The lines of a phase in a brief report. The phases of a promote before its fence have none.
-pub(crate) fn brief_phase(report: &PhaseReport) -> String {
-    let line = phase(report);
+    let line = format!("{name:<9} {} ({})\n", report.text, span(report.elapsed_ms));
     match &report.figures {
-        Phase::Begin { .. } | Phase::CatchUp { .. } => String::new(),
-        Phase::Verify { late, .. } if !late.is_empty() => {
-            let lengths = late
-                .iter()
-                .map(|it| (it.topic.as_str(), it.last - it.first + 1));
-            format!(
-                "{line}\nRecords and transaction markers that only the source has: {}. For their \
-                 offsets, run the command again with --full.\n",
-                brief::by_topic(lengths)
-            )
+        Phase::Begin { .. }
+        | Phase::CatchUp { .. }
+        | Phase::Copied { .. }
+        | Phase::GroupsTranslated { .. }
+        | Phase::Resumed { .. }
+            if layout == Layout::Summary =>
+        {
+            String::new()
         }
-        _ => line + "\n",
+        Phase::Verify { late, .. } if !late.is_empty() => line + &late_ranges(late, layout),
+        _ => line,
     }
 }
 
-/// The offsets that were written at the source after a promote, if the phase found any.
-pub(crate) fn late_ranges(report: &PhaseReport) -> String {
-    match &report.figures {
-        Phase::Verify { late, .. } if !late.is_empty() => {
-            let rows = late.iter().map(|it| {
-                [
-                    it.topic.clone(),
-                    it.partition.to_string(),
-                    number(it.first),
-                    number(it.last),
-                ]
-            });
-            table(["TOPIC", "PARTITION", "FIRST", "LAST"], rows)
-        }
-        _ => String::new(),
+/// The offsets that were written at the source after a promote.
+fn late_ranges(late: &[LateRange], layout: Layout) -> String {
+    let length = |it: &LateRange| it.last - it.first + 1;
+    let amounts = lists::by_topic(late.iter().map(|it| (it.topic.as_str(), length(it))));
+    let total = format!("Records and transaction markers that only the source has: {amounts}.");
+    if layout == Layout::Summary {
+        return total + " For their offsets, run the command again with --full.\n";
     }
+    let rows = late.iter().map(|it| {
+        [
+            it.topic.clone(),
+            it.partition.to_string(),
+            number(it.first),
+            number(it.last),
+        ]
+    });
+    total + "\n" + &table(["TOPIC", "PARTITION", "FIRST", "LAST"], rows)
 }
 
 pub(crate) fn verify(report: &VerifyReport, layout: Layout) -> String {

@@ -4,7 +4,7 @@ use indicatif::DecimalBytes;
 use tarn_admin::{Archive, RestorePlan, point_time, span};
 use tarn_mirror_model::words::count;
 
-use super::table::{Layout, number};
+use tarn_admin::layout::{Layout, number};
 
 const DAY_MS: i64 = 86_400_000;
 

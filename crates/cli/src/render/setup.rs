@@ -5,7 +5,7 @@ use tarn_admin::setup::Setup;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
-use super::table::Layout;
+use tarn_admin::layout::Layout;
 
 fn size(bytes: Option<i64>) -> String {
     bytes.map_or("unknown".into(), |bytes| {

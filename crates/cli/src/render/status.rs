@@ -5,10 +5,9 @@ use tarn_admin::{
     Diagnosis, GroupOffset, GroupOffsets, Lag, MirrorGroups, MirrorState, MirrorStatus,
     StateCounts, Throughput, TopicStatus, span,
 };
-use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
-use super::table::{Layout, number, or_dash, table};
+use tarn_admin::layout::{Layout, number, or_dash, table};
 
 /// A lag that is unknown is never shown as a plain number.
 fn lag_records(lag: &Lag) -> String {
@@ -79,13 +78,7 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
     if mirror.lag.records_at_least > 0 {
         text += &throughput(&mirror.throughput);
     }
-    let is_outage = verdict.diagnosis.advises_failover() || verdict.situation.is_after_failover();
-    if mirror.has_archive && !is_outage {
-        text += &format!(
-            "Archive:    to list the restore points: {}\n",
-            Command::mirror(Subcommand::Restore, &mirror.mirror).with("--list")
-        );
-    }
+
     let notices = mirror
         .notices
         .iter()

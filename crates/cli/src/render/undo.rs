@@ -1,14 +1,12 @@
-//! The plan and the result of an undo as text.
+//! The tables that `--full` adds to an undo, and the text of `undo --abandon`.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use tarn_copy_back::undo::{AbandonReport, GroupEffect, UndoReport, UndonePartition};
 use tarn_mirror_model::archive::UNDO_TOPIC_PREFIX;
-use tarn_mirror_model::brief::names;
 use tarn_mirror_model::words::count;
 
-use super::table::{Layout, number};
+use tarn_admin::layout::{Layout, number, table};
 
 fn offsets(Range { start, end }: Range<i64>) -> String {
     match start < end {
@@ -17,8 +15,11 @@ fn offsets(Range { start, end }: Range<i64>) -> String {
     }
 }
 
-fn tables(report: &UndoReport, layout: Layout) -> String {
-    let cells = |row: &&UndonePartition| {
+pub(crate) fn tables(report: &UndoReport, layout: Layout) -> String {
+    if layout == Layout::Summary || report.topics.is_empty() {
+        return String::new();
+    }
+    let cells = |row: &UndonePartition| {
         let new = match row.new_end_offset {
             _ if !report.verified => format!("from {}", row.new_start_offset),
             end => offsets(row.new_start_offset..end.unwrap_or(0)),
@@ -31,12 +32,11 @@ fn tables(report: &UndoReport, layout: Layout) -> String {
         ]
     };
     let heads = ["TOPIC", "PARTITION", "OLD-OFFSETS", "NEW-OFFSETS"];
-    let size = |row: &&UndonePartition| row.end_offset - row.start_offset;
-    let partitions = layout.ordered_table(heads, &report.partitions, size, cells);
+    let partitions = table(heads, report.partitions.iter().map(cells));
     if report.groups.is_empty() {
         return format!("\n{partitions}");
     }
-    let cells = |row: &&GroupEffect| {
+    let cells = |row: &GroupEffect| {
         [
             row.group.clone(),
             row.topic.clone(),
@@ -59,70 +59,13 @@ fn tables(report: &UndoReport, layout: Layout) -> String {
         "MAX-UNREAD",
         "MAY-MISS",
     ];
-    let groups = layout.ordered_table(
-        heads,
-        &report.groups,
-        |row| (row.may_miss, row.read_again_max),
-        cells,
-    );
+    let groups = table(heads, report.groups.iter().map(cells));
     format!("\n{partitions}\n{groups}")
 }
 
-/// A line for each topic, or one line for all of them in a brief report.
-fn topic_lines(lead: &str, topics: &[String], layout: Layout, is_brief: bool) -> String {
-    match is_brief && !topics.is_empty() {
-        true => layout.lines(lead, [names(topics)]),
-        false => layout.lines(lead, topics),
-    }
-}
-
-pub(crate) fn plan(report: &UndoReport, layout: Layout, is_brief: bool) -> String {
-    let unchanged = topic_lines("Nothing to undo: ", &report.unchanged, layout, is_brief);
-    if report.topics.is_empty() {
-        return match report.plan.reconfigures.is_empty() {
-            true => unchanged,
-            false => unchanged + &layout.plan(&report.plan),
-        };
-    }
-    // The plan at the end has the steps that reconfigure a topic.
-    let changes = report.plan.reconfigures.iter();
-    let changes = BTreeSet::from_iter(changes.map(|change| (&change.name, &change.detail)));
-    let mut steps = Vec::new();
-    for topic in &report.topics {
-        for step in &topic.steps {
-            if !changes.contains(&(&topic.topic, step)) {
-                steps.push(format!("{}: {step}", topic.topic));
-            }
-        }
-    }
-    format!(
-        "{unchanged}On {}:\n{}{}\n{}",
-        report.target,
-        layout.lines("  ", steps),
-        tables(report, layout),
-        layout.plan(&report.plan)
-    )
-}
-
-pub(crate) fn result(report: &UndoReport, layout: Layout, is_brief: bool) -> String {
-    if report.topics.is_empty() {
-        return plan(report, layout, is_brief);
-    }
-    let records: i64 = report.partitions.iter().map(|row| row.records).sum();
-    let returned = format!(
-        "Returned {} to {} on {}",
-        count(records, "record"),
-        count(report.topics.len(), "topic"),
-        report.target
-    );
-    match report.verified {
-        true => format!("{returned}\n{}", tables(report, layout)),
-        false => format!("{returned} so far. The undo is not complete.\n"),
-    }
-}
-
-pub(crate) fn abandonment(report: &AbandonReport, layout: Layout, is_brief: bool) -> String {
-    let unchanged = topic_lines("No unfinished undo: ", &report.unchanged, layout, is_brief);
+pub(crate) fn abandonment(report: &AbandonReport, layout: Layout) -> String {
+    let unchanged = (!report.unchanged.is_empty()).then(|| layout.names(&report.unchanged));
+    let unchanged = layout.lines("No unfinished undo: ", unchanged);
     if report.topics.is_empty() {
         return unchanged;
     }
@@ -139,13 +82,13 @@ pub(crate) fn abandonment(report: &AbandonReport, layout: Layout, is_brief: bool
         "{unchanged}Give up the undo of {}:\n{}\n{}",
         count(report.topics.len(), "topic"),
         layout.lines("  ", steps),
-        layout.plan(&report.plan)
+        report.plan.text(layout.rows_max())
     )
 }
 
-pub(crate) fn abandoned(report: &AbandonReport, layout: Layout, is_brief: bool) -> String {
+pub(crate) fn abandoned(report: &AbandonReport, layout: Layout) -> String {
     if report.topics.is_empty() {
-        return abandonment(report, layout, is_brief);
+        return abandonment(report, layout);
     }
     let kept = report
         .topics
@@ -157,25 +100,4 @@ pub(crate) fn abandoned(report: &AbandonReport, layout: Layout, is_brief: bool) 
         count(report.topics.len(), "topic"),
         layout.lines("Kept on Tarn, because it may be the last copy: ", kept)
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_brief_report_has_one_line_for_its_unchanged_topics() {
-        let topics = ["a", "b", "c", "d", "e"].map(String::from);
-        for (length, is_brief, expected) in [
-            (5, true, "Nothing to undo: a, b, c, d and 1 more\n"),
-            (2, false, "Nothing to undo: a\nNothing to undo: b\n"),
-            (0, true, ""),
-        ] {
-            let report = UndoReport {
-                unchanged: topics[..length].to_vec(),
-                ..UndoReport::default()
-            };
-            assert_eq!(result(&report, Layout::Summary, is_brief), expected);
-        }
-    }
 }

@@ -165,7 +165,7 @@ B expect-distinct orders-dlq 2
         "tarn mirror failback m logs --copy-new-topics\n",
         "tarn mirror failback m orders-dlq --copy-new-topics\n",
         "tarn mirror failback m orders-dlq --copy-new-topics\n",
-        "have not returned: logs. To mirror them again",
+        "have not returned: logs.\nStart the applications",
         "tarn topic delete orders-dlq; tarn mirror add m orders-dlq\n",
         "Kafka lacks 1 offset",
         "tarn mirror failback m logs --release\n",

@@ -74,9 +74,8 @@ fn a_plan_says_that_results_lack_the_lost_input_although_no_group_skips_it() {
     judge_script(LOST_INPUT, |printed| {
         let text = &printed[0].text;
         for words in [
-            "Group g in t: can repeat up to 1 record.",
-            "Results that were computed on Tarn lack the lost input",
-            "Tarn cannot know whether a replay is needed",
+            "Group g can repeat up to 1 record in t.",
+            "Results computed on Tarn lack lost input that was not replayed",
             "Tarn's values can lack the effect of lost records",
         ] {
             assert!(text.contains(words), "{words}: {text}");
@@ -110,15 +109,14 @@ fn a_table_that_is_in_use_on_the_source_takes_no_late_record_of_a_running_produc
         let text = &printed[0].text;
         assert!(text.starts_with("exit code 0"), "{text}");
         assert!(text.contains("these records are not copied"), "{text}");
-        assert!(!text.contains("Append to"), "{text}");
+        assert!(!text.contains("Append "), "{text}");
         let number_after = |words: &str| -> i64 {
             let (_, rest) = text.split_once(words).expect(text);
             rest.split(' ').next().unwrap().parse().unwrap()
         };
         let copied_and_late = 1 + number_after("Tarn has up to ");
-        for words in ["Then truncate on Tarn: up to ", "Tarn truncates up to "] {
-            assert_eq!(number_after(words), copied_and_late, "{text}");
-        }
+        let truncated = number_after("Then truncate on Tarn up to ");
+        assert_eq!(truncated, copied_and_late, "{text}");
     });
 }
 
@@ -154,7 +152,7 @@ fn records_that_follow_the_plan_stop_the_copy_only_if_a_group_needs_their_room()
         let text = &stopped.text;
         assert!(text.starts_with("exit code 2"), "{text}");
         for words in [
-            "These numbers cover what Tarn has now",
+            "The copy also takes later records",
             "The copy has stopped before it makes Kafka lose data",
             remedy,
         ] {

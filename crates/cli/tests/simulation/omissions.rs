@@ -181,7 +181,10 @@ fn only_its_name_returns_a_topic_that_the_source_had_deleted() {
             panic!("{printed:?}");
         };
         assert_prints(before, "tarn mirror failback m --all");
-        assert_eq!(verdict(before)["command"], "tarn mirror failback m --all");
+        assert_eq!(
+            verdict(before)["action"]["command"],
+            "tarn mirror failback m --all"
+        );
         assert_eq!(document(all)["topics"], json!(["t"]));
         assert_prints(all, "deleted them before the failover: tmp-1.");
         for printed in [before, all, after] {

@@ -28,8 +28,8 @@ settle
 B write t 0
 print failback m --all --dry-run
 B commit 1003
-print failback m --all --quiet-period 500ms --dry-run
-print failback m --all --quiet-period 500ms --yes
+print failback m --all --quiet-period 500ms --full --dry-run
+print failback m --all --quiet-period 500ms --full --yes
 print failback m --all --quiet-period 500ms --resume-mirroring --dry-run
 ";
 
@@ -81,8 +81,8 @@ fn check_failback([idle, moved, run, resuming]: [&Printed; 4]) {
         "Reconfigure group g: commit its offsets in t.",
         "on Kafka twice: up to 2 records of t.",
         "Group g in t: can skip up to 2 records.",
-        "Not checked: the work that a group has repeated on Tarn because its synced offset lagged",
-        "--keep-offsets keeps them valid, but cannot be chosen once a record has been copied",
+        "Not checked: further duplicates from groups whose synced offsets lagged",
+        "--keep-offsets prevents that, but only from the first run on",
         "an offset gap of 1000,",
         "To give up: press Ctrl-C, and run tarn mirror failback m t --release",
     ];
@@ -91,7 +91,7 @@ fn check_failback([idle, moved, run, resuming]: [&Printed; 4]) {
     assert_plan(run, Stream::Error, &effects);
     assert!(!run.text.contains("To start:"), "{}", run.text);
 
-    let truncation = ["Then truncate on Tarn: up to 1 record of t.", "no standby"];
+    let truncation = ["Then truncate on Tarn up to 1 record in t.", "no standby"];
     assert_plan(resuming, Stream::Output, &truncation);
     let plan = plan_of(resuming);
     assert_eq!([&plan["appends"], &plan["groups"]], [&json!([]); 2]);
@@ -130,7 +130,7 @@ print truncated export m t --to-topic t --to-bootstrap-server $A
 print truncated export m t --to-topic absent --dry-run
 A delete gone
 settle
-print undo m gone --dry-run
+print undo m gone --full --dry-run
 ";
 
 #[test]
@@ -271,12 +271,10 @@ fn a_partition_that_was_never_mirrored_is_lost_as_a_whole() {
             assert_eq!(bounds, [2, 2], "{plan}");
         }
         for (output, words) in [
-            (only_on_kafka, "Kafka has up to 2 records that Tarn"),
-            (only_on_kafka, "the partitions that only Kafka has: t-1"),
+            (only_on_kafka, "Only Kafka has up to 2 records in t."),
             (status, "2 offsets in 1 of 2 partitions"),
             (status, "tarn mirror salvage m --all"),
-            (on_both, "Kafka has 2 records that Tarn"),
-            (on_both, "Retention or compaction can remove them"),
+            (on_both, "on Kafka twice: up to 2 records in t."),
         ] {
             assert!(output.text.contains(words), "{}", output.text);
         }

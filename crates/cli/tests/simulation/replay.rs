@@ -34,8 +34,8 @@ A delete-records 4
 A consumer commit current t 7
 A consumer commit g t 8
 A consumer join
-print undo m t --dry-run
-print-json undo m t --yes
+print undo m t --full --dry-run
+print-json undo m t --full --yes
 A consumer expect current t 12
 A consumer expect behind t 4
 A consumer expect g t 8
@@ -75,16 +75,19 @@ fn an_undo_states_its_replay_first_and_moves_the_groups_that_it_can() {
                 "Group g in t: can repeat up to 4 records.",
                 "Group unsynced in t: can repeat up to 4 records, and skip an unknown number of",
                 "Stale keys in t: an older record follows a newer one for up to 2 keys.",
-                "To avoid a replay: stop the producers",
+                "To avoid repeats, first stop the producers",
             ] {
                 assert!(text.contains(words), "{words} is not in {text}");
             }
             assert!(!text.contains("exact number of stale keys"), "{text}");
         }
-        let start = "To start: tarn mirror undo m t -b ";
+        let start = "To start: tarn mirror undo m t --full -b ";
         assert!(preview.text.contains(start), "{}", preview.text);
         let command = report_of(preview)["plan"]["command"].to_string();
-        assert!(command.contains("tarn mirror undo m t --json"), "{command}");
+        assert!(
+            command.contains("tarn mirror undo m t --full --json"),
+            "{command}"
+        );
         let result = report_of(run);
         assert_eq!(result["plan"]["command"], Value::Null);
         let effects = result["groups"].as_array().unwrap().iter();
@@ -164,7 +167,10 @@ fn only_the_restore_point_shows_what_a_group_has_read_and_a_running_one_gets_no_
             let groups = [bounds("g", 5, None), bounds("reset", 5, Some(0))];
             assert_eq!(report["plan"]["groups"], json!(groups));
             let warnings = report["warnings"].to_string();
-            assert!(warnings.contains("Group g has no valid"), "{warnings}");
+            assert!(
+                warnings.contains("or reset their offsets: g\""),
+                "{warnings}"
+            );
         },
     );
 }

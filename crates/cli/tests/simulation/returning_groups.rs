@@ -29,7 +29,7 @@ run failback m --all --yes
 A write t 0
 B write t 0
 B commit 100
-print failback m --all --resume-mirroring --yes
+print failback m --all --resume-mirroring --full --yes
 ";
 
 #[test]

@@ -2,6 +2,6 @@
 
 pub(crate) mod advice;
 pub(crate) mod announcement;
-pub(crate) mod brief;
 pub(crate) mod resumption;
 pub(crate) mod rows;
+pub(crate) mod text;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use tarn_client::text_cut;
 use tarn_metadata::DesiredState;
 use tarn_mirror_control::refresh::ask::within;
-use tarn_mirror_model::brief;
 use tarn_mirror_model::config::patterns::Patterns;
 use tarn_mirror_model::findings::{Finding, FindingKind};
+use tarn_mirror_model::lists;
 use tarn_mirror_source::seam::{Source, SourceError};
 use tarn_security::acl::Operation::Describe;
 use tarn_security::acl::{Resource, Rights};
@@ -55,7 +55,7 @@ impl<'a> Divided<'a> {
                 let is_visible = rights.may(Describe, Resource::topic(topic));
                 if is_visible { topic.as_str() } else { HIDDEN }
             });
-            brief::names(BTreeSet::from_iter(shown))
+            lists::names(BTreeSet::from_iter(shown))
         };
         let group = match rights.may(Describe, Resource::group(self.group)) {
             true => text_cut(self.group),

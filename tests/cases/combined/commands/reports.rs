@@ -37,7 +37,7 @@ fn partitions_and_topics_that_only_the_source_has_are_reported() {
         1,
         &["t-1 could not be compared", unjoined],
     );
-    let lost = "70 offsets in 1 of 2 partitions";
+    let lost = "at least 70 records";
     run(
         &tarn,
         "--remove --all-topics --dry-run",

@@ -45,7 +45,7 @@ fn tracking_creates_no_internal_topic(source: &Kafka, tarn: &Tarn) {
     wait::until(LIMIT, "a consistent point", || {
         let preview = "--remove --mirror m --all-topics --consistent --dry-run";
         let output = tarn.mirrors(&Vec::from_iter(preview.split(' ')));
-        let has_point = output.code == 0 && output.stderr.contains("Consistent point:");
+        let has_point = output.code == 0 && output.stderr.contains("The consistent point is");
         has_point.then_some(()).ok_or(output.stderr)
     });
     for topic in ["__consumer_offsets", "__transaction_state"] {

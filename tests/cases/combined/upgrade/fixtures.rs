@@ -68,7 +68,23 @@ fn folder(release: &str) -> PathBuf {
 
 pub(super) fn read_json(release: &str, name: &str) -> Value {
     let file = folder(release).join(format!("{name}.json"));
-    serde_json::from_slice(&fs::read(file).unwrap()).unwrap()
+    let mut recorded = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
+    drop_verdict_commands(&mut recorded);
+    recorded
+}
+
+/// Up to 0.5.0, a verdict had the field `command`, which `action` replaces.
+fn drop_verdict_commands(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(drop_verdict_commands),
+        Value::Object(fields) => {
+            if fields.contains_key("situation") {
+                fields.remove("command");
+            }
+            fields.values_mut().for_each(drop_verdict_commands);
+        }
+        _ => {}
+    }
 }
 
 pub(super) fn write_json(release: &str, name: &str, value: &Value) {

@@ -150,7 +150,7 @@ fn a_returning_kafka_is_fenced_only_where_the_failover_still_stands() {
     await_acls(tarn.port(), "twice", 1);
     wait::until(LIMIT, "a consistent point", || {
         let output = shell(&tarn, "tarn mirror failover m whole --consistent --dry-run");
-        let has_point = output.code == 0 && output.stdout.contains("Consistent point:");
+        let has_point = output.code == 0 && output.stdout.contains("The consistent point is");
         has_point.then_some(()).ok_or(output.stderr)
     });
 

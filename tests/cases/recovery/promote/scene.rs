@@ -180,7 +180,10 @@ impl Scene {
     }
 
     pub(super) fn promote(&self, topics: &[String], options: &str) -> Tool {
-        self.start(&format!("promote m {} {options} --yes", topics.join(" ")))
+        self.start(&format!(
+            "promote m {} {options} --full --yes",
+            topics.join(" ")
+        ))
     }
 
     pub(super) fn start(&self, line: &str) -> Tool {

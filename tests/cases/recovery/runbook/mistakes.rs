@@ -39,7 +39,7 @@ const LEAD_MS: i64 = 7_000;
 const MESSAGE_BYTES: i64 = 1_048_588;
 /// What the previews must say, whatever the transcript has recorded.
 const STATEMENTS: [&str; 6] = [
-    "Group shop in audit: can repeat up to 600 records",
+    "Group shop can repeat up to 600 records in audit",
     "retention.ms is 432000000",
     "cleanup.policy is delete, and was compact",
     "signups: create it with 1 partition",

@@ -70,9 +70,8 @@ fn the_way_back_depends_on_the_side_that_each_topic_was_used_on() {
         assert_eq!(found, sides, "{verdict}");
         assert_eq!(command(&verdict), expected, "{verdict}");
         let has_used_tarn = sides.contains(&Tarn) || sides.contains(&Both);
-        let points = verdict.advice.contains("Point the applications");
-        let is_pointless = has_used_tarn || expected.starts_with("add");
-        assert_eq!(points, !is_pointless, "{verdict}");
+        let points = verdict.advice.contains("dr:9092");
+        assert_eq!(points, !has_used_tarn, "{verdict}");
     }
 }
 
@@ -234,7 +233,7 @@ fn the_unfence_is_advised_with_the_failback_and_the_producers_to_stop() {
     for words in [
         "first stop the old producers of a, b",
         "have written to a there",
-        "run tarn mirror failback m --all.",
+        "only just before the failback",
     ] {
         assert!(verdict.advice.contains(words), "{verdict}");
     }
@@ -608,7 +607,7 @@ fn the_lag_of_other_topics_does_not_hide_the_way_back() {
 }
 
 #[test]
-fn a_terminal_advises_no_failback_while_neither_cluster_has_been_used() {
+fn the_topics_can_be_added_again_while_neither_cluster_has_been_used() {
     let fence = ("a", Cause::Fence);
     let new_topic = ("dlq", Cause::NewTopic);
     for (written, causes, ending) in [
@@ -617,7 +616,12 @@ fn a_terminal_advises_no_failback_while_neither_cluster_has_been_used() {
             vec![fence],
             "add the topics again: tarn mirror unfence m --all",
         ),
-        (0, vec![], "Mirror the topics again: tarn mirror add m a"),
+        (
+            0,
+            vec![],
+            "Mirror the topics again: tarn mirror add m a\nIf groups have read them on Tarn, only \
+             a failback returns that progress: tarn mirror failback m --all",
+        ),
         (0, vec![new_topic], "tarn mirror failback m --all"),
         (
             4,
@@ -630,8 +634,7 @@ fn a_terminal_advises_no_failback_while_neither_cluster_has_been_used() {
             "To return to Kafka: tarn mirror failback m --all",
         ),
     ] {
-        let mut verdict = after_failover(&[("a", used(0, [0, written]))], &causes, |_| {});
-        verdict.shorten();
+        let verdict = after_failover(&[("a", used(0, [0, written]))], &causes, |_| {});
         let text = verdict.to_string();
         assert!(text.trim_end().ends_with(ending), "{text}");
         assert_eq!(text.contains("dr:9092"), written == 0, "{text}");
@@ -639,7 +642,7 @@ fn a_terminal_advises_no_failback_while_neither_cluster_has_been_used() {
 }
 
 #[test]
-fn a_terminal_shows_each_risk_of_a_failback_above_its_command() {
+fn each_risk_of_a_failback_has_a_line_above_its_command() {
     let partition = MirrorLossPartition {
         can_displace: true,
         offset_gap: 1_000,
@@ -655,8 +658,8 @@ fn a_terminal_shows_each_risk_of_a_failback_above_its_command() {
         "can remove records that only Kafka has",
         "tarn mirror failback m --all --keep-offsets --dry-run",
     ];
-    assert_eq!(verdict.brief_advice.len(), expected.len(), "{verdict:?}");
-    for (line, words) in verdict.brief_advice.iter().zip(expected) {
+    assert_eq!(verdict.advice_lines().len(), expected.len(), "{verdict:?}");
+    for (line, words) in verdict.advice_lines().iter().zip(expected) {
         assert!(line.contains(words), "{line}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_admin::cluster_plan::{ClusterPlan, ShortForm};
+use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_admin::{some_of, span, table_choice};
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
@@ -13,10 +13,8 @@ use crate::failback::report::rows::{
 };
 
 const CHANGED_OFFSETS: &str = "\
-Kafka's offsets differ from Tarn's. Before an application that ran on Tarn starts on Kafka,
-delete its Kafka Streams state directory, on every instance, and any offsets that it stores
-outside Kafka. Flink and Spark checkpoints that were taken on Tarn are not valid on Kafka: start
-those jobs without the state of their Kafka sources and sinks, from the offsets of their groups.
+First delete the Kafka Streams state directories and the offsets that were stored outside Kafka.
+Start Flink and Spark jobs without the state of their Kafka sources and sinks.
 Group configs, quotas and users were not compared.";
 
 const KEPT_OFFSETS: &str = "\
@@ -25,27 +23,19 @@ Kafka Streams state directories if a changelog is among the tables that were lef
 Group configs, quotas and users were not compared.";
 
 /// The step that follows every verified failback, whether or not it has kept the offsets.
-pub const RESTART_CLIENTS: &str = "\
-Restart every client that has used these topics on Tarn. Kafka's leader epochs are lower than
-Tarn's, so a client that keeps running can stall on Kafka without an error.";
+const RESTART_CLIENTS: &str =
+    "Restart every client that has used Tarn. Otherwise it can stall on Kafka.";
 
 const OLD_CONSUMERS: &str = "On Kafka 3.9 and older, consumers that use a protocol from before \
 Kafka 0.11 stop at the markers if a fetch returns nothing else. Upgrade them first.";
 
-const LOST_INPUT: &str = "\
-Results that were computed on Tarn lack the lost input unless you have replayed it, also if a \
-group had read that input on Kafka and skips nothing. Tarn cannot know whether a replay is \
-needed.";
-
-const LOST_INPUT_BRIEF: &str =
+const LOST_INPUT: &str =
     "Results computed on Tarn lack lost input that was not replayed, even if no group skips it.";
 
 const PROCESS_SKIPPED: &str = "\
-If an application needs the lost records, rebuild its state from Kafka's log (tarn group
-reset), or replay the salvaged ones once (tarn mirror truncated export --salvaged): on Tarn while
-the applications run there, or on Kafka after the failback. A replay into the same topic leaves them
-on Kafka twice, so replay only inputs that no application has produced again. Never replay a
-compacted topic.";
+To process the skipped records, rebuild the application's state (tarn group reset), or replay the \
+salvaged inputs unless you already have: a second replay duplicates them. Never replay a compacted \
+topic.";
 
 /// `None` if there are no names.
 fn listed(text: &str, names: &[String]) -> Option<String> {
@@ -66,33 +56,21 @@ impl PaddingPlan {
 
 impl FailbackReport {
     /// The sentences of a plan that has all its other parts.
-    pub(crate) fn plan_notes(&self, plan: &ClusterPlan) -> Vec<String> {
+    pub(crate) fn plan_notes(&self, plan: &ClusterPlan, resumes: bool) -> Vec<String> {
         let mut notes = Vec::new();
         let may_skip = plan.groups.iter().any(|row| row.skips_as_it_is() > 0);
         let copies = plan.appends.iter().any(|append| append.records > 0);
         if (may_skip || copies) && self.kafka_only_records() > 0 {
-            notes.push(format!("{LOST_INPUT} {PROCESS_SKIPPED}"));
+            notes.push(LOST_INPUT.to_owned());
         }
         if let Some(limit) = &self.batch_limit {
             notes.extend(limit.notes());
         }
         notes.extend(self.padding_notes());
         if let Some(resumption) = &self.resumption {
-            notes.extend(resumption.plan_notes());
+            notes.extend(resumption.plan_notes(resumes));
         }
         notes
-    }
-
-    /// Chooses the short forms of [`FailbackReport::plan_notes`].
-    pub(crate) fn abridge_notes(&self, plan: &mut ClusterPlan, resumes: bool) {
-        let lost_input = format!("{LOST_INPUT} {PROCESS_SKIPPED}");
-        plan.abridge(
-            &lost_input,
-            ShortForm::Sentence(LOST_INPUT_BRIEF.to_owned()),
-        );
-        if let Some(resumption) = &self.resumption {
-            resumption.abridge_notes(plan, resumes);
-        }
     }
 
     /// The first next step if groups have skipped records.
@@ -148,7 +126,11 @@ impl FailbackReport {
     }
 
     /// What to do before applications start on Kafka, after a verified copy.
-    pub fn stored_offsets(&self) -> String {
+    pub fn steps_before_start(&self) -> [String; 2] {
+        [RESTART_CLIENTS.to_owned(), self.stored_offsets()]
+    }
+
+    fn stored_offsets(&self) -> String {
         let changed = self.partitions.iter().filter(|row| row.offsets.is_none());
         let mut changed = Vec::from_iter(changed.map(|row| row.topic.clone()));
         changed.dedup();

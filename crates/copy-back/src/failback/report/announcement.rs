@@ -4,12 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_admin::brokers::{Result, label};
-use tarn_admin::cluster_plan::{
-    Append, ClusterPlan, ResourceKind, ShortForm, TimeEstimate, TopicRecords,
-};
+use tarn_admin::cluster_plan::{Append, ClusterPlan, ResourceKind, TimeEstimate, TopicRecords};
 use tarn_admin::some_of;
 use tarn_metadata::failback::FailbackPhase;
-use tarn_mirror_model::brief;
+use tarn_mirror_model::lists;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
@@ -25,17 +23,11 @@ use crate::failback::survey::readers::Readers;
 use crate::failback::survey::unmirrored::{self, UnmirroredPartition};
 use crate::failback::uncounted::Uncounted;
 
-const KEEP_OFFSETS: &str =
-    "--keep-offsets keeps them valid, but cannot be chosen once a record has been copied.";
-
-const LATER_RECORDS: &str = "\
-These numbers cover what Tarn has now. If applications still write there, the copy also appends \
-their later records.";
+const LATER_RECORDS: &str =
+    "The copy also takes later records, until the applications on Tarn stop.";
 
 /// Tarn has both results of such work, so no comparison of the logs finds them.
-const REPEATED_ON_TARN: &str = "\
-the work that a group has repeated on Tarn because its synced offset lagged. Kafka can get a \
-second result of that work, beyond the numbers of this plan";
+const REPEATED_ON_TARN: &str = "further duplicates from groups whose synced offsets lagged";
 
 impl Context<'_> {
     /// Sets the plan of the report, and its forecast of the groups that skip records.
@@ -66,8 +58,6 @@ impl Context<'_> {
         }
         if plan.appends.iter().any(|append| append.records > 0) {
             plan.unchecked.push(REPEATED_ON_TARN.to_owned());
-            let short = "further duplicates from groups whose synced offsets lagged";
-            plan.abridge(REPEATED_ON_TARN, ShortForm::Sentence(short.to_owned()));
         }
         plan.unchecked.extend(report.unresolved_warning());
         if let Err(error) = unmirrored {
@@ -80,8 +70,7 @@ impl Context<'_> {
         }
         partitions.retain(|it| self.progress(it) != Progress::Finished && !it.has_returned());
         plan.unchecked.extend(uncounted_records(&partitions));
-        plan.notes = report.plan_notes(&plan);
-        report.abridge_notes(&mut plan, self.options.resume_mirroring);
+        plan.notes = report.plan_notes(&plan, self.options.resume_mirroring);
         add_offset_notes(&mut plan, &partitions);
         plan.notes.extend(self.unknown_definitions(copy));
         add_groups_left_out(&mut plan, left_out);
@@ -90,8 +79,7 @@ impl Context<'_> {
             .extend(weaker.map(|it| format!("Warning: {it}.")));
         if !partitions.is_empty() {
             plan.notes.insert(0, LATER_RECORDS.to_owned());
-            let short = "The copy also takes later records, until the applications on Tarn stop.";
-            plan.abridge(LATER_RECORDS, ShortForm::Sentence(short.to_owned()));
+
             plan.give_up = Some(way_out(&report));
         }
         self.report.plan = plan;
@@ -309,20 +297,13 @@ fn add_offset_notes(plan: &mut ClusterPlan, unfinished: &[&Partition]) {
         return;
     }
     let mut note = format!(
-        "The copied records can get other offsets on Kafka, in: {}. Kafka Streams state \
-         directories, and offsets that applications on Tarn store outside Kafka, then become \
-         invalid.",
-        some_of(&topics)
-    );
-    let mut short = format!(
         "Offsets can change in {}, which invalidates Kafka Streams state and stored offsets.",
-        brief::names(&topics)
+        lists::names(&topics)
     );
     if !has_begun {
-        note = format!("{note} {KEEP_OFFSETS}");
-        short += " --keep-offsets prevents that, but only from the first run on.";
+        note += " --keep-offsets prevents that, but only from the first run on.";
     }
-    plan.abridge(&note, ShortForm::Sentence(short));
+
     let mut notes = vec![note];
     if gap > 0 {
         notes.push(format!(

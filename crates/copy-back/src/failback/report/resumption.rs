@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use tarn_admin::cluster_plan::{ClusterPlan, ShortForm};
 use tarn_admin::{some_of, span};
 use tarn_mirror_model::words::count;
 
@@ -11,8 +10,6 @@ use tarn_mirror_model::words::count;
 pub(crate) const UNMEASURED_RESULT: &str = "\
 Tarn has truncated what was written to it since the failover. The standby is incomplete until it
 has copied those records again from Kafka; tarn mirror status and tarn mirror check show that.";
-
-const HAS_ROOM: &str = "There is room to save what was written since the failover.";
 
 /// What the truncation removes from Tarn when mirroring resumes. Until the mirror has copied those
 /// records again, only Kafka has them. While applications write to Tarn, the figures grow.
@@ -43,22 +40,23 @@ pub struct Resumption {
 }
 
 impl Resumption {
-    /// The lines of a plan, also of one that does not resume mirroring yet.
-    pub fn plan_notes(&self) -> Vec<String> {
+    /// The lines of a plan. Only a run that `resumes` mirroring truncates.
+    pub(crate) fn plan_notes(&self, resumes: bool) -> Vec<String> {
         let mut notes = Vec::new();
-        if self.records > 0 {
-            notes.push(self.standby_note());
+        if resumes && self.records > 0 {
+            notes.push(format!(
+                "The truncated records have no standby until Tarn has copied them again, in about \
+                 {}.",
+                span(self.seconds.saturating_mul(1_000))
+            ));
         }
-        if self.records > self.late_records {
-            notes.push(match self.unsaved_partitions {
-                0 => HAS_ROOM.into(),
-                partitions => format!(
-                    "The copied records of {} will not be saved, because they exceed \
-                     mirror.cut.max.bytes or the free disk space. The command that resumes \
-                     mirroring verifies them on Kafka again first.",
-                    count(partitions, "partition")
-                ),
-            });
+        if self.records > self.late_records && self.unsaved_partitions > 0 {
+            notes.push(format!(
+                "The copied records of {} will not be saved, because they exceed \
+                 mirror.cut.max.bytes or the free disk space. The command that resumes mirroring \
+                 verifies them on Kafka again first.",
+                count(self.unsaved_partitions, "partition")
+            ));
         }
         if self.late_records > 0 {
             notes.push(format!(
@@ -72,55 +70,25 @@ impl Resumption {
         notes
     }
 
-    fn standby_note(&self) -> String {
-        format!(
-            "When mirroring resumes, Tarn truncates {}. They have no standby until Tarn has \
-             copied them again{}.",
-            self.amount(),
-            self.duration()
-        )
-    }
-
-    /// A run that resumes mirroring has the truncated records in its plan. No other run truncates.
-    pub(crate) fn abridge_notes(&self, plan: &mut ClusterPlan, resumes: bool) {
-        let short = "The truncated records have no standby until Tarn has copied them again.";
-        let form = match resumes {
-            true => ShortForm::Sentence(short.to_owned()),
-            false => ShortForm::Omitted,
-        };
-        plan.abridge(&self.standby_note(), form);
-        plan.abridge(HAS_ROOM, ShortForm::Omitted);
-    }
-
-    /// As [`Resumption::result_notes`], in one line if Tarn has saved and copied every record.
-    pub(crate) fn brief_result_notes(&self) -> Vec<String> {
-        if self.records == 0 || self.late_records > 0 || self.unsaved_partitions > 0 {
-            return self.result_notes();
-        }
-        vec![format!(
-            "Tarn has saved and truncated up to {}. tarn mirror check shows when they are back.",
-            count(self.records, "record")
-        )]
-    }
-
     /// The lines of a result, once mirroring has resumed.
     pub(crate) fn result_notes(&self) -> Vec<String> {
         if self.records == 0 {
             return Vec::new();
         }
+        let verb = match self.unsaved_partitions {
+            0 => "saved and truncated",
+            _ => "truncated",
+        };
         let mut notes = vec![format!(
-            "Tarn has truncated {}. The standby is incomplete until it has copied them again from \
-             Kafka{}. tarn mirror status and tarn mirror check show that.",
-            self.amount(),
-            self.duration()
+            "Tarn has {verb} up to {}. tarn mirror check shows when they are back.",
+            count(self.records, "record")
         )];
-        notes.push(match self.unsaved_partitions {
-            0 => "The records that were written since the failover are saved.".into(),
-            partitions => format!(
+        if self.unsaved_partitions > 0 {
+            notes.push(format!(
                 "The copied records of {} were verified on Kafka again, and are not saved.",
-                count(partitions, "partition")
-            ),
-        });
+                count(self.unsaved_partitions, "partition")
+            ));
+        }
         if self.late_records > 0 {
             notes.push(format!(
                 "That includes up to {} that Kafka lacks, and that Tarn cannot copy again. The \
@@ -129,21 +97,6 @@ impl Resumption {
             ));
         }
         notes
-    }
-
-    fn amount(&self) -> String {
-        let records = count(self.records, "record");
-        format!("up to {records} ({})", count(self.bytes, "byte"))
-    }
-
-    fn duration(&self) -> String {
-        let time = span(self.seconds.saturating_mul(1_000));
-        let basis = match self.is_throttled {
-            true => "the mirror.throttled.rate of",
-            false => "an assumed",
-        };
-        let rate = count(self.bytes_per_second, "byte");
-        format!(", which takes about {time} at {basis} {rate} a second for each broker")
     }
 }
 
@@ -162,16 +115,21 @@ mod tests {
             unsaved_partitions: 2,
             ..Resumption::default()
         };
-        for notes in [resumption.plan_notes(), resumption.result_notes()] {
+        for (notes, words) in [
+            (resumption.plan_notes(true), "again, in about 1m00s"),
+            (
+                resumption.result_notes(),
+                "has truncated up to 5001 records",
+            ),
+        ] {
             let text = notes.join("\n");
-            for words in [
-                "up to 5001 records (6000000 bytes)",
-                "about 1m00s at the mirror.throttled.rate of 100000 bytes a second",
-                "The copied records of 2 partitions",
-            ] {
-                assert!(text.contains(words), "{text}");
-            }
+            assert!(text.contains(words), "{text}");
+            assert!(
+                text.contains("The copied records of 2 partitions"),
+                "{text}"
+            );
         }
-        assert_eq!(Resumption::default().plan_notes(), [""; 0]);
+        assert_eq!(resumption.plan_notes(false).len(), 1);
+        assert_eq!(Resumption::default().plan_notes(true), [""; 0]);
     }
 }

@@ -9,7 +9,7 @@ use tarn_admin::administration::Member;
 use tarn_admin::brokers::{Brokers, Group, Result};
 use tarn_admin::overlap::overlap;
 use tarn_client::text_cut;
-use tarn_mirror_model::brief::names;
+use tarn_mirror_model::lists::names;
 use tarn_types::one_line;
 use tarn_wire::Str;
 

@@ -219,13 +219,17 @@ impl Effects {
                 )));
             }
             let prefix = format!("Unlike in the plan, {name} can lose ");
-            let is_known = report.warnings.iter().any(|it| it.starts_with(&prefix));
+            let is_known = report
+                .warnings
+                .single
+                .iter()
+                .any(|it| it.starts_with(&prefix));
             if result.compacted_records > 0 && shown.compacted_records == 0 && !is_known {
                 let words = compaction_words(result.compacted_records);
                 report.warnings.push(format!("{prefix}{words}"));
             }
         }
-        self.warn(&mut report.warnings);
+        self.warn(&mut report.warnings.single);
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use tarn_admin::cluster_plan::{ClusterPlan, ResourceKind, ShortForm};
+use tarn_admin::cluster_plan::{ClusterPlan, ResourceKind};
 use tarn_admin::{point_time, utc};
 use tarn_mirror_model::words::count;
 
@@ -11,6 +11,7 @@ use crate::copy::configs::TopicConfigs;
 use crate::copy::target::Topic;
 use crate::undo::checkpoint::Mistake;
 use crate::undo::context::{Step, TopicUndo};
+use crate::undo::report::warnings::Warnings;
 use crate::undo::run::compaction;
 
 /// What an undo will do, or has done.
@@ -28,7 +29,7 @@ pub struct UndoReport {
     /// Their groups.
     pub groups: Vec<GroupEffect>,
     /// What is not exact.
-    pub warnings: Vec<String>,
+    pub warnings: Warnings,
     /// Whether the undo is complete.
     pub verified: bool,
     /// What the run does to the target, as planned before its first change.
@@ -49,7 +50,7 @@ pub struct UndoneTopic {
     pub steps: Vec<String>,
     /// The steps that are no reconfiguration, without numbers, so that topics can share a line.
     #[serde(skip)]
-    pub(crate) brief_steps: Vec<String>,
+    pub(crate) shared_steps: Vec<String>,
 }
 
 /// A partition of an undo.
@@ -127,14 +128,6 @@ fn copied_keys(topic: &TopicUndo) -> String {
 }
 
 impl UndoReport {
-    /// Adds a warning about one topic or group. A brief report lists all of them after `lead`.
-    pub(crate) fn warn_about(&mut self, name: &str, lead: &'static str, warning: String) {
-        let name = name.to_owned();
-        self.plan
-            .abridge(&warning, ShortForm::Listed { lead, name });
-        self.warnings.push(warning);
-    }
-
     /// `lacking` is the comparison of a lost topic. `configs` are those that it will have.
     pub(crate) fn add_topic(
         &mut self,
@@ -159,13 +152,8 @@ impl UndoReport {
                 steps.push(format!("grow it to {partitions}"));
             }
             if ![0, lacking.partitions].contains(&lacking.kafka_partitions) {
-                let warning = format!(
-                    "{} was recreated with another partition count, so a key can be in two \
-                     partitions",
-                    topic.name
-                );
                 let lead = "The partition count has changed, so a key can be in two partitions of";
-                self.warn_about(&topic.name, lead, warning);
+                self.warnings.push_about(lead, &topic.name);
             }
             for difference in &lacking.differences {
                 steps.extend(
@@ -195,49 +183,36 @@ impl UndoReport {
     /// `steps` are those before the copy.
     fn add_copy(&mut self, topic: &TopicUndo, mut steps: Vec<String>) {
         let resumed = topic.step != Step::Planned;
-        let mut brief_steps = Vec::new();
+        let mut shared_steps = Vec::new();
         if resumed {
-            brief_steps.push("continue the unfinished undo".to_owned());
+            shared_steps.push("continue the unfinished undo".to_owned());
         }
-        brief_steps.push(copy_step(topic));
+        shared_steps.push(copy_step(topic));
         steps.push(copy_step(topic) + copied_keys(topic).as_str());
         if topic.task.last_point_ms.is_some() {
-            let warning = format!(
-                "{} left the mirror when it was deleted on Tarn, so it gets no more restore points",
-                topic.name
-            );
             let lead = "These topics have left the mirror, and get no more restore points";
-            self.warn_about(&topic.name, lead, warning);
+            self.warnings.push_about(lead, &topic.name);
         } else if topic.is_lost() {
             let step = "replace Tarn's copy with a mirror of the new topic";
             steps.push(step.to_owned());
-            brief_steps.push(step.to_owned());
-            let warning = format!(
-                "Records of {} that were not mirrored before its deletion cannot be returned, and \
-                 their number is unknown",
-                topic.name
-            );
+            shared_steps.push(step.to_owned());
             let lead = "An unknown number of records was never mirrored, and cannot be returned to";
-            self.warn_about(&topic.name, lead, warning);
+            self.warnings.push_about(lead, &topic.name);
         }
         self.topics.push(UndoneTopic {
             topic: topic.name.to_string(),
             mistake: topic.task.mistake,
             resumed,
             steps,
-            brief_steps,
+            shared_steps,
         });
     }
 
     pub(crate) fn with_progress(mut self, topics: &[TopicUndo]) -> UndoReport {
         for topic in topics {
             if topic.task.is_table && topic.step == Step::Staged && !self.verified {
-                let warning = format!(
-                    "The compaction of {} stays paused until its undo is complete",
-                    topic.name
-                );
                 let lead = "Until the undo is complete, compaction stays paused in";
-                self.warn_about(&topic.name, lead, warning);
+                self.warnings.push_about(lead, &topic.name);
             }
             for (partition, state) in (0..).zip(&topic.partitions) {
                 let copy = state.copy.as_ref();
@@ -262,14 +237,9 @@ impl UndoReport {
         let at_risk = self.groups.iter().filter(|effect| effect.may_miss);
         let at_risk = BTreeSet::from_iter(at_risk.map(|effect| effect.group.clone()));
         for group in at_risk {
-            let warning = format!(
-                "Group {group} has no valid offset, and has members, is a share group or is not \
-                 synced. If it resets to the latest offset, or has kept its position in a \
-                 recreated topic, it can miss records. Stop it before an undo, or reset its offsets"
-            );
             let lead = "These groups have no valid offset and can miss records. Stop them before \
                         an undo, or reset their offsets";
-            self.warn_about(&group, lead, warning);
+            self.warnings.push_about(lead, &group);
         }
         self
     }

@@ -4,44 +4,21 @@
 //! Guards A-5.
 
 use tarn_admin::brokers::Result;
-use tarn_admin::cluster_plan::{ClusterPlan, ShortForm, StaleKeys};
+use tarn_admin::cluster_plan::{ClusterPlan, StaleKeys};
 use tarn_admin::some_of;
 
 use crate::undo::context::{Context, Step, TopicUndo};
 use crate::undo::run::groups::Readers;
 use crate::undo::survey::stale_keys;
 
-const OTHER_CONSUMERS: &str = "\
-the keys that producers write after this plan, which can become stale too, and consumers without a \
-known offset, which can repeat all returned records";
+const OTHER_CONSUMERS: &str =
+    "later keys, and consumers without a known offset, which can repeat every record";
 
-const STALE_VALUES: &str = "\
-A consumer that keeps the last record of each key ends with the older value of a stale key, unless \
-its group is moved past that record.";
+const STALE_VALUES: &str =
+    "A consumer that keeps the last record of each key can end with the older value.";
 
-const AVOIDANCE: &str = "\
-To avoid a replay: stop the producers, let each group read to the end, and stop the group before \
-the undo. A synced consumer group is then moved past the returned records that it is known to have \
-read.";
-
-fn abridge(plan: &mut ClusterPlan) {
-    for (sentence, short) in [
-        (
-            OTHER_CONSUMERS,
-            "later keys, and consumers without a known offset, which can repeat every record",
-        ),
-        (
-            STALE_VALUES,
-            "A consumer that keeps the last record of each key can end with the older value.",
-        ),
-        (
-            AVOIDANCE,
-            "To avoid repeats, first stop the producers, and stop each group at the log end.",
-        ),
-    ] {
-        plan.abridge(sentence, ShortForm::Sentence(short.to_owned()));
-    }
-}
+const AVOIDANCE: &str =
+    "To avoid repeats, first stop the producers, and stop each group at the log end.";
 
 /// `plan` has the bounds of the groups already.
 pub(crate) async fn add_to(
@@ -81,7 +58,6 @@ pub(crate) async fn add_to(
         ));
     }
     plan.unchecked.push(OTHER_CONSUMERS.to_owned());
-    abridge(plan);
     let has_stale_keys = !plan.stale_keys.is_empty();
     if has_stale_keys {
         plan.notes.push(STALE_VALUES.to_owned());

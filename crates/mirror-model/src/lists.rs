@@ -1,11 +1,11 @@
-//! Lists that fit on one line of a brief report, however many topics there are.
+//! Lists that fit on one line of a report, however many topics there are.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::words::count;
 
-/// How many topics or other names a brief report lists before it sums the rest.
+/// How many topics or other names a summary lists before it sums the rest.
 pub const LISTED_MAX: usize = 4;
 
 /// The first names, and the number of the others: `a, b, c, d and 8 more`.
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_brief_list_accounts_for_what_it_leaves_out() {
+    fn a_list_accounts_for_what_it_leaves_out() {
         assert_eq!(names(["a", "b", "c", "d"]), "a, b, c, d");
         assert_eq!(names(["a", "b", "c", "d", "e"]), "a, b, c, d and 1 more");
         assert_eq!(by_topic([("a", 0), ("b", -1)]), "");

@@ -1,14 +1,14 @@
-//! Tables, and how many of their rows are shown.
+//! Tables and lists, and how many of their rows are shown.
 
-use tarn_admin::cluster_plan::ClusterPlan;
+use tarn_mirror_model::lists;
 use tarn_types::one_line;
 
 /// Maximum number of rows of a table in a summary.
 const SUMMARY_ROWS_MAX: usize = 10;
 
-/// Who reads the output.
+/// How many rows a report has. Its sentences are the same in both layouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Layout {
+pub enum Layout {
     /// Totals first, then a few rows with the exceptions on top.
     Summary,
     /// Totals first, then every row, as with `--full` and in the scripts.
@@ -17,7 +17,7 @@ pub(crate) enum Layout {
 
 impl Layout {
     /// The table of `items`. A summary shows those with the highest `urgency`.
-    pub(crate) fn table<T, K: Ord, const N: usize>(
+    pub fn table<T, K: Ord, const N: usize>(
         self,
         heads: [&str; N],
         items: impl IntoIterator<Item = T>,
@@ -33,7 +33,7 @@ impl Layout {
     }
 
     /// As [`Layout::table`], but the rows that are shown keep the order of `items`.
-    pub(crate) fn ordered_table<T, K: Ord, const N: usize>(
+    pub fn ordered_table<T, K: Ord, const N: usize>(
         self,
         heads: [&str; N],
         items: impl IntoIterator<Item = T>,
@@ -48,23 +48,30 @@ impl Layout {
     }
 
     /// One line for each item, beginning with `lead`.
-    pub(crate) fn lines(
-        self,
-        lead: &str,
-        items: impl IntoIterator<Item = impl ToString>,
-    ) -> String {
+    pub fn lines(self, lead: &str, items: impl IntoIterator<Item = impl ToString>) -> String {
         let mut items = Vec::from_iter(items);
         let more = self.truncate(&mut items);
         let line = |it: String| format!("{lead}{}\n", one_line(&it));
         String::from_iter(items.iter().map(|it| line(it.to_string()))) + &more
     }
 
-    /// The text of a plan. A summary has the largest rows of each kind of change.
-    pub(crate) fn plan(self, plan: &ClusterPlan) -> String {
-        plan.text(match self {
+    /// The names on one line. A summary has only the first ones.
+    pub fn names(self, names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+        match self {
+            Layout::Summary => lists::names(names),
+            Layout::Full => {
+                let names = names.into_iter().map(|name| name.as_ref().to_owned());
+                Vec::from_iter(names).join(", ")
+            }
+        }
+    }
+
+    /// The most rows of one kind that are shown.
+    pub fn rows_max(self) -> usize {
+        match self {
             Layout::Summary => SUMMARY_ROWS_MAX,
             Layout::Full => usize::MAX,
-        })
+        }
     }
 
     /// Drops what does not fit in a summary, and returns a line that says so.
@@ -78,18 +85,19 @@ impl Layout {
 }
 
 /// A number, or `-` if it is unknown.
-pub(crate) fn number(number: impl Into<Option<i64>>) -> String {
+pub fn number(number: impl Into<Option<i64>>) -> String {
     let known = number.into().filter(|it| *it >= 0);
     known.map_or("-".into(), |it| it.to_string())
 }
 
-pub(crate) fn or_dash(text: &str) -> &str {
+/// The text, or `-` if it is empty.
+pub fn or_dash(text: &str) -> &str {
     if text.is_empty() { "-" } else { text }
 }
 
 /// Columns as wide as their widest cell, under their `heads`. A cell may hold text of another
 /// cluster, so control characters become spaces.
-pub(crate) fn table<const N: usize>(
+pub fn table<const N: usize>(
     heads: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {

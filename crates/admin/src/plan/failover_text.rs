@@ -1,31 +1,42 @@
-//! The preview and the result of a failover by topic, for a person at a terminal. Pure.
+//! The preview and the result of a failover by topic. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_mirror_model::brief::{by_topic, names};
+use tarn_mirror_model::lists::{by_topic, names};
 use tarn_mirror_model::promotion::FenceState;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::{count, subject};
 
 use super::{ChangePlan, ChangeReport};
-use crate::action::PointChoice;
-use crate::applications::{GAP_POSITION, Stage};
+use crate::action::{PointChoice, TopicChange};
+use crate::applications::Stage;
 use crate::consistent::Consistency;
 use crate::format::span;
+use crate::layout::Layout;
 use crate::loss::{Loss, no_response};
-use crate::verdict::{Diagnosis, FAILBACK_STEP, NO_POINT, REWIND_STEP};
+use crate::verdict::{Diagnosis, NO_POINT, REWIND_STEP};
 
 const LAST_CHANCE: &str = "These options are off, and cannot be added after the failover:";
 const ADD_CONSISTENT: &str =
     "  Add --consistent if applications use transactions or Kafka Connect.";
 const ADD_GAP: &str = "  Add --offset-gap 1000000 if applications store offsets outside Kafka, as \
                        Flink and Spark do. Otherwise they can skip new records.";
-const REWIND: &str = "If an application stores offsets outside Kafka, rewind only those above the \
-                      end of the copy to that end. Otherwise it skips new records.";
 
 impl ChangePlan {
+    /// The plan of a plain failover that the KIP's request makes. `expected` is empty without a
+    /// preview.
+    pub fn of_request(change: TopicChange, expected: ChangeReport) -> ChangePlan {
+        ChangePlan {
+            change,
+            expected,
+            absent: BTreeSet::new(),
+            fenced: BTreeSet::new(),
+            left_out: None,
+        }
+    }
+
     /// The lines that precede the question.
-    pub fn brief_preview(&self) -> Vec<String> {
+    pub fn preview_lines(&self, layout: Layout) -> Vec<String> {
         let expected = &self.expected;
         let diagnosis = expected.verdict.as_ref().map(|verdict| verdict.diagnosis);
         let mut lines = Vec::new();
@@ -33,25 +44,28 @@ impl ChangePlan {
             lines.push(verdict.state.clone());
             // Their advice is this command, or has nothing to do with it.
             if !matches!(diagnosis, Some(Diagnosis::SourceDown | Diagnosis::Healthy)) {
-                lines.extend(verdict.brief_advice.iter().cloned());
+                lines.extend(verdict.advice_lines());
             }
         }
         let warnings = expected.warnings.iter();
         let position = if expected.adds_fence { 0 } else { lines.len() };
         let warnings = warnings.map(|text| format!("Warning: {text}"));
         lines.splice(position..position, warnings);
-        let topics = self.topics_sentence("Fail over", expected);
-        lines.push(format!("{topics} --full shows more."));
-        lines.extend(expected.loss.as_ref().and_then(Loss::brief_headline));
-        lines.extend(self.brief_cost(expected, Stage::Preview));
-        if diagnosis == Some(Diagnosis::SourceDown) {
+        let topics = self.topics_sentence("Fail over", expected, layout);
+        lines.push(match layout {
+            Layout::Summary => format!("{topics} --full shows more."),
+            Layout::Full => topics,
+        });
+        lines.extend(expected.loss.as_ref().and_then(Loss::headline_by_topic));
+        lines.extend(self.cost(expected, Stage::Preview, layout));
+        if layout == Layout::Summary && diagnosis == Some(Diagnosis::SourceDown) {
             lines.retain(|line| !line.starts_with(no_response()));
         }
         if !expected.topics.is_empty() {
             lines.extend(self.missing_options().into_iter().map(String::from));
         }
         if let fenced @ [_, ..] = &self.topics_to_fence()[..] {
-            let topics = names(fenced);
+            let topics = layout.names(fenced);
             lines.push(format!(
                 "Once the source responds, a fence denies writes to {topics} there."
             ));
@@ -78,8 +92,8 @@ impl ChangePlan {
     }
 
     /// The lines of the result. They omit what the preview has said, if there was one.
-    pub fn brief_result(&self, report: &ChangeReport) -> Vec<String> {
-        let mut heading = self.topics_sentence("Failed over", report);
+    pub fn result_lines(&self, report: &ChangeReport, layout: Layout) -> Vec<String> {
+        let mut heading = self.topics_sentence("Failed over", report, layout);
         let mut cost = Vec::new();
         if let Some(loss) = &report.loss {
             let content = match loss.is_partial {
@@ -92,32 +106,32 @@ impl ChangePlan {
             heading += &format!(" {content}: {history}");
             let preview = self.expected.loss.as_ref();
             if !preview.is_some_and(|preview| loss.repeats(preview)) {
-                cost.extend(loss.brief_headline());
+                cost.extend(loss.headline_by_topic());
             }
         }
-        cost.extend(self.brief_cost(report, Stage::Result));
-        let shown = self.brief_cost(&self.expected, Stage::Result);
+        cost.extend(self.cost(report, Stage::Result, layout));
+        let shown = self.cost(&self.expected, Stage::Result, layout);
         let has_topics = !report.topics.is_empty() || !report.unchanged.is_empty();
         let mut lines = Vec::new();
         if has_topics || report.outcome(self.change.action).is_ok() {
             lines.push(heading);
         }
         lines.extend(cost.into_iter().filter(|line| !shown.contains(line)));
-        let steps = Vec::from_iter(report.next_steps.iter().map(|step| brief_step(step)));
+        let steps = &report.next_steps;
         let lacks_gap = report.loss.as_ref().is_some_and(Loss::lacks_gap);
-        if lacks_gap && steps.iter().all(|step| step != REWIND) {
-            lines.push(format!("Warning: {REWIND}"));
+        if lacks_gap && steps.iter().all(|step| step != REWIND_STEP) {
+            lines.push(format!("Warning: {REWIND_STEP}"));
         }
         let steps = (1..).zip(steps);
         lines.extend(steps.map(|(number, step)| format!("Step {number}: {step}")));
         lines
     }
 
-    fn topics_sentence(&self, verb: &str, report: &ChangeReport) -> String {
+    fn topics_sentence(&self, verb: &str, report: &ChangeReport, layout: Layout) -> String {
         let topics = count(report.topics.len(), "topic");
         let mut text = format!("{verb} {topics} of mirror {}", self.change.mirror);
         if !report.topics.is_empty() {
-            text += &format!(": {}", names(&report.topics));
+            text += &format!(": {}", layout.names(&report.topics));
         }
         if !report.unchanged.is_empty() {
             let others = subject(report.unchanged.len(), "topic", ["has", "have"]);
@@ -126,7 +140,7 @@ impl ChangePlan {
         text + "."
     }
 
-    fn brief_cost(&self, report: &ChangeReport, stage: Stage) -> Vec<String> {
+    fn cost(&self, report: &ChangeReport, stage: Stage, layout: Layout) -> Vec<String> {
         let mut lines = Vec::new();
         match &report.consistency {
             Some(_) if self.change.consistent && report.topics.is_empty() => {}
@@ -135,8 +149,7 @@ impl ChangePlan {
             None => {}
         }
         if let Some(loss) = &report.loss {
-            let reworded = |line: &String| line.replace(GAP_POSITION, "after the end of the copy");
-            lines.extend(loss.brief().iter().map(reworded));
+            lines.extend(loss.lines_by_topic(layout));
         }
         // The preview and the first of the next steps describe the other fences.
         let mut unfenced = BTreeMap::<&str, Vec<&str>>::new();
@@ -147,7 +160,7 @@ impl ChangePlan {
             }
         }
         for (reason, topics) in unfenced {
-            let topics = names(topics);
+            let topics = layout.names(topics);
             lines.push(format!("Warning: Cannot fence {topics}: {reason}"));
         }
         lines
@@ -180,13 +193,6 @@ fn consistent_point(point: &Consistency, stage: Stage) -> String {
         count(point.truncated_offsets, "record"),
         by_topic(lengths)
     )
-}
-
-fn brief_step(step: &str) -> String {
-    match step.contains(REWIND_STEP) {
-        true => REWIND.into(),
-        false => step.replace(FAILBACK_STEP, "To return to Kafka"),
-    }
 }
 
 fn torn_transactions(point: &Consistency) -> Vec<String> {
@@ -222,7 +228,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::action::{Action, TopicChange};
+    use crate::action::Action;
     use crate::client_access::ClientAccess;
     use crate::consistent::TruncatedPartition;
     use crate::describe::PartitionRow;
@@ -344,13 +350,7 @@ mod tests {
         row.tarn.source_fault = Some(ConnectFault::NoResponse);
         row.tarn.lag_unknown_since_ms = Some(1_000);
         expected.verdict = Some(MirrorVerdict::new("prod", &[row], &[], ""));
-        ChangePlan {
-            expected,
-            change,
-            absent: BTreeSet::new(),
-            fenced: BTreeSet::new(),
-            left_out: None,
-        }
+        ChangePlan::of_request(change, expected)
     }
 
     #[test]
@@ -359,7 +359,11 @@ mod tests {
         change.fence = true;
         let result = ordinary_report(&change, Stage::Result);
         let plan = ordinary_plan(change);
-        let run = [plan.brief_preview(), plan.brief_result(&result)].concat();
+        let run = [
+            plan.preview_lines(Layout::Summary),
+            plan.result_lines(&result, Layout::Summary),
+        ]
+        .concat();
         let rows: usize = run.iter().map(|line| line.len().div_ceil(80)).sum();
         let text = run.join("\n");
         assert!(rows + OTHER_ROWS <= 25, "{rows} rows:\n{text}");
@@ -382,7 +386,9 @@ mod tests {
     fn a_result_states_a_loss_that_the_preview_has_not_shown() {
         let change = TopicChange::new("prod", Action::Failover, Topics::All);
         let result = report(&change, 2, Stage::Result);
-        let text = ordinary_plan(change).brief_result(&result).join("\n");
+        let text = ordinary_plan(change)
+            .result_lines(&result, Layout::Summary)
+            .join("\n");
         assert!(text.contains("lost at least 80 records"), "{text}");
     }
 
@@ -403,7 +409,7 @@ mod tests {
             change.offset_gap = Some(gap);
             let mut plan = ordinary_plan(change);
             plan.expected.consistency.as_mut().unwrap().available = has_point;
-            let text = plan.brief_preview().join("\n");
+            let text = plan.preview_lines(Layout::Summary).join("\n");
             for words in expected {
                 assert!(text.contains(words), "{words} is not in:\n{text}");
             }
@@ -430,7 +436,10 @@ mod tests {
         ] {
             let mut result = ChangeReport::of_topics(Vec::from_iter(topic.map(String::from)));
             result.error = has_error.then_some(AdminError::Interrupted);
-            assert_eq!(plan.brief_result(&result).concat(), expected);
+            assert_eq!(
+                plan.result_lines(&result, Layout::Summary).concat(),
+                expected
+            );
         }
     }
 
@@ -449,16 +458,20 @@ mod tests {
                 fenced: BTreeSet::new(),
                 left_out: None,
             };
-            let run = [plan.brief_preview(), plan.brief_result(&result)].concat();
+            let run = [
+                plan.preview_lines(Layout::Summary),
+                plan.result_lines(&result, Layout::Summary),
+            ]
+            .concat();
             // This plan has no verdict, which would take one more line.
             assert!(run.len() + OTHER_ROWS < 25, "{run:#?}");
             assert_eq!(BTreeSet::from_iter(&run).len(), run.len(), "{run:#?}");
-            let preview = plan.brief_preview().join("\n");
+            let preview = plan.preview_lines(Layout::Summary).join("\n");
             assert!(preview.contains(ADD_GAP), "{preview}");
 
             // With --yes, the result is the only report.
             plan.expected = ChangeReport::default();
-            let only_result = plan.brief_result(&result).join("\n");
+            let only_result = plan.result_lines(&result, Layout::Summary).join("\n");
             for (text, verb) in [(preview, "truncates"), (only_result, "truncated")] {
                 for harm in [
                     lost,

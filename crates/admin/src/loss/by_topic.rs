@@ -1,15 +1,16 @@
-//! The loss report by topic, for a person at a terminal. Pure.
+//! The loss report by topic, as a failover prints it. Pure.
 
 use std::collections::BTreeSet;
 
 use tarn_client::ConnectFault;
-use tarn_mirror_model::brief::{by_topic, names};
+use tarn_mirror_model::lists::{by_topic, names};
 use tarn_mirror_model::notice::SourceRule;
 use tarn_mirror_model::words::count;
 
 use super::report::{Loss, PartitionLoss};
-use crate::findings::brief_finding_lines;
+use crate::findings::finding_lines;
 use crate::format::utc;
+use crate::layout::Layout;
 
 /// The start of the note with which brokers report a source that does not respond.
 pub(crate) fn no_response() -> &'static str {
@@ -17,9 +18,9 @@ pub(crate) fn no_response() -> &'static str {
 }
 
 impl Loss {
-    /// What follows [`Loss::brief_headline`]: every other kind of loss and every warning, without a
-    /// line for each partition or topic. The caller words the risk of a missing offset gap.
-    pub(crate) fn brief(&self) -> Vec<String> {
+    /// What follows [`Loss::headline_by_topic`]: every other kind of loss and every warning,
+    /// without a line for each partition. The caller words the risk of a missing offset gap.
+    pub(crate) fn lines_by_topic(&self, layout: Layout) -> Vec<String> {
         let mut lines = Vec::new();
         let inexact = self.known_rows().filter(|row| !row.exact);
         if let Some(time_ms) = inexact.map(|row| row.source_end_at_ms).min() {
@@ -53,7 +54,8 @@ impl Loss {
         ));
         for note in &self.notes {
             // The rest of that note is the error of each address.
-            lines.push(match note.starts_with(no_response()) {
+            let is_shortened = layout == Layout::Summary && note.starts_with(no_response());
+            lines.push(match is_shortened {
                 true => format!("{}.", no_response()),
                 false => note.clone(),
             });
@@ -62,7 +64,7 @@ impl Loss {
         if self.lacks_gap() {
             findings.retain(|finding| self.reuse_warning.as_ref() != Some(&finding.text));
         }
-        let warnings = brief_finding_lines(findings);
+        let warnings = finding_lines(findings, layout);
         lines.extend(warnings.iter().map(|text| format!("Warning: {text}")));
         lines
     }
@@ -79,7 +81,7 @@ impl Loss {
         self.partitions().map(figure).eq(previewed)
     }
 
-    pub(crate) fn brief_headline(&self) -> Option<String> {
+    pub(crate) fn headline_by_topic(&self) -> Option<String> {
         let Some(lost @ 1..) = self.lost() else {
             return self.headline();
         };
@@ -143,7 +145,7 @@ mod tests {
             });
             let mut loss = Loss::default();
             loss.add(response);
-            let mut lines = loss.brief();
+            let mut lines = loss.lines_by_topic(Layout::Summary);
             lines.retain(|line| line.starts_with("Groups, such as"));
             assert_eq!(lines, [expected]);
         }

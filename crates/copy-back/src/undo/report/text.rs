@@ -1,37 +1,46 @@
-//! The plan and the result of an undo for a person at a terminal. The result leaves out what the
-//! plan has said. Pure.
+//! The plan and the result of an undo. The result leaves out what the plan has said. Pure.
 
 use std::collections::BTreeSet;
 
 use tarn_admin::cluster_plan::{amount, grouped};
-use tarn_mirror_model::brief::names;
+use tarn_admin::layout::Layout;
 use tarn_mirror_model::words::count;
 use tarn_types::one_line;
 
 use crate::undo::report::rows::UndoReport;
 
 impl UndoReport {
-    /// The plan of a run that has topics.
-    pub fn brief_plan(&self) -> String {
+    /// The plan of a run.
+    pub fn plan_text(&self, layout: Layout) -> String {
         let mut steps = Vec::new();
         for topic in &self.topics {
-            for step in &topic.brief_steps {
+            for step in &topic.shared_steps {
                 steps.push((step.as_str(), topic.topic.as_str()));
             }
         }
         let mut lines = Vec::new();
         for (step, topics) in grouped(steps) {
-            lines.push(format!("{}: {step}.", names(topics)));
+            lines.push(format!("{}: {step}.", layout.names(topics)));
         }
         if !self.unchanged.is_empty() {
-            lines.push(format!("Nothing to undo: {}.", names(&self.unchanged)));
+            lines.push(format!(
+                "Nothing to undo: {}.",
+                layout.names(&self.unchanged)
+            ));
         }
-        lines.push("The records get new offsets, and stay even if you give up.".to_owned());
-        self.plan.brief_text(lines)
+        if !self.topics.is_empty() {
+            lines.push("The records get new offsets, and stay even if you give up.".to_owned());
+        } else if self.plan.reconfigures.is_empty() {
+            return Layout::Full.lines("", lines);
+        }
+        self.plan.text_with(lines, layout)
     }
 
     /// The result of the run that had the `plan`.
-    pub fn brief_result(&self, plan: &UndoReport) -> String {
+    pub fn result_text(&self, plan: &UndoReport, layout: Layout) -> String {
+        if self.topics.is_empty() {
+            return self.plan_text(layout);
+        }
         let rows = self.partitions.iter();
         let records = amount(rows.map(|row| (row.topic.as_str(), row.records)), "record");
         let records = records.unwrap_or_else(|| count(0, "record"));
@@ -40,15 +49,15 @@ impl UndoReport {
         }
         let mut lines = vec![format!("Returned {records}.")];
         // Groups keep reading during the run, so their bounds can change.
-        let repeats = self.brief_repeats();
-        lines.extend(repeats.filter(|line| plan.brief_repeats().as_ref() != Some(line)));
+        let repeats = self.repeats(layout);
+        lines.extend(repeats.filter(|line| plan.repeats(layout).as_ref() != Some(line)));
         let printable = lines.iter().map(|line| one_line(line));
         Vec::from_iter(printable).join("\n") + "\n"
     }
 
-    fn brief_repeats(&self) -> Option<String> {
+    fn repeats(&self, layout: Layout) -> Option<String> {
         let rows = self.groups.iter().filter(|row| row.read_again_max > 0);
-        let groups = names(BTreeSet::from_iter(rows.clone().map(|row| &row.group)));
+        let groups = layout.names(BTreeSet::from_iter(rows.clone().map(|row| &row.group)));
         let by_topic = rows.map(|row| (row.topic.as_str(), row.read_again_max));
         let records = amount(by_topic, "record")?;
         Some(format!(
@@ -72,7 +81,7 @@ mod tests {
                 mistake: Mistake::LostTopic,
                 resumed: false,
                 steps: Vec::new(),
-                brief_steps: vec!["append the records".into(), "replace the copy".into()],
+                shared_steps: vec!["append the records".into(), "replace the copy".into()],
             });
             report.partitions.push(UndonePartition {
                 topic: topic.clone(),
@@ -99,22 +108,25 @@ mod tests {
     }
 
     #[test]
-    fn a_brief_undo_has_a_line_for_each_kind_of_step_and_reports_only_changed_bounds() {
+    fn an_undo_has_a_line_for_each_kind_of_step_and_reports_only_changed_bounds() {
         for topics in [12, 120] {
             let plan = report(topics);
-            let text = plan.brief_plan();
+            let text = plan.plan_text(Layout::Summary);
             let step = format!("t003 and {} more: replace the copy.", topics - 4);
             assert!(text.contains(&step), "{text}");
             assert_eq!(text.lines().count(), 6, "{text}");
 
             let mut result = plan.clone();
-            let text = result.brief_result(&plan);
+            let text = result.result_text(&plan, Layout::Summary);
             assert!(text.starts_with("The undo is not complete."), "{text}");
             result.verified = true;
             result.groups[0].may_miss = true;
-            assert_eq!(result.brief_result(&plan).lines().count(), 1);
+            assert_eq!(
+                result.result_text(&plan, Layout::Summary).lines().count(),
+                1
+            );
             result.groups.truncate(1);
-            let text = result.brief_result(&plan);
+            let text = result.result_text(&plan, Layout::Summary);
             let lines = Vec::from_iter(text.lines());
             assert!(lines[0].starts_with(&format!("Returned {} records (", topics * 10)));
             let repeats = "These groups can repeat up to 4 records in t000: shop.";

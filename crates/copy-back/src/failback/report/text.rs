@@ -1,25 +1,15 @@
-//! The plan and the result of a failback for a person at a terminal. The result leaves out what the
-//! plan has said. Pure.
+//! The plan and the result of a failback. The result leaves out what the plan has said. Pure.
 
 use std::collections::BTreeSet;
 
 use tarn_admin::cluster_plan::amount;
-use tarn_mirror_model::brief::names;
+use tarn_admin::layout::Layout;
 use tarn_mirror_model::words::{count, subject};
 use tarn_types::one_line;
 
 use crate::failback::report::rows::{FailbackReport, GroupOutcome, PartitionFailback, StateKind};
 
-const RESTART: &str = "Restart every client that has used Tarn. Otherwise it can stall on Kafka.";
-
-const DELETE_STATE: &str = "\
-First delete the Kafka Streams state directories and the offsets that were stored outside Kafka.
-Start Flink and Spark jobs without the state of their Kafka sources and sinks.";
-
-const PROCESS_SKIPPED: &str = "\
-To process the skipped records, rebuild the application's state (tarn group reset), or replay the \
-salvaged inputs unless you already have: a second replay duplicates them. Never replay a compacted \
-topic.";
+const NOT_COPIED: &str = "Not failed over, so not copied";
 
 /// A run that resumes mirroring cannot tell whether the applications have moved before it.
 const IF_NOT_MOVED: &str = "If you have not yet moved the applications to Kafka:";
@@ -44,13 +34,13 @@ const LEFT_BEHIND: [(StateKind, &str); 4] = [
     ),
 ];
 
-fn list(lead: &str, subjects: &[String]) -> Option<String> {
-    (!subjects.is_empty()).then(|| format!("{lead}: {}.", names(subjects)))
+fn list(lead: &str, subjects: &[String], layout: Layout) -> Option<String> {
+    (!subjects.is_empty()).then(|| format!("{lead}: {}.", layout.names(subjects)))
 }
 
 impl FailbackReport {
-    /// The plan of a run that has topics. `is_salvaged` says whether a salvage has run.
-    pub fn brief_plan(&self, resumes: bool, is_salvaged: bool) -> String {
+    /// The plan of a run. `is_salvaged` says whether a salvage has run.
+    pub fn plan_text(&self, resumes: bool, is_salvaged: bool, layout: Layout) -> String {
         let mut lines = Vec::new();
         let counted = self.partitions.iter();
         let counted = counted.map(|row| (row.topic.as_str(), row.kafka_only_records));
@@ -63,20 +53,23 @@ impl FailbackReport {
                 "Only Kafka has up to {records}. Run tarn mirror salvage to save them."
             ));
         }
-        lines.extend(list("Not failed over, so not copied", &self.unchanged));
-        lines.extend(list("Finish resuming", &self.resuming));
+        lines.extend(list(NOT_COPIED, &self.unchanged, layout));
+        lines.extend(list("Finish resuming", &self.resuming, layout));
         let rebuilt = "New on Kafka, so the whole log is copied";
-        lines.extend(list(rebuilt, &self.rebuilt));
-        lines.extend(self.brief_left_behind());
+        lines.extend(list(rebuilt, &self.rebuilt, layout));
+        lines.extend(self.left_behind_lines(layout));
         let active = "The copy waits until these groups have no members on Kafka";
-        lines.extend(list(active, &self.active_on_kafka));
+        lines.extend(list(active, &self.active_on_kafka, layout));
+        if self.topics.is_empty() {
+            return Layout::Full.lines("", lines);
+        }
         if resumes {
             lines.push("Mirroring resumes once the copy is verified.".to_owned());
         }
-        self.plan.brief_text(lines)
+        self.plan.text_with(lines, layout)
     }
 
-    fn brief_left_behind(&self) -> Vec<String> {
+    fn left_behind_lines(&self, layout: Layout) -> Vec<String> {
         let mut lines = Vec::new();
         for (kind, lead) in LEFT_BEHIND {
             let mut subjects = BTreeSet::new();
@@ -88,38 +81,44 @@ impl FailbackReport {
                     subjects.insert(item.name.clone());
                 }
             }
-            lines.extend(list(lead, &Vec::from_iter(subjects)));
+            lines.extend(list(lead, &Vec::from_iter(subjects), layout));
         }
         lines
     }
 
     /// The result of the run that had the `plan`. `is_ok` says whether it has ended without error.
-    pub fn brief_result(&self, plan: &FailbackReport, is_ok: bool) -> String {
-        let mut lines = vec![self.brief_outcome(is_ok)];
+    pub fn result_text(&self, plan: &FailbackReport, is_ok: bool, layout: Layout) -> String {
+        let has_topics = !self.topics.is_empty();
+        let mut lines = Vec::from_iter(match has_topics {
+            true => Some(self.outcome_line(is_ok)),
+            false => list(NOT_COPIED, &self.unchanged, layout),
+        });
         if let Some(keys) = self.amount_of(|row| row.reconciled_keys, "key") {
             lines.push(format!("Reconciled {keys}."));
         }
-        lines.extend(self.brief_groups());
+        lines.extend(self.moved_groups(layout));
         for warning in self.warnings() {
             if Some(&warning) != plan.weaker_topics.as_ref() {
                 lines.push(format!("Warning: {warning}"));
             }
         }
-        if self.skip_remedy().is_some() {
-            lines.push(PROCESS_SKIPPED.to_owned());
-        }
-        let announced = plan.brief_left_behind();
-        let left_behind = self.brief_left_behind().into_iter();
+        lines.extend(self.skip_remedy());
+        // A run without topics shows no plan.
+        let announced = match has_topics {
+            true => plan.left_behind_lines(layout),
+            false => Vec::new(),
+        };
+        let left_behind = self.left_behind_lines(layout).into_iter();
         lines.extend(left_behind.filter(|line| !announced.contains(line)));
         for line in &mut lines {
             *line = one_line(line);
         }
         lines.extend(self.table_choice());
         // After an error, the only next step is the one that the error names.
-        if self.verified && (is_ok || self.resumed) {
-            lines.extend(self.brief_next_steps());
+        if self.verified && is_ok && has_topics || self.resumed {
+            lines.extend(self.step_lines(layout));
         }
-        lines.join("\n") + "\n"
+        String::from_iter(lines.into_iter().map(|line| line + "\n"))
     }
 
     fn amount_of(&self, figure: fn(&PartitionFailback) -> i64, noun: &str) -> Option<String> {
@@ -127,7 +126,7 @@ impl FailbackReport {
         amount(rows.map(|row| (row.topic.as_str(), figure(row))), noun)
     }
 
-    fn brief_outcome(&self, is_ok: bool) -> String {
+    fn outcome_line(&self, is_ok: bool) -> String {
         let records = self.amount_of(|row| row.copied_records, "record");
         let records = records.unwrap_or_else(|| count(0, "record"));
         if self.has_failed_to_resume {
@@ -140,7 +139,7 @@ impl FailbackReport {
     }
 
     /// The warnings and the error name the groups that are not set.
-    fn brief_groups(&self) -> Option<String> {
+    fn moved_groups(&self, layout: Layout) -> Option<String> {
         let mut set = BTreeSet::new();
         let mut not_set = BTreeSet::new();
         for row in &self.groups {
@@ -153,28 +152,21 @@ impl FailbackReport {
         set.retain(|group| !not_set.contains(group));
         (!set.is_empty()).then(|| {
             let groups_have = subject(set.len(), "group", ["has its", "have their"]);
-            format!("{groups_have} offsets on Kafka: {}.", names(set))
+            format!("{groups_have} offsets on Kafka: {}.", layout.names(set))
         })
     }
 
-    fn brief_next_steps(&self) -> Vec<String> {
-        let state = match self.padding.is_none() {
-            true => DELETE_STATE.to_owned(),
-            false => self.stored_offsets(),
-        };
-        let mut lines = vec![RESTART.to_owned(), state];
+    fn step_lines(&self, layout: Layout) -> Vec<String> {
+        let mut lines = Vec::from(self.steps_before_start());
         if !self.resumed {
             lines.push(self.next_steps(&self.mirror).trim_end().to_owned());
             return lines;
         }
         let steps = lines.join("\n").replace('\n', "\n  ");
         let mut lines = vec![format!("{IF_NOT_MOVED}\n  {steps}")];
-        match &self.resumption {
-            Some(resumption) => lines.extend(resumption.brief_result_notes()),
-            None => lines.extend(self.standby_notes()),
-        }
+        lines.extend(self.standby_notes());
         let topics = [self.resuming.as_slice(), &self.topics].concat();
-        lines.extend(list("Mirroring again", &topics));
+        lines.extend(list("Mirroring again", &topics, layout));
         lines
     }
 }
@@ -230,12 +222,13 @@ mod tests {
     }
 
     #[test]
-    fn a_brief_failback_has_the_same_lines_for_12_and_120_partitions_and_none_twice() {
+    fn a_failback_has_the_same_lines_for_12_and_120_partitions_and_none_twice() {
         for topics in [12, 120] {
             let plan = report(topics);
             let mut result = plan.clone();
             result.verified = true;
-            let text = plan.brief_plan(false, false) + &result.brief_result(&plan, true);
+            let text = plan.plan_text(false, false, Layout::Summary)
+                + &result.result_text(&plan, true, Layout::Summary);
             for words in [
                 format!("Append up to {} records (10 in t000, ", topics * 10),
                 format!("on Kafka twice: up to {} records", topics * 3),
@@ -247,23 +240,24 @@ mod tests {
             ] {
                 assert_eq!(text.matches(&words).count(), 1, "{words}:\n{text}");
             }
-            assert_eq!(text.lines().count(), 16, "{text}");
+            assert_eq!(text.lines().count(), 17, "{text}");
         }
     }
 
     #[test]
-    fn a_brief_failback_does_not_ask_to_repeat_a_replay_or_the_move_of_the_applications() {
+    fn a_failback_does_not_ask_to_repeat_a_replay_or_the_move_of_the_applications() {
         let conditional = "\nIf you have not yet moved the applications to Kafka:\n  \
             Restart every client that has used Tarn. Otherwise it can stall on Kafka.\n  \
             First delete the Kafka Streams state directories and the offsets that were stored \
             outside Kafka.\n  \
-            Start Flink and Spark jobs without the state of their Kafka sources and sinks.\n";
+            Start Flink and Spark jobs without the state of their Kafka sources and sinks.\n  \
+            Group configs, quotas and users were not compared.\n";
         for resumed in [false, true] {
             let plan = report(1);
             let mut result = plan.clone();
             result.verified = true;
             result.resumed = resumed;
-            let text = result.brief_result(&plan, true);
+            let text = result.result_text(&plan, true, Layout::Summary);
             assert_eq!(text.contains(conditional), resumed, "{text}");
             assert_eq!(text.contains("\nRestart every client"), !resumed, "{text}");
             assert!(text.contains("inputs unless you already have"), "{text}");
@@ -271,22 +265,22 @@ mod tests {
     }
 
     #[test]
-    fn a_brief_failback_that_fails_after_its_verification_does_not_send_applications_back() {
+    fn a_failback_that_fails_after_its_verification_does_not_send_applications_back() {
         let plan = report(1);
         let mut result = plan.clone();
         result.verified = true;
-        let text = result.brief_result(&plan, false);
+        let text = result.result_text(&plan, false, Layout::Summary);
         assert!(text.starts_with("The failback is incomplete."), "{text}");
         assert!(!text.contains("Start the applications"), "{text}");
     }
 
     #[test]
-    fn a_brief_failback_that_only_fails_to_resume_reports_its_copy_as_verified() {
+    fn a_failback_that_only_fails_to_resume_reports_its_copy_as_verified() {
         let plan = report(1);
         let mut result = plan.clone();
         result.verified = true;
         result.has_failed_to_resume = true;
-        let text = result.brief_result(&plan, false);
+        let text = result.result_text(&plan, false, Layout::Summary);
         let outcome = text.lines().next().unwrap();
         assert!(
             outcome.starts_with("Copied and verified 10 records"),
