@@ -10,7 +10,7 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::segments::{self, Batch};
 use tarn_tests::writable;
 
-use super::mirror::{Victim, assert_replicas, await_state, id_of, mirror};
+use super::mirror::{Victim, assert_replicas, await_state, id_of, mirror_with};
 use crate::fixture::{leave_open, request_removal, unique};
 
 const ABORT: i16 = 0;
@@ -95,7 +95,9 @@ fn fail_over(partitions: i32, victims: &[Victim], span: Duration) {
     let create = |_: &Victim| Group::create(&source, partitions);
     let groups: Vec<Group> = victims.iter().map(create).collect();
     let mut cluster = TarnCluster::start(&[]);
-    mirror(&mut cluster, &source.bootstrap(), ".*");
+    // The source can die before the mirror has a consistent point.
+    let plain = [("mirror.failover.consistent", "false")];
+    mirror_with(&mut cluster, &source.bootstrap(), ".*", &plain);
     for group in &groups {
         group.assert_replicas(&cluster, &source, <[Batch]>::is_empty);
     }

@@ -44,7 +44,16 @@ pub(crate) fn id_of(cluster: &TarnCluster, victim: Victim, topic: &str) -> i32 {
 
 /// Mirrors the topics of `source` (its addresses) that match, and waits until they are followed.
 pub(super) fn mirror(cluster: &mut TarnCluster, source: &str, topics: &str) {
-    let file = cluster.node(1).mirror_config("m", source, &[]);
+    mirror_with(cluster, source, topics, &[]);
+}
+
+pub(super) fn mirror_with(
+    cluster: &mut TarnCluster,
+    source: &str,
+    topics: &str,
+    configs: &[(&str, &str)],
+) {
+    let file = cluster.node(1).mirror_config("m", source, configs);
     cluster.mirrors_ok(&["--create", "--mirror", "m", "--mirror-config", &file]);
     cluster.mirrors_ok(&[
         "--add",
