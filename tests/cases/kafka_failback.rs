@@ -1,5 +1,6 @@
 //! The failback to Apache Kafka. Results are read with Kafka's own consumer and admin client.
 
+mod deleted_records;
 mod downtime;
 mod end_gap;
 mod expiry;

@@ -1,6 +1,7 @@
 //! The progress of one partition. It is stored on Tarn, as the metadata of a committed offset.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use tarn_mirror_model::failback::{COPYING_PRODUCERS, RECONCILING_PRODUCERS};
@@ -44,12 +45,12 @@ pub(crate) struct KafkaOnly {
 }
 
 impl KafkaOnly {
-    pub(crate) fn add(&mut self, header: &tarn_records::BatchHeader) {
+    pub(crate) fn add(&mut self, offsets: Range<i64>, records: i64) {
         if self.records == 0 {
-            self.from = KafkaOffset::reported(header.base_offset);
+            self.from = KafkaOffset::reported(offsets.start);
         }
-        self.records += i64::from(header.record_count);
-        self.to = KafkaOffset::reported(header.next_offset());
+        self.records += records;
+        self.to = KafkaOffset::reported(offsets.end);
     }
 }
 

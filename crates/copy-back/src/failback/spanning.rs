@@ -153,7 +153,8 @@ impl Spanning {
         if let Some(transaction) = transactions.find(|transaction| transaction.owns(header)) {
             transaction.on_kafka = if batch.is_visible { Committed } else { Aborted };
             if transaction.treatment(self.origin) == Treatment::KafkaOnly {
-                self.kafka_only.add(header);
+                let offsets = header.base_offset..header.next_offset();
+                self.kafka_only.add(offsets, header.record_count.into());
                 return;
             }
         }

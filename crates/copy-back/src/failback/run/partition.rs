@@ -194,7 +194,12 @@ impl Partition {
                 let writer = OtherWriter::Appended(header.base_offset);
                 self.other_writer.get_or_insert(writer);
                 if batch.is_visible {
-                    self.state.kafka_only.add(header);
+                    // After a deletion, Kafka's log can start inside the batch.
+                    let first = header.base_offset.max(self.state.kafka_next.get());
+                    let records = batch.count_from(first).map_err(|it| self.unreadable(it))?;
+                    self.state
+                        .kafka_only
+                        .add(first..header.next_offset(), records);
                 }
             }
             self.state.kafka_next = KafkaOffset::reported(header.next_offset());

@@ -262,7 +262,10 @@ async fn compare(
                 producer_id == state.producer_id || checkpoint::is_reconciling(producer_id);
             if batch.is_visible {
                 for record in batch.records()? {
-                    keys.add_from_kafka(&record?, is_copy);
+                    let record = record?;
+                    if record.offset >= on_kafka.start {
+                        keys.add_from_kafka(&record, is_copy);
+                    }
                 }
             }
             Ok(())
