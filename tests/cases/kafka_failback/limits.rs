@@ -370,7 +370,10 @@ fn an_undo_or_an_export_that_would_fill_a_disk_changes_nothing() {
     production.call("delete_topic", json!({"topic": deleted}));
     let undo = format!("undo m {deleted} --yes");
     wait::until(SOON, "Kafka has deleted the topic", || {
-        let preview = command(&tarn.bootstrap(), &format!("undo m {deleted} --dry-run"));
+        let preview = command(
+            &tarn.bootstrap(),
+            &format!("undo m {deleted} --full --dry-run"),
+        );
         let output = process::run(preview, SOON).unwrap();
         let is_planned = output.stdout.contains("Space: about ");
         is_planned.then_some(()).ok_or(format!("{output:?}"))

@@ -292,7 +292,7 @@ fn a_consistent_failover_keeps_whole_transactions_and_saves_the_rest() {
         app.tarn.kill();
         app.tarn.restart();
         let (code, text) = app.fail_over(&["--consistent", "--all-topics", "--dry-run"]);
-        assert!(code == 0 && text.contains("truncates 2 offsets"), "{text}");
+        assert!(code == 0 && text.contains("truncates 2 records"), "{text}");
         for _ in 0..2 {
             let (code, text) = app.fail_over(&["--consistent", "--all-topics"]);
             assert_eq!(code, 0, "{text}");
@@ -323,8 +323,11 @@ fn a_plain_failover_names_what_it_tears() {
     let app = with_torn_transfer(Client::Librdkafka);
     let (code, text) = app.fail_over(&PLAIN);
     let [debit, credit] = &app.outputs;
-    let partitions = format!("committed in {debit}-0; missing in {credit}-0");
-    let is_named = text.contains(&format!("{}-transfers", app.group)) && text.contains(&partitions);
+    let row = format!(
+        r"(?m)^{}-transfers +\d+ +1 +{debit}-0 +{credit}-0$",
+        app.group
+    );
+    let is_named = regex::Regex::new(&row).unwrap().is_match(&text);
     assert!(code == 0 && is_named, "{text}");
     assert_eq!(
         (app.visible(), app.groups()[1].offset(&app.group)),

@@ -58,7 +58,7 @@ pub enum NoFence {
     NoAcl,
 }
 
-/// The stored values.   A state without one is not stored.
+/// The stored values. A state without one is not stored.
 const NAMES: [(Fence, &str); 12] = [
     (Fence::Held, "held"),
     (Fence::Kept, "kept"),

@@ -64,7 +64,7 @@ fields
     FailingCheckItems []string 0+ tag=101
 # From the coordinator: where the source last responded, if it has not at the current address.
     FormerBootstrapServers string 0+ tag=102
-# After a failover: whether the format level allows salvages, and stores Recoveries.
+# True after a failover. The tools of 0.5.0 read it.
     RecordsSteps bool 0+ tag=103
 # The failed-over and new topics with a salvage or a failback; see FailbackMirrorTopicsRequest.
     Recoveries []TopicRecovery 0+ tag=104

@@ -6,7 +6,7 @@ fields
   ErrorMessage string 0+ null=0+ default=null
 # Not -1: send the request to that broker.
   LeaderId int32 0+ default=-1
-# False below format level 5.
+# Always true. The tools of 0.5.0 read it.
   IsRecorded bool 0+
   NowMs int64 0+
   CreatedMs int64 0+ default=-1

@@ -37,12 +37,12 @@ fn partitions_and_topics_that_only_the_source_has_are_reported() {
         1,
         &["t-1 could not be compared", unjoined],
     );
-    let lost = "at least 70 records";
+    let lost = "70 offsets in 1 of 2 partitions";
     run(
         &tarn,
         "--remove --all-topics --dry-run",
         0,
-        &[lost, "MISSING", unjoined],
+        &["at least 70 records", "MISSING", unjoined],
     );
     run(&tarn, "--remove --all-topics --wait", 0, &[]);
     for kind in ["failover", "loss"] {

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeUserScramCredentialsRequest};
 use serde_json::{Value, json};
+use tarn_model::recorded::ANY;
 use tarn_tests::cluster::{SETTLE_LIMIT, partitions};
 use tarn_tests::driver::Cluster;
 use tarn_tests::ports::placements;
@@ -69,19 +70,23 @@ fn folder(release: &str) -> PathBuf {
 pub(super) fn read_json(release: &str, name: &str) -> Value {
     let file = folder(release).join(format!("{name}.json"));
     let mut recorded = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
-    drop_verdict_commands(&mut recorded);
+    drop_what_has_changed(&mut recorded);
     recorded
 }
 
-/// Up to 0.5.0, a verdict had the field `command`, which `action` replaces.
-fn drop_verdict_commands(value: &mut Value) {
+/// Up to 0.5.0, a verdict had the field `command`, which `action` replaces. The recordings also
+/// have the sentences of `unchecked`, although texts for people are not stable.
+fn drop_what_has_changed(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(drop_verdict_commands),
+        Value::Array(items) => items.iter_mut().for_each(drop_what_has_changed),
         Value::Object(fields) => {
             if fields.contains_key("situation") {
                 fields.remove("command");
             }
-            fields.values_mut().for_each(drop_verdict_commands);
+            if let Some(Value::Array(sentences)) = fields.get_mut("unchecked") {
+                sentences.fill(ANY.into());
+            }
+            fields.values_mut().for_each(drop_what_has_changed);
         }
         _ => {}
     }

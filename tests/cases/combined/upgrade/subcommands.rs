@@ -31,7 +31,8 @@ const VARYING: [&str; 15] = [
     "directory",
 ];
 /// Lists of such texts.
-const TEXT_LISTS: [&str; 8] = [
+const TEXT_LISTS: [&str; 9] = [
+    "unchecked",
     "details",
     "problems",
     "notes",
