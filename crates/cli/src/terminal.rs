@@ -6,6 +6,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use parking_lot::Mutex;
 use tarn_admin::{Cancellation, Event, Events, PhaseReport};
+use tarn_types::one_line;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -17,6 +18,11 @@ pub(crate) const CLEAR: &str = "\x1b[2J\x1b[H";
 const TICK: Duration = Duration::from_millis(200);
 /// How often a logged step prints a line if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A warning can name a group, whose name can have line breaks.
+fn warning_line(text: &str) -> String {
+    format!("Warning: {}\n", one_line(text))
+}
 
 /// Prints warnings to standard error, and draws a progress bar there if it is a terminal.
 pub(crate) fn events(on_phase: impl Fn(PhaseReport) + Send + Sync + 'static) -> Events {
@@ -40,7 +46,7 @@ pub(crate) fn events(on_phase: impl Fn(PhaseReport) + Send + Sync + 'static) -> 
         *bar = None;
         match event {
             Event::Phase(phase) => on_phase(phase),
-            Event::Warning(text) => eprintln!("Warning: {text}"),
+            Event::Warning(text) => eprint!("{}", warning_line(&text)),
             Event::Progress(_) | Event::StepEnded => {}
         }
     })
@@ -101,5 +107,15 @@ impl Interrupts {
             cancellation,
             _listener: AbortOnDropHandle::new(listener),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_forge_a_line_after_a_warning() {
+        assert_eq!(warning_line("a\nError: b"), "Warning: a Error: b\n");
     }
 }
