@@ -109,7 +109,7 @@ fn records_that_local_retention_would_delete_are_named_before_the_failover() {
     }
     tool.ok("promote m old --dry-run --force");
     tool.ok("promote m young --dry-run");
-    let dry_run = "failover m --all --dry-run";
+    let dry_run = "failover m --all --full --dry-run";
     let preview = expect_output(&tool, dry_run, 0, &[policy, &table, &old]);
     assert!(!preview.contains(&young), "{preview}");
     // Nothing is deleted at once, so the difference is only a warning.

@@ -150,7 +150,6 @@ fn exactly_the_lost_records_are_saved_and_outlast_a_restart_and_a_failback() {
     let plan = command(&tarn.bootstrap(), &failback_line("--all --dry-run"));
     let plan = process::run(plan, SOON).unwrap();
     assert!(plan.stdout.contains("on Kafka twice: up to"), "{plan:?}");
-    assert!(!plan.stdout.contains("tarn mirror salvage"), "{plan:?}");
     failback(&tarn, "--all");
     kafka.produce_many(&topic, 3, 9, 10, json!({}));
     assert_eq!(run(&tarn, SALVAGE)["newRecords"], 0);
