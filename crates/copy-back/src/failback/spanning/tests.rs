@@ -135,7 +135,7 @@ fn a_group_neither_repeats_nor_passes_a_record_unless_it_is_named() {
 fn records_that_only_kafka_has_are_counted_once_and_passed_only_if_unread() {
     let mut spanning = surveyed("skss");
     let mut all = KafkaOnly::default();
-    all.add(&batch(5, 1, true).header);
+    all.add(5..6, 1);
     for (is_provisional, records) in [(true, 1), (false, 2), (false, 2)] {
         spanning.is_provisional = is_provisional;
         spanning.count_into(&mut all);
