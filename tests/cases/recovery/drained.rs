@@ -167,7 +167,7 @@ fn commands_see_what_a_half_alive_kafka_holds_back() {
         thread::sleep(COMMAND_INTERVAL);
         let status = run(&tarn, "status m").1.to_string();
         let is_offered = status.contains("partitions: 2 of 3 source brokers do not respond (2, 3)")
-            && status.contains(r#""command":"tarn mirror failover m --all""#);
+            && status.contains(r#""kind":"failover","command":"tarn mirror failover m --all"#);
         is_offered.then_some(()).ok_or(status)
     });
     let (code, report) = run(&tarn, "failover m --all --consistent=false --yes");
