@@ -288,14 +288,20 @@ fn passes_outlast_a_leader_on_either_side_and_a_dead_source_proves_nothing() {
     let leader = middle.leader(&topic, 0);
     let other = middle.node(leader % 3 + 1).bootstrap();
     thread::scope(|threads| {
-        let sockets = last.process().sockets();
-        let passes = [(other, "700kB"), (last.bootstrap(), "1MB")].map(|(at, rate)| {
-            threads.spawn(move || online(&at, &["--rate", rate, "--timeout", "2m"], 0))
-        });
-        wait::until(SETTLE_LIMIT, "a pass has connected to its source", || {
-            let has_begun = last.process().sockets() >= sockets + 3 || passes[1].is_finished();
-            has_begun.then_some(()).ok_or(String::new())
-        });
+        // A command fails if a broker dies during its first requests, so both passes begin first.
+        let begin = |at: String, rate: &'static str, node: &mut Tarn| {
+            let sockets = node.process().sockets();
+            let pass = threads.spawn(move || online(&at, &["--rate", rate, "--timeout", "2m"], 0));
+            wait::until(SETTLE_LIMIT, "a pass has connected to its source", || {
+                let has_begun = node.process().sockets() >= sockets + 3 || pass.is_finished();
+                has_begun.then_some(()).ok_or(String::new())
+            });
+            pass
+        };
+        let passes = [
+            begin(other, "700kB", middle.node(leader)),
+            begin(last.bootstrap(), "1MB", &mut last),
+        ];
         source
             .cluster()
             .produce_many(&topic, 3, 300, 100, json!({}));
